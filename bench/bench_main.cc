@@ -55,18 +55,19 @@ bool parse_option(int argc, char** argv, int& at, Arguments& arguments) {
     return parse_sizes(argc, argv, at, arguments.cluster_sizes);
   }
   const std::pair<std::string_view, std::string*> string_options[] = {
-      {"--json", &arguments.json},
+      {"--json", &arguments.json_path},
       {"--only", &arguments.only_ids},
       {"--dir", &arguments.directory},
       {"--against", &arguments.baseline_program}};
-  const auto text = std::find_if(std::begin(string_options), std::end(string_options),
-                                 [word](const auto& option) { return option.first == word; });
+  const auto string_option =
+      std::find_if(std::begin(string_options), std::end(string_options),
+                   [word](const auto& option) { return option.first == word; });
   if (at + 1 == argc) {
     return false;
   }
   const std::string_view value = argv[at + 1];
-  if (text != std::end(string_options)) {
-    *text->second = value;
+  if (string_option != std::end(string_options)) {
+    *string_option->second = value;
   } else if (word == "--operations") {
     if (!parse_whole_number(value, arguments.operations) || arguments.operations == 0) {
       return false;

@@ -13,15 +13,15 @@ using quorate::Duration;
 
 namespace {
 
-void check(bool holds, const std::string& what) {
-  if (!holds) {
+void check(bool condition, const std::string& what) {
+  if (!condition) {
     std::cerr << "failed: " << what << "\n";
     std::exit(1);
   }
 }
 
 template <class T>
-T must(quorate::Result<T> result, const std::string& what) {
+T value_or_exit(quorate::Result<T> result, const std::string& what) {
   check(result.ok(), what + ": " + result.status().to_string());
   return std::move(*result);
 }
@@ -35,12 +35,13 @@ std::string checkout(quorate::Database& database, const std::string& session) {
   if (found.status().code() == quorate::Code::kNotFound) {
     return "please log in";
   }
-  const std::string user = must(found, "read the session").value;
-  must(database.touch(session, kSessionTtl), "extend the session");
-  if (!must(database.rate_limit(session, kLimit), "take a token").allowed) {
+  const std::string user = value_or_exit(found, "read the session").value;
+  value_or_exit(database.touch(session, kSessionTtl), "extend the session");
+  if (!value_or_exit(database.rate_limit(session, kLimit), "take a token").allowed) {
     return "too many requests";
   }
-  const bool is_new = must(database.get("flag:new-checkout"), "read the flag").value == "on";
+  const bool is_new =
+      value_or_exit(database.get("flag:new-checkout"), "read the flag").value == "on";
   return (is_new ? "new checkout for " : "old checkout for ") + user;
 }
 
@@ -48,9 +49,9 @@ std::string checkout(quorate::Database& database, const std::string& session) {
 
 int main(int count, char** arguments) {
   const std::string directory = count > 1 ? arguments[1] : "example-data";
-  const auto database = must(quorate::Database::open({.directory = directory}), "open");
+  const auto database = value_or_exit(quorate::Database::open({.directory = directory}), "open");
   check(database->wait_ready(Duration::seconds(60)).ok(), "the node becomes ready");
-  const int64_t number = must(database->increment("sessions"), "number the session");
+  const int64_t number = value_or_exit(database->increment("sessions"), "number the session");
   const std::string session = "session:" + std::to_string(number);
   const auto expect = [&](const char* expected) {
     const std::string response = checkout(*database, session);
@@ -58,13 +59,13 @@ int main(int count, char** arguments) {
     check(response == expected, expected);
   };
 
-  must(database->put("flag:new-checkout", "off"), "create the flag");
-  must(database->put(session, "ada", {.ttl = kSessionTtl}), "log in");
+  value_or_exit(database->put("flag:new-checkout", "off"), "create the flag");
+  value_or_exit(database->put(session, "ada", {.ttl = kSessionTtl}), "log in");
   expect("old checkout for ada");
-  must(database->put("flag:new-checkout", "on"), "turn the flag on");
+  value_or_exit(database->put("flag:new-checkout", "on"), "turn the flag on");
   expect("new checkout for ada");
   expect("too many requests");
-  must(database->remove(session), "log out");
+  value_or_exit(database->remove(session), "log out");
   expect("please log in");
   return 0;
 }

@@ -61,21 +61,21 @@ class MultiRegionBench {
                     {"GET", "key"});
     measure_lock_renewal();
     measure_deadlocks();
-    count_elections();
+    measure_election_rate();
     measure_failover(0.5 + 0.008 * round_trip_ms_);
   }
 
   void measure_with_preset() {
-    const uint16_t other = store_.other_port(store_.leader());
+    const uint16_t follower_port = store_.other_port(store_.leader());
     const double one_round_trip = 1.15 * round_trip_ms_ + 3;
     measure_latency(millis_row("preset_read", "GET at the leader", 2), store_.leader(),
                     {"GET", "key"});
-    measure_latency(millis_row("preset_read_other", "GET at another node", one_round_trip), other,
-                    {"GET", "key"});
+    measure_latency(millis_row("preset_read_other", "GET at another node", one_round_trip),
+                    follower_port, {"GET", "key"});
     measure_latency(millis_row("preset_follower", "READ FOLLOWER at another node", one_round_trip),
-                    other, {"READ", "FOLLOWER", "GET", "key"});
-    measure_local_reads("preset_bounded", other, {"READ", "BOUNDED", "1000", "GET", "key"});
-    measure_local_reads("preset_cache", other, {"CACHE.GET", "default", "key"});
+                    follower_port, {"READ", "FOLLOWER", "GET", "key"});
+    measure_local_reads("preset_bounded", follower_port, {"READ", "BOUNDED", "1000", "GET", "key"});
+    measure_local_reads("preset_cache", follower_port, {"CACHE.GET", "default", "key"});
   }
 
   void measure_rebuild() {
@@ -175,14 +175,14 @@ class MultiRegionBench {
   }
 
   void measure_lock_renewal() {
-    const uint64_t times = arguments_.by_mode(10, 3, 1);
+    const uint64_t attempts = arguments_.by_mode(10, 3, 1);
     uint64_t renewed = 0;
     uint64_t alive = 0;
     for (const uint16_t port : store_.ports()) {
       RedisClient client(port);
       const std::string owner = "owner" + std::to_string(port);
       client.call({"LOCK.OPEN", owner, "LEASE", "60000"});
-      for (uint64_t time = 0; time < times; ++time) {
+      for (uint64_t attempt = 0; attempt < attempts; ++attempt) {
         if (client.try_call({"LOCK.RENEW", owner})[0] != '-') {
           ++renewed;
         }
@@ -192,31 +192,31 @@ class MultiRegionBench {
       }
     }
     add_row({"renewals", "renewals of locks that succeed, at all nodes",
-             100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
+             100 * static_cast<double>(renewed) / static_cast<double>(3 * attempts), "%", 100,
              BetterDirection::kHigher, ""},
             {"lock owners still alive", alive, 3});
   }
 
   void measure_deadlocks() {
-    const uint64_t times = arguments_.by_mode(6, 2, 1);
+    const uint64_t runs = arguments_.by_mode(6, 2, 1);
     uint64_t found = 0;
-    double longest = 0;
-    for (uint64_t run = 1; run <= times; ++run) {
+    double longest_ms = 0;
+    for (uint64_t run = 1; run <= runs; ++run) {
       const auto millis = time_deadlock(store_.ports(), run, std::to_string(run));
       if (millis.has_value()) {
         ++found;
       }
-      longest = std::max(longest, millis.value_or(0));
+      longest_ms = std::max(longest_ms, millis.value_or(0));
     }
     add_row({"deadlock", "longest time to resolve a deadlock across two lock domains",
-             longest / 1e3, "s", 1 + 0.01 * round_trip_ms_, BetterDirection::kLower, ""},
-            {"deadlocks resolved", found, times});
+             longest_ms / 1e3, "s", 1 + 0.01 * round_trip_ms_, BetterDirection::kLower, ""},
+            {"deadlocks resolved", found, runs});
   }
 
   // Returns the sum of the Raft terms of all groups, and the number of groups. Each election
   // increments a term, so the growth of the sum is the number of elections.
   [[nodiscard]] std::pair<double, uint64_t> sum_terms_and_groups() const {
-    const std::string status = store_.get("/cluster/status");
+    const std::string status = store_.http_get("/cluster/status");
     const std::string_view name = "\"term\":";
     std::pair<double, uint64_t> sums;
     for (size_t at = status.find(name); at != std::string::npos; at = status.find(name, at + 1)) {
@@ -225,7 +225,7 @@ class MultiRegionBench {
     return sums;
   }
 
-  void count_elections() {
+  void measure_election_rate() {
     const double minutes = arguments_.by_mode(1.0, 0.1, 0.001);
     const auto [before, groups] = sum_terms_and_groups();
     proxy_.set_delayed_ppm(5'000);
@@ -295,8 +295,9 @@ void measure_regions(Report& report, const Arguments& arguments, const std::stri
       MultiRegionBench(report, arguments, directory, round_trip, {}).measure_writes_and_failover();
     }
   }
-  using Trips = std::vector<uint32_t>;
-  for (const uint32_t round_trip : arguments.by_mode(Trips{150, 300}, Trips{100}, Trips{6})) {
+  using RoundTripTimes = std::vector<uint32_t>;
+  for (const uint32_t round_trip :
+       arguments.by_mode(RoundTripTimes{150, 300}, RoundTripTimes{100}, RoundTripTimes{6})) {
     if (wants(round_trip, "write")) {
       MultiRegionBench(report, arguments, directory, round_trip, {"--consensus-quiet-after", "0s"})
           .measure_with_defaults();

@@ -43,11 +43,11 @@ class CallbackLoadGenerator final : public LoadGenerator {
     for (uint32_t left = pipeline_; left > 0; --left) {
       const size_t size = resp_response_size(response);
       if (size == 0 || response[0] == '-') {
-        return size == 0 ? ResponseParseStatus::kPart : ResponseParseStatus::kWrong;
+        return size == 0 ? ResponseParseStatus::kIncomplete : ResponseParseStatus::kError;
       }
       response.remove_prefix(size);
     }
-    return ResponseParseStatus::kWhole;
+    return ResponseParseStatus::kComplete;
   }
 
  private:
@@ -87,17 +87,19 @@ class ScalingBench {
     store_.wait_until_idle();
     const std::vector<double> before = store_.cpu_seconds_per_process();
     const LoadOutcome outcome = (this->*load)();
-    std::vector<double> used = store_.cpu_seconds_per_process();
-    std::ranges::transform(used, before, used.begin(), std::minus());
+    std::vector<double> cpu_seconds_used = store_.cpu_seconds_per_process();
+    std::ranges::transform(cpu_seconds_used, before, cpu_seconds_used.begin(), std::minus());
     const auto operations = static_cast<double>(outcome.operations);
-    return {operations / outcome.seconds, operations / std::ranges::max(used),
-            std::accumulate(used.begin(), used.end(), 0.0) * 1e6 / operations, outcome.verify()};
+    return {
+        operations / outcome.seconds, operations / std::ranges::max(cpu_seconds_used),
+        std::accumulate(cpu_seconds_used.begin(), cpu_seconds_used.end(), 0.0) * 1e6 / operations,
+        outcome.verify()};
   }
 
-  ScalingResult median_of_key_runs() {
+  ScalingResult measure_sets_median() {
     std::vector<ScalingResult> runs;
     for (uint64_t left = arguments_.by_mode(3, 1, 1); left > 0; --left) {
-      runs.push_back(measure(&ScalingBench::keys));
+      runs.push_back(measure(&ScalingBench::run_pipelined_sets));
     }
     std::ranges::sort(runs, {}, &ScalingResult::cpu_us);
     return runs[runs.size() / 2];
@@ -125,26 +127,26 @@ class ScalingBench {
   }
 
   LoadOutcome run_cache() {
-    const Zipf keys(10'000);
+    const Zipf key_distribution(10'000);
     const std::string value(100, 'x');
-    std::string written = "cached";
-    RedisClient(store_.leader()).call({"CACHE.PUT", "default", written, value});
+    std::string last_written_key = "cached";
+    RedisClient(store_.leader()).call({"CACHE.PUT", "default", last_written_key, value});
     CallbackLoadGenerator requests(1, [&](size_t) {
-      const std::string key = "cached" + std::to_string(keys.sample(prng_));
+      const std::string key = "cached" + std::to_string(key_distribution.sample(prng_));
       if (prng_.bernoulli(4, 5)) {
         return Words{"CACHE.GET", "default", key};
       }
-      return Words{"CACHE.PUT", "default", written = key, value};
+      return Words{"CACHE.PUT", "default", last_written_key = key, value};
     });
     const LoadRunResult result =
         run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
-    return {result.operations, result.seconds, make_read_back(written, value)};
+    return {result.operations, result.seconds, make_read_back(last_written_key, value)};
   }
 
   // Runs pipelined SETs. Each client writes to one group and connects to its leader, as a Redis
   // Cluster client does. The number of clients grows with the number of nodes; otherwise each node
   // of a larger cluster would get smaller batches, which cost more per write.
-  LoadOutcome keys() {
+  LoadOutcome run_pipelined_sets() {
     constexpr uint32_t kPipeline = 16;
     std::vector<std::string> tags(groups_);
     for (uint64_t number = 0; std::ranges::count(tags, "") != 0; ++number) {
@@ -156,14 +158,14 @@ class ScalingBench {
       leaders.push_back(store_.leader_of_name(tag));
     }
     const std::string value = std::string(90, 'x') + std::to_string(prng_.below(1'000'000'000));
-    std::string written;
+    std::string last_written_key;
     CallbackLoadGenerator requests(kPipeline, [&](size_t client) {
-      written = tags[client % groups_] + std::to_string(prng_.below(2'000));
-      return Words{"SET", written, value};
+      last_written_key = tags[client % groups_] + std::to_string(prng_.below(2'000));
+      return Words{"SET", last_written_key, value};
     });
     const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
     const LoadRunResult result = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
-    return {result.operations * kPipeline, result.seconds, make_read_back(written, value)};
+    return {result.operations * kPipeline, result.seconds, make_read_back(last_written_key, value)};
   }
 
  private:
@@ -175,7 +177,7 @@ class ScalingBench {
     for (uint32_t domain = 0; domain < domains; ++domain) {
       const std::string name = std::to_string(domain);
       grants[partition_of_slot(slot_of(name), groups_)] =
-          json_number(store_.get("/v1/locks:stats?domain=" + name), "grants");
+          json_number(store_.http_get("/v1/locks:stats?domain=" + name), "grants");
     }
     return std::reduce(grants.begin(), grants.end());
   }
@@ -218,24 +220,26 @@ std::string cost_note(const ScalingResult& result) {
 void measure_sizes(Report& report, const Arguments& arguments, const std::string& directory) {
   using Sizes = std::vector<uint32_t>;
   const double groups = ScalingBench::groups_for(arguments);
-  double cost_us = 0;
+  double baseline_cpu_us = 0;
   for (const uint32_t nodes : arguments.by_mode(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
     ScalingBench bench(arguments, directory, nodes);
     const std::string id = "nodes" + std::to_string(nodes) + "_";
     const std::string description = std::to_string(nodes) + " nodes: ";
-    (void)bench.measure(&ScalingBench::keys);  // an unreported first run creates the keys
+    (void)bench.measure(
+        &ScalingBench::run_pipelined_sets);  // an unreported first run creates the keys
     if (nodes == 3) {
-      cost_us = bench.median_of_key_runs().cpu_us;
+      baseline_cpu_us = bench.measure_sets_median().cpu_us;
     }
-    const ScalingResult keys = bench.median_of_key_runs();
+    const ScalingResult set_result = bench.measure_sets_median();
     report.add({id + "cost", description + "CPU time of a pipelined SET, relative to 3 nodes",
-                keys.cpu_us / cost_us, "x", 1.3, BetterDirection::kLower, cost_note(keys)},
-               keys.evidence);
-    const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);
+                set_result.cpu_us / baseline_cpu_us, "x", 1.3, BetterDirection::kLower,
+                cost_note(set_result)},
+               set_result.evidence);
+    const double predicted = 1e6 / baseline_cpu_us * groups / std::ceil(groups / nodes);
     report.add({id + "formula", description + "error of the predicted capacity",
-                100 * std::abs(predicted / keys.per_busiest_cpu_second - 1), "%", 35,
+                100 * std::abs(predicted / set_result.per_busiest_cpu_second - 1), "%", 35,
                 BetterDirection::kLower, "it predicts " + std::to_string(std::lround(predicted))},
-               keys.evidence);
+               set_result.evidence);
     for (const auto& [name, load] : kScaledLoads) {
       const ScalingResult result = bench.measure(load);
       report.add({id + name, description + name + ", clients ask any node", result.per_second, "/s",
@@ -276,10 +280,10 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
   wait_for("the metrics of all nodes", [&] { return (before = cpu_seconds()).size() == nodes; });
   std::this_thread::sleep_for(duration);
   wait_for("the metrics of all nodes", [&] { return (after = cpu_seconds()).size() == nodes; });
-  const double used =
+  const double cpu_seconds_used =
       std::reduce(after.begin(), after.end()) - std::reduce(before.begin(), before.end());
-  report.add({"idle", std::to_string(nodes) + " idle nodes together", used / duration.count(),
-              "cores", 1, BetterDirection::kLower, ""},
+  report.add({"idle", std::to_string(nodes) + " idle nodes together",
+              cpu_seconds_used / duration.count(), "cores", 1, BetterDirection::kLower, ""},
              {"nodes that report", after.size(), nodes});
 }
 

@@ -26,9 +26,9 @@ struct OfferedRates {
   double queue;
   double cache;
 };
-constexpr OfferedRates kOfferedToOne = {2'500, 4'000, 15'000};
-constexpr OfferedRates kOfferedToThree = {1'200, 6'500, 8'000};
-constexpr double kOfferedDuringFailure = 4'200;
+constexpr OfferedRates kSingleNodeRates = {2'500, 4'000, 15'000};
+constexpr OfferedRates kThreeNodeRates = {1'200, 6'500, 8'000};
+constexpr double kRateDuringFailure = 4'200;
 
 // Replays the requests of the cache load on two ideal caches for each follower. A write removes its
 // key from the first, and updates the second in place.
@@ -64,15 +64,15 @@ class ServicesBench {
                 uint32_t nodes)
       : report_(report),
         arguments_(arguments),
-        id_("nodes" + std::to_string(nodes) + "_"),
+        id_prefix_("nodes" + std::to_string(nodes) + "_"),
         seconds_(arguments.by_mode(15.0, 2, 0.03)),
         store_(arguments, directory + "/" + std::to_string(nodes), nodes),
         ports_(store_.http_ports()) {
     RedisClient client(store_.leader());
     client.call(
-        {"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheLines), "EVICTION", "lru"});
+        {"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheCapacity), "EVICTION", "lru"});
     client.call_pipelined(arguments.by_mode(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
-      return Words{"SET", "key-" + std::to_string(key), std::string(kPaddingBytes, '.')};
+      return Words{"SET", "key-" + std::to_string(key), std::string(kCacheValueBytes, '.')};
     });
   }
 
@@ -81,7 +81,7 @@ class ServicesBench {
     if (nodes <= 3 && wants("stage")) {
       measure_stages();
     }
-    measure_services(nodes == 1 ? kOfferedToOne : kOfferedToThree);
+    measure_services(nodes == 1 ? kSingleNodeRates : kThreeNodeRates);
     if (nodes == 3 && wants("hits")) {
       measure_hits();
     }
@@ -101,7 +101,7 @@ class ServicesBench {
     [[nodiscard]] double rate() const { return static_cast<double>(operations) / seconds; }
   };
 
-  [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_ + name); }
+  [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_prefix_ + name); }
 
   void measure_services(const OfferedRates& rates) {
     measure_service("locks", "100 clients, 50 locks, 60 % shared", rates.locks,
@@ -126,14 +126,15 @@ class ServicesBench {
                const std::function<LoadMeasurement()>& load) {
     store_.wait_until_idle();
     const UsageMeter meter(store_);
-    const double cpu = store_.cpu_seconds();
+    const double cpu_before = store_.cpu_seconds();
     const std::vector<double> cpu_per_node = store_.cpu_seconds_per_process();
     LoadMeasurement measurement = load();
     const double busiest_us = store_.busiest_cpu_seconds(cpu_per_node) * 1e6;
     measurement.details.push_back(
         {"busiest", busiest_us / static_cast<double>(measurement.operations), "us"});
     measurement.details.push_back(
-        {"per_cpu", static_cast<double>(measurement.operations) / (store_.cpu_seconds() - cpu),
+        {"per_cpu",
+         static_cast<double>(measurement.operations) / (store_.cpu_seconds() - cpu_before),
          "/cpu-s"});
     std::ranges::copy(meter.read(), std::back_inserter(measurement.details));
     add_rows(name, description, measurement);
@@ -144,13 +145,15 @@ class ServicesBench {
     std::vector<NamedValue> values = {{"rate", measurement.rate(), "/s"},
                                       {"mean", mean_millis(measurement.latency), "ms"}};
     std::ranges::copy(measurement.details, std::back_inserter(values));
-    report_.add_values(id_ + name, description, values, measurement.verify());
+    report_.add_values(id_prefix_ + name, description, values, measurement.verify());
   }
 
   // ---- the loads; a rate of zero saturates the service ------------------------------------------
 
   LoadMeasurement run_locks(double per_second) {
-    const auto grants = [this] { return json_number(store_.get("/v1/locks:stats"), "grants"); };
+    const auto grants = [this] {
+      return json_number(store_.http_get("/v1/locks:stats"), "grants");
+    };
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load({.protocol = LockProtocol::kHttp,
                                                  .ports = ports_,
@@ -163,11 +166,11 @@ class ServicesBench {
     };
     return {result.operations,
             result.seconds,
-            result.acquire,
+            result.acquire_latency,
             verify,
-            {{"p50", quantile_millis(result.acquire, 500'000), "ms"},
-             {"p90", quantile_millis(result.acquire, 900'000), "ms"},
-             {"p99", quantile_millis(result.acquire, 990'000), "ms"}}};
+            {{"p50", quantile_millis(result.acquire_latency, 500'000), "ms"},
+             {"p90", quantile_millis(result.acquire_latency, 900'000), "ms"},
+             {"p99", quantile_millis(result.acquire_latency, 990'000), "ms"}}};
   }
 
   QueueLoadOptions queue_options(double per_second) {
@@ -189,25 +192,25 @@ class ServicesBench {
     }
     const QueueLoadResult result = run_queue_load(options);
     LoadMeasurement measurement{result.acknowledged - options.backlog, result.seconds,
-                                result.enqueue, [result] { return result.evidence(); }};
+                                result.enqueue_latency, [result] { return result.evidence(); }};
     if (options.backlog > 0) {
-      measurement.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
+      measurement.details.push_back({"dequeue", mean_millis(result.dequeue_latency), "ms"});
     }
     return measurement;
   }
 
   LoadMeasurement run_cache(double per_second) {
-    cache_.begin(kReadsPercent);
+    cache_load_.start_run(kReadsPercent);
     // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
     // verify_written() needs at least one write to verify.
     const RunLength length = arguments_.smoke_test ? RunLength{200, HUGE_VAL, per_second}
                                                    : RunLength{UINT64_MAX, seconds_, per_second};
-    const LoadRunResult result = run_closed_loop(ports_, kCacheClients, length, cache_);
+    const LoadRunResult result = run_closed_loop(ports_, kCacheClients, length, cache_load_);
     return {result.operations,
             result.seconds,
             result.latency,
-            [this] { return cache_.verify_written(ports_); },
-            {{"read", mean_millis(cache_.reads), "ms"}}};
+            [this] { return cache_load_.verify_written(ports_); },
+            {{"read", mean_millis(cache_load_.read_latency), "ms"}}};
   }
 
   // ---- one client -------------------------------------------------------------------------------
@@ -217,7 +220,7 @@ class ServicesBench {
   // show the cost of each layer.
   void measure_stages() {
     const uint64_t requests = arguments_.by_mode(5'000, 500, 5);
-    const auto time =
+    const auto measure_stage =
         [&](const char* name, uint16_t port,
             const std::function<std::string(const std::string& number)>& make_request) {
           uint64_t number = 0;
@@ -225,102 +228,108 @@ class ServicesBench {
                                    [&](size_t) { return make_request(std::to_string(number++)); });
           const LoadRunResult result =
               run_closed_loop({QuorateStore::http_port_of(port)}, 1, {requests}, client);
-          report_.add_values(id_ + "stage", "one client, mean",
+          report_.add_values(id_prefix_ + "stage", "one client, mean",
                              {{name, mean_millis(result.latency), "ms"}},
                              {"responses with status 200", result.operations, requests});
         };
     const uint16_t follower = store_.other_port(store_.leader());
-    time("http", follower, [](const std::string&) { return http_request("GET", "/healthz"); });
-    time("miss", follower,
-         [](const std::string& number) { return http_request("GET", "/cache/key-" + number); });
-    time("hit", follower, [](const std::string&) { return http_request("GET", "/cache/key-0"); });
-    time("lock", store_.leader_of_name("0"), [](const std::string& number) {
+    measure_stage("http", follower,
+                  [](const std::string&) { return http_request("GET", "/healthz"); });
+    measure_stage("miss", follower, [](const std::string& number) {
+      return http_request("GET", "/cache/key-" + number);
+    });
+    measure_stage("hit", follower,
+                  [](const std::string&) { return http_request("GET", "/cache/key-0"); });
+    measure_stage("lock", store_.leader_of_name("0"), [](const std::string& number) {
       return http_request("POST", "/v1/locks/stage" + number + "/acquire",
                           R"({"lease":"10m","owner":")" + number + "\"}");
     });
-    time("enqueue", store_.leader_of_name("stage"), [](const std::string&) {
+    measure_stage("enqueue", store_.leader_of_name("stage"), [](const std::string&) {
       return http_request("POST", "/queue/produce/stage", std::string(1'024, 'x'));
     });
   }
 
   // ---- hit rates --------------------------------------------------------------------------------
 
-  [[nodiscard]] static double sum_of(const std::string& region, const std::string& field) {
+  [[nodiscard]] static double sum_json_field(const std::string& json, const std::string& field) {
     double sum = 0;
     const std::string name = "\"" + field + "\":";
-    for (size_t at = region.find(name); at != std::string::npos; at = region.find(name, at + 1)) {
-      sum += std::atof(&region[at + name.size()]);
+    for (size_t at = json.find(name); at != std::string::npos; at = json.find(name, at + 1)) {
+      sum += std::atof(&json[at + name.size()]);
     }
     return sum;
   }
 
   void measure_hits() {
     const uint16_t leader = QuorateStore::http_port_of(store_.leader());
-    cache_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
+    cache_load_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
       const uint16_t port = ports_[client % ports_.size()];
       if (!is_read) {
-        ideal_.write(key);
+        ideal_caches_.write(key);
       } else if (port != leader) {
-        ideal_.read(port, key);
+        ideal_caches_.read(port, key);
       }
     };
     for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
       if (!arguments_.smoke_test || skew == 99) {
-        cache_.set_skews(skew / 100.0, skew / 100.0);
+        cache_load_.set_skews(skew / 100.0, skew / 100.0);
         measure_hit_rate("hits_mixed_" + std::to_string(skew), kReadsPercent);
         measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
       }
     }
     // B does not name its key distribution. Its hit rate needs popular reads, and with only one
     // invalidation for 20 writes, its writes cannot have gone to the same keys.
-    cache_.set_skews(1.25, 0);
+    cache_load_.set_skews(1.25, 0);
     measure_hit_rate("hits_implied_125", kReadsPercent);
-    cache_.on_request = nullptr;
+    cache_load_.on_request = nullptr;
   }
 
   // Measures the cache hit rate on followers. Reads at a key's leader count as neither hits nor
   // misses. "counted" relates the sum of both to the reads that were sent to followers.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.by_mode(200'000, 15'000, 200);
-    cache_.begin(reads_percent);
-    run_closed_loop(ports_, kCacheClients, {requests}, cache_);  // warms up the caches
-    ideal_.counts = {};
-    const std::string before = store_.get("/v1/caches/default");
-    run_closed_loop(ports_, kCacheClients, {requests}, cache_);
-    const std::string after = store_.get("/v1/caches/default");
-    const auto growth = [&](const char* field) {
-      return sum_of(after, field) - sum_of(before, field);
+    cache_load_.start_run(reads_percent);
+    run_closed_loop(ports_, kCacheClients, {requests}, cache_load_);  // warms up the caches
+    ideal_caches_.counts = {};
+    const std::string before = store_.http_get("/v1/caches/default");
+    run_closed_loop(ports_, kCacheClients, {requests}, cache_load_);
+    const std::string after = store_.http_get("/v1/caches/default");
+    const auto counter_delta = [&](const char* field) {
+      return sum_json_field(after, field) - sum_json_field(before, field);
     };
-    const double percent = 100 / std::max(ideal_.counts.reads, 1.0);
+    const double percent_per_read = 100 / std::max(ideal_caches_.counts.reads, 1.0);
     std::vector<NamedValue> values = {
-        {"share", growth("hits") * percent, "%"},
-        {"ideal_updating", ideal_.counts.updating_hits * percent, "%"},
-        {"ideal_invalidating", ideal_.counts.invalidating_hits * percent, "%"},
-        {"counted", (growth("hits") + growth("misses")) * percent, "%"}};
+        {"share", counter_delta("hits") * percent_per_read, "%"},
+        {"ideal_updating", ideal_caches_.counts.updating_hits * percent_per_read, "%"},
+        {"ideal_invalidating", ideal_caches_.counts.invalidating_hits * percent_per_read, "%"},
+        {"counted", (counter_delta("hits") + counter_delta("misses")) * percent_per_read, "%"}};
     if (name == "hits_implied_125") {
       for (const char* field : {"messages", "invalidations"}) {
-        values.push_back({field, 100 * growth(field) / static_cast<double>(requests), "per 100"});
+        values.push_back(
+            {field, 100 * counter_delta(field) / static_cast<double>(requests), "per 100"});
       }
       for (const char* state : {"modified", "exclusive", "shared", "invalid"}) {
         values.push_back(
-            {state, 100 * sum_of(after, state) / std::max(sum_of(after, "entries"), 1.0), "%"});
+            {state,
+             100 * sum_json_field(after, state) / std::max(sum_json_field(after, "entries"), 1.0),
+             "%"});
       }
     }
-    report_.add_values(id_ + name,
+    report_.add_values(id_prefix_ + name,
                        "LRU with 1,000 of 10,000 keys; the number in the ID is the Zipf skew x 100",
-                       values, cache_.verify_written(ports_));
+                       values, cache_load_.verify_written(ports_));
   }
 
   // ---- a node fails -----------------------------------------------------------------------------
 
   void measure_failure() {
-    QueueLoadOptions options = queue_options(kOfferedDuringFailure);
-    options.names = true;
+    QueueLoadOptions options = queue_options(kRateDuringFailure);
+    options.use_dedup_ids = true;
     options.lease_seconds = 1;
     const uint16_t victim = store_.leader_of_name(options.name + "-0");
     options.inject_fault = [&] { store_.kill_node(victim); };
     const QueueLoadResult result = run_queue_load(options);
-    report_.add_values(id_ + "failure", "the leader of a queue is killed",
+    report_.add_values(id_prefix_ + "failure", "the leader of a queue is killed",
                        {{"gap", result.longest_gap_ms / 1e3, "s"},
                         {"lost", static_cast<double>(result.sent - result.delivered), "messages"},
                         {"duplicates", static_cast<double>(result.duplicates), "messages"}},
@@ -332,15 +341,15 @@ class ServicesBench {
       return;
     }
     std::erase(ports_, QuorateStore::http_port_of(victim));
-    measure_queues("failure_down", "queues on the other two nodes", kOfferedDuringFailure);
+    measure_queues("failure_down", "queues on the other two nodes", kRateDuringFailure);
     const Time::time_point begin = Time::now();
     store_.launch_node(victim);
     http_retry({QuorateStore::http_port_of(victim)}, http_request("GET", "/readyz"));
-    report_.add_values(id_ + "failure", "from the restart until the node has caught up",
+    report_.add_values(id_prefix_ + "failure", "from the restart until the node has caught up",
                        {{"back", micros_since(begin) / 1e6, "s"}}, result.evidence());
     store_.wait_until_stable();
     ports_ = store_.http_ports();
-    measure_queues("failure_after", "queues after the restart", kOfferedToThree.queue);
+    measure_queues("failure_after", "queues after the restart", kThreeNodeRates.queue);
   }
 
   void measure_queues(const std::string& name, const char* description, double offered_rate) {
@@ -350,12 +359,12 @@ class ServicesBench {
 
   Report& report_;
   const Arguments& arguments_;
-  const std::string id_;
+  const std::string id_prefix_;
   const double seconds_;
   QuorateStore store_;
   std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
-  CacheLoad cache_{kCachedKeys};
-  IdealCaches ideal_;
+  CacheLoad cache_load_{kCachedKeys};
+  IdealCaches ideal_caches_;
   uint32_t runs_ = 0;
 };
 

@@ -19,9 +19,9 @@
 namespace quorate::bench {
 namespace {
 
-constexpr size_t kBlock = 4096;
+constexpr size_t kBlockBytes = 4096;
 constexpr off_t kFileBytes = 16 * 1024 * 1024;
-constexpr size_t kAnswer = 128;
+constexpr size_t kAckBytes = 128;
 
 // A log file that is filled with zeros in advance. Later writes only overwrite existing blocks, so
 // fdatasync has no file system metadata to write.
@@ -29,7 +29,7 @@ class PreallocatedLogFile {
  public:
   PreallocatedLogFile(const std::string& path, size_t bytes)
       : fd_(open(path.c_str(), O_CREAT | O_RDWR | O_TRUNC, 0600)),
-        data_((bytes + kBlock - 1) / kBlock * kBlock, 'x') {
+        data_((bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes, 'x') {
     const std::string zeros(1 << 20, '\0');
     for (off_t at = 0; at < kFileBytes; at += static_cast<off_t>(zeros.size())) {
       ok_ = ok_ && pwrite(fd_, zeros.data(), zeros.size(), at) > 0;
@@ -67,7 +67,7 @@ bool receive(int fd, std::string& message) {
 void run_follower(const std::string& path, uint16_t port, size_t bytes) {
   PreallocatedLogFile log(path, bytes);
   std::string message(bytes, '\0');
-  const std::string ack(kAnswer, '\0');
+  const std::string ack(kAckBytes, '\0');
   const int fd = connect_to(port);
   while (receive(fd, message) && log.write_and_sync() && send_all(fd, ack)) {
   }
@@ -79,7 +79,7 @@ void run_follower(const std::string& path, uint16_t port, size_t bytes) {
 // responses.
 bool run_leader_round(const int followers[2], int pending_acks[2], const std::string& message,
                       PreallocatedLogFile& log) {
-  std::string ack(kAnswer, '\0');
+  std::string ack(kAckBytes, '\0');
   for (int i = 0; i < 2; ++i) {
     if (!send_all(followers[i], message)) {
       return false;
@@ -121,7 +121,7 @@ LatencyPercentiles percentiles_of(std::vector<double> micros) {
 }
 
 LatencyPercentiles measure_bare_sync(const std::string& directory, int rounds) {
-  PreallocatedLogFile log(directory + "/bare-sync", kBlock);
+  PreallocatedLogFile log(directory + "/bare-sync", kBlockBytes);
   std::vector<double> micros;
   for (int i = 0; i < rounds; ++i) {
     const Time::time_point started_at = Time::now();

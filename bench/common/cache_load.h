@@ -20,21 +20,21 @@ namespace quorate::bench {
 
 inline constexpr uint32_t kCacheClients = 200;
 inline constexpr size_t kCachedKeys = 10'000;
-inline constexpr size_t kCacheLines = 1'000;
+inline constexpr size_t kCacheCapacity = 1'000;
 inline constexpr uint64_t kReadsPercent = 80;
-inline constexpr size_t kPaddingBytes = 100;
+inline constexpr size_t kCacheValueBytes = 100;
 
 inline LoadGenerator::ResponseParseStatus parse_http_response(std::string_view response,
                                                               std::string_view& body) {
   if (http_response_size(response) == 0) {
-    return LoadGenerator::ResponseParseStatus::kPart;
+    return LoadGenerator::ResponseParseStatus::kIncomplete;
   }
   const bool is_found = response.starts_with("HTTP/1.1 200");
   body = is_found ? http_body(response) : std::string_view();
   if (is_found || response.starts_with("HTTP/1.1 404")) {
-    return LoadGenerator::ResponseParseStatus::kWhole;
+    return LoadGenerator::ResponseParseStatus::kComplete;
   }
-  return LoadGenerator::ResponseParseStatus::kWrong;
+  return LoadGenerator::ResponseParseStatus::kError;
 }
 
 // An LRU cache whose fills and invalidations take no time, as a baseline for hit rates.
@@ -45,7 +45,7 @@ class IdealLru {
     const bool is_hit = positions_.contains(key);
     invalidate(key);
     positions_[key] = order_.insert(order_.end(), key);
-    if (order_.size() > kCacheLines) {
+    if (order_.size() > kCacheCapacity) {
       invalidate(order_.front());
     }
     return is_hit;
@@ -70,14 +70,14 @@ class CacheLoad final : public LoadGenerator {
       : read_keys_(keys),
         written_keys_(keys),
         superseded_before_(keys),
-        acknowledged_(1),
+        write_acked_at_(1),
         pending_(kCacheClients) {}
 
   // Starts another run with this share of reads. It resets the latencies, but keeps the history of
   // the writes, which the check for stale reads needs.
-  void begin(uint64_t reads_percent) {
+  void start_run(uint64_t reads_percent) {
     reads_percent_ = reads_percent;
-    reads = writes = Histogram();
+    read_latency = write_latency = Histogram();
   }
 
   void set_skews(double read_skew, double write_skew) {
@@ -111,7 +111,7 @@ class CacheLoad final : public LoadGenerator {
     if (on_request) {
       on_request(client, pending.key, pending.is_read);
     }
-    pending.start_sequence = ++now_;
+    pending.start_sequence = ++logical_clock_;
     pending.superseded_before = superseded_before_[pending.key];
     pending.sent_at = Time::now();
     const std::string key = "key-" + std::to_string(pending.key);
@@ -119,10 +119,10 @@ class CacheLoad final : public LoadGenerator {
       request_ = http_request("GET", "/v1/caches/default/" + key);
       return request_;
     }
-    pending.write = acknowledged_.size();
-    acknowledged_.push_back(0);
-    std::string value = std::to_string(pending.write) + " ";
-    value.resize(kPaddingBytes, '.');
+    pending.write_number = write_acked_at_.size();
+    write_acked_at_.push_back(0);
+    std::string value = std::to_string(pending.write_number) + " ";
+    value.resize(kCacheValueBytes, '.');
     request_ = http_request("PUT", "/v1/caches/default/" + key, value);
     return request_;
   }
@@ -130,35 +130,37 @@ class CacheLoad final : public LoadGenerator {
   ResponseParseStatus read_response(size_t client, std::string_view response) override {
     std::string_view body;
     const ResponseParseStatus status = parse_http_response(response, body);
-    if (status != ResponseParseStatus::kWhole) {
+    if (status != ResponseParseStatus::kComplete) {
       return status;
     }
     PendingRequest& pending = pending_[client];
-    (pending.is_read ? reads : writes).record(nanos_between(pending.sent_at, Time::now()));
-    ++now_;
+    (pending.is_read ? read_latency : write_latency)
+        .record(nanos_between(pending.sent_at, Time::now()));
+    ++logical_clock_;
     if (pending.is_read) {
-      const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
+      const size_t write_number =
+          std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
       // `is_known` is false if the read returned no value, or a value from an earlier workload.
       // Such a read is stale if this workload has already written the key. Even an evicted key must
       // return a value, because a cache miss loads it from the backing keyspace.
-      const bool is_known = write != 0 && write < acknowledged_.size();
-      const bool is_stale =
-          is_known ? acknowledged_[write] != 0 && acknowledged_[write] < pending.superseded_before
-                   : pending.superseded_before != 0;
+      const bool is_known = write_number != 0 && write_number < write_acked_at_.size();
+      const bool is_stale = is_known ? write_acked_at_[write_number] != 0 &&
+                                           write_acked_at_[write_number] < pending.superseded_before
+                                     : pending.superseded_before != 0;
       require(!is_stale, "a read was stale");
       if (is_known) {
         ++found_;
       }
     } else {
-      acknowledged_[pending.write] = now_;
+      write_acked_at_[pending.write_number] = logical_clock_;
       superseded_before_[pending.key] =
           std::max(superseded_before_[pending.key], pending.start_sequence);
     }
     return status;
   }
 
-  Histogram reads;  // latencies in nanoseconds
-  Histogram writes;
+  Histogram read_latency;  // latencies in nanoseconds
+  Histogram write_latency;
   std::function<void(size_t client, size_t key, bool is_read)> on_request;  // optional
 
  private:
@@ -167,7 +169,7 @@ class CacheLoad final : public LoadGenerator {
     bool is_read = false;
     uint64_t start_sequence = 0;
     uint64_t superseded_before = 0;  // superseded_before_[key] when the request was sent
-    size_t write = 0;
+    size_t write_number = 0;
     Time::time_point sent_at = {};
   };
 
@@ -175,9 +177,9 @@ class CacheLoad final : public LoadGenerator {
   Zipf read_keys_;
   Zipf written_keys_;
   Prng prng_{7};
-  uint64_t now_ = 0;                         // logical clock; ticks at each request and response
+  uint64_t logical_clock_ = 0;               // logical clock; ticks at each request and response
   std::vector<uint64_t> superseded_before_;  // per key: the latest start of any acknowledged write
-  std::vector<uint64_t> acknowledged_;       // per write: when it was acknowledged; 0 if not yet
+  std::vector<uint64_t> write_acked_at_;     // per write: when it was acknowledged; 0 if not yet
   std::vector<PendingRequest> pending_;
   std::vector<size_t> keys_to_verify_;  // keys that verify_written() has yet to read
   uint64_t found_ = 0;

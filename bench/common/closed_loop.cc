@@ -20,7 +20,7 @@
 namespace quorate::bench {
 namespace {
 
-constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
+constexpr size_t kReceiveBufferBytes = 4096;  // receive buffer per client
 
 // Socket I/O for all clients. The load generator runs on the same machine as the servers, so its
 // system calls take CPU time away from them. With io_uring, one call sends the requests of many
@@ -28,15 +28,15 @@ constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
 class SocketDriver {
  public:
   // Receives the bytes that arrived for a client. `bytes` is valid only during the call.
-  using Hear = UniqueFunction<void(size_t client, std::string_view bytes)>;
+  using ReceiveCallback = UniqueFunction<void(size_t client, std::string_view bytes)>;
 
   virtual ~SocketDriver() = default;
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits up to `nanos` for incoming data, and calls `read_response` for each client that has
+  // Waits up to `nanos` for incoming data, and calls `on_receive` for each client that has
   // received data. `nanos` must be less than a second. Returns false if a connection has failed.
-  [[nodiscard]] virtual bool wait(int64_t nanos, Hear& read_response) = 0;
+  [[nodiscard]] virtual bool wait(int64_t nanos, ReceiveCallback& on_receive) = 0;
 };
 
 class EpollDriver final : public SocketDriver {
@@ -57,18 +57,18 @@ class EpollDriver final : public SocketDriver {
     return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
            static_cast<ssize_t>(request.size());
   }
-  bool wait(int64_t nanos, Hear& read_response) override {
+  bool wait(int64_t nanos, ReceiveCallback& on_receive) override {
     std::array<epoll_event, 128> events;
     const timespec timeout{0, nanos};
     const int count = epoll_pwait2(epoll_fd_, events.data(), events.size(), &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       const size_t client = events[static_cast<size_t>(at)].data.u64;
-      std::array<char, kAnswerBytes> bytes;
+      std::array<char, kReceiveBufferBytes> bytes;
       const ssize_t size = recv(descriptors_[client], bytes.data(), bytes.size(), 0);
       if (size <= 0) {
         return false;
       }
-      read_response(client, {bytes.data(), static_cast<size_t>(size)});
+      on_receive(client, {bytes.data(), static_cast<size_t>(size)});
     }
     return is_registered_;
   }
@@ -101,7 +101,7 @@ class UringDriver final : public SocketDriver {
     options.flags = IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN | IORING_SETUP_CQSIZE;
     options.cq_entries =
         static_cast<unsigned>(std::clamp<size_t>(std::bit_ceil(clients_.size() * 2), 512, 32'768));
-    is_open_ = io_uring_queue_init_params(kEntries, &ring_, &options) == 0;
+    is_open_ = io_uring_queue_init_params(kRingEntries, &ring_, &options) == 0;
     for (size_t n = 0; n < clients_.size() && is_open_; ++n) {
       receive(n);
     }
@@ -119,11 +119,11 @@ class UringDriver final : public SocketDriver {
     entry->user_data = kFailedSend;
     return true;
   }
-  bool wait(int64_t nanos, Hear& read_response) override {
+  bool wait(int64_t nanos, ReceiveCallback& on_receive) override {
     __kernel_timespec timeout{0, nanos};
     io_uring_cqe* first = nullptr;
     (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
-    std::array<io_uring_cqe*, kClientsPerHandler> completions;
+    std::array<io_uring_cqe*, kCompletionsPerWaitMax> completions;
     const unsigned count = io_uring_peek_batch_cqe(&ring_, completions.data(), completions.size());
     bool ok = true;
     for (unsigned at = 0; at < count && ok; ++at) {
@@ -131,7 +131,7 @@ class UringDriver final : public SocketDriver {
       const int size = completions[at]->res;
       ok = client != kFailedSend && size > 0;
       if (ok) {
-        read_response(client, {clients_[client].response.data(), static_cast<size_t>(size)});
+        on_receive(client, {clients_[client].response.data(), static_cast<size_t>(size)});
         receive(client);
       }
     }
@@ -140,16 +140,16 @@ class UringDriver final : public SocketDriver {
   }
 
  private:
-  static constexpr unsigned kEntries = 256;
+  static constexpr unsigned kRingEntries = 256;
   // The maximum number of responses that one wait() handles. A small limit lets the servers work on
   // one batch of requests while the load generator prepares the next.
-  static constexpr unsigned kClientsPerHandler = 32;
+  static constexpr unsigned kCompletionsPerWaitMax = 32;
   static constexpr uint64_t kFailedSend = UINT64_MAX;
 
   struct Client {
     int descriptor = -1;
     std::string request;  // a copy, because the kernel reads it after send() returns
-    std::array<char, kAnswerBytes> response;
+    std::array<char, kReceiveBufferBytes> response;
   };
 
   io_uring_sqe* next_sqe() {
@@ -162,7 +162,7 @@ class UringDriver final : public SocketDriver {
   }
   void receive(size_t client) {
     io_uring_sqe* const entry = next_sqe();
-    std::array<char, kAnswerBytes>& response = clients_[client].response;
+    std::array<char, kReceiveBufferBytes>& response = clients_[client].response;
     io_uring_prep_recv(entry, clients_[client].descriptor, response.data(), response.size(), 0);
     entry->ioprio |= IORING_RECVSEND_POLL_FIRST;  // wait first: no response is there yet
     entry->user_data = client;
@@ -191,7 +191,7 @@ class ClosedLoop {
         responses_(clients),
         sent_at_(clients),
         length_(length),
-        rate_(length.per_second) {
+        pacer_(length.per_second) {
     for (size_t n = 0; n < clients; ++n) {
       descriptors_.push_back(connect_to(ports[n % ports.size()]));
       require(descriptors_.back() >= 0, "a client cannot connect");
@@ -214,13 +214,13 @@ class ClosedLoop {
     for (size_t n = 0; n < responses_.size(); ++n) {
       schedule_next(n, started_at_);
     }
-    SocketDriver::Hear on_bytes = [this](size_t n, std::string_view bytes) {
+    SocketDriver::ReceiveCallback on_bytes = [this](size_t n, std::string_view bytes) {
       read_response(n, bytes);
     };
     while (true) {
-      const auto wait = rate_.send_due(std::chrono::milliseconds(500),
-                                       [this](size_t n, Time::time_point due) { send(n, due); });
-      if (result_.operations == sent_ && !(rate_.has_idle() && may_send(Time::now()))) {
+      const auto wait = pacer_.send_due(std::chrono::milliseconds(500),
+                                        [this](size_t n, Time::time_point due) { send(n, due); });
+      if (result_.operations == sent_ && !(pacer_.has_idle() && may_send(Time::now()))) {
         break;
       }
       require(driver_->wait(wait.count(), on_bytes), "a client has lost its connection");
@@ -238,7 +238,7 @@ class ClosedLoop {
 
   void schedule_next(size_t n, Time::time_point now) {
     if (length_.per_second > 0) {
-      rate_.add_idle(n);
+      pacer_.add_idle(n);
     } else {
       send(n, now);
     }
@@ -256,9 +256,9 @@ class ClosedLoop {
     std::string& response = responses_[n];
     response.append(bytes);
     switch (generator_.read_response(n, response)) {
-      case LoadGenerator::ResponseParseStatus::kPart: return;
-      case LoadGenerator::ResponseParseStatus::kWhole: break;
-      case LoadGenerator::ResponseParseStatus::kWrong:
+      case LoadGenerator::ResponseParseStatus::kIncomplete: return;
+      case LoadGenerator::ResponseParseStatus::kComplete: break;
+      case LoadGenerator::ResponseParseStatus::kError:
         fail("a client got an unexpected response: " + response);
     }
     response.clear();
@@ -274,7 +274,7 @@ class ClosedLoop {
   std::vector<Time::time_point> sent_at_;
   std::unique_ptr<SocketDriver> driver_;
   const RunLength length_;
-  FixedRatePacer rate_;
+  FixedRatePacer pacer_;
   Time::time_point started_at_;
   Time::time_point last_response_at_;
   uint64_t sent_ = 0;

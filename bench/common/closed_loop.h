@@ -21,9 +21,9 @@ namespace quorate::bench {
 class LoadGenerator {
  public:
   enum class ResponseParseStatus : uint8_t {
-    kPart,   // the response is incomplete
-    kWhole,  // the request succeeded
-    kWrong,  // an error or an invalid response
+    kIncomplete,  // the response is incomplete
+    kComplete,    // the request succeeded
+    kError,       // an error or an invalid response
   };
   virtual ~LoadGenerator() = default;
   // Called at the start of each run, which uses new connections.
@@ -31,7 +31,7 @@ class LoadGenerator {
   // Returns the next request of `client`. The bytes are valid until the next call.
   [[nodiscard]] virtual std::string_view next(size_t client) = 0;
   // Checks the response to the request of `client`. `response` has all bytes received since that
-  // request. If the result is kPart (incomplete), this is called again when more bytes have
+  // request. If the result is kIncomplete (incomplete), this is called again when more bytes have
   // arrived.
   [[nodiscard]] virtual ResponseParseStatus read_response(size_t client,
                                                           std::string_view response) = 0;

@@ -64,22 +64,23 @@ class GrpcChannel {
  public:
   // Starts a gRPC call. Returns the bytes to send, which are valid until the next call().
   std::string_view call(const std::string& method, const std::string& message) {
-    sent_ = std::exchange(pending_acks_, {});
+    request_bytes_ = std::exchange(pending_acks_, {});
     if (stream_id_ == 1) {
-      sent_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
-              frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
+      request_bytes_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
+                       frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
     }
     // In HPACK's static table, 0x83 stands for ":method: POST" and 0x86 for ":scheme: http".
     std::string headers = "\x83\x86" + header(":path", method);
     headers += header(":authority", "etcd");
     headers += header("content-type", "application/grpc");
     headers += header("te", "trailers");
-    sent_ += frame(kHeaders, kEndHeaders, stream_id_, headers);
-    sent_ += frame(kData, kEndStream, stream_id_, '\0' + big_endian(message.size()) + message);
+    request_bytes_ += frame(kHeaders, kEndHeaders, stream_id_, headers);
+    request_bytes_ +=
+        frame(kData, kEndStream, stream_id_, '\0' + big_endian(message.size()) + message);
     stream_id_ += 2;
     method_ = method;
     data_.clear();
-    return sent_;
+    return request_bytes_;
   }
 
   // Parses the response. `received` has all bytes received since call(). Returns the protobuf
@@ -88,25 +89,26 @@ class GrpcChannel {
   std::optional<std::string> read_response(std::string_view received) {
     unparsed_ += received.substr(std::exchange(consumed_, received.size()));
     bool has_ended = false;
-    while (unparsed_.size() >= kFrameBytes && unparsed_.size() >= kFrameBytes + payload_size()) {
-      has_ended =
-          handle_frame(unparsed_[3], unparsed_[4], unparsed_.substr(kFrameBytes, payload_size())) ||
-          has_ended;
-      unparsed_.erase(0, kFrameBytes + payload_size());
+    while (unparsed_.size() >= kFrameHeaderBytes &&
+           unparsed_.size() >= kFrameHeaderBytes + payload_size()) {
+      has_ended = handle_frame(unparsed_[3], unparsed_[4],
+                               unparsed_.substr(kFrameHeaderBytes, payload_size())) ||
+                  has_ended;
+      unparsed_.erase(0, kFrameHeaderBytes + payload_size());
     }
     if (!has_ended) {
       return std::nullopt;
     }
     consumed_ = 0;
-    if (data_.size() < kPrefixBytes) {
+    if (data_.size() < kMessagePrefixBytes) {
       fail("etcd has refused " + method_);
     }
-    return data_.substr(kPrefixBytes);
+    return data_.substr(kMessagePrefixBytes);
   }
 
  private:
-  static constexpr size_t kFrameBytes = 9;
-  static constexpr size_t kPrefixBytes = 5;
+  static constexpr size_t kFrameHeaderBytes = 9;
+  static constexpr size_t kMessagePrefixBytes = 5;
   static constexpr char kData = 0, kHeaders = 1, kReset = 3, kSettings = 4, kPing = 6, kGoAway = 7,
                         kWindowUpdate = 8;
   static constexpr char kEndStream = 1, kAck = 1, kEndHeaders = 4;
@@ -150,7 +152,7 @@ class GrpcChannel {
   uint32_t stream_id_ = 1;
   std::vector<std::string> hpack_table_;
   std::string method_;
-  std::string sent_;
+  std::string request_bytes_;
   std::string
       pending_acks_;  // acknowledgements of SETTINGS and PING frames, sent with the next call
   std::string unparsed_;
@@ -161,27 +163,27 @@ class GrpcChannel {
 class GrpcLoadGenerator final : public LoadGenerator {
  public:
   using Call = std::pair<std::string, std::string>;  // the method and the message
-  using Make = std::function<Call(size_t client)>;
-  using Take = std::function<void(size_t client, const std::string& message)>;
+  using RequestFactory = std::function<Call(size_t client)>;
+  using ResponseHandler = std::function<void(size_t client, const std::string& message)>;
 
-  GrpcLoadGenerator(Make make_request, Take on_response)
-      : make_(std::move(make_request)), take_(std::move(on_response)) {}
+  GrpcLoadGenerator(RequestFactory make_request, ResponseHandler on_response)
+      : make_request_(std::move(make_request)), on_response_(std::move(on_response)) {}
   void on_connect(size_t clients) override { channels_.assign(clients, {}); }
   std::string_view next(size_t client) override {
-    const auto [method, message] = make_(client);
+    const auto [method, message] = make_request_(client);
     return channels_[client].call(method, message);
   }
   ResponseParseStatus read_response(size_t client, std::string_view received) override {
     const std::optional<std::string> message = channels_[client].read_response(received);
     if (message) {
-      take_(client, *message);
+      on_response_(client, *message);
     }
-    return message ? ResponseParseStatus::kWhole : ResponseParseStatus::kPart;
+    return message ? ResponseParseStatus::kComplete : ResponseParseStatus::kIncomplete;
   }
 
  private:
-  const Make make_;
-  const Take take_;
+  const RequestFactory make_request_;
+  const ResponseHandler on_response_;
   std::vector<GrpcChannel> channels_;
 };
 

@@ -11,9 +11,9 @@
 namespace quorate::bench {
 namespace {
 
-constexpr std::string_view kLength = "Content-Length: ";
+constexpr std::string_view kContentLength = "Content-Length: ";
 constexpr std::string_view kHeadEnd = "\r\n\r\n";
-constexpr std::string_view kGood = "HTTP/1.1 200";
+constexpr std::string_view kOkStatusLine = "HTTP/1.1 200";
 
 // Returns the complete response, or "" if the connection failed.
 std::string http_exchange(uint16_t port, const std::string& request) {
@@ -41,12 +41,12 @@ std::string http_request(std::string_view method, std::string_view path, std::st
 
 size_t http_response_size(std::string_view received) {
   const size_t end = received.find(kHeadEnd);
-  const size_t length = received.substr(0, end).find(kLength);
+  const size_t length = received.substr(0, end).find(kContentLength);
   if (end == std::string_view::npos || length == std::string_view::npos) {
     return 0;
   }
-  const size_t size =
-      end + kHeadEnd.size() + std::strtoul(received.data() + length + kLength.size(), nullptr, 10);
+  const size_t size = end + kHeadEnd.size() +
+                      std::strtoul(received.data() + length + kContentLength.size(), nullptr, 10);
   return received.size() >= size ? size : 0;
 }
 
@@ -56,7 +56,7 @@ std::string_view http_body(std::string_view response) {
 
 std::string http_call(uint16_t port, const std::string& request) {
   const std::string response = http_exchange(port, request);
-  if (!response.starts_with(kGood)) {
+  if (!response.starts_with(kOkStatusLine)) {
     fail(request.substr(0, request.find('\r')) + " got the response " + response);
   }
   return std::string(http_body(response));
@@ -67,7 +67,7 @@ std::string http_retry(const std::vector<uint16_t>& ports, const std::string& re
   size_t attempt = 0;
   wait_for(request.substr(0, request.find('\r')), [&] {
     response = http_exchange(ports[attempt++ % ports.size()], request);
-    return response.starts_with(kGood);
+    return response.starts_with(kOkStatusLine);
   });
   return std::string(http_body(response));
 }
@@ -81,9 +81,10 @@ uint64_t json_number(const std::string& json, const std::string& field) {
 LoadGenerator::ResponseParseStatus HttpLoadGenerator::read_response(size_t,
                                                                     std::string_view response) {
   if (http_response_size(response) == 0) {
-    return ResponseParseStatus::kPart;
+    return ResponseParseStatus::kIncomplete;
   }
-  return response.starts_with(kGood) ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
+  return response.starts_with(kOkStatusLine) ? ResponseParseStatus::kComplete
+                                             : ResponseParseStatus::kError;
 }
 
 }  // namespace quorate::bench

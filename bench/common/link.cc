@@ -108,11 +108,11 @@ std::string encode_command(const Words& words) {
 }
 
 // Returns the size in bytes of the first RESP reply in `received`, or 0 if the reply is incomplete.
-// `left` counts the values still to be skipped. Each array adds its length to `left`, so nested
-// arrays need no recursion.
+// `remaining_values` counts the values still to be skipped. Each array adds its length to
+// `remaining_values`, so nested arrays need no recursion.
 size_t resp_response_size(std::string_view received) {
   size_t at = 0;
-  for (int64_t left = 1; left > 0; --left) {
+  for (int64_t remaining_values = 1; remaining_values > 0; --remaining_values) {
     const size_t end = received.find("\r\n", at);
     if (end == std::string_view::npos) {
       return 0;
@@ -124,7 +124,7 @@ size_t resp_response_size(std::string_view received) {
     if (kind == '$' && count >= 0) {
       at += static_cast<size_t>(count) + 2;
     } else if (kind == '*') {
-      left += std::max<int64_t>(count, 0);
+      remaining_values += std::max<int64_t>(count, 0);
     }
     if (at > received.size()) {
       return 0;
@@ -168,7 +168,7 @@ uint64_t RedisClient::call_for_number(const Words& words) {
 
 uint64_t RedisClient::call_pipelined(uint64_t count,
                                      const std::function<Words(uint64_t number)>& command,
-                                     std::string_view response) {
+                                     std::string_view expected_prefix) {
   constexpr size_t kPipelineBytes = 128 * 1024;
   uint64_t matching = 0;
   for (uint64_t sent = 0, received = 0; received < count;) {
@@ -178,7 +178,7 @@ uint64_t RedisClient::call_pipelined(uint64_t count,
     }
     send(commands);
     for (; received < sent; ++received) {
-      if (read_response().starts_with(response)) {
+      if (read_response().starts_with(expected_prefix)) {
         ++matching;
       }
     }

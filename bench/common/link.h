@@ -57,9 +57,9 @@ class RedisClient {
   [[nodiscard]] std::string try_call(const Words& words);
   [[nodiscard]] uint64_t call_for_number(const Words& words);
   // Sends command(0) to command(count - 1), pipelined. Returns how many of the responses began with
-  // `response`.
+  // `expected_prefix`.
   uint64_t call_pipelined(uint64_t count, const std::function<Words(uint64_t number)>& command,
-                          std::string_view response = {});
+                          std::string_view expected_prefix = {});
   [[nodiscard]] int descriptor() const { return descriptor_; }
 
  private:

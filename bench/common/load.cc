@@ -80,7 +80,7 @@ InProcessHost::InProcessHost(const HostOptions& options) : loop(os::Loop::Option
       value_or_fail(node::Node::open({clock, loop, *disk, *net, registry}, node_options(options)));
   if (options.runs_placement) {
     node::PlacementOptions placement_options;
-    placement_options.self = {address_of(options, options.id), "", ""};
+    placement_options.advertised_addresses = {address_of(options, options.id), "", ""};
     placement = std::make_unique<node::PlacementDriver>(*node, clock, loop, placement_options);
   }
   for (uint32_t n = 1; n <= options.seed_nodes; ++n) {
@@ -127,14 +127,15 @@ bool InProcessHost::run_until(const std::function<bool()>& condition, Duration l
   return true;
 }
 
-void InProcessHost::await(std::string_view description, const std::function<bool()>& condition) {
+void InProcessHost::wait_until_or_fail(std::string_view description,
+                                       const std::function<bool()>& condition) {
   require(run_until(condition, Duration::seconds(kTimeoutSeconds)),
           "timed out waiting for " + std::string(description));
 }
 
-bool InProcessHost::leads_all() {
+bool InProcessHost::leads_all_groups() {
   // Until the cluster has been created, no node has any groups.
-  bool leads_all_groups =
+  bool is_leader_of_all =
       !node->bootstrapper().is_pending() && node->group_ids().size() >= node->groups();
   for (const GroupId id : node->group_ids()) {
     node::Group* const group = node->group(id);
@@ -143,10 +144,10 @@ bool InProcessHost::leads_all() {
     if (id == meta::kMetaGroup && !is_voter) {
       continue;  // the meta group has few voters; this node is a learner and cannot lead it
     }
-    leads_all_groups =
-        leads_all_groups && group->is_leader() && group->applied() >= group->raft().last_index();
+    is_leader_of_all =
+        is_leader_of_all && group->is_leader() && group->applied() >= group->raft().last_index();
   }
-  return leads_all_groups;
+  return is_leader_of_all;
 }
 
 void NodeProcess::start() { process_.emplace(arguments_of(options_), ""); }
@@ -187,7 +188,7 @@ class InProcessClients {
         options_(options),
         value_(options.value_bytes, 'v'),
         prng_(7),
-        last_(options.clients) {}
+        last_keys_(options.clients) {}
 
   void start() {
     for (uint32_t i = 0; i < options_.clients; ++i) {
@@ -199,7 +200,7 @@ class InProcessClients {
   [[nodiscard]] bool is_idle() const { return in_flight_ == 0; }
   [[nodiscard]] WorkloadEvidence verify_last_keys() const {
     std::vector<StoredKey> keys;
-    for (const auto& [group, number] : last_) {
+    for (const auto& [group, number] : last_keys_) {
       keys.push_back({group, {}});
       make_key(keys.back().key, number);
     }
@@ -223,13 +224,13 @@ class InProcessClients {
     } else {
       make_batch(first);
     }
-    if (options_.by_slot && options_.batch == 1) {
+    if (options_.route_by_slot && options_.batch == 1) {
       command.group = host_.node->group_of_slot(slot_of(key_));
     } else {
       command.group = GroupId(1 + client % host_.node->groups());
     }
     command.body = body_;
-    last_[client] = {command.group, first};
+    last_keys_[client] = {command.group, first};
     ++in_flight_;
     const Instant started_at = host_.clock.now();
     host_.node->propose(command,
@@ -240,7 +241,7 @@ class InProcessClients {
                           if (measuring_) {
                             result.latency.record(host_.clock.now() - started_at);
                             ++result.requests;
-                            result.items += options_.batch;
+                            result.keys_written += options_.batch;
                           }
                           if (!stopping_) {
                             send(client);
@@ -270,7 +271,7 @@ class InProcessClients {
   const LoadOptions options_;
   const std::string value_;
   Prng prng_;
-  std::vector<std::pair<GroupId, uint64_t>> last_;  // the last key of each client
+  std::vector<std::pair<GroupId, uint64_t>> last_keys_;  // the last key of each client
   std::string key_;
   std::string body_;
   std::vector<std::string> keys_;
@@ -291,7 +292,7 @@ std::string LoadResult::summary() const {
   const auto micros = [this](uint32_t ppm) {
     return rounded(static_cast<double>(latency.quantile(ppm)) / 1000.0, 0);
   };
-  const auto count = static_cast<double>(items);
+  const auto count = static_cast<double>(keys_written);
   return "p50 " + micros(500'000) + " p99 " + micros(990'000) + " p99.9 " + micros(999'000) +
          " us; cpu " + rounded(cpu_seconds * 1e6 / count, 2) + " s per million; syncs " +
          rounded(static_cast<double>(syncs) / count, 4) + " per op";
@@ -324,7 +325,7 @@ WorkloadEvidence verify_keys(InProcessHost& host, const std::vector<StoredKey>& 
           ++completed;
         });
   }
-  host.await("the keys to be read", [&] { return completed == keys.size(); });
+  host.wait_until_or_fail("the keys to be read", [&] { return completed == keys.size(); });
   return {"keys read back", found, keys.size()};
 }
 
@@ -335,17 +336,17 @@ LoadResult run_load(LeaderHostedCluster& cluster, const LoadOptions& options, Du
   host.run_for(duration / 5);
   clients.set_measuring(true);
   const Instant started_at = host.clock.now();
-  const double cpu = cluster.cpu_seconds();
+  const double cpu_before = cluster.cpu_seconds();
   const uint64_t syncs = host.node->storage().wal().stats().syncs;
   host.run_for(duration);
-  host.await("a response", [&clients] { return clients.result.requests > 0; });
+  host.wait_until_or_fail("a response", [&clients] { return clients.result.requests > 0; });
   clients.set_measuring(false);
   LoadResult result = clients.result;
   result.seconds = static_cast<double>((host.clock.now() - started_at).micros()) / 1e6;
-  result.cpu_seconds = cluster.cpu_seconds() - cpu;
+  result.cpu_seconds = cluster.cpu_seconds() - cpu_before;
   result.syncs = host.node->storage().wal().stats().syncs - syncs;
   clients.stop();
-  host.await("the last responses", [&clients] { return clients.is_idle(); });
+  host.wait_until_or_fail("the last responses", [&clients] { return clients.is_idle(); });
   result.evidence = clients.verify_last_keys();
   return result;
 }
@@ -363,7 +364,8 @@ LeaderHostedCluster::LeaderHostedCluster(const HostOptions& options, uint32_t me
   node_options.id = 1;
   node_options.priority = 10;
   host_ = std::make_unique<InProcessHost>(node_options);
-  host_->await("the load-generating node to become leader", [this] { return host_->leads_all(); });
+  host_->wait_until_or_fail("the load-generating node to become leader",
+                            [this] { return host_->leads_all_groups(); });
   // A new node preallocates spare WAL segments in the background. Wait until it has finished, so
   // that this disk traffic does not affect the results.
   (void)host_->run_until(

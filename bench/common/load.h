@@ -62,9 +62,9 @@ class InProcessHost {
   // become true within `limit`.
   [[nodiscard]] bool run_until(const std::function<bool()>& condition, Duration limit);
   // Like run_until(), but fails the run after kTimeoutSeconds.
-  void await(std::string_view description, const std::function<bool()>& condition);
+  void wait_until_or_fail(std::string_view description, const std::function<bool()>& condition);
   // True if this node leads every group, and has applied its log.
-  [[nodiscard]] bool leads_all();
+  [[nodiscard]] bool leads_all_groups();
 
   os::Loop loop;
   os::Clock clock;
@@ -97,13 +97,13 @@ class NodeProcess {
 struct LoadOptions {
   uint32_t clients = 1;  // number of clients; each has one request in flight
   size_t value_bytes = 256;
-  uint32_t batch = 1;       // keys per request; 1 sends a Put, more send a PutMany
-  uint32_t keys = 100'000;  // number of distinct keys, which are chosen uniformly
-  bool by_slot = true;      // route by the key's hash slot; false: one fixed group per client
+  uint32_t batch = 1;         // keys per request; 1 sends a Put, more send a PutMany
+  uint32_t keys = 100'000;    // number of distinct keys, which are chosen uniformly
+  bool route_by_slot = true;  // route by the key's hash slot; false: one fixed group per client
 };
 
 struct LoadResult {
-  uint64_t items = 0;  // keys written by acknowledged requests
+  uint64_t keys_written = 0;  // keys written by acknowledged requests
   uint64_t requests = 0;
   double seconds = 0;
   double cpu_seconds = 0;                    // all processes of the cluster, including the load
@@ -111,7 +111,7 @@ struct LoadResult {
   Histogram latency;                         // ns per request
   std::optional<WorkloadEvidence> evidence;  // the result of reading keys back; set by run_load()
 
-  [[nodiscard]] double per_second() const { return static_cast<double>(items) / seconds; }
+  [[nodiscard]] double per_second() const { return static_cast<double>(keys_written) / seconds; }
   // Returns a text with the latency (p50, p99 and p99.9 in microseconds), the CPU seconds per
   // million items, and the syncs per item.
   [[nodiscard]] std::string summary() const;

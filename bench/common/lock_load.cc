@@ -20,7 +20,7 @@ namespace {
 
 constexpr int kWaitMillis = 30'000;
 constexpr int kLeaseMillis = 60'000;
-constexpr int kWaitTurnMillis = 5;
+constexpr int kPollTimeoutMillis = 5;
 constexpr int kEventsMax = 128;
 constexpr auto kReconnectPause = std::chrono::milliseconds(20);
 
@@ -41,7 +41,7 @@ struct LockedResource {
 
 struct LockClient {
   int descriptor = -1;
-  size_t port = 0;  // index into the ports
+  size_t port_index = 0;  // index into the ports
   uint32_t number = 0;
   uint64_t incarnation = 0;  // part of the owner's name; incremented to continue as a new owner
   bool releasing = false;
@@ -53,13 +53,13 @@ struct LockClient {
   std::string received = {};
 };
 
-// A scheduled release: worker `number` releases its lock at the time `until`. The release is
+// A scheduled release: worker `number` releases its lock at the time `release_at`. The release is
 // skipped if `incarnation` no longer equals LockClient::incarnation, which grows whenever the
 // worker takes a new owner name.
 struct ScheduledRelease {
   uint32_t number;
   uint64_t incarnation;
-  Time::time_point until;
+  Time::time_point release_at;
 };
 
 class LockLoad {
@@ -69,7 +69,7 @@ class LockLoad {
     for (uint32_t number = 0; number < options.clients; ++number) {
       LockClient worker;
       worker.number = number;
-      worker.port = number % options.ports.size();
+      worker.port_index = number % options.ports.size();
       workers_.push_back(std::move(worker));
       disconnected_.push_back(number);
     }
@@ -113,11 +113,11 @@ class LockLoad {
   void poll_once() {
     reconnect_all();
     std::array<epoll_event, kEventsMax> events;
-    const auto wait = rate_.send_due(std::chrono::milliseconds(kWaitTurnMillis),
-                                     [this](size_t number, Time::time_point due) {
-                                       send_acquire(workers_[number]);
-                                       workers_[number].sent_at = due;
-                                     });
+    const auto wait = pacer_.send_due(std::chrono::milliseconds(kPollTimeoutMillis),
+                                      [this](size_t number, Time::time_point due) {
+                                        send_acquire(workers_[number]);
+                                        workers_[number].sent_at = due;
+                                      });
     const timespec timeout{0, wait.count()};
     const int count = epoll_pwait2(epoll_fd_, events.data(), kEventsMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
@@ -134,7 +134,7 @@ class LockLoad {
   // conflicting grants would never overlap, and could not be detected.
   void release_due_locks() {
     const Time::time_point now = Time::now();
-    while (!scheduled_releases_.empty() && scheduled_releases_.front().until <= now) {
+    while (!scheduled_releases_.empty() && scheduled_releases_.front().release_at <= now) {
       const ScheduledRelease scheduled = scheduled_releases_.front();
       scheduled_releases_.pop_front();
       LockClient& worker = workers_[scheduled.number];
@@ -149,15 +149,15 @@ class LockLoad {
     disconnected.swap(disconnected_);
     for (const uint32_t number : disconnected) {
       if (Time::now() >= workers_[number].reconnect_at) {
-        begin(workers_[number]);
+        connect_and_acquire(workers_[number]);
       } else {
         disconnected_.push_back(number);
       }
     }
   }
 
-  void begin(LockClient& worker) {
-    worker.descriptor = connect_to(options_.ports[worker.port]);
+  void connect_and_acquire(LockClient& worker) {
+    worker.descriptor = connect_to(options_.ports[worker.port_index]);
     if (worker.descriptor < 0) {
       require_fault_injected("a client cannot connect");
       switch_port(worker);
@@ -172,7 +172,7 @@ class LockLoad {
     acquire(worker);
   }
   void switch_port(LockClient& worker) {
-    worker.port = (worker.port + 1) % options_.ports.size();
+    worker.port_index = (worker.port_index + 1) % options_.ports.size();
     worker.reconnect_at = Time::now() + kReconnectPause;
     disconnected_.push_back(worker.number);
   }
@@ -203,7 +203,7 @@ class LockLoad {
 
   void acquire(LockClient& worker) {
     if (options_.per_second > 0) {
-      rate_.add_idle(worker.number);
+      pacer_.add_idle(worker.number);
     } else {
       send_acquire(worker);
     }
@@ -276,13 +276,13 @@ class LockLoad {
       return;
     }
     ++result_.operations;
-    result_.operation.record(latency);
+    result_.operation_latency.record(latency);
     if (worker.releasing) {
-      result_.release.record(latency);
+      result_.release_latency.record(latency);
       acquire(worker);
       return;
     }
-    result_.acquire.record(latency);
+    result_.acquire_latency.record(latency);
     record_grant(worker, now);
     scheduled_releases_.push_back({worker.number, worker.incarnation, now + hold_time_});
   }
@@ -308,7 +308,7 @@ class LockLoad {
     last_grant_ = now;
     if (resource.released_at >
         worker.sent_at) {  // the worker was already waiting at the last release
-      result_.handoff.record(nanos_between(resource.released_at, now));
+      result_.handoff_latency.record(nanos_between(resource.released_at, now));
     }
   }
   void record_release(LockClient& worker) {
@@ -321,7 +321,7 @@ class LockLoad {
 
   const LockLoadOptions options_;
   const Time::duration hold_time_ = std::chrono::milliseconds(options_.hold_ms);
-  FixedRatePacer rate_{options_.per_second / 2};  // paces the acquires, half of all operations
+  FixedRatePacer pacer_{options_.per_second / 2};  // paces the acquires, half of all operations
   Prng prng_;
   std::vector<LockedResource> resources_;
   std::vector<LockClient> workers_;
@@ -344,23 +344,27 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   const std::string number = std::to_string(run);
   RedisClient left(ports[run % 3]);
   RedisClient right(ports[(run + 1) % 3]);
-  const std::string a = "dead-a-" + number;
-  const std::string b = "dead-b-" + number;
-  const std::string x = "dead-x-" + number;
-  const std::string y = "dead-y-" + number;
+  const std::string left_owner = "dead-a-" + number;
+  const std::string right_owner = "dead-b-" + number;
+  const std::string left_lock = "dead-x-" + number;
+  const std::string right_lock = "dead-y-" + number;
   const bool both_acquired =
-      left.try_call({"LOCK.ACQUIRE", x, "EXCLUSIVE", a})[0] == ':' &&
-      right.try_call({"LOCK.ACQUIRE", y, "EXCLUSIVE", b, "DOMAIN", domain})[0] == ':';
-  left.send(encode_command({"LOCK.ACQUIRE", y, "EXCLUSIVE", a, "WAIT", "20000", "DOMAIN", domain}));
+      left.try_call({"LOCK.ACQUIRE", left_lock, "EXCLUSIVE", left_owner})[0] == ':' &&
+      right.try_call({"LOCK.ACQUIRE", right_lock, "EXCLUSIVE", right_owner, "DOMAIN", domain})[0] ==
+          ':';
+  left.send(encode_command(
+      {"LOCK.ACQUIRE", right_lock, "EXCLUSIVE", left_owner, "WAIT", "20000", "DOMAIN", domain}));
   usleep(20'000);
   const Time::time_point started_at = Time::now();
-  right.send(encode_command({"LOCK.ACQUIRE", x, "EXCLUSIVE", b, "WAIT", "20000"}));
-  std::array<pollfd, 2> wait = {{{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
-  require(poll(wait.data(), wait.size(), kTimeoutSeconds * 1'000) > 0,
+  right.send(
+      encode_command({"LOCK.ACQUIRE", left_lock, "EXCLUSIVE", right_owner, "WAIT", "20000"}));
+  std::array<pollfd, 2> poll_fds = {
+      {{left.descriptor(), POLLIN, 0}, {right.descriptor(), POLLIN, 0}}};
+  require(poll(poll_fds.data(), poll_fds.size(), kTimeoutSeconds * 1'000) > 0,
           "both deadlocked clients timed out waiting for a response");
-  const bool left_first = wait[0].revents != 0;
+  const bool left_first = poll_fds[0].revents != 0;
   RedisClient& victim = left_first ? left : right;
-  const std::string& owner = left_first ? a : b;
+  const std::string& owner = left_first ? left_owner : right_owner;
   const bool found = victim.try_receive().starts_with("-DEADLOCK");
   const double elapsed_ms = micros_since(started_at) / 1e3;
   (void)victim.try_call({"LOCK.CLOSE", owner});

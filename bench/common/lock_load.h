@@ -37,11 +37,12 @@ struct LockLoadResult {
   uint64_t operations = 0;  // completed acquires and releases
   uint64_t grants = 0;
   double seconds = 0;
-  double longest_gap_ms = 0;  // the longest time between two consecutive grants
-  Histogram operation;        // latency of acquires and releases together, in nanoseconds
-  Histogram acquire;
-  Histogram release;
-  Histogram handoff;  // nanoseconds from sending a release until a waiting client has the lock
+  double longest_gap_ms = 0;    // the longest time between two consecutive grants
+  Histogram operation_latency;  // latency of acquires and releases together, in nanoseconds
+  Histogram acquire_latency;
+  Histogram release_latency;
+  Histogram
+      handoff_latency;  // nanoseconds from sending a release until a waiting client has the lock
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 

@@ -113,10 +113,10 @@ void LatencyProxy::read_from(ProxyDirection& direction) {
     return;
   }
   direction.has_ended = size <= 0;
-  const auto per_mille =
+  const auto delay_per_mille =
       500 + prng_.between(0, 50) + (prng_.bernoulli(delayed_ppm_, 1'000'000) ? 2'000 : 0);
   direction.in_transit.emplace_back(
-      Time::now() + round_trip_ * per_mille / 1'000,
+      Time::now() + round_trip_ * delay_per_mille / 1'000,
       buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));
 }
 
@@ -145,20 +145,20 @@ namespace {
 // groups per second and node. A benchmark must wait until balancing has ended. Otherwise the node
 // that it connects to could lose its leadership, and the benchmark would measure forwarded
 // requests.
-constexpr auto kBalanceBegins = std::chrono::milliseconds(3'500);
+constexpr auto kBalanceStartDelay = std::chrono::milliseconds(3'500);
 constexpr auto kLeaderPollInterval = std::chrono::milliseconds(250);
 constexpr int kStablePolls = 5;
 constexpr int kPollsMax = 60;
 
 constexpr int kBrokerNodes = 3;
-constexpr auto kBrokerPause = std::chrono::milliseconds(200);
+constexpr auto kBrokerPollInterval = std::chrono::milliseconds(200);
 constexpr const char* kRabbitScripts = "/usr/lib/rabbitmq/bin";
 
 std::string rabbit_node_name(int node) { return "bench" + std::to_string(node) + "@localhost"; }
 
 }  // namespace
 
-ChildProcess::ChildProcess(std::vector<std::string> words, const std::string& log) {
+ChildProcess::ChildProcess(std::vector<std::string> argv, const std::string& log) {
   system::Descriptor log_file;
   system::ProcessOptions options;
   if (!log.empty()) {
@@ -167,7 +167,7 @@ ChildProcess::ChildProcess(std::vector<std::string> words, const std::string& lo
     ASSERT(log_file.is_open(), "cannot open a log file");
     options.output = options.error_output = log_file.get();
   }
-  Result<system::Subprocess> process = system::Subprocess::spawn({std::move(words)}, options);
+  Result<system::Subprocess> process = system::Subprocess::spawn({std::move(argv)}, options);
   ASSERT(process.ok(), "cannot start a process");
   process_ = std::move(*process);
 }
@@ -301,7 +301,7 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
                            std::vector<std::string> flags, LatencyProxy* proxy)
     : StoreUnderTest(nodes),
       directory_(directory),
-      program_(arguments.server.empty() ? quorate_program() : arguments.server),
+      program_(arguments.server_program.empty() ? quorate_program() : arguments.server_program),
       is_smoke_test_(arguments.smoke_test),
       proxy_(proxy),
       flags_(std::move(flags)) {
@@ -341,17 +341,17 @@ void QuorateStore::launch_node(uint16_t port) {
     members += id_of(member) + "=" + advertised(member);
   }
   const std::string node_directory = directory_ + "/" + id_of(port);
-  Words words = {program_,           "server",
-                 "--node",           id_of(port),
-                 "--data",           node_directory,
-                 "--resp-listen",    address(port),
-                 "--http-listen",    address(http_port_of(port)),
-                 "--raft-listen",    address(port + 200),
-                 "--raft-advertise", advertised(port),
-                 "--cluster-nodes",  members};
-  words.insert(words.end(), flags_.begin(), flags_.end());
+  Words argv = {program_,           "server",
+                "--node",           id_of(port),
+                "--data",           node_directory,
+                "--resp-listen",    address(port),
+                "--http-listen",    address(http_port_of(port)),
+                "--raft-listen",    address(port + 200),
+                "--raft-advertise", advertised(port),
+                "--cluster-nodes",  members};
+  argv.insert(argv.end(), flags_.begin(), flags_.end());
   processes_[index_of(port)] =
-      std::make_unique<ChildProcess>(std::move(words), node_directory + ".log");
+      std::make_unique<ChildProcess>(std::move(argv), node_directory + ".log");
 }
 
 void QuorateStore::destroy_node(uint16_t port) {
@@ -383,15 +383,16 @@ void QuorateStore::wait_for_balance() const {
     std::this_thread::sleep_for(std::chrono::seconds(is_smoke_test_ ? 0 : 1));
     return;
   }
-  std::this_thread::sleep_for(kBalanceBegins);
+  std::this_thread::sleep_for(kBalanceStartDelay);
   std::vector<uint16_t> leaders = leaders_by_slot();
   for (int stable_polls = 0, polls = 0; stable_polls < kStablePolls && polls < kPollsMax; ++polls) {
     std::this_thread::sleep_for(kLeaderPollInterval);
-    std::vector<uint16_t> now = leaders_by_slot();
-    const bool all_lead = std::ranges::all_of(
-        ports_, [&now](uint16_t port) { return std::ranges::count(now, port) > 0; });
-    stable_polls = now == leaders && all_lead ? stable_polls + 1 : 0;
-    leaders = std::move(now);
+    std::vector<uint16_t> current_leaders = leaders_by_slot();
+    const bool all_lead = std::ranges::all_of(ports_, [&current_leaders](uint16_t port) {
+      return std::ranges::count(current_leaders, port) > 0;
+    });
+    stable_polls = current_leaders == leaders && all_lead ? stable_polls + 1 : 0;
+    leaders = std::move(current_leaders);
   }
 }
 
@@ -417,17 +418,18 @@ uint16_t QuorateStore::leader_of_name(const std::string& name) const {
 }
 
 std::vector<uint16_t> QuorateStore::leaders_by_slot() const {
-  constexpr const char* kGroup = "\"slot_begin\":%u,\"slot_end\":%u,\"leader\":%u";
+  constexpr const char* kGroupStatusFormat = "\"slot_begin\":%u,\"slot_end\":%u,\"leader\":%u";
   std::vector<uint16_t> ports;
   wait_for("every group to have a leader", [&] {
     ports.assign(kSlots, 0);
-    const std::string status = get("/cluster/status");
+    const std::string status = http_get("/cluster/status");
     for (size_t at = status.find("\"slot_begin\""); at != std::string::npos;
          at = status.find("\"slot_begin\"", at + 1)) {
       unsigned begin = 0;
       unsigned end = 0;
       unsigned node = 0;
-      if (std::sscanf(status.substr(at, 80).c_str(), kGroup, &begin, &end, &node) == 3 &&
+      if (std::sscanf(status.substr(at, 80).c_str(), kGroupStatusFormat, &begin, &end, &node) ==
+              3 &&
           node > 0) {
         std::fill(ports.begin() + begin, ports.begin() + end, ports_[node - 1]);
       }
@@ -437,7 +439,7 @@ std::vector<uint16_t> QuorateStore::leaders_by_slot() const {
   return ports;
 }
 
-std::string QuorateStore::get(const std::string& path) const {
+std::string QuorateStore::http_get(const std::string& path) const {
   return http_retry(http_ports(), http_request("GET", path));
 }
 
@@ -476,7 +478,7 @@ void BrokerCluster::wait_until_ready(const QueueProtocolFactory& make_protocol,
                                      const char* name) const {
   for (const uint16_t port : ports_) {
     wait_for(name, [&make_protocol, port] {
-      std::this_thread::sleep_for(kBrokerPause);
+      std::this_thread::sleep_for(kBrokerPollInterval);
       const int descriptor = connect_to(port);
       const bool is_ready = descriptor >= 0 && make_protocol()->open(descriptor, {"ready", true});
       close(descriptor);

@@ -76,8 +76,8 @@ class LatencyProxy {
 // A child process. It is killed when this object is destroyed, or when this process dies.
 class ChildProcess {
  public:
-  // `words` is the argv. Output is appended to the file `log`, or is not redirected if `log` is "".
-  ChildProcess(std::vector<std::string> words, const std::string& log);
+  // `argv` is the argv. Output is appended to the file `log`, or is not redirected if `log` is "".
+  ChildProcess(std::vector<std::string> argv, const std::string& log);
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] double resident_mb() const;
   void signal(int number) const;
@@ -168,7 +168,7 @@ class QuorateStore final : public StoreUnderTest {
     return ports_[(index_of(port) + 1) % ports_.size()];
   }
   // Returns the body of the response to a GET, from any running node.
-  [[nodiscard]] std::string get(const std::string& path) const;
+  [[nodiscard]] std::string http_get(const std::string& path) const;
   [[nodiscard]] double metric(uint16_t port, const std::string& name) const;
 
  private:

@@ -22,14 +22,14 @@
 namespace quorate::bench {
 namespace {
 
-constexpr auto kTurnLongest = std::chrono::milliseconds(5);
-constexpr auto kRedialPause = std::chrono::milliseconds(20);
+constexpr auto kPollTimeoutMax = std::chrono::milliseconds(5);
+constexpr auto kReconnectDelay = std::chrono::milliseconds(20);
 // After this long without progress, undelivered messages count as lost.
 constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
 // If the response to an acknowledgement is lost, the benchmark waits this many lease periods. If
 // the message has not been redelivered by then, the acknowledgement is assumed to have succeeded.
-constexpr uint32_t kLeasesOfDoubt = 2;
-constexpr int kAnswersMax = 256;
+constexpr uint32_t kUnknownAckWaitLeases = 2;
+constexpr int kEpollEventsMax = 256;
 
 struct QueueClient {
   std::unique_ptr<QueueProtocol> protocol;
@@ -37,7 +37,7 @@ struct QueueClient {
   bool is_producer = false;
   uint32_t queue = 0;
   int descriptor = -1;
-  size_t port = 0;
+  size_t port_index = 0;
   std::deque<RequestKind> in_flight = {};  // requests in flight, in order
   MessageRange batch = {};                 // a producer's unconfirmed batch
   std::vector<ReceivedMessage> messages = {};
@@ -62,7 +62,7 @@ class QueueLoad {
       worker.number = number;
       worker.is_producer = number < options.producers;
       worker.queue = (worker.is_producer ? number : number - options.producers) % options.queues;
-      worker.port = worker.queue;
+      worker.port_index = worker.queue;
       workers_.push_back(std::move(worker));
       disconnected_.push_back(number);
     }
@@ -82,7 +82,7 @@ class QueueLoad {
       if (options_.inject_fault && !has_fault() && result_.acknowledged > 0 &&
           seconds_between(started_at_, Time::now()) >= options_.seconds / 4) {
         options_.inject_fault();
-        first_after_fault_ = messages_.size() + 1;
+        first_message_after_fault_ = messages_.size() + 1;
       }
     }
     result_.seconds = seconds_between(started_at_, std::max(last_progress_at_, started_at_));
@@ -108,32 +108,32 @@ class QueueLoad {
  private:
   // ---- scheduling -------------------------------------------------------------------------------
 
-  enum class Phase : uint8_t { kStock, kMeasure, kDrain };
+  enum class Phase : uint8_t { kFillBacklog, kMeasure, kDrain };
 
   // Enqueues the initial backlog (`backlog` messages) as fast as possible, while consumers are
   // idle.
   void fill_backlog() {
-    phase_ = Phase::kStock;
+    phase_ = Phase::kFillBacklog;
     last_progress_at_ = Time::now();
     while (messages_.size() < options_.backlog || is_sending()) {
       require(Time::now() - last_progress_at_ < kQueueTimeout, "no message is accepted");
       poll_once();
     }
     phase_ = Phase::kMeasure;
-    result_.enqueue = Histogram();
+    result_.enqueue_latency = Histogram();
   }
   [[nodiscard]] bool is_sending() const {
     return std::any_of(workers_.begin(), workers_.end(), [](const QueueClient& worker) {
       return worker.is_producer && worker.batch.first != 0;
     });
   }
-  [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
+  [[nodiscard]] bool has_fault() const { return first_message_after_fault_ != 0; }
   // Returns true once there is something to report: one acknowledged message or, with an injected
   // failure, the recovery of every queue. On a slow machine, this may take longer than the
   // configured duration.
   [[nodiscard]] bool has_results() const {
     if (options_.inject_fault) {
-      return recovered_.size() == options_.queues;
+      return recovered_queues_.size() == options_.queues;
     }
     return result_.acknowledged > 0;
   }
@@ -152,10 +152,11 @@ class QueueLoad {
       return false;
     }
     const auto idle_time = now - last_progress_at_;
-    const bool is_drained =
-        idle_time > kLeasesOfDoubt * std::chrono::seconds(options_.lease_seconds);
+    const bool has_redelivery_wait_ended =
+        idle_time > kUnknownAckWaitLeases * std::chrono::seconds(options_.lease_seconds);
     const bool all_done =
-        (outstanding_ == 0 || (is_drained && only_unknown_acks_left())) && !is_sending();
+        (outstanding_ == 0 || (has_redelivery_wait_ended && only_unknown_acks_left())) &&
+        !is_sending();
     return all_done || idle_time > kQueueTimeout;
   }
   [[nodiscard]] bool only_unknown_acks_left() const {
@@ -178,19 +179,19 @@ class QueueLoad {
     } else if (is_paced(worker)) {
       idle_[worker.is_producer ? 0 : 1].push_back(worker.number);
     } else {
-      begin(worker, Time::now());
+      start_request(worker, Time::now());
     }
   }
-  void begin(QueueClient& worker, Time::time_point due) {
+  void start_request(QueueClient& worker, Time::time_point due) {
     worker.due = due;
     if (!worker.is_producer) {
-      if (phase_ != Phase::kStock) {
-        send_request(worker, RequestKind::kTake);
+      if (phase_ != Phase::kFillBacklog) {
+        send_request(worker, RequestKind::kConsume);
       }
       return;
     }
-    const bool may_send =
-        phase_ == Phase::kStock ? messages_.size() < options_.backlog : phase_ == Phase::kMeasure;
+    const bool may_send = phase_ == Phase::kFillBacklog ? messages_.size() < options_.backlog
+                                                        : phase_ == Phase::kMeasure;
     if (may_send) {
       worker.batch = {messages_.size() + 1, options_.batch};  // message numbers start at 1
       messages_.resize(messages_.size() + options_.batch, TrackedMessage{.due = due});
@@ -208,7 +209,7 @@ class QueueLoad {
         QueueClient& worker = workers_[idle_[role].front()];
         idle_[role].pop_front();
         if (worker.descriptor >= 0 && worker.in_flight.empty()) {
-          begin(worker, next_due_[role]);
+          start_request(worker, next_due_[role]);
         }
       }
     }
@@ -224,9 +225,9 @@ class QueueLoad {
     } else if (phase_ == Phase::kDrain) {
       wake_idle();
     }
-    std::array<epoll_event, kAnswersMax> events;
+    std::array<epoll_event, kEpollEventsMax> events;
     const timespec timeout = timeout_until_due();
-    const int count = epoll_pwait2(epoll_fd_, events.data(), kAnswersMax, &timeout, nullptr);
+    const int count = epoll_pwait2(epoll_fd_, events.data(), kEpollEventsMax, &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
       QueueClient& worker = workers_[events[static_cast<size_t>(at)].data.u32];
       if (worker.descriptor >= 0) {
@@ -235,7 +236,7 @@ class QueueLoad {
     }
   }
   [[nodiscard]] timespec timeout_until_due() const {
-    Time::duration timeout = kTurnLongest;
+    Time::duration timeout = kPollTimeoutMax;
     for (size_t role = 0; role < idle_.size() && phase_ == Phase::kMeasure; ++role) {
       if (!idle_[role].empty()) {
         timeout = std::min(timeout, next_due_[role] - Time::now());
@@ -260,7 +261,7 @@ class QueueLoad {
         disconnected_.push_back(number);
         continue;
       }
-      worker.descriptor = connect_to(options_.ports[worker.port % options_.ports.size()]);
+      worker.descriptor = connect_to(options_.ports[worker.port_index % options_.ports.size()]);
       const std::string queue = queue_name_of(worker);
       const bool is_open =
           worker.descriptor >= 0 &&
@@ -279,8 +280,8 @@ class QueueLoad {
     }
   }
   void switch_port(QueueClient& worker) {
-    ++worker.port;
-    worker.retry_at = Time::now() + kRedialPause;
+    ++worker.port_index;
+    worker.retry_at = Time::now() + kReconnectDelay;
     disconnected_.push_back(worker.number);
   }
   void disconnect(QueueClient& worker) {
@@ -306,8 +307,8 @@ class QueueLoad {
     request_.clear();
     worker.in_flight.push_back(kind);
     if (kind == RequestKind::kSend) {
-      protocol.send(queue, worker.batch, options_.names, request_);
-    } else if (kind == RequestKind::kTake) {
+      protocol.send(queue, worker.batch, options_.use_dedup_ids, request_);
+    } else if (kind == RequestKind::kConsume) {
       protocol.consume(queue, {options_.batch, options_.lease_seconds}, request_);
     } else {
       protocol.acknowledge(queue, worker.messages, request_);
@@ -316,7 +317,7 @@ class QueueLoad {
         confirm_acknowledged(worker, Time::now());
       }
       if ((protocol.acks_with_consume() || protocol.supports_pipelining()) && !is_paced(worker)) {
-        worker.in_flight.push_back(RequestKind::kTake);
+        worker.in_flight.push_back(RequestKind::kConsume);
         protocol.consume(queue, {options_.batch, options_.lease_seconds}, request_);
       }
     }
@@ -326,7 +327,8 @@ class QueueLoad {
   }
 
   void read(QueueClient& worker) {
-    const ssize_t bytes_read = recv(worker.descriptor, bytes_.data(), bytes_.size(), MSG_DONTWAIT);
+    const ssize_t bytes_read =
+        recv(worker.descriptor, read_buffer_.data(), read_buffer_.size(), MSG_DONTWAIT);
     if (bytes_read < 0 && (errno == EAGAIN || errno == EINTR)) {
       return;
     }
@@ -334,18 +336,18 @@ class QueueLoad {
       disconnect(worker);
       return;
     }
-    worker.received.append(bytes_.data(), static_cast<size_t>(bytes_read));
-    size_t begin = 0;
+    worker.received.append(read_buffer_.data(), static_cast<size_t>(bytes_read));
+    size_t offset = 0;
     while (!worker.in_flight.empty()) {
-      const std::string_view received = std::string_view(worker.received).substr(begin);
+      const std::string_view received = std::string_view(worker.received).substr(offset);
       const size_t size = worker.protocol->response_size(worker.in_flight.front(), received);
       if (size == 0) {
         break;
       }
-      begin += size;
+      offset += size;
       read_response(worker, received.substr(0, size));
     }
-    worker.received.erase(0, begin);
+    worker.received.erase(0, offset);
     schedule_next(worker);
   }
 
@@ -361,14 +363,14 @@ class QueueLoad {
       disconnect(worker);  // try another node
     } else if (kind == RequestKind::kSend) {
       confirm_sent(worker, now);
-    } else if (kind == RequestKind::kTake) {
-      handle_response(worker, response, now);
+    } else if (kind == RequestKind::kConsume) {
+      handle_deliveries(worker, response, now);
     } else {
       confirm_acknowledged(worker, now);
     }
   }
   void confirm_sent(QueueClient& worker, Time::time_point now) {
-    result_.enqueue.record(nanos_between(worker.due, now));
+    result_.enqueue_latency.record(nanos_between(worker.due, now));
     for (uint32_t n = 0; n < worker.batch.count; ++n) {
       TrackedMessage& message = messages_[worker.batch.first - 1 + n];
       message.is_sent = true;
@@ -380,23 +382,23 @@ class QueueLoad {
     worker.batch = {};
     last_progress_at_ = now;
   }
-  void handle_response(QueueClient& worker, std::string_view response, Time::time_point now) {
+  void handle_deliveries(QueueClient& worker, std::string_view response, Time::time_point now) {
     worker.messages = worker.protocol->parse_messages(response);
     if (worker.messages.empty()) {
       return;
     }
     if (options_.backlog > 0 && phase_ == Phase::kMeasure) {
-      result_.dequeue.record(nanos_between(worker.due, now));
+      result_.dequeue_latency.record(nanos_between(worker.due, now));
     }
     for (const ReceivedMessage& received_message : worker.messages) {
       TrackedMessage& message = messages_.at(received_message.number - 1);
       ++message.deliveries;
       message.is_ack_unknown = false;
-      if (has_fault() && received_message.number >= first_after_fault_) {
-        recovered_.insert(worker.queue);
+      if (has_fault() && received_message.number >= first_message_after_fault_) {
+        recovered_queues_.insert(worker.queue);
       }
       if (phase_ == Phase::kMeasure && message.deliveries == 1) {
-        result_.delivery.record(nanos_between(message.due, now));
+        result_.delivery_latency.record(nanos_between(message.due, now));
       }
     }
     Time::time_point& last = last_delivery_[worker.queue];
@@ -404,7 +406,7 @@ class QueueLoad {
       result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
     }
     last = now;
-    send_request(worker, RequestKind::kSettle);
+    send_request(worker, RequestKind::kAcknowledge);
   }
   // Marks the worker's messages as acknowledged. A consumer may acknowledge a message before its
   // producer has received the response to the enqueue. Such a message was never added to the count
@@ -432,11 +434,11 @@ class QueueLoad {
   std::vector<TrackedMessage> messages_;         // indexed by message number - 1
   int64_t outstanding_ = 0;                      // messages enqueued but not yet acknowledged
   std::vector<Time::time_point> last_delivery_;  // per queue
-  uint64_t first_after_fault_ = 0;               // first message number after the failure
-  std::set<uint32_t> recovered_;                 // queues that delivered a message sent after it
+  uint64_t first_message_after_fault_ = 0;       // first message number after the failure
+  std::set<uint32_t> recovered_queues_;          // queues that delivered a message sent after it
   const int epoll_fd_ = epoll_create1(EPOLL_CLOEXEC);
   std::string request_;
-  std::array<char, 262'144> bytes_ = {};
+  std::array<char, 262'144> read_buffer_ = {};
   QueueLoadResult result_;
   Time::time_point started_at_;
   Time::time_point last_progress_at_;
@@ -450,7 +452,7 @@ void require_acknowledged(const QuorateStore& store, const QueueLoadOptions& opt
     uint64_t acknowledged = 0;
     for (uint32_t queue = 0; queue < options.queues; ++queue) {
       const std::string path = "/v1/queues/" + options.name + "-" + std::to_string(queue);
-      acknowledged += json_number(store.get(path), "acknowledged");
+      acknowledged += json_number(store.http_get(path), "acknowledged");
     }
     return acknowledged == sent;
   });

@@ -34,8 +34,9 @@ struct QueueLoadOptions {
   // Without a backlog, consumers block until a message arrives.
   uint32_t backlog = 0;
   bool enqueue_only = false;  // only enqueue the `backlog` messages, and consume nothing
-  bool names = false;         // give messages deduplication IDs, so that producers can retry safely
-  double seconds = 3;         // how long producers send; consumers then drain the queues
+  bool use_dedup_ids =
+      false;           // give messages deduplication IDs, so that producers can retry safely
+  double seconds = 3;  // how long producers send; consumers then drain the queues
   // An optional function that injects a server failure. It is called after a quarter of `seconds`.
   // Producers then continue at least until each queue has delivered a message that was sent after
   // the failure. Without `inject_fault`, any error, lost connection or duplicate delivery fails the
@@ -54,9 +55,10 @@ struct QueueLoadResult {
   uint64_t lost_connections = 0;  // connections that were lost
   double seconds = 0;             // from the first request to the last acknowledgement
   double longest_gap_ms = 0;  // longest pause between deliveries of a queue while producers send
-  Histogram enqueue;          // ns from when an enqueue was due until its response
-  Histogram dequeue;   // ns from when a consume was due until its response; needs a `backlog`
-  Histogram delivery;  // ns from when a message was due to be sent until a consumer has it
+  Histogram enqueue_latency;  // ns from when an enqueue was due until its response
+  Histogram
+      dequeue_latency;  // ns from when a consume was due until its response; needs a `backlog`
+  Histogram delivery_latency;  // ns from when a message was due to be sent until a consumer has it
   [[nodiscard]] WorkloadEvidence evidence() const {
     return {"messages delivered", delivered, sent};
   }

@@ -16,12 +16,12 @@
 namespace quorate::bench {
 namespace {
 
-constexpr std::string_view kMark = "m=";
+constexpr std::string_view kNumberPrefix = "m=";
 constexpr size_t kNumberDigits = 12;
 constexpr std::string_view kRespLineEnd = "\r\n";
 // Long-poll timeout: longer than any pause in a bench, and below the servers' limits.
-constexpr std::string_view kWaitSecondsWord = "20";
-constexpr std::string_view kWaitWord = "20000";
+constexpr std::string_view kLongPollSeconds = "20";
+constexpr std::string_view kLongPollMillis = "20000";
 
 uint64_t parse_leading_number(std::string_view text) {
   uint64_t number = 0;
@@ -34,19 +34,19 @@ class HttpQueueProtocol final : public QueueProtocol {
   HttpQueueProtocol(size_t bytes, bool acks_with_consume)
       : QueueProtocol(bytes), acks_with_consume_(acks_with_consume) {}
 
-  void send(std::string_view queue, const MessageRange& batch, bool names,
+  void send(std::string_view queue, const MessageRange& batch, bool use_dedup_ids,
             std::string& out) override {
     std::string body;
     add_body(batch.first, body);
     post(std::string(queue) + "/messages" +
-             (names ? "?id=" + std::to_string(batch.first) : std::string()),
+             (use_dedup_ids ? "?id=" + std::to_string(batch.first) : std::string()),
          body, out);
   }
   void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
     post(std::string(queue) + "/consume",
          R"({"limit":)" + std::to_string(request.limit) + R"(,"lease":")" +
              std::to_string(request.lease_seconds) + R"(s","wait":")" +
-             std::string(kWaitSecondsWord) + R"(s")" + std::exchange(ack_field_, {}) + "}",
+             std::string(kLongPollSeconds) + R"(s")" + std::exchange(ack_field_, {}) + "}",
          out);
   }
   void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
@@ -74,7 +74,7 @@ class HttpQueueProtocol final : public QueueProtocol {
     constexpr std::string_view kReceipt = R"("receipt":")";
     std::vector<ReceivedMessage> messages;
     for (size_t at = response.find(kReceipt); at != std::string_view::npos;
-         at = response.find(kReceipt, at + bytes_)) {
+         at = response.find(kReceipt, at + message_bytes_)) {
       at += kReceipt.size();
       messages.push_back({std::string(response.substr(at, response.find('"', at) - at)),
                           find_message_number(response.substr(at))});
@@ -97,28 +97,28 @@ class RespQueueProtocol final : public QueueProtocol {
  public:
   using QueueProtocol::QueueProtocol;
 
-  void send(std::string_view queue, const MessageRange& batch, bool names,
+  void send(std::string_view queue, const MessageRange& batch, bool use_dedup_ids,
             std::string& out) override {
-    begin(batch.count == 1 ? "QUEUE.PRODUCE" : "QUEUE.PRODUCEMANY", queue,
-          batch.count + (names ? 2 : 0), out);
+    begin_command(batch.count == 1 ? "QUEUE.PRODUCE" : "QUEUE.PRODUCEMANY", queue,
+                  batch.count + (use_dedup_ids ? 2 : 0), out);
     for (uint32_t n = 0; n < batch.count; ++n) {
-      out += "$" + std::to_string(bytes_) + "\r\n";
+      out += "$" + std::to_string(message_bytes_) + "\r\n";
       add_body(batch.first + n, out);
       out += kRespLineEnd;
     }
-    if (names) {
+    if (use_dedup_ids) {
       out += encode_bulk("ID") + encode_bulk(std::to_string(batch.first));
     }
   }
   void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
-    begin("QUEUE.CONSUME", queue, 6, out);
+    begin_command("QUEUE.CONSUME", queue, 6, out);
     out += encode_bulk("COUNT") + encode_bulk(std::to_string(request.limit)) +
            encode_bulk("LEASE") + encode_bulk(std::to_string(request.lease_seconds * 1'000)) +
-           encode_bulk("WAIT") + encode_bulk(kWaitWord);
+           encode_bulk("WAIT") + encode_bulk(kLongPollMillis);
   }
   void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
-    begin("QUEUE.ACK", queue, messages.size(), out);
+    begin_command("QUEUE.ACK", queue, messages.size(), out);
     for (const ReceivedMessage& message : messages) {
       out += encode_bulk(message.receipt);
     }
@@ -135,7 +135,7 @@ class RespQueueProtocol final : public QueueProtocol {
     constexpr std::string_view kReceipt = "\r\nreceipt\r\n$";
     std::vector<ReceivedMessage> messages;
     for (size_t at = response.find(kReceipt); at != std::string_view::npos;
-         at = response.find(kReceipt, at + bytes_)) {
+         at = response.find(kReceipt, at + message_bytes_)) {
       at += kReceipt.size();
       const uint64_t size = parse_leading_number(response.substr(at));
       at = response.find(kRespLineEnd, at) + kRespLineEnd.size();
@@ -147,8 +147,8 @@ class RespQueueProtocol final : public QueueProtocol {
   [[nodiscard]] bool supports_pipelining() const override { return true; }
 
  private:
-  static void begin(std::string_view command, std::string_view queue, size_t extra_arguments,
-                    std::string& out) {
+  static void begin_command(std::string_view command, std::string_view queue,
+                            size_t extra_arguments, std::string& out) {
     out += "*" + std::to_string(2 + extra_arguments) + "\r\n" + encode_bulk(command) +
            encode_bulk(queue);
   }
@@ -159,18 +159,18 @@ class RespQueueProtocol final : public QueueProtocol {
 void QueueProtocol::add_body(uint64_t number, std::string& out) const {
   const std::string digits = std::to_string(number);
   const size_t begin = out.size();
-  out += kMark;
+  out += kNumberPrefix;
   out.append(kNumberDigits - std::min(kNumberDigits, digits.size()), '0');
   out += digits;
-  out.append(bytes_ - std::min(bytes_, out.size() - begin), 'x');
+  out.append(message_bytes_ - std::min(message_bytes_, out.size() - begin), 'x');
 }
 
 uint64_t QueueProtocol::find_message_number(std::string_view text) {
-  const size_t at = text.find(kMark);
+  const size_t at = text.find(kNumberPrefix);
   if (at == std::string_view::npos) {
     return UINT64_MAX;
   }
-  return parse_leading_number(text.substr(at + kMark.size()));
+  return parse_leading_number(text.substr(at + kNumberPrefix.size()));
 }
 
 std::unique_ptr<QueueProtocol> make_http_protocol(size_t bytes) {
@@ -191,7 +191,7 @@ std::unique_ptr<QueueProtocol> make_resp_protocol(size_t bytes) {
 //   header  = class u16, 0 u16, size of the body u64, flags u16, properties       (type 2)
 namespace {
 
-constexpr size_t kHeadBytes = 7;
+constexpr size_t kAmqpHeaderBytes = 7;
 constexpr char kMethodFrame = 1;
 constexpr char kHeaderFrame = 2;
 constexpr char kBodyFrame = 3;
@@ -261,11 +261,11 @@ struct AmqpFrame {
   }
 };
 AmqpFrame parse_amqp_frame(std::string_view text) {
-  const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
-  if (text.size() < kHeadBytes || text.size() < size) {
+  const size_t size = kAmqpHeaderBytes + read_number(text, 3, 4) + 1;
+  if (text.size() < kAmqpHeaderBytes || text.size() < size) {
     return AmqpFrame();
   }
-  return AmqpFrame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
+  return AmqpFrame{text[0], text.substr(kAmqpHeaderBytes, size - kAmqpHeaderBytes - 1), size};
 }
 
 class AmqpQueueProtocol final : public QueueProtocol {
@@ -273,7 +273,7 @@ class AmqpQueueProtocol final : public QueueProtocol {
   using QueueProtocol::QueueProtocol;
 
   bool open(int descriptor, const OpenOptions& options) override {
-    sent_ = 0;
+    batch_last_tag_ = 0;
     const std::string empty_table(4, '\0');  // an empty table
     const std::string declare_arguments =
         big_endian(0, 2) + short_string(options.queue) + big_endian(2, 1) +
@@ -309,8 +309,9 @@ class AmqpQueueProtocol final : public QueueProtocol {
     constexpr uint64_t kPersistent = 2;
     const std::string publish = method_frame(
         1, kPublish, big_endian(0, 2) + short_string("") + short_string(queue) + big_endian(0, 1));
-    const std::string header = big_endian(60, 2) + big_endian(0, 2) + big_endian(bytes_, 8) +
-                               big_endian(kHasDeliveryMode, 2) + big_endian(kPersistent, 1);
+    const std::string header = big_endian(60, 2) + big_endian(0, 2) +
+                               big_endian(message_bytes_, 8) + big_endian(kHasDeliveryMode, 2) +
+                               big_endian(kPersistent, 1);
     std::string body;
     for (uint32_t n = 0; n < batch.count; ++n) {
       out += publish;
@@ -319,15 +320,15 @@ class AmqpQueueProtocol final : public QueueProtocol {
       add_body(batch.first + n, body);
       add_frame(kBodyFrame, 1, body, out);
     }
-    first_ = sent_ + 1;
-    sent_ += batch.count;
+    batch_first_tag_ = batch_last_tag_ + 1;
+    batch_last_tag_ += batch.count;
   }
   // An AMQP broker pushes messages to its consumers, so there is no request to send.
   void consume(std::string_view, const ReceiveRequest&, std::string&) override {}
   void acknowledge(std::string_view, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {
-    constexpr uint64_t kAllBefore = 1;
-    out += method_frame(1, kAck, messages.back().receipt + big_endian(kAllBefore, 1));
+    constexpr uint64_t kAckMultiple = 1;
+    out += method_frame(1, kAck, messages.back().receipt + big_endian(kAckMultiple, 1));
   }
 
   size_t response_size(RequestKind kind, std::string_view received) override {
@@ -346,8 +347,9 @@ class AmqpQueueProtocol final : public QueueProtocol {
     for (AmqpFrame frame = parse_amqp_frame(response); frame.size > 0;
          frame = parse_amqp_frame(response)) {
       if (frame.is_method(kDeliver)) {
-        const size_t tag = 5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
-        messages.push_back({std::string(frame.payload.substr(tag, 8)), UINT64_MAX});
+        const size_t tag_offset =
+            5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
+        messages.push_back({std::string(frame.payload.substr(tag_offset, 8)), UINT64_MAX});
       } else if (frame.type == kBodyFrame && !messages.empty()) {
         messages.back().number = find_message_number(frame.payload);
       }
@@ -362,13 +364,13 @@ class AmqpQueueProtocol final : public QueueProtocol {
   // Reads exactly one frame, and returns true if it carries the AMQP method whose id is
   // `method_id`.
   static bool read_response(int descriptor, uint64_t method_id) {
-    std::string frame(kHeadBytes, '\0');
-    if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
+    std::string frame(kAmqpHeaderBytes, '\0');
+    if (recv(descriptor, frame.data(), kAmqpHeaderBytes, MSG_WAITALL) != kAmqpHeaderBytes) {
       return false;
     }
     const size_t rest = read_number(frame, 3, 4) + 1;
-    frame.resize(kHeadBytes + rest);
-    return recv(descriptor, frame.data() + kHeadBytes, rest, MSG_WAITALL) ==
+    frame.resize(kAmqpHeaderBytes + rest);
+    return recv(descriptor, frame.data() + kAmqpHeaderBytes, rest, MSG_WAITALL) ==
                static_cast<ssize_t>(rest) &&
            parse_amqp_frame(frame).is_method(method_id);
   }
@@ -379,7 +381,7 @@ class AmqpQueueProtocol final : public QueueProtocol {
   // Returns the size in bytes of the publisher confirms for the last batch, or 0 if some are still
   // missing. They arrive in any order, and each confirms one message or all messages up to its tag.
   [[nodiscard]] size_t confirms_size(std::string_view received) const {
-    std::vector<bool> is_confirmed(sent_ - first_ + 1);
+    std::vector<bool> is_confirmed(batch_last_tag_ - batch_first_tag_ + 1);
     size_t size = 0;
     for (AmqpFrame frame = parse_amqp_frame(received); frame.size > 0;
          frame = parse_amqp_frame(received.substr(size))) {
@@ -389,9 +391,9 @@ class AmqpQueueProtocol final : public QueueProtocol {
       }
       const uint64_t tag = read_number(frame.payload, 4, 8);
       const bool is_multiple = read_number(frame.payload, 12, 1) != 0;
-      for (uint64_t confirmed_tag = is_multiple ? first_ : tag;
-           confirmed_tag >= first_ && confirmed_tag <= tag; ++confirmed_tag) {
-        is_confirmed[confirmed_tag - first_] = true;
+      for (uint64_t confirmed_tag = is_multiple ? batch_first_tag_ : tag;
+           confirmed_tag >= batch_first_tag_ && confirmed_tag <= tag; ++confirmed_tag) {
+        is_confirmed[confirmed_tag - batch_first_tag_] = true;
       }
       if (std::all_of(is_confirmed.begin(), is_confirmed.end(),
                       [](bool confirmed) { return confirmed; })) {
@@ -414,8 +416,9 @@ class AmqpQueueProtocol final : public QueueProtocol {
     return complete_size;
   }
 
-  uint64_t first_ = 0;  // delivery tags of the last batch: first_..sent_
-  uint64_t sent_ = 0;
+  uint64_t batch_first_tag_ =
+      0;  // delivery tags of the last batch: batch_first_tag_..batch_last_tag_
+  uint64_t batch_last_tag_ = 0;
 };
 
 }  // namespace
@@ -505,7 +508,7 @@ class NatsQueueProtocol final : public QueueProtocol {
       add_body(batch.first + n, body);
       out += publish(std::string(queue), inbox_, body);
     }
-    sent_ = batch.count;
+    last_batch_count_ = batch.count;
   }
   // A JetStream pull request stays open until it has delivered all the messages that it asked for,
   // or expires. A new request is sent only when the previous one has ended.
@@ -528,7 +531,7 @@ class NatsQueueProtocol final : public QueueProtocol {
     size_t size = 0;
     uint32_t count = 0;
     bool has_ended = false;  // the pull request has expired
-    const uint32_t max = kind == RequestKind::kSend ? sent_ : UINT32_MAX;
+    const uint32_t max = kind == RequestKind::kSend ? last_batch_count_ : UINT32_MAX;
     for (NatsFrame frame = parse_nats_frame(received); frame.size > 0 && count < max;
          frame = parse_nats_frame(received.substr(size))) {
       size += frame.size;
@@ -582,8 +585,8 @@ class NatsQueueProtocol final : public QueueProtocol {
   }
 
   std::string inbox_;
-  uint32_t sent_ = 0;         // messages in the last batch
-  uint32_t outstanding_ = 0;  // messages outstanding for the last pull request
+  uint32_t last_batch_count_ = 0;  // messages in the last batch
+  uint32_t outstanding_ = 0;       // messages outstanding for the last pull request
 };
 
 }  // namespace

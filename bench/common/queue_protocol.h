@@ -30,12 +30,12 @@ struct ReceivedMessage {
   uint64_t number = 0;
 };
 
-enum class RequestKind : uint8_t { kSend, kTake, kSettle };
+enum class RequestKind : uint8_t { kSend, kConsume, kAcknowledge };
 
 class QueueProtocol {
  public:
   // `bytes` is the size of each message.
-  explicit QueueProtocol(size_t bytes) : bytes_(bytes) {}
+  explicit QueueProtocol(size_t bytes) : message_bytes_(bytes) {}
   virtual ~QueueProtocol() = default;
   QueueProtocol(const QueueProtocol&) = delete;
   QueueProtocol& operator=(const QueueProtocol&) = delete;
@@ -52,9 +52,9 @@ class QueueProtocol {
     return true;
   }
 
-  // The next three functions append a request to `out`. If `names` is true, send() gives the
-  // messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
-  virtual void send(std::string_view queue, const MessageRange& batch, bool names,
+  // The next three functions append a request to `out`. If `use_dedup_ids` is true, send() gives
+  // the messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
+  virtual void send(std::string_view queue, const MessageRange& batch, bool use_dedup_ids,
                     std::string& out) = 0;
   virtual void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) = 0;
   virtual void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
@@ -80,7 +80,7 @@ class QueueProtocol {
   // `text`, or UINT64_MAX if there is none.
   [[nodiscard]] static uint64_t find_message_number(std::string_view text);
 
-  const size_t bytes_;
+  const size_t message_bytes_;
 };
 
 using QueueProtocolFactory = std::function<std::unique_ptr<QueueProtocol>()>;

@@ -53,7 +53,7 @@ std::string quoted(const std::string& text) {
   return out + "\"";
 }
 
-std::string number(double value) {
+std::string format_number(double value) {
   char text[64];
   if (!std::isfinite(value)) {
     return "null";
@@ -87,7 +87,7 @@ std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) 
     if (!out.empty()) {
       out += ", ";
     }
-    out += quoted(name) + ": " + number(value);
+    out += quoted(name) + ": " + format_number(value);
   }
   return "{" + out + "}";
 }
@@ -95,7 +95,7 @@ std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) 
 // Returns the sum, in CPU seconds, of the machine's idle time and the time used by this process and
 // its exited children. All remaining CPU time went to other programs, kernel threads or the
 // hypervisor.
-double idle_or_own_seconds() {
+double idle_plus_bench_cpu_seconds() {
   std::ifstream stat("/proc/stat");
   std::string skipped;
   double idle = 0;
@@ -118,12 +118,13 @@ void measure_background_load(Report& report, const std::function<void()>& run) {
   constexpr double kBusyPercent = 10;  // kernel threads take a few per cent for the bench's own I/O
   prctl(PR_SET_CHILD_SUBREAPER, 1);    // the children of a killed server count as our own
   const Time::time_point begin = Time::now();
-  const double before = idle_or_own_seconds();
+  const double before = idle_plus_bench_cpu_seconds();
   run();
   const double capacity =
       seconds_between(begin, Time::now()) * static_cast<double>(sysconf(_SC_NPROCESSORS_ONLN));
-  const double percent = std::max(0.0, 100 * (1 - (idle_or_own_seconds() - before) / capacity));
-  report.add_property("other_load_percent", number(std::round(percent)));
+  const double percent =
+      std::max(0.0, 100 * (1 - (idle_plus_bench_cpu_seconds() - before) / capacity));
+  report.add_property("other_load_percent", format_number(std::round(percent)));
   if (percent > kBusyPercent) {
     std::printf("WARNING: the machine was busy with other programs, which distorts the results\n");
   }
@@ -190,15 +191,16 @@ void Report::add(ReportRow row, const WorkloadEvidence& evidence) {
     verdict = row.ok() ? "yes" : "NO";
   }
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
-              number(row.value).c_str(), row.unit.c_str(), sign,
-              has_target ? number(row.target).c_str() : "none", verdict, row.description.c_str(),
-              row.note.empty() ? "" : "; ", row.note.c_str(), row.evidence.c_str());
+              format_number(row.value).c_str(), row.unit.c_str(), sign,
+              has_target ? format_number(row.target).c_str() : "none", verdict,
+              row.description.c_str(), row.note.empty() ? "" : "; ", row.note.c_str(),
+              row.evidence.c_str());
   std::fflush(stdout);
   const auto now = std::chrono::steady_clock::now();
   char elapsed[32];
   std::snprintf(elapsed, sizeof(elapsed), " %.1f",
-                std::chrono::duration<double>(now - last_).count());
-  last_ = now;
+                std::chrono::duration<double>(now - last_row_at_).count());
+  last_row_at_ = now;
   row_timings_ += " " + row.id + elapsed;
   rows_.push_back(std::move(row));
 }
@@ -246,8 +248,8 @@ std::string Report::to_json() const {
     }
     out += (i == 0 ? "\n" : ",\n");
     out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.description) +
-           ", \"value\": " + number(row.value) + ", \"unit\": " + quoted(row.unit) +
-           ", \"bar\": " + number(row.target) + ", \"better\": " +
+           ", \"value\": " + format_number(row.value) + ", \"unit\": " + quoted(row.unit) +
+           ", \"bar\": " + format_number(row.target) + ", \"better\": " +
            (row.better == BetterDirection::kHigher ? "\"higher\"" : "\"lower\"") +
            ", \"ok\": " + verdict + ", \"note\": " + quoted(row.note) +
            ", \"proof\": " + quoted(row.evidence) + ", \"figures\": " + json_of(row.metrics) + "}";
@@ -267,8 +269,8 @@ void describe_machine(Report& report) {
   report.add_property("processor", processor_model());
   report.add_property("cores", std::to_string(sysconf(_SC_NPROCESSORS_ONLN)));
   const double pages = static_cast<double>(sysconf(_SC_PHYS_PAGES));
-  report.add_property("memory_gib",
-                      number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
+  report.add_property(
+      "memory_gib", format_number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
   report.add_property("kernel", std::string(name.sysname) + " " + name.release);
 }
 
@@ -294,8 +296,8 @@ int run_bench(const Arguments& arguments, const char* description,
                  arguments.name.c_str(), arguments.only_ids.c_str());
     return 2;
   }
-  if (!arguments.json.empty() && !report.write_json(arguments.json)) {
-    std::fprintf(stderr, "bench: cannot write %s\n", arguments.json.c_str());
+  if (!arguments.json_path.empty() && !report.write_json(arguments.json_path)) {
+    std::fprintf(stderr, "bench: cannot write %s\n", arguments.json_path.c_str());
     return 1;
   }
   return 0;

@@ -79,10 +79,10 @@ struct Arguments {
   std::string name;
   bool quick = false;            // --quick: finish within 40 seconds; implied by `smoke_test`
   bool smoke_test = false;       // --smallest: only check that each measurement runs
-  std::string json;              // file to write; empty: none
+  std::string json_path;         // file to write; empty: none
   std::string only_ids;          // comma-separated ID prefixes of the rows to run
   std::string directory;         // where data goes; empty: under the current directory
-  std::string server;            // the program to measure; empty: quorate_program()
+  std::string server_program;    // the program to measure; empty: quorate_program()
   std::string baseline_program;  // for `bench queue`: another program to measure in turn
   // The following options apply only to `bench redundancy` and `bench regions`.
   std::vector<uint32_t> cluster_sizes = {1, 3, 5};
@@ -141,7 +141,7 @@ class Report {
 
  private:
   const std::chrono::steady_clock::time_point begin_ = std::chrono::steady_clock::now();
-  std::chrono::steady_clock::time_point last_ = begin_;
+  std::chrono::steady_clock::time_point last_row_at_ = begin_;
   std::string row_timings_;
   std::string name_;
   std::vector<std::pair<std::string, std::string>> properties_;

@@ -17,10 +17,10 @@ uint64_t next_scrambled(uint64_t number, uint64_t distinct_numbers) {
   return (number + kStep) % distinct_numbers;
 }
 
-// Overwrites a kNumber placeholder with `number`. Patching a request is cheaper than building a new
-// one, which matters because the load generator shares the CPUs with the servers.
+// Overwrites a kNumberPlaceholder placeholder with `number`. Patching a request is cheaper than
+// building a new one, which matters because the load generator shares the CPUs with the servers.
 void write_digits(uint64_t number, char* digits) {
-  for (size_t at = kNumber.size(); at > 0; number /= 10) {
+  for (size_t at = kNumberPlaceholder.size(); at > 0; number /= 10) {
     digits[--at] = static_cast<char>('0' + number % 10);
   }
 }
@@ -31,8 +31,8 @@ class RespLoadGenerator final : public LoadGenerator {
     for (uint32_t left = workload.pipeline; left > 0; --left) {
       request_ += encode_command(workload.words);
     }
-    for (size_t at = request_.find(kNumber); at != std::string::npos;
-         at = request_.find(kNumber, at + kNumber.size())) {
+    for (size_t at = request_.find(kNumberPlaceholder); at != std::string::npos;
+         at = request_.find(kNumberPlaceholder, at + kNumberPlaceholder.size())) {
       placeholder_offsets_.push_back(at);
     }
   }
@@ -48,15 +48,15 @@ class RespLoadGenerator final : public LoadGenerator {
     for (uint32_t left = workload_.pipeline; left > 0; --left) {
       const size_t size = resp_response_size(response);
       if (size == 0) {
-        return ResponseParseStatus::kPart;
+        return ResponseParseStatus::kIncomplete;
       }
-      if (!response.starts_with(workload_.response)) {
+      if (!response.starts_with(workload_.expected_prefix)) {
         fail(workload_.words[0] +
              " got an unexpected response: " + std::string(response.substr(0, size)));
       }
       response.remove_prefix(size);
     }
-    return response.empty() ? ResponseParseStatus::kWhole : ResponseParseStatus::kWrong;
+    return response.empty() ? ResponseParseStatus::kComplete : ResponseParseStatus::kError;
   }
 
  private:
@@ -119,33 +119,33 @@ std::vector<Measurement> measure_alternately(const Arguments& arguments,
 }
 
 void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& measured) {
-  const Measurement& ours = measured.front();
-  const Measurement& theirs = measured.back();
+  const Measurement& quorate_result = measured.front();
+  const Measurement& peer_result = measured.back();
   char note[160];
   if (measured.size() == 1) {
     std::snprintf(note, sizeof(note), "the server to compare with is not in PATH; Quorate: %.0f/s",
-                  ours.per_second);
+                  quorate_result.per_second);
     return report.skip(row.id, row.description, note);
   }
   std::snprintf(note, sizeof(note),
                 "%.0f/s against %.0f/s; p50 %.2f and %.2f ms; server CPU %.1f and %.1f us/op",
-                ours.per_second, theirs.per_second, ours.p50_ms, theirs.p50_ms, ours.cpu_us,
-                theirs.cpu_us);
-  row.value = ours.per_second / theirs.per_second;
+                quorate_result.per_second, peer_result.per_second, quorate_result.p50_ms,
+                peer_result.p50_ms, quorate_result.cpu_us, peer_result.cpu_us);
+  row.value = quorate_result.per_second / peer_result.per_second;
   row.unit = "x";
   if (!row.note.empty()) {
     row.note += "; ";
   }
   row.note += std::string(note);
-  row.metrics = {{"per_second", ours.per_second},
-                 {"cpu_us", ours.cpu_us},
-                 {"peer_per_second", theirs.per_second},
-                 {"peer_cpu_us", theirs.cpu_us}};
-  report.add(std::move(row), ours.evidence);
+  row.metrics = {{"per_second", quorate_result.per_second},
+                 {"cpu_us", quorate_result.cpu_us},
+                 {"peer_per_second", peer_result.per_second},
+                 {"peer_cpu_us", peer_result.cpu_us}};
+  report.add(std::move(row), quorate_result.evidence);
 }
 
 std::string padded_digits(uint64_t number) {
-  std::string digits = kNumber;
+  std::string digits = kNumberPlaceholder;
   write_digits(number, digits.data());
   return digits;
 }
@@ -156,11 +156,12 @@ ComparedServer prepare_server(const StoreUnderTest& store, const RespWorkload& w
           workload.clients, workload.pipeline};
 }
 
-std::vector<Measurement> compare_with_redis(const Arguments& arguments, const StoreUnderTest& ours,
+std::vector<Measurement> compare_with_redis(const Arguments& arguments,
+                                            const StoreUnderTest& quorate_store,
                                             const StoreUnderTest* redis,
                                             const RespWorkload& workload) {
   std::vector<ComparedServer> servers;
-  servers.push_back(prepare_server(ours, workload));
+  servers.push_back(prepare_server(quorate_store, workload));
   if (redis != nullptr) {
     servers.push_back(prepare_server(*redis, workload));
   }
@@ -174,7 +175,7 @@ VerifyStored make_read_back(uint16_t port, Words words, std::string response,
     uint64_t number = 0;
     const auto command = [&](uint64_t) {
       Words numbered = words;
-      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
+      write_digits(number, &numbered.back()[numbered.back().find(kNumberPlaceholder)]);
       number = next_scrambled(number, distinct_numbers);
       return numbered;
     };
@@ -187,9 +188,9 @@ RespWorkload set_workload() {
   constexpr uint64_t kSetKeys = 100'000;
   const std::string value(100, 'x');
   const auto prepare = [value](uint16_t port) {
-    return make_read_back(port, {"GET", "key:" + kNumber}, encode_bulk(value), kSetKeys);
+    return make_read_back(port, {"GET", "key:" + kNumberPlaceholder}, encode_bulk(value), kSetKeys);
   };
-  return {{"SET", "key:" + kNumber, value}, "+OK", prepare, kSetKeys};
+  return {{"SET", "key:" + kNumberPlaceholder, value}, "+OK", prepare, kSetKeys};
 }
 
 }  // namespace quorate::bench

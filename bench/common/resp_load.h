@@ -47,22 +47,22 @@ void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& me
 
 // ---- workloads of a single Redis command --------------------------------------------------------
 
-// A placeholder in the arguments of a command, as in "key:" + kNumber. In each request, every
-// placeholder is replaced with the next 12-digit number of the workload.
-inline const std::string kNumber = "############";
-inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
+// A placeholder in the arguments of a command, as in "key:" + kNumberPlaceholder. In each request,
+// every placeholder is replaced with the next 12-digit number of the workload.
+inline const std::string kNumberPlaceholder = "############";
+inline constexpr uint64_t kDistinctNumbersMax = 1'000'000'000'000;
 
 [[nodiscard]] std::string padded_digits(uint64_t number);
 
 struct RespWorkload {
   Words words;
-  std::string response;  // every response must begin with this
+  std::string expected_prefix;  // every response must begin with this
   // Stores the workload's initial data in the server at `port`, and returns the function that
   // verifies the data after the load.
   std::function<VerifyStored(uint16_t port)> prepare;
-  // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
-  // ten. Each number is used once, in scrambled order, before any is repeated.
-  uint64_t distinct_numbers = kAllNumbers;
+  // How many distinct numbers replace the placeholder kNumberPlaceholder in `words`; this must be a
+  // power of ten. Each number is used once, in scrambled order, before any is repeated.
+  uint64_t distinct_numbers = kDistinctNumbersMax;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
@@ -70,10 +70,10 @@ struct RespWorkload {
 // Prepares a server for a comparison: runs FLUSHALL and stores the workload's initial data.
 [[nodiscard]] ComparedServer prepare_server(const StoreUnderTest& store,
                                             const RespWorkload& workload);
-// Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
-// that order.
+// Runs the workload against `quorate_store` and, unless it is null, against `redis`. Returns the
+// results in that order.
 [[nodiscard]] std::vector<Measurement> compare_with_redis(const Arguments& arguments,
-                                                          const StoreUnderTest& ours,
+                                                          const StoreUnderTest& quorate_store,
                                                           const StoreUnderTest* redis,
                                                           const RespWorkload& workload);
 // Returns a check that sends the command `words` with the same sequence of numbers that the

@@ -56,7 +56,7 @@ class CoreBench {
   }
   [[nodiscard]] LoadResult run_64_clients(uint32_t members, uint32_t groups);
   // Three nodes as child processes, and a gateway in this process that forwards all requests.
-  struct ExternalWriteResult;
+  struct GatewayCluster;
   struct ResultsByGroupCount {
     LoadResult few_clients;   // the result with 4,096 clients
     LoadResult many_clients;  // the result with 16,384 clients
@@ -65,7 +65,9 @@ class CoreBench {
   void add(ReportRow row, const WorkloadEvidence& evidence) {
     report_.add(std::move(row), evidence);
   }
-  [[nodiscard]] uint32_t large_count() const { return arguments_.by_mode(4'096U, 4'096, 16); }
+  [[nodiscard]] uint32_t clients_or_groups_max() const {
+    return arguments_.by_mode(4'096U, 4'096, 16);
+  }
 
   Report& report_;
   const Arguments& arguments_;
@@ -81,17 +83,17 @@ class CoreBench {
 
 namespace {
 
-void propose(InProcessHost& host, GroupId group, const kv::Command& verb, Duration timeout,
+void propose(InProcessHost& host, GroupId group, const kv::Command& command, Duration timeout,
              state::Done done) {
   std::string body;
-  kv::encode(verb, body);
+  kv::encode(command, body);
   host.node->propose({group, state::ServiceId::kKv, {}, 0, body, timeout}, std::move(done));
 }
 
 }  // namespace
 
-struct CoreBench::ExternalWriteResult {
-  explicit ExternalWriteResult(HostOptions options, uint32_t members = 3) {
+struct CoreBench::GatewayCluster {
+  explicit GatewayCluster(HostOptions options, uint32_t members = 3) {
     options.members = members;
     const uint32_t leader = options.preferred_leader;
     for (uint32_t n = 1; n <= members; ++n) {
@@ -111,7 +113,7 @@ struct CoreBench::ExternalWriteResult {
   NodeId write(Duration limit) {
     bool done = false;
     NodeId responder;
-    const std::string key = "single" + std::to_string(stored.size());
+    const std::string key = "single" + std::to_string(written_keys.size());
     propose(
         *host, GroupId(1), kv::Put{.key = key, .value = value}, limit,
         [&](const Status& status, std::string_view response, const state::AnswerOrigin& origin) {
@@ -121,9 +123,9 @@ struct CoreBench::ExternalWriteResult {
           done = true;
           responder = status.ok() ? origin.node : NodeId();
         });
-    host->await("a write to complete", [&] { return done; });
+    host->wait_until_or_fail("a write to complete", [&] { return done; });
     if (!responder.none()) {
-      stored.push_back({GroupId(1), key});
+      written_keys.push_back({GroupId(1), key});
     }
     return responder;
   }
@@ -139,10 +141,10 @@ struct CoreBench::ExternalWriteResult {
   void fill(uint32_t keys) {
     uint32_t in_flight = 0;
     for (uint32_t next = 0; next < keys; next += 500) {
-      host->await("a batch", [&in_flight] { return in_flight < 32; });
+      host->wait_until_or_fail("a batch", [&in_flight] { return in_flight < 32; });
       put_batch(next, in_flight);
     }
-    host->await("the last batch", [&in_flight] { return in_flight == 0; });
+    host->wait_until_or_fail("the last batch", [&in_flight] { return in_flight == 0; });
   }
   void put_batch(uint32_t first, uint32_t& in_flight) {
     std::vector<std::string> names;
@@ -154,7 +156,7 @@ struct CoreBench::ExternalWriteResult {
       many.items.push_back({name, value, {}});
     }
     const GroupId group(1 + (first / 500) % host->node->groups());
-    stored.push_back({group, names.back()});
+    written_keys.push_back({group, names.back()});
     ++in_flight;
     propose(
         *host, group, std::move(many), Duration::seconds(60),
@@ -167,7 +169,8 @@ struct CoreBench::ExternalWriteResult {
   std::vector<std::unique_ptr<NodeProcess>> nodes;
   std::unique_ptr<InProcessHost> host;
   std::string value = std::string(100, 'v');
-  std::vector<StoredKey> stored;  // keys to read back: all from write(), and one of each batch
+  std::vector<StoredKey>
+      written_keys;  // keys to read back: all from write(), and one of each batch
 };
 
 namespace {
@@ -246,7 +249,7 @@ bool has_caught_up(InProcessHost& host) {
 
 // Measures the time from killing the leader until the first later write is acknowledged.
 void CoreBench::measure_failover() {
-  ExternalWriteResult cluster(new_cluster_options(1));
+  GatewayCluster cluster(new_cluster_options(1));
   InProcessHost& host = *cluster.host;
   std::vector<double> micros;
   const int kills = arguments_.by_mode(50, 3, 1);
@@ -263,7 +266,7 @@ void CoreBench::measure_failover() {
   }
   const LatencyPercentiles latency = percentiles_of(micros);
   const std::string note = std::to_string(kills) + " kills, election 150-300 ms";
-  const WorkloadEvidence evidence = verify_keys(host, cluster.stored, cluster.value);
+  const WorkloadEvidence evidence = verify_keys(host, cluster.written_keys, cluster.value);
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
        latency.p50_us / 1000, "ms", 450, BetterDirection::kLower, note},
       evidence);
@@ -291,12 +294,12 @@ void CoreBench::measure_idle() {
   const double before = large.cpu_seconds();
   const auto started_at = std::chrono::steady_clock::now();
   std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.by_mode(10'000, 1'200, 10)));
-  const std::chrono::duration<double> measured = std::chrono::steady_clock::now() - started_at;
-  const double used = (large.cpu_seconds() - before) / 3 / measured.count();
+  const std::chrono::duration<double> elapsed = std::chrono::steady_clock::now() - started_at;
+  const double cores_per_node = (large.cpu_seconds() - before) / 3 / elapsed.count();
   const std::string note = std::to_string(groups) + " groups";
   const WorkloadEvidence evidence = write_and_read(large);
-  add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node", used * 100, "%", 2,
-       BetterDirection::kLower, note},
+  add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node",
+       cores_per_node * 100, "%", 2, BetterDirection::kLower, note},
       evidence);
   add({"idle_groups_mb", "idle groups, highest RSS of any node", large.resident_mb(), "MB", 100,
        BetterDirection::kLower, note},
@@ -305,7 +308,7 @@ void CoreBench::measure_idle() {
 
 void CoreBench::measure_restart() {
   const uint32_t keys = arguments_.by_mode(1'000'000, 100'000, 6'000);
-  ExternalWriteResult cluster(new_cluster_options(12));
+  GatewayCluster cluster(new_cluster_options(12));
   (void)cluster.write_until_done();
   cluster.fill(keys);
   for (auto& child : cluster.nodes) {
@@ -315,7 +318,7 @@ void CoreBench::measure_restart() {
   for (auto& child : cluster.nodes) {
     child->start();
   }
-  const WorkloadEvidence evidence = verify_keys(*cluster.host, cluster.stored, cluster.value);
+  const WorkloadEvidence evidence = verify_keys(*cluster.host, cluster.written_keys, cluster.value);
   const double seconds =
       static_cast<double>((cluster.host->clock.now() - started_at).micros()) / 1e6;
   add({"restart_s", "restart of all 3 killed nodes, until every group serves a linearizable read",
@@ -330,7 +333,7 @@ void CoreBench::measure_catch_up() {
   const uint32_t megabytes = arguments_.by_mode(1024, 96, 1);
   HostOptions options = new_cluster_options(arguments_.by_mode(12, 12, 2));
   options.runs_placement = true;
-  ExternalWriteResult cluster(options, 2);
+  GatewayCluster cluster(options, 2);
   cluster.value.assign(1000, 'v');
   (void)cluster.write_until_done();
   cluster.fill(megabytes * 1000);
@@ -352,25 +355,26 @@ void CoreBench::measure_catch_up() {
     }
     has_stopped = true;
   });
-  joining.await("the new node to catch up", [&] { return has_caught_up(joining); });
+  joining.wait_until_or_fail("the new node to catch up", [&] { return has_caught_up(joining); });
   const double seconds = static_cast<double>((joining.clock.now() - started_at).micros()) / 1e6;
   stop = true;
   // Keep running the new node's event loop, because the client's last write may need this node.
-  joining.await("the last write", [&] { return has_stopped.load(); });
+  joining.wait_until_or_fail("the last write", [&] { return has_stopped.load(); });
   client.join();
-  uint64_t stored_keys = 0;
+  uint64_t stored_bytes = 0;
   for (const GroupId id : joining.node->group_ids()) {
-    stored_keys += joining.node->group(id)->view().machine_bytes;
+    stored_bytes += joining.node->group(id)->view().machine_bytes;
   }
   char note[200];
   std::snprintf(note, sizeof(note), "%.0f MB held; client: %s",
-                static_cast<double>(stored_keys) / 1e6, writer.summary().c_str());
+                static_cast<double>(stored_bytes) / 1e6, writer.summary().c_str());
   const double target = 15.0 * megabytes / 1024;
   add({"catchup_s",
        "time for a third node to join and replicate " + std::to_string(megabytes) +
            " MB as a voter of every group (target: 15 s per 1,024 MB)",
        seconds, "s", target, BetterDirection::kLower, note},
-      verify_keys(joining, cluster.stored, cluster.value, {state::Consistency::kEventual, {}}));
+      verify_keys(joining, cluster.written_keys, cluster.value,
+                  {state::Consistency::kEventual, {}}));
 }
 
 HostOptions CoreBench::new_cluster_options(uint32_t groups) {
@@ -386,20 +390,21 @@ HostOptions CoreBench::new_cluster_options(uint32_t groups) {
 void CoreBench::measure_put_1_client() {
   const int rounds = arguments_.by_mode(5000, 500, 5);
   const LatencyPercentiles sync = measure_bare_sync(directory_, rounds);
-  const LatencyPercentiles bare = measure_bare_replication(directory_, rounds);
+  const LatencyPercentiles bare_replication = measure_bare_replication(directory_, rounds);
   LeaderHostedCluster cluster(new_cluster_options(1), 3);
   LoadOptions options;
   options.clients = 1;
   const LoadResult result = run_load(cluster, options, duration_by_mode(5000, 900));
-  const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
-  const double base = (sync.p50_us + after.p50_us) / 2;
+  const LatencyPercentiles sync_after = measure_bare_sync(directory_, rounds);
+  const double sync_p50_us = (sync.p50_us + sync_after.p50_us) / 2;
   const double p50 = static_cast<double>(result.latency.quantile(500'000)) / 1000.0;
   char text[160];
   std::snprintf(text, sizeof(text),
                 "; fdatasync p50 %.0f p99 %.0f us; baseline quorum write %.0f us = %.2f syncs",
-                base, sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
+                sync_p50_us, sync.p99_us, bare_replication.p50_us,
+                sync_p50_us > 0 ? bare_replication.p50_us / sync_p50_us : 0);
   add({"put1_p50_x", "one client, durable put, 3 nodes, p50 as a multiple of fdatasync p50",
-       p50 / base, "x", 2.4, BetterDirection::kLower, result.summary() + text},
+       p50 / sync_p50_us, "x", 2.4, BetterDirection::kLower, result.summary() + text},
       *result.evidence);
 }
 
@@ -432,13 +437,13 @@ void CoreBench::measure_bulk(uint32_t members) {
   HostOptions host = new_cluster_options(4);
   host.snapshot_mb = 512;
   LeaderHostedCluster cluster(host, members);
-  LoadOptions many;
-  many.clients = arguments_.by_mode(16, 16, 2);
-  many.batch = 500;
-  many.value_bytes = 16;
-  const LoadResult result = run_load(cluster, many, duration_by_mode(5000, 800));
+  LoadOptions batch_options;
+  batch_options.clients = arguments_.by_mode(16, 16, 2);
+  batch_options.batch = 500;
+  batch_options.value_bytes = 16;
+  const LoadResult result = run_load(cluster, batch_options, duration_by_mode(5000, 800));
   LoadOptions pipelined_options;
-  pipelined_options.clients = large_count();
+  pipelined_options.clients = clients_or_groups_max();
   pipelined_options.value_bytes = 16;
   const LoadResult pipelined = run_load(cluster, pipelined_options, duration_by_mode(4000, 400));
   char text[160];
@@ -469,22 +474,22 @@ void CoreBench::measure_lease_reads() {
                 ++stored;
               });
   }
-  host.await("the keys to be stored", [&] { return stored == keys.size(); });
+  host.wait_until_or_fail("the keys to be stored", [&] { return stored == keys.size(); });
   const Instant end = host.clock.now() + duration_by_mode(3000, 500);
   const Instant started_at = host.clock.now();
   uint64_t reads = 0;
   uint64_t found = 0;
-  uint64_t refused = 0;
+  uint64_t reads_without_lease = 0;
   // Read in bursts of about a millisecond, so that the node's event loop can renew the leader lease
   // in between.
-  while (host.clock.now() < end || reads == refused) {
+  while (host.clock.now() < end || reads == reads_without_lease) {
     for (int i = 0; i < 2000; ++i) {
       const std::string& key = keys[reads++ % keys.size()];
       const state::LocalReadView view =
-          host.node->read_here(host.node->group_of_slot(slot_of(key)), state::ServiceId::kKv, {});
+          host.node->read_local(host.node->group_of_slot(slot_of(key)), state::ServiceId::kKv, {});
       const auto* state = state::machine_cast<kv::State>(view.machine);
       if (state == nullptr) {
-        ++refused;
+        ++reads_without_lease;
         continue;
       }
       if (state->get({}, key, view.now).found()) {
@@ -496,11 +501,11 @@ void CoreBench::measure_lease_reads() {
   const double seconds = static_cast<double>((host.clock.now() - started_at).micros()) / 1e6;
   char text[120];
   std::snprintf(text, sizeof(text), "%.2f %% of the reads found no valid lease",
-                100.0 * static_cast<double>(refused) / static_cast<double>(reads));
+                100.0 * static_cast<double>(reads_without_lease) / static_cast<double>(reads));
   add({"lease_reads", "linearizable lease reads in the leader's process, including slot lookup",
-       static_cast<double>(reads - refused) / seconds, "op/s", 3'000'000, BetterDirection::kHigher,
-       text},
-      {"reads that found their key", found, reads - refused});
+       static_cast<double>(reads - reads_without_lease) / seconds, "op/s", 3'000'000,
+       BetterDirection::kHigher, text},
+      {"reads that found their key", found, reads - reads_without_lease});
 }
 
 void CoreBench::measure_scaling() {
@@ -523,9 +528,9 @@ CoreBench::ResultsByGroupCount CoreBench::run_with_groups(uint32_t groups) {
   host.waits_for_spare_segments = !arguments_.quick;
   LeaderHostedCluster cluster(host, 3);
   LoadOptions options;
-  options.clients = large_count();
+  options.clients = clients_or_groups_max();
   options.value_bytes = 128;
-  options.by_slot = false;
+  options.route_by_slot = false;
   ResultsByGroupCount results;
   results.few_clients = run_load(cluster, options, duration_by_mode(6000, 1500));
   options.clients *= 4;
@@ -534,23 +539,24 @@ CoreBench::ResultsByGroupCount CoreBench::run_with_groups(uint32_t groups) {
 }
 
 void CoreBench::measure_many_groups() {
-  const ResultsByGroupCount base = run_with_groups(arguments_.by_mode(48, 48, 4));
-  const ResultsByGroupCount many_group_results = run_with_groups(large_count());
+  const ResultsByGroupCount few_group_results = run_with_groups(arguments_.by_mode(48, 48, 4));
+  const ResultsByGroupCount many_group_results = run_with_groups(clients_or_groups_max());
   const auto report = [this](const char* id, const char* description,
                              const LoadResult& with_48_groups, const LoadResult& with_4096_groups) {
-    const double few = with_48_groups.per_second();
-    const double many = with_4096_groups.per_second();
+    const double few_groups_rate = with_48_groups.per_second();
+    const double many_groups_rate = with_4096_groups.per_second();
     char text[120];
-    std::snprintf(text, sizeof(text), "48 groups: %.0f op/s, 4096 groups: %.0f op/s; ", few, many);
-    add({id, description, few / many, "x", 2, BetterDirection::kLower,
+    std::snprintf(text, sizeof(text), "48 groups: %.0f op/s, 4096 groups: %.0f op/s; ",
+                  few_groups_rate, many_groups_rate);
+    add({id, description, few_groups_rate / many_groups_rate, "x", 2, BetterDirection::kLower,
          text + with_4096_groups.summary()},
         *with_4096_groups.evidence);
   };
   report("groups4096_x",
          "4096 clients, 128 B: throughput with 48 groups divided by that with 4096 groups",
-         base.few_clients, many_group_results.few_clients);
+         few_group_results.few_clients, many_group_results.few_clients);
   report("groups4096_busy_x", "16384 clients: throughput ratio of 48 groups to 4096 groups",
-         base.many_clients, many_group_results.many_clients);
+         few_group_results.many_clients, many_group_results.many_clients);
 }
 
 namespace {

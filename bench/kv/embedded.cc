@@ -107,8 +107,8 @@ class EmbeddedBench {
       : report_(report),
         arguments_(arguments),
         id_(std::move(id)),
-        keys_(arguments.by_mode(5'000, 1'000, 10)),
-        sessions_(arguments.by_mode(10'000, 10'000, 10)),
+        key_count_(arguments.by_mode(5'000, 1'000, 10)),
+        session_count_(arguments.by_mode(10'000, 10'000, 10)),
         load_time_(arguments.by_mode(5'000, 1'000, 10)),
         nodes_(unwrap_or_exit(Database::open_cluster(options, nodes))) {
     for (const auto& node : nodes_) {
@@ -136,14 +136,14 @@ class EmbeddedBench {
     });
     add_latency("rate_limit",
                 [&](Key key) { return unwrap_or_exit(leader().rate_limit(key, limit)).allowed; });
-    store_keys(sessions_);
+    store_keys(session_count_);
     add_session_rate();
     add_put_rate("batch1", 1, 1);
     add_put_rate("batch100", 1, 100);
   }
 
   void measure_tail() {
-    store_keys(sessions_);
+    store_keys(session_count_);
     uint64_t calls = 0;
     uint64_t completed = 0;
     const double p999_us = median_of_windows(arguments_, [&] {
@@ -162,11 +162,11 @@ class EmbeddedBench {
 
   // The writer overwrites the keys that are being read, one after the other without a pause.
   void measure_reads() {
-    store_keys(keys_);
+    store_keys(key_count_);
     add_reads("idle");
     const std::jthread writer([this, &node = leader()](const std::stop_token& stop) {
       for (size_t number = 0; !stop.stop_requested(); ++number) {
-        unwrap_or_exit(node.put(numbered_key(number % keys_), kEmbeddedValue));
+        unwrap_or_exit(node.put(numbered_key(number % key_count_), kEmbeddedValue));
       }
     });
     add_reads("writing");
@@ -221,34 +221,34 @@ class EmbeddedBench {
     add("future", [&](Key key) { return has_stored_value(node.get_future(key).get()); });
     add("eventual", [&](Key key) { return has_stored_value(node.get(key, kEventualGet)); });
     add("bounded", [&](Key key) { return has_stored_value(node.get(key, kBoundedGet)); });
-    for (size_t number = 0; number < keys_; ++number) {
+    for (size_t number = 0; number < key_count_; ++number) {
       unwrap_or_exit(cache->get(numbered_key(number)));
     }
     add("cached", [&](Key key) { return unwrap_or_exit(cache->get(key)) == kEmbeddedValue; });
   }
 
-  // Makes the call for each key, and goes on until `time_min` has passed.
+  // Makes the call for each key, and goes on until `duration_min` has passed.
   void add_latency(const std::string& name, const BlockingCall& call,
-                   Time::duration time_min = {}) {
+                   Time::duration duration_min = {}) {
     Histogram latency;
-    uint64_t expected = 0;
-    const Time::time_point end = Time::now() + time_min;
-    while (latency.count() < keys_ || Time::now() < end) {
-      const std::string key = numbered_key(latency.count() % keys_);
+    uint64_t successes = 0;
+    const Time::time_point end = Time::now() + duration_min;
+    while (latency.count() < key_count_ || Time::now() < end) {
+      const std::string key = numbered_key(latency.count() % key_count_);
       const Time::time_point begin = Time::now();
       if (call(key)) {
-        ++expected;
+        ++successes;
       }
       latency.record(nanos_between(begin, Time::now()));
     }
-    const size_t measured = leader_;
+    const size_t leader_before = leader_;
     find_leader();
-    require(leader_ == measured || arguments_.smoke_test, "the leader changed during " + name);
+    require(leader_ == leader_before || arguments_.smoke_test, "the leader changed during " + name);
     add_row(name, "one caller",
             {{"p50", 1e3 * quantile_millis(latency, 500'000), "us"},
              {"mean", 1e3 * mean_millis(latency), "us"},
              {"p99", 1e3 * quantile_millis(latency, 990'000), "us"}},
-            {"expected results", expected, latency.count()});
+            {"expected results", successes, latency.count()});
   }
 
   // A call that starts late counts from when it was due. Adds the started calls to `total`.
@@ -262,7 +262,7 @@ class EmbeddedBench {
     Time::time_point due = Time::now();
     for (size_t call = 0; call < calls; ++call, due += kInterval) {
       std::this_thread::sleep_until(due);
-      use_session(call % sessions_, prng, [&, due] {
+      use_session(call % session_count_, prng, [&, due] {
         latency.record(nanos_between(due, Time::now()));
         if (latency.count() == calls) {
           std::exchange(finished, {}).set_value();
@@ -292,7 +292,7 @@ class EmbeddedBench {
     std::minstd_rand prng(1);
     size_t next = 0;
     ConcurrentCallers callers(128, [&](const ConcurrentCallers::Completion& completed) {
-      use_session(next++ % sessions_, prng, completed);
+      use_session(next++ % session_count_, prng, completed);
     });
     const std::vector<NamedValue> rates = callers.run(leader(), 2 * load_time_, 1);
     add_row("sessions", "10,000 sessions, 128 callers, 30 % writes", rates,
@@ -300,10 +300,10 @@ class EmbeddedBench {
   }
 
   // The value names the load, so that a key of an earlier load cannot pass the check.
-  void add_put_rate(const std::string& name, size_t count, size_t batch) {
+  void add_put_rate(const std::string& name, size_t caller_count, size_t batch) {
     const std::string value = name + std::string(16 - name.size(), '.');
     std::minstd_rand prng(1);
-    ConcurrentCallers callers(count, [&](const ConcurrentCallers::Completion& completed) {
+    ConcurrentCallers callers(caller_count, [&](const ConcurrentCallers::Completion& completed) {
       const auto done = [completed](auto result) {
         unwrap_or_exit(std::move(result));
         completed();
@@ -317,7 +317,7 @@ class EmbeddedBench {
       leader().put_many_async(std::move(pairs), {}, done);
     });
     const std::vector<NamedValue> rates = callers.run(leader(), load_time_, batch);
-    const size_t samples = std::min(keys_, callers.completions() * batch);
+    const size_t samples = std::min(key_count_, callers.completions() * batch);
     std::minstd_rand replay(1);
     uint64_t found = 0;
     for (size_t sample = 0; sample < samples; ++sample) {
@@ -325,7 +325,8 @@ class EmbeddedBench {
         ++found;
       }
     }
-    add_row(name, std::to_string(count) + " in flight, in batches of " + std::to_string(batch),
+    add_row(name,
+            std::to_string(caller_count) + " in flight, in batches of " + std::to_string(batch),
             rates, {"keys read back", found, samples});
   }
 
@@ -337,8 +338,8 @@ class EmbeddedBench {
   Report& report_;
   const Arguments& arguments_;
   const std::string id_;
-  const size_t keys_;
-  const size_t sessions_;
+  const size_t key_count_;
+  const size_t session_count_;
   const std::chrono::milliseconds load_time_;
   const std::vector<std::unique_ptr<Database>> nodes_;
   size_t leader_ = 0;

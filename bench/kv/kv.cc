@@ -57,7 +57,7 @@ namespace {
 constexpr Duration kSessionTimeout = Duration::seconds(kTimeoutSeconds);
 constexpr size_t kSessionValueBytes = 100;
 // Limits concurrent initial writes, so that the server's listen backlog does not overflow.
-constexpr size_t kBeginAtOnce = 64;
+constexpr size_t kInitialWritesInFlightMax = 64;
 
 std::string session_key(uint64_t number) { return "session:" + std::to_string(number); }
 
@@ -69,9 +69,10 @@ class SessionStoreClients {
     for (size_t n = 0; n < sessions_.size(); ++n) {
       const std::string key = session_key(n);
       sessions_[n].descriptor = connect_to(port);
-      sessions_[n].get = "*2\r\n" + encode_bulk("GET") + encode_bulk(key);
-      sessions_[n].set = "*5\r\n" + encode_bulk("SET") + encode_bulk(key) + encode_bulk(value) +
-                         encode_bulk("EX") + encode_bulk(std::to_string(load.ttl_s));
+      sessions_[n].get_request = "*2\r\n" + encode_bulk("GET") + encode_bulk(key);
+      sessions_[n].set_request = "*5\r\n" + encode_bulk("SET") + encode_bulk(key) +
+                                 encode_bulk(value) + encode_bulk("EX") +
+                                 encode_bulk(std::to_string(load.ttl_s));
       epoll_event event{};
       event.events = EPOLLIN;
       event.data.u64 = n;
@@ -107,8 +108,8 @@ class SessionStoreClients {
  private:
   struct Session {
     int descriptor = -1;
-    std::string get;
-    std::string set;
+    std::string get_request;
+    std::string set_request;
     std::string response;  // a partial response
     Instant due;
     bool is_in_flight = false;
@@ -118,13 +119,13 @@ class SessionStoreClients {
   // Writes each session once. These writes are not measured.
   void create_sessions() {
     for (Session& session : sessions_) {
-      wait_until_at_most(kBeginAtOnce - 1);
+      wait_for_in_flight_at_most(kInitialWritesInFlightMax - 1);
       send_request(session, false, clock_.now());
     }
-    wait_until_at_most(0);
+    wait_for_in_flight_at_most(0);
   }
 
-  void wait_until_at_most(size_t in_flight) {
+  void wait_for_in_flight_at_most(size_t in_flight) {
     const Instant end = clock_.now() + kSessionTimeout;
     while (in_flight_ > in_flight) {
       require(clock_.now() < end, "a session timed out waiting for a response");
@@ -142,13 +143,13 @@ class SessionStoreClients {
       }
       poll_responses(due);
     }
-    wait_until_at_most(0);
+    wait_for_in_flight_at_most(0);
   }
 
   // Returns a random session that has no request in flight. If more than half are busy, this first
   // waits for responses, and the delay counts towards the latency of the next request.
   Session& pick_idle_session() {
-    wait_until_at_most(sessions_.size() / 2);
+    wait_for_in_flight_at_most(sessions_.size() / 2);
     while (true) {
       Session& session = sessions_[prng_.below(sessions_.size())];
       if (!session.is_in_flight) {
@@ -158,7 +159,7 @@ class SessionStoreClients {
   }
 
   void send_request(Session& session, bool is_read, Instant due) {
-    const std::string& request = is_read ? session.get : session.set;
+    const std::string& request = is_read ? session.get_request : session.set_request;
     session.due = due;
     session.is_write = !is_read;
     session.is_in_flight = true;
@@ -273,12 +274,12 @@ class KvBench {
   }
 
   void measure_one_connection() {
-    constexpr const char* kWhat = "SET, one connection, 3 nodes, p50";
+    constexpr const char* kDescription = "SET, one connection, 3 nodes, p50";
     if (!arguments_.wants("set1_p50_3")) {
       return;
     }
     if (redis_ == nullptr) {
-      return report_.skip("set1_p50_3", kWhat, "redis-server is not in PATH");
+      return report_.skip("set1_p50_3", kDescription, "redis-server is not in PATH");
     }
     RespWorkload workload = set_workload();
     workload.clients = 1;
@@ -287,7 +288,7 @@ class KvBench {
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.3f ms (Redis %.3f), p99 %.3f ms (Redis %.3f)",
                   results[0].p50_ms, results[1].p50_ms, results[0].p99_ms, results[1].p99_ms);
-    report_.add({"set1_p50_3", kWhat, results[0].p50_ms / results[1].p50_ms, "x", 2,
+    report_.add({"set1_p50_3", kDescription, results[0].p50_ms / results[1].p50_ms, "x", 2,
                  BetterDirection::kLower, note},
                 results[0].evidence);
   }
@@ -343,7 +344,7 @@ class KvBench {
   // For comparison, the note in the report also gives the tail latency of the hardware alone, from
   // measure_bare_replication().
   void measure_sessions() {
-    constexpr double kBarMs = 5;
+    constexpr double kTargetMs = 5;
     const bool wants_rates =
         arguments_.wants("sessions_per_s") && arguments_.by_mode(true, false, true);
     if (!arguments_.wants("sessions_p999_ms") && !wants_rates) {
@@ -351,7 +352,7 @@ class KvBench {
     }
     SessionLoadOptions load;
     load.duration = Duration::millis(arguments_.by_mode(10'000, 4'000, 100));
-    load.p999_max = Duration::micros(static_cast<int64_t>(kBarMs * 1'000));
+    load.p999_max = Duration::micros(static_cast<int64_t>(kTargetMs * 1'000));
     if (arguments_.smoke_test) {
       load.sessions = 50;
       load.rates = {200};
@@ -361,7 +362,7 @@ class KvBench {
     const std::vector<SessionResult> results = run_sessions(three_nodes_->leader(), load);
     const WorkloadEvidence evidence = verify_sessions(three_nodes_->leader(), load);
     const SessionResult& base_result = results.front();
-    const LatencyPercentiles bare =
+    const LatencyPercentiles bare_replication =
         measure_bare_replication(directory_, arguments_.by_mode(5'000, 1'500, 5));
     char note[320];
     std::snprintf(note, sizeof(note),
@@ -370,27 +371,27 @@ class KvBench {
                   base_result.per_second, load.reads_percent, load.ttl_s,
                   quantile_millis(base_result.latency, 500'000),
                   quantile_millis(base_result.latency, 990'000),
-                  quantile_millis(base_result.read_latency, 999'000), bare.p99_us / 1e3,
-                  bare.p999_us / 1e3);
+                  quantile_millis(base_result.read_latency, 999'000), bare_replication.p99_us / 1e3,
+                  bare_replication.p999_us / 1e3);
     report_.add({"sessions_p999_ms", "10,000 sessions with a connection each, 3 nodes, p99.9",
-                 quantile_millis(base_result.latency, 999'000), "ms", kBarMs,
+                 quantile_millis(base_result.latency, 999'000), "ms", kTargetMs,
                  BetterDirection::kLower, note},
                 evidence);
     if (!wants_rates) {
       return;
     }
-    double best = 0;
-    std::string attempted;
+    double highest_passing_rate = 0;
+    std::string rates_note;
     for (const SessionResult& result : results) {
-      if (quantile_millis(result.latency, 999'000) <= kBarMs) {
-        best = result.per_second;
+      if (quantile_millis(result.latency, 999'000) <= kTargetMs) {
+        highest_passing_rate = result.per_second;
       }
-      std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", attempted.empty() ? "" : ", ",
+      std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", rates_note.empty() ? "" : ", ",
                     result.per_second, quantile_millis(result.latency, 999'000));
-      attempted += note;
+      rates_note += note;
     }
-    report_.add({"sessions_per_s", "highest tested request rate with p99.9 of at most 5 ms", best,
-                 "/s", 3'000, BetterDirection::kHigher, attempted},
+    report_.add({"sessions_per_s", "highest tested request rate with p99.9 of at most 5 ms",
+                 highest_passing_rate, "/s", 3'000, BetterDirection::kHigher, rates_note},
                 evidence);
   }
 

@@ -55,7 +55,7 @@ class LockBench {
   }
 
  private:
-  struct RowTitle {
+  struct RowSpec {
     const char* id;
     const char* description;
     double target;
@@ -91,7 +91,7 @@ class LockBench {
   // Returns how many locks the cluster has granted. The count is replicated, so it is not lost when
   // the leader is killed.
   [[nodiscard]] uint64_t count_grants() const {
-    return json_number(store_->get("/v1/locks:stats"), "grants");
+    return json_number(store_->http_get("/v1/locks:stats"), "grants");
   }
   // Runs the load, and verifies that the cluster has counted at least as many grants as the
   // clients. It may have counted more, because the load ends without waiting for its last
@@ -108,28 +108,31 @@ class LockBench {
     char text[240];
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
-                  quantile_millis(result.operation, kP50), quantile_millis(result.operation, kP99),
-                  quantile_millis(result.acquire, kP50), quantile_millis(result.acquire, kP99),
-                  quantile_millis(result.release, kP50), quantile_millis(result.release, kP99));
+                  quantile_millis(result.operation_latency, kP50),
+                  quantile_millis(result.operation_latency, kP99),
+                  quantile_millis(result.acquire_latency, kP50),
+                  quantile_millis(result.acquire_latency, kP99),
+                  quantile_millis(result.release_latency, kP50),
+                  quantile_millis(result.release_latency, kP99));
     return text;
   }
 
-  void measure_100_clients(const RowTitle& title, LockProtocol protocol, double single_node_rate) {
-    if (!arguments_.wants(title.id) && single_node_rate == 0) {
+  void measure_100_clients(const RowSpec& spec, LockProtocol protocol, double single_node_rate) {
+    if (!arguments_.wants(spec.id) && single_node_rate == 0) {
       return;
     }
     LockLoadOptions options = load_options(protocol);
-    options.seconds = title.seconds;
+    options.seconds = spec.seconds;
     const auto [result, evidence] = measure(options);
-    const std::string id = title.id;
+    const std::string id = spec.id;
     const std::string description =
-        std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.description;
-    report_.add({id + "_ops", description, result.per_second(), "ops/s", title.target,
+        std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + spec.description;
+    report_.add({id + "_ops", description, result.per_second(), "ops/s", spec.target,
                  BetterDirection::kHigher, summary_of(result)},
                 evidence);
     report_.add(
-        {id + "_p99", description + ", p99", quantile_millis(result.operation, kP99), "ms",
-         title.target_p99_ms, BetterDirection::kLower, "acquire (including the wait) and release"},
+        {id + "_p99", description + ", p99", quantile_millis(result.operation_latency, kP99), "ms",
+         spec.target_p99_ms, BetterDirection::kLower, "acquire (including the wait) and release"},
         evidence);
     if (single_node_rate > 0) {
       char note[80];
@@ -156,8 +159,8 @@ class LockBench {
     const auto [result, evidence] = measure(options);
     const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
-    const double acquire_ms = quantile_millis(result.acquire, kP50);
-    const double release_ms = quantile_millis(result.release, kP50);
+    const double acquire_ms = quantile_millis(result.acquire_latency, kP50);
+    const double release_ms = quantile_millis(result.release_latency, kP50);
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
@@ -184,15 +187,16 @@ class LockBench {
     const auto [result, evidence] = measure(options);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu hand-overs",
-                  quantile_millis(result.handoff, kP50),
-                  static_cast<unsigned long long>(result.handoff.count()));
-    report_.add({"lock_hand_over_p99", "from sending a release to the next waiter's grant, p99",
-                 quantile_millis(result.handoff, kP99), "ms", 3, BetterDirection::kLower, note},
-                evidence);
+                  quantile_millis(result.handoff_latency, kP50),
+                  static_cast<unsigned long long>(result.handoff_latency.count()));
+    report_.add(
+        {"lock_hand_over_p99", "from sending a release to the next waiter's grant, p99",
+         quantile_millis(result.handoff_latency, kP99), "ms", 3, BetterDirection::kLower, note},
+        evidence);
   }
 
   void measure_deadlocks() {
-    const int times = arguments_.by_mode(12, 12, 2);
+    const int attempts = arguments_.by_mode(12, 12, 2);
     for (const auto& [id, description, domain] :
          {std::tuple("lock_deadlock_ms", "one group", std::string(kDomain)),
           std::tuple("lock_deadlock_wide_ms", "two groups", domain_with_other_leader())}) {
@@ -201,7 +205,7 @@ class LockBench {
       }
       uint64_t resolved = 0;
       double longest_ms = 0;
-      for (int time = 0; time < times; ++time) {
+      for (int attempt = 0; attempt < attempts; ++attempt) {
         const std::optional<double> elapsed_ms = time_deadlock(store_->ports(), ++runs_, domain);
         if (elapsed_ms) {
           ++resolved;
@@ -211,7 +215,7 @@ class LockBench {
       report_.add(
           {id, std::string("provoked deadlocks in ") + description + ": longest time to detect one",
            longest_ms, "ms", 100, BetterDirection::kLower, ""},
-          {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
+          {"deadlocks resolved", resolved, static_cast<uint64_t>(attempts)});
     }
   }
 
@@ -226,7 +230,7 @@ class LockBench {
     }
     const size_t rounds = arguments_.by_mode(20, 20, 2);
     const size_t pairs = arguments_.by_mode(50, 50, 3);
-    const std::string other = domain_with_other_leader();
+    const std::string other_domain = domain_with_other_leader();
     const std::vector<uint16_t> ports = store_->ports();
     std::deque<RedisClient> clients;
     for (size_t at = 0; at < 2 * pairs; ++at) {
@@ -241,15 +245,16 @@ class LockBench {
         RedisClient& a = clients[2 * pair];
         RedisClient& b = clients[2 * pair + 1];
         a.call({"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "a" + number});
-        b.call({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other});
+        b.call({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "b" + number, "DOMAIN", other_domain});
         a.send(encode_command({"LOCK.ACQUIRE", "y" + number, "EXCLUSIVE", "a" + number, "WAIT",
-                               "20000", "DOMAIN", other}));
+                               "20000", "DOMAIN", other_domain}));
       }
       usleep(static_cast<useconds_t>(500 * round));
       for (size_t pair = 0; pair < pairs; ++pair) {
         const std::string number = suffix + std::to_string(pair);
         RedisClient& b = clients[2 * pair + 1];
-        b.send(encode_command({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other}));
+        b.send(
+            encode_command({"LOCK.RELEASE", "y" + number, "b" + number, "DOMAIN", other_domain}));
         b.send(encode_command(
             {"LOCK.ACQUIRE", "x" + number, "EXCLUSIVE", "b" + number, "WAIT", "20000"}));
       }
@@ -257,18 +262,18 @@ class LockBench {
         const std::string number = suffix + std::to_string(pair);
         RedisClient& a = clients[2 * pair];
         RedisClient& b = clients[2 * pair + 1];
-        const std::string first = a.try_receive();
+        const std::string a_response = a.try_receive();
         (void)a.try_call({"LOCK.CLOSE", "a" + number});
         (void)b.try_receive();
-        const std::string second = b.try_receive();
-        if (first.starts_with("-DEADLOCK")) {
+        const std::string b_response = b.try_receive();
+        if (a_response.starts_with("-DEADLOCK")) {
           ++false_deadlocks;
         }
-        if (second.starts_with("-DEADLOCK")) {
+        if (b_response.starts_with("-DEADLOCK")) {
           ++false_deadlocks;
         }
-        granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
-        (void)a.try_call({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
+        granted += (a_response[0] == ':' ? 1 : 0) + (b_response[0] == ':' ? 1 : 0);
+        (void)a.try_call({"LOCK.CLOSE", "a" + number, "DOMAIN", other_domain});
         (void)b.try_call({"LOCK.CLOSE", "b" + number});
       }
     }
@@ -299,10 +304,11 @@ class LockBench {
     std::vector<Measurement> measured = {measure_lock_per_client()};
     if (const std::unique_ptr<RedisStore> redis = RedisStore::start(directory_ + "/redis")) {
       const auto prepare = [](uint16_t port) {
-        return make_read_back(port, {"GET", "lock:" + kNumber}, encode_bulk("me"), kAllNumbers);
+        return make_read_back(port, {"GET", "lock:" + kNumberPlaceholder}, encode_bulk("me"),
+                              kDistinctNumbersMax);
       };
       RespWorkload workload = {
-          {"SET", "lock:" + kNumber, "me", "NX", "PX", "600000"}, "+OK", prepare};
+          {"SET", "lock:" + kNumberPlaceholder, "me", "NX", "PX", "600000"}, "+OK", prepare};
       workload.clients = 100;
       measured.push_back(compare_with_redis(arguments_, *redis, nullptr, workload).front());
     }
@@ -340,8 +346,8 @@ class LockBench {
     options.seconds = std::min(options.seconds, 3.0);
     const double before = store_->cpu_seconds();
     const auto [result, evidence] = measure(options);
-    return {result.per_second(), quantile_millis(result.operation, kP50),
-            quantile_millis(result.operation, kP99),
+    return {result.per_second(), quantile_millis(result.operation_latency, kP50),
+            quantile_millis(result.operation_latency, kP99),
             (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations),
             evidence};
   }
@@ -351,7 +357,7 @@ class LockBench {
       return;
     }
     const int kills = arguments_.by_mode(10, 2, 1);
-    std::optional<WorkloadEvidence> last;
+    std::optional<WorkloadEvidence> last_evidence;
     double longest_ms = 0;
     std::string gaps_note = "each:";
     for (int kill = 1; kill <= kills; ++kill) {
@@ -366,7 +372,7 @@ class LockBench {
       const uint16_t leader = store_->leader_of_name(kDomain);
       options.inject_fault = [this, leader] { store_->kill_node(leader); };
       const auto [result, evidence] = measure(options);
-      last = evidence;
+      last_evidence = evidence;
       longest_ms = std::max(longest_ms, result.longest_gap_ms);
       gaps_note += " " + std::to_string(std::lround(result.longest_gap_ms));
       if (kill < kills) {
@@ -375,7 +381,7 @@ class LockBench {
     }
     report_.add({"lock_killed_gap", "leader killed under load: longest time without grants",
                  longest_ms, "ms", 1'000, BetterDirection::kLower, gaps_note + " ms"},
-                *last);
+                *last_evidence);
   }
 
   Report& report_;

@@ -22,9 +22,9 @@ namespace {
 constexpr uint32_t kQueueNodes = 3;
 constexpr uint32_t kQueues = 10;
 constexpr size_t kBodyBytes = 1'024;
-constexpr uint32_t kBatch = 32;
-constexpr uint32_t kMedianPart = 500'000;
-constexpr uint32_t kTailPart = 990'000;
+constexpr uint32_t kBatchSize = 32;
+constexpr uint32_t kP50Ppm = 500'000;
+constexpr uint32_t kP99Ppm = 990'000;
 
 // The producers and consumers of a load as coroutines, which share one C++ client and use it as
 // docs/guide/cpp-client.md shows.
@@ -68,9 +68,10 @@ class ClientQueueLoad {
   // Runs until the client is closed.
   Task<> consume(Queue queue) {
     Queue::Messages batch;
-    const ReceiveOptions next = {.limit = kBatch, .wait = Duration::seconds(1), .ack = &batch};
+    const ReceiveOptions receive_options = {
+        .limit = kBatchSize, .wait = Duration::seconds(1), .ack = &batch};
     while (true) {
-      Result<Queue::Messages> received = co_await queue.receive(next);
+      Result<Queue::Messages> received = co_await queue.receive(receive_options);
       if (!received.ok()) {
         co_return false;
       }
@@ -152,7 +153,7 @@ class QueueBench {
   void measure_batches() {
     if (arguments_.wants("queue_resp")) {
       QueueLoadOptions options = resp_options();
-      options.batch = kBatch;
+      options.batch = kBatchSize;
       const QueueLoadResult result = run_without_faults(options);
       report_.add({"queue_resp32", "the same by RESP, in batches of up to 32", result.per_second(),
                    "/s", 50'000, BetterDirection::kHigher, summary_of(result)},
@@ -164,10 +165,10 @@ class QueueBench {
     std::snprintf(text, sizeof(text),
                   "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
                   "CPU %.0f us per message",
-                  quantile_millis(result.enqueue, kMedianPart),
-                  quantile_millis(result.enqueue, kTailPart),
-                  quantile_millis(result.delivery, kMedianPart),
-                  quantile_millis(result.delivery, kTailPart), server_cpu_us_);
+                  quantile_millis(result.enqueue_latency, kP50Ppm),
+                  quantile_millis(result.enqueue_latency, kP99Ppm),
+                  quantile_millis(result.delivery_latency, kP50Ppm),
+                  quantile_millis(result.delivery_latency, kP99Ppm), server_cpu_us_);
     return text;
   }
 
@@ -178,18 +179,19 @@ class QueueBench {
     if (!arguments_.wants("queue_cpu")) {
       return;
     }
-    std::optional<QuorateStore> other;
+    std::optional<QuorateStore> baseline_store;
     if (!arguments_.baseline_program.empty()) {
-      Arguments theirs = arguments_;
-      theirs.server = arguments_.baseline_program;
-      (void)other.emplace(theirs, directory_ + "/other", kQueueNodes).leader();
+      Arguments baseline_arguments = arguments_;
+      baseline_arguments.server_program = arguments_.baseline_program;
+      (void)baseline_store.emplace(baseline_arguments, directory_ + "/other", kQueueNodes).leader();
     }
-    CostRow base = {Usage::kPlain, "base", "three HTTP requests to any node", HUGE_VAL};
-    CostRow rows[] = {{Usage::kCombined, "any", "consume carries the ack, any node", 0.65},
-                      {Usage::kAtLeader, "leader", "consume carries the ack, at the leader", 0.65},
-                      {Usage::kClient, "client", "one shared C++ client", 0.35}};
+    CostRow base = {ConsumeMode::kSeparateAck, "base", "three HTTP requests to any node", HUGE_VAL};
+    CostRow rows[] = {{ConsumeMode::kCombinedAck, "any", "consume carries the ack, any node", 0.65},
+                      {ConsumeMode::kCombinedAckAtLeader, "leader",
+                       "consume carries the ack, at the leader", 0.65},
+                      {ConsumeMode::kCppClient, "client", "one shared C++ client", 0.35}};
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      measure_cost(other ? *other : *store_, base);
+      measure_cost(baseline_store ? *baseline_store : *store_, base);
       for (CostRow& row : rows) {
         measure_cost(*store_, row);
       }
@@ -199,41 +201,45 @@ class QueueBench {
       report_cost(row, base);
     }
   }
-  enum class Usage : uint8_t { kPlain, kCombined, kAtLeader, kClient };
+  enum class ConsumeMode : uint8_t { kSeparateAck, kCombinedAck, kCombinedAckAtLeader, kCppClient };
   struct CostRow {
-    Usage usage;
+    ConsumeMode consume_mode;
     std::string id;
     std::string description;
     double target;
-    std::vector<double> micros = {};  // the CPU time of all nodes for a message, in each run
+    std::vector<double> cpu_us_per_run =
+        {};  // the CPU time of all nodes for a message, in each run
     uint64_t sent = 0;
     uint64_t delivered = 0;
   };
   void measure_cost(const QuorateStore& store, CostRow& row) {
-    QueueLoadOptions options = row.usage == Usage::kAtLeader ? resp_options() : http_options();
+    QueueLoadOptions options =
+        row.consume_mode == ConsumeMode::kCombinedAckAtLeader ? resp_options() : http_options();
     options.seconds = arguments_.by_mode(5.0, 1, 0.05);
     options.store = &store;
-    if (row.usage == Usage::kAtLeader) {
+    if (row.consume_mode == ConsumeMode::kCombinedAckAtLeader) {
       std::ranges::transform(options.ports, options.ports.begin(), QuorateStore::http_port_of);
     } else {
       options.ports = store.http_ports();
     }
-    if (row.usage != Usage::kPlain) {
+    if (row.consume_mode != ConsumeMode::kSeparateAck) {
       options.make_protocol = [] { return make_combined_http_protocol(kBodyBytes); };
     }
     const double before = store.cpu_seconds();
-    const QueueLoadResult result = row.usage == Usage::kClient
+    const QueueLoadResult result = row.consume_mode == ConsumeMode::kCppClient
                                        ? ClientQueueLoad().run(store, options)
                                        : run_queue_load(options);
-    row.micros.push_back((store.cpu_seconds() - before) * 1e6 / static_cast<double>(result.sent));
+    row.cpu_us_per_run.push_back((store.cpu_seconds() - before) * 1e6 /
+                                 static_cast<double>(result.sent));
     row.sent += result.sent;
     row.delivered += result.delivered;
   }
   void report_cost(const CostRow& row, const CostRow& base) {
-    report_.add({"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.description,
-                 median(row.micros) / median(base.micros), "x", row.target, BetterDirection::kLower,
-                 std::to_string(std::lround(median(row.micros))) + " us"},
-                {"messages delivered", row.delivered, row.sent});
+    report_.add(
+        {"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.description,
+         median(row.cpu_us_per_run) / median(base.cpu_us_per_run), "x", row.target,
+         BetterDirection::kLower, std::to_string(std::lround(median(row.cpu_us_per_run))) + " us"},
+        {"messages delivered", row.delivered, row.sent});
   }
 
   // Measures latencies at a fixed rate, in two runs. In the first, the queues have a backlog, which
@@ -258,29 +264,30 @@ class QueueBench {
     const auto add = [&](const char* id, const char* description, const Histogram& latency,
                          double target) {
       char note[60];
-      std::snprintf(note, sizeof(note), "p99 %.2f ms", quantile_millis(latency, kTailPart));
-      report_.add({id, description, quantile_millis(latency, kMedianPart), "ms", target,
+      std::snprintf(note, sizeof(note), "p99 %.2f ms", quantile_millis(latency, kP99Ppm));
+      report_.add({id, description, quantile_millis(latency, kP50Ppm), "ms", target,
                    BetterDirection::kLower, note},
                   evidence);
     };
-    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.enqueue, 1);
+    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.enqueue_latency, 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue",
-        with_backlog.dequeue, 1);
+        with_backlog.dequeue_latency, 1);
     add("queue_p50_way", "from enqueue to a waiting consumer, p50 at 1,000/s, HTTP",
-        without_backlog.delivery, 2);
+        without_backlog.delivery_latency, 2);
   }
 
   // RabbitMQ and NATS get the same batched workload, each over its own protocol. Like Quorate, they
   // confirm a message only after a majority has synced it. They are slow to start, so --quick skips
   // them unless --only selects them.
-  static constexpr const char* kTooSlow = "too slow for --quick; select it with --only to run it";
+  static constexpr const char* kTooSlowSkipReason =
+      "too slow for --quick; select it with --only to run it";
   void compare_with_rabbitmq() {
     if (!arguments_.wants("queue_rabbitmq")) {
       return;
     }
     if (is_short_run() || RabbitCluster::find_server_script().empty()) {
       return report_.skip("queue_rabbitmq_x", "against RabbitMQ quorum queues, same run",
-                          is_short_run() ? kTooSlow : "apt-get install rabbitmq-server");
+                          is_short_run() ? kTooSlowSkipReason : "apt-get install rabbitmq-server");
     }
     const RabbitCluster rabbitmq(directory_ + "/rabbitmq");
     compare_with({"queue_rabbitmq_x", "RabbitMQ quorum queues"}, rabbitmq,
@@ -293,7 +300,7 @@ class QueueBench {
     if (is_short_run() || find_program("nats-server").empty()) {
       return report_.skip("queue_nats_x", "against NATS JetStream, same run",
                           is_short_run()
-                              ? kTooSlow
+                              ? kTooSlowSkipReason
                               : "go install github.com/nats-io/nats-server/v2@latest, and "
                                 "have it in PATH");
     }
@@ -309,20 +316,23 @@ class QueueBench {
                     const QueueProtocolFactory& make_protocol) {
     broker.wait_until_ready(make_protocol, title.description);
     QueueLoadOptions load = resp_options();
-    load.batch = kBatch;
-    const QueueLoadResult ours = run_queue_load(load);
+    load.batch = kBatchSize;
+    const QueueLoadResult quorate_result = run_queue_load(load);
     load.make_protocol = make_protocol;
     load.ports = broker.ports();
-    const QueueLoadResult theirs = run_queue_load(load);
+    const QueueLoadResult broker_result = run_queue_load(load);
     char note[200];
-    std::snprintf(
-        note, sizeof(note), "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
-        ours.per_second(), theirs.per_second(), quantile_millis(ours.enqueue, kMedianPart),
-        quantile_millis(theirs.enqueue, kMedianPart), theirs.evidence().text().c_str());
+    std::snprintf(note, sizeof(note),
+                  "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
+                  quorate_result.per_second(), broker_result.per_second(),
+                  quantile_millis(quorate_result.enqueue_latency, kP50Ppm),
+                  quantile_millis(broker_result.enqueue_latency, kP50Ppm),
+                  broker_result.evidence().text().c_str());
     report_.add({title.id,
                  std::string("against ") + title.description + ", same run, in batches of up to 32",
-                 ours.per_second() / theirs.per_second(), "x", 1.5, BetterDirection::kHigher, note},
-                ours.evidence());
+                 quorate_result.per_second() / broker_result.per_second(), "x", 1.5,
+                 BetterDirection::kHigher, note},
+                quorate_result.evidence());
   }
 
   // Kills the leader of one queue under load, and measures the longest pause in deliveries.
@@ -333,7 +343,7 @@ class QueueBench {
       return;
     }
     QueueLoadOptions options = http_options();
-    options.names = true;
+    options.use_dedup_ids = true;
     options.lease_seconds = arguments_.by_mode(2, 2, 1);
     options.seconds = arguments_.by_mode(8.0, 3, 0.1);
     const uint16_t leader = store_->leader_of_name(options.name + "-0");
@@ -360,11 +370,11 @@ class QueueBench {
     }
     if (is_short_run() && !arguments_.smoke_test) {
       return report_.skip("queue_waiting_10m", "a node with ten million messages of 1 KB",
-                          kTooSlow);
+                          kTooSlowSkipReason);
     }
-    const uint32_t first = arguments_.by_mode(500'000, 500'000, 256);
-    const uint32_t messages = 4 * first;
-    constexpr uint32_t kMany = 10'000'000;
+    const uint32_t initial_messages = arguments_.by_mode(500'000, 500'000, 256);
+    const uint32_t messages = 4 * initial_messages;
+    constexpr uint32_t kProjectedMessages = 10'000'000;
     const QuorateStore store(arguments_, directory_ + "/waiting", 1);
     QueueLoadOptions options;
     options.make_protocol = [] { return make_resp_protocol(kBodyBytes); };
@@ -374,18 +384,20 @@ class QueueBench {
     options.batch = 256;
     options.seconds = 0;
     double resident[2] = {};
-    options.backlog = first;
+    options.backlog = initial_messages;
     options.enqueue_only = true;
     uint64_t sent = run_queue_load(options).sent;
     resident[0] = store.resident_mb();
-    options.backlog = messages - first;
+    options.backlog = messages - initial_messages;
     sent += run_queue_load(options).sent;
     resident[1] = store.resident_mb();
-    const WorkloadEvidence evidence("messages that wait",
-                                    json_number(store.get("/v1/queues/bench-0"), "waiting"), sent);
+    const WorkloadEvidence evidence(
+        "messages that wait", json_number(store.http_get("/v1/queues/bench-0"), "waiting"), sent);
     constexpr double kMebibyte = 1024 * 1024;
-    const double bytes_per_message = (resident[1] - resident[0]) * kMebibyte / (messages - first);
-    const double projected_mb = resident[1] + (kMany - messages) * bytes_per_message / kMebibyte;
+    const double bytes_per_message =
+        (resident[1] - resident[0]) * kMebibyte / (messages - initial_messages);
+    const double projected_mb =
+        resident[1] + (kProjectedMessages - messages) * bytes_per_message / kMebibyte;
     char note[160];
     std::snprintf(note, sizeof(note),
                   "%.0f MB with 500,000 messages, %.0f MB with 2,000,000; extrapolated: %.0f MB "

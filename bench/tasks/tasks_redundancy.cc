@@ -20,38 +20,39 @@
 namespace quorate::bench {
 namespace {
 
-constexpr uint32_t kClientsPerHandler = 50;
+constexpr uint32_t kClientCount = 50;
 constexpr double kPacedPerSecond = 1'000;  // far below saturation at every cluster size
 constexpr double kPacedListsPerSecond = 100;
-constexpr const char* kHome = "default";  // the worker pool; its name determines the Raft group
+constexpr const char* kWorkerPool =
+    "default";  // the worker pool; its name determines the Raft group
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
-constexpr uint64_t kTasksOfRun = 250'000;
+constexpr uint64_t kTasksPerRun = 250'000;
 
 std::string task_json(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
          R"(","payload":"{\"command\":[\"pytest\",\"suite\"]}"})";
 }
 
-std::string run_name_of(uint64_t task) { return "bench-" + std::to_string(task / kTasksOfRun); }
+std::string run_name_of(uint64_t task) { return "bench-" + std::to_string(task / kTasksPerRun); }
 
 std::string list_path() { return "/v1/runs/" + run_name_of(0) + "/tasks?limit=1"; }
 
 std::string registration_request(uint64_t number, const std::string& capabilities) {
   return http_request("POST", "/api/workers/register",
-                      R"({"worker_id":"w)" + std::to_string(number % kClientsPerHandler) +
+                      R"({"worker_id":"w)" + std::to_string(number % kClientCount) +
                           R"(","capabilities":[)" + capabilities + "]}");
 }
 
 WorkloadEvidence verify_workers(const QuorateStore& store) {
   uint64_t found = 0;
-  const std::string workers = store.get("/v1/workers");
-  for (uint32_t id = 0; id < kClientsPerHandler; ++id) {
+  const std::string workers = store.http_get("/v1/workers");
+  for (uint32_t id = 0; id < kClientCount; ++id) {
     if (workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos) {
       ++found;
     }
   }
-  return {"workers", found, kClientsPerHandler};
+  return {"workers", found, kClientCount};
 }
 
 // Measures one cluster size.
@@ -61,7 +62,7 @@ class RedundancyBench {
       : report_(report), arguments_(arguments), nodes_(nodes) {}
 
   void run(const std::string& directory) {
-    const std::pair<std::string, void (RedundancyBench::*)()> tables[] = {
+    const std::pair<std::string, void (RedundancyBench::*)()> sections[] = {
         {"memory", &RedundancyBench::measure_memory},
         {"operations", &RedundancyBench::measure_operations},
         {"usage", &RedundancyBench::measure_usage},
@@ -71,9 +72,9 @@ class RedundancyBench {
         {"failover", &RedundancyBench::measure_failovers},
         {"recovery", &RedundancyBench::measure_recoveries}};
     const std::string size = std::to_string(nodes_);
-    for (const auto& [name, measure] : tables) {
-      id_ = name + "_" + size;
-      if (!arguments_.wants(id_)) {
+    for (const auto& [name, measure] : sections) {
+      id_prefix_ = name + "_" + size;
+      if (!arguments_.wants(id_prefix_)) {
         continue;
       }
       if (!store_) {
@@ -101,20 +102,20 @@ class RedundancyBench {
   };
 
   [[nodiscard]] uint16_t leader() const {
-    return QuorateStore::http_port_of(store_->leader_of_name(kHome));
+    return QuorateStore::http_port_of(store_->leader_of_name(kWorkerPool));
   }
 
   // Returns a request that submits `count` tasks. The caller must send it, because the tasks are
   // already added to the counts that verify_tasks() verifies.
   std::string make_submit_request(uint64_t count) {
-    const std::string run = run_name_of(tasks_);
-    submitted_[run] += count;
+    const std::string run = run_name_of(next_task_number_);
+    tasks_by_run_[run] += count;
     std::string tasks;
     for (uint64_t at = 0; at < count; ++at) {
       if (at != 0) {
         tasks += ",";
       }
-      tasks += task_json(tasks_++);
+      tasks += task_json(next_task_number_++);
     }
     return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
   }
@@ -124,8 +125,8 @@ class RedundancyBench {
   [[nodiscard]] WorkloadEvidence verify_tasks() const {
     uint64_t found = 0;
     uint64_t expected = 0;
-    for (const auto& [run, tasks] : submitted_) {
-      found += std::min(json_number(store_->get("/v1/runs/" + run), "tasks"), tasks);
+    for (const auto& [run, tasks] : tasks_by_run_) {
+      found += std::min(json_number(store_->http_get("/v1/runs/" + run), "tasks"), tasks);
       expected += tasks;
     }
     return {"tasks in the runs", found, expected};
@@ -133,27 +134,29 @@ class RedundancyBench {
 
   void add(const std::string& name, const std::string& description,
            const std::vector<NamedValue>& values) {
-    report_.add_values(id_ + "_" + name, description, values, verify_tasks());
+    report_.add_values(id_prefix_ + "_" + name, description, values, verify_tasks());
   }
 
-  [[nodiscard]] ThroughputResult run_load(uint32_t clients,
-                                          const HttpLoadGenerator::Make& make) const {
-    return run_load(clients, std::max<uint64_t>(arguments_.operations, clients), make);
+  [[nodiscard]] ThroughputResult run_load(
+      uint32_t clients, const HttpLoadGenerator::RequestFactory& make_request) const {
+    return run_load(clients, std::max<uint64_t>(arguments_.operations, clients), make_request);
   }
-  [[nodiscard]] ThroughputResult run_load(uint32_t clients, uint64_t operations,
-                                          const HttpLoadGenerator::Make& make) const {
+  [[nodiscard]] ThroughputResult run_load(
+      uint32_t clients, uint64_t operations,
+      const HttpLoadGenerator::RequestFactory& make_request) const {
     std::vector<double> rates;
     std::vector<double> latencies;
     const uint16_t port = leader();
-    const double cpu = store_->cpu_seconds();
+    const double cpu_before = store_->cpu_seconds();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      HttpLoadGenerator generator(clients, make);
+      HttpLoadGenerator generator(clients, make_request);
       const LoadRunResult result = run_closed_loop({port}, clients, {operations}, generator);
       rates.push_back(result.per_second());
       latencies.push_back(quantile_millis(result.latency, 500'000));
     }
-    return {median(rates), median(latencies),
-            static_cast<double>(operations * arguments_.runs) / (store_->cpu_seconds() - cpu)};
+    return {
+        median(rates), median(latencies),
+        static_cast<double>(operations * arguments_.runs) / (store_->cpu_seconds() - cpu_before)};
   }
 
   // ---- operations of 50 clients -----------------------------------------------------------------
@@ -162,25 +165,25 @@ class RedundancyBench {
   // `paced_rate`. Each run lasts a second, so that opening the connections does not distort it. The
   // clients are spread over `ports`.
   [[nodiscard]] std::vector<NamedValue> measure_operation(
-      const std::vector<uint16_t>& ports, const HttpLoadGenerator::Make& make,
+      const std::vector<uint16_t>& ports, const HttpLoadGenerator::RequestFactory& make_request,
       double paced_rate = kPacedPerSecond) const {
     RunLength length = {.seconds = 1};
     if (arguments_.smoke_test) {
-      length = {.operations = kClientsPerHandler};
+      length = {.operations = kClientCount};
       paced_rate = kPacedPerSecond;
     }
-    HttpLoadGenerator clients(kClientsPerHandler, make);
+    HttpLoadGenerator clients(kClientCount, make_request);
     std::vector<double> rates;
     uint64_t operations = 0;
-    const std::vector<double> cpu = store_->cpu_seconds_per_process();
+    const std::vector<double> cpu_before = store_->cpu_seconds_per_process();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      const LoadRunResult result = run_closed_loop(ports, kClientsPerHandler, length, clients);
+      const LoadRunResult result = run_closed_loop(ports, kClientCount, length, clients);
       rates.push_back(result.per_second());
       operations += result.operations;
     }
-    const double busiest_us = store_->busiest_cpu_seconds(cpu) * 1e6;
+    const double busiest_us = store_->busiest_cpu_seconds(cpu_before) * 1e6;
     length.per_second = paced_rate;
-    const LoadRunResult paced = run_closed_loop(ports, kClientsPerHandler, length, clients);
+    const LoadRunResult paced = run_closed_loop(ports, kClientCount, length, clients);
     return {{"rate", median(rates), "/s"},
             {"busiest", busiest_us / static_cast<double>(operations), "us"},
             {"paced", quantile_millis(paced.latency, 500'000), "ms"}};
@@ -190,10 +193,10 @@ class RedundancyBench {
     uint64_t number = 0;
     const std::vector<NamedValue> registered = measure_operation(
         {leader()}, [&number](size_t) { return registration_request(++number, R"("cuda")"); });
-    report_.add_values(id_ + "_register", "50 clients register workers", registered,
+    report_.add_values(id_prefix_ + "_register", "50 clients register workers", registered,
                        verify_workers(*store_));
     measure_status_updates();
-    uint64_t& tasks = submitted_["tasks"];
+    uint64_t& tasks = tasks_by_run_["tasks"];
     const auto submit = [&tasks](size_t) {
       return http_request("POST", "/api/tasks/submit",
                           R"({"task_id":")" + std::to_string(tasks++) + R"(","type":"benchmark"})");
@@ -214,19 +217,21 @@ class RedundancyBench {
 
   void measure_status_updates() {
     uint64_t number = 0;
-    std::map<size_t, std::string> newest;  // the last status that each client has sent, as JSON
+    std::map<size_t, std::string>
+        last_status;  // the last status that each client has sent, as JSON
     const std::vector<NamedValue> values = measure_operation({leader()}, [&](size_t client) {
-      newest[client] = R"("status":"step )" + std::to_string(++number) + "\"";
+      last_status[client] = R"("status":"step )" + std::to_string(++number) + "\"";
       return http_request(
           "POST", "/api/workers/status",
-          R"({"worker_id":"w)" + std::to_string(client) + "\"," + newest[client] + "}");
+          R"({"worker_id":"w)" + std::to_string(client) + "\"," + last_status[client] + "}");
     });
-    const std::string workers = store_->get("/v1/workers");
-    const auto found = std::ranges::count_if(
-        newest, [&](const auto& entry) { return workers.find(entry.second) != std::string::npos; });
+    const std::string workers = store_->http_get("/v1/workers");
+    const auto found = std::ranges::count_if(last_status, [&](const auto& entry) {
+      return workers.find(entry.second) != std::string::npos;
+    });
     report_.add_values(
-        id_ + "_update", "50 clients update the status of workers", values,
-        {"workers with their last status", static_cast<uint64_t>(found), newest.size()});
+        id_prefix_ + "_update", "50 clients update the status of workers", values,
+        {"workers with their last status", static_cast<uint64_t>(found), last_status.size()});
   }
 
   void measure_usage() {
@@ -238,9 +243,8 @@ class RedundancyBench {
       if (rate == 0) {
         std::this_thread::sleep_for(std::chrono::duration<double>(seconds));
       } else {
-        HttpLoadGenerator clients(kClientsPerHandler,
-                                  [this](size_t) { return make_submit_request(1); });
-        run_closed_loop({port}, kClientsPerHandler,
+        HttpLoadGenerator clients(kClientCount, [this](size_t) { return make_submit_request(1); });
+        run_closed_loop({port}, kClientCount,
                         {.seconds = seconds, .per_second = static_cast<double>(rate)}, clients);
       }
       add(std::to_string(rate), std::to_string(rate) + " tasks a second: the busiest node",
@@ -281,16 +285,16 @@ class RedundancyBench {
     }
   }
 
-  void grow_to(uint64_t tasks) {
+  void submit_tasks_up_to(uint64_t tasks) {
     const uint16_t port = leader();
-    while (tasks_ < arguments_.by_mode(tasks, tasks, tasks / 1'000)) {
+    while (next_task_number_ < arguments_.by_mode(tasks, tasks, tasks / 1'000)) {
       http_call(port, make_submit_request(arguments_.by_mode(1'000, 1'000, 10)));
     }
   }
 
   void measure_memory() {
     for (const uint64_t tasks : {0U, 1'000U, 10'000U, 100'000U}) {
-      grow_to(tasks);
+      submit_tasks_up_to(tasks);
       add(std::to_string(tasks), "the largest node with " + std::to_string(tasks) + " tasks",
           {{"resident", store_->resident_mb(), "MB"}});
     }
@@ -322,28 +326,29 @@ class RedundancyBench {
   // restart until every failed node has replicated a newly submitted task.
   void measure_failure(const char* name, const std::string& description, InjectedFault failure,
                        size_t count) {
-    std::vector<double> gaps;
+    std::vector<double> failover_times;
     std::vector<double> recovery_times;
     for (uint32_t left = arguments_.by_mode(arguments_.runs, 1, 1); left > 0; --left) {
-      std::vector<uint16_t> rest = store_->ports();
-      std::vector<uint16_t> failed = {store_->leader_of_name(kHome)};
-      std::erase(rest, failed.front());
-      for (; failed.size() < count; rest.pop_back()) {
-        failed.push_back(rest.back());
+      std::vector<uint16_t> survivors = store_->ports();
+      std::vector<uint16_t> failed = {store_->leader_of_name(kWorkerPool)};
+      std::erase(survivors, failed.front());
+      for (; failed.size() < count; survivors.pop_back()) {
+        failed.push_back(survivors.back());
       }
       Time::time_point begin = Time::now();
       inject(failure, failed);
-      if (!rest.empty()) {
-        submit_until_accepted(rest);
-        gaps.push_back(micros_since(begin) / 1e6);
+      if (!survivors.empty()) {
+        submit_until_accepted(survivors);
+        failover_times.push_back(micros_since(begin) / 1e6);
       }
       begin = Time::now();
       recover(failure, failed);
       recovery_times.push_back(micros_since(begin) / 1e6);
       store_->wait_until_stable();
     }
-    if (!gaps.empty()) {
-      add(name, description + ": time until a task is accepted", {{"gap", median(gaps), "s"}});
+    if (!failover_times.empty()) {
+      add(name, description + ": time until a task is accepted",
+          {{"gap", median(failover_times), "s"}});
     }
     add(name, description + ": from the restart until it has caught up",
         {{"back", median(recovery_times), "s"}});
@@ -367,7 +372,7 @@ class RedundancyBench {
         store_->launch_node(node);
       }
     }
-    const std::string run = run_name_of(tasks_);
+    const std::string run = run_name_of(next_task_number_);
     submit_until_accepted(nodes);
     const std::string local_read = http_request("GET", "/v1/runs/" + run + "?consistency=eventual");
     for (const uint16_t node : nodes) {
@@ -376,7 +381,7 @@ class RedundancyBench {
       // from its own replica.
       http_retry({port}, http_request("GET", "/readyz"));
       wait_for("a node to catch up", [&] {
-        return json_number(http_retry({port}, local_read), "tasks") >= submitted_[run];
+        return json_number(http_retry({port}, local_read), "tasks") >= tasks_by_run_[run];
       });
     }
   }
@@ -393,9 +398,9 @@ class RedundancyBench {
   const Arguments& arguments_;
   const uint32_t nodes_;
   std::optional<QuorateStore> store_;  // started by the first selected measurement
-  std::string id_;                     // the prefix of the current table's rows
-  uint64_t tasks_ = 0;
-  std::map<std::string, uint64_t> submitted_;  // the number of tasks submitted to each run
+  std::string id_prefix_;              // the prefix of the current table's rows
+  uint64_t next_task_number_ = 0;
+  std::map<std::string, uint64_t> tasks_by_run_;  // the number of tasks submitted to each run
 };
 
 // Measures one node that takes a snapshot after each `mebibytes` of log. The same workers register
@@ -414,14 +419,13 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
   for (char letter = 'a'; letter < 'i'; ++letter) {
     capabilities += ",\"" + std::string(20, letter) + "\"";
   }
-  HttpLoadGenerator clients(kClientsPerHandler, [&](size_t client) {
-    return registration_request(client, capabilities);
-  });
-  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientsPerHandler);
-  const double cpu = store.cpu_seconds();
-  run_closed_loop(store.http_ports(), kClientsPerHandler, {requests}, clients);
+  HttpLoadGenerator clients(
+      kClientCount, [&](size_t client) { return registration_request(client, capabilities); });
+  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientCount);
+  const double cpu_before = store.cpu_seconds();
+  run_closed_loop(store.http_ports(), kClientCount, {requests}, clients);
   const std::vector<NamedValue> values = {
-      {"cpu", (store.cpu_seconds() - cpu) * 1e6 / static_cast<double>(requests), "us"},
+      {"cpu", (store.cpu_seconds() - cpu_before) * 1e6 / static_cast<double>(requests), "us"},
       {"memory", store.resident_mb(), "MB"},
       {"snapshots",
        store.metric(port, "quorate_node_snapshots_taken_total") * 1e5 /

@@ -20,11 +20,11 @@ struct RequestBatch {
 
   [[nodiscard]] bool accepts(const Request& request) const {
     return !request.batch_prefix.empty() && request.batch_prefix == parts.front()->batch_prefix &&
-           words + request.batch_words <= kBatchWordsMax &&
+           words + request.batch_word_count <= kBatchWordsMax &&
            bytes + request.batch_part.size() <= kBatchBytesMax;
   }
   void add(RequestRef request) {
-    words += request->batch_words;
+    words += request->batch_word_count;
     bytes += request->batch_part.size();
     parts.push_back(std::move(request));
   }
@@ -60,7 +60,7 @@ RequestRef make_batch_request(ClientCore& core, RequestBatch batch) {
   merged->slot = first->slot;
   merged->deadline = first->deadline;
   merged->is_merged = true;
-  merged->words = batch.words;
+  merged->word_count = batch.words;
   set_command({first->batch_prefix.begin(), first->batch_prefix.end()}, nullptr,
               core.next_idempotency_key(), *merged);
   for (const RequestRef& part : batch.parts) {
@@ -80,7 +80,7 @@ void allow_batching(std::vector<std::string> command_prefix, const Words& argume
     return;
   }
   request.batch_prefix = std::move(command_prefix);
-  request.batch_words = 1 + arguments.size();
+  request.batch_word_count = 1 + arguments.size();
   append_words({std::to_string(arguments.size())}, request.batch_part);
   append_words(arguments, request.batch_part);
 }

@@ -65,10 +65,11 @@ void Watch::State::next(const Slot& slot) {
   changes_.pop_front();
   bytes_ -= bytes_of(change);
   delivered_cursor_ = change.cursor;
-  const bool has_room = is_paused_ && changes_.size() < kChangesMax / 2 && bytes_ < kBytesMax / 2;
-  is_paused_ = is_paused_ && !has_room;
+  const bool should_resume =
+      is_paused_ && changes_.size() < kChangesMax / 2 && bytes_ < kBytesMax / 2;
+  is_paused_ = is_paused_ && !should_resume;
   lock.unlock();
-  if (has_room) {
+  if (should_resume) {
     on_space_available();
   }
   slot->fill(std::move(change));

@@ -165,7 +165,7 @@ TEST(wire_client, a_request_is_retried_after_a_temporary_error) {
 
 TEST(wire_client, a_forgotten_request_is_not_retried) {
   FakeNode node(in_order({"-UNKNOWN too old [forgotten]\r\n", "+OK\r\n"}));
-  EXPECT_EQ(client_of(node)->set("k", "v").wait().status().reason(), Reason::kForgotten);
+  EXPECT_EQ(client_of(node)->set("k", "v").wait().status().reason(), Reason::kOutsideDedupWindow);
 }
 
 TEST(wire_client, a_command_error_is_returned_without_a_retry) {

@@ -16,7 +16,7 @@ namespace {
 
 namespace asio = boost::asio;
 
-constexpr auto kSweep = std::chrono::milliseconds(10);
+constexpr auto kSweepInterval = std::chrono::milliseconds(10);
 constexpr auto kIdleSweepInterval = std::chrono::seconds(1);
 constexpr auto kSlotsRefreshInterval = std::chrono::seconds(5);
 // A client that sends all calls to one node, such as a lock session, waits this long before it asks
@@ -29,19 +29,19 @@ constexpr auto kNodeRefreshInterval = std::chrono::minutes(1);
 // connection once the node has not responded for this long.
 constexpr std::chrono::milliseconds kBlockingCallIdleTimeout(7'000);
 constexpr auto kLivenessProbeInterval = std::chrono::seconds(2);
-constexpr auto kPauseMin = std::chrono::milliseconds(10);
+constexpr auto kRetryBackoffMin = std::chrono::milliseconds(10);
 constexpr int kRetryBackoffDoublingsMax = 5;
 // A node sends at least one message per second on every watch. If a watch receives nothing for this
 // long, the node is considered dead.
 constexpr auto kWatchStreamIdleTimeout = std::chrono::seconds(3);
 // The maximum number of dedicated connections that stay open for later blocking calls.
-constexpr size_t kIdleLinksMax = 64;
+constexpr size_t kIdleConnectionsMax = 64;
 // The value of Request::retry_at while a call waits for the reply to an earlier batch.
 constexpr Time kAwaitingEarlierBatch = Time::max();
 
 // Returns true if the request was a part of a batch, and must now be sent by itself.
 bool is_rejected_batch_part(const RequestRef& request) {
-  return request->batch_words != 0 && request->batch_prefix.empty();
+  return request->batch_word_count != 0 && request->batch_prefix.empty();
 }
 
 // Returns 128 random bits as text. They are the prefix of this client's idempotency keys, so that
@@ -57,11 +57,11 @@ std::string random_id_prefix() {
 
 // The maximum number of retries after resource_exhausted. The cause may be temporary (a full
 // queue), but it may also be permanent (a quota).
-constexpr int kBusyTriesMax = 6;
+constexpr int kExhaustedRetriesMax = 6;
 
 // Returns true if the error is worth a retry.
 bool is_retryable(const Request& request, const Status& error) {
-  if (error.reason() == Reason::kForgotten) {
+  if (error.reason() == Reason::kOutsideDedupWindow) {
     return false;
   }
   if (request.is_retryable != nullptr) {
@@ -73,7 +73,7 @@ bool is_retryable(const Request& request, const Status& error) {
   }
   return code == Code::kUnavailable || code == Code::kNotLeader || code == Code::kTimeout ||
          code == Code::kUnknownOutcome ||
-         (code == Code::kResourceExhausted && request.attempts < kBusyTriesMax);
+         (code == Code::kResourceExhausted && request.attempts < kExhaustedRetriesMax);
 }
 
 // Returns true for errors that suggest that the address belongs to another cluster or program.
@@ -153,7 +153,7 @@ ClientCore::~ClientCore() {
     timer_.cancel();
     // Ending a call runs its callback, which may start another call. So loop until no calls remain.
     for (dispatch_submitted(); !in_flight_.empty(); dispatch_submitted()) {
-      end(in_flight_.front(), Status(Code::kUnavailable, "the client is closed"));
+      complete_request(in_flight_.front(), Status(Code::kUnavailable, "the client is closed"));
     }
     work_guard_.reset();
     loop_.stop();
@@ -179,15 +179,15 @@ std::vector<Address> ClientCore::nodes() {
 }
 
 void ClientCore::submit(RequestRef request) {
-  bool first = false;
+  bool was_empty = false;
   {
     const std::lock_guard lock(mutex_);
-    first = submitted_.empty();
+    was_empty = submitted_.empty();
     submitted_.push_back(std::move(request));
   }
   // Wake the I/O thread, unless an earlier request in the queue has already done so. An idle client
   // checks for timeouts only rarely, so sweep() also restores the normal interval.
-  if (first) {
+  if (was_empty) {
     asio::post(loop_, [this] {
       dispatch_submitted();
       if (is_idle_) {
@@ -240,15 +240,15 @@ void ClientCore::dispatch_submitted() {
 
 size_t ClientCore::node_for(const Request& request) {
   connections_.resize(router_.nodes().size());
-  size_t number = router_.pick_node(request.slot, request.attempts);
+  size_t node_index = router_.pick_node(request.slot, request.attempts);
   // Prefer a node whose connection has not failed recently.
   for (size_t i = 0; i < connections_.size() && !router_.is_sticky(); ++i) {
-    if (connections_[number] == nullptr || connections_[number]->backoff_until() <= now()) {
+    if (connections_[node_index] == nullptr || connections_[node_index]->backoff_until() <= now()) {
       break;
     }
-    number = (number + 1) % connections_.size();
+    node_index = (node_index + 1) % connections_.size();
   }
-  return number;
+  return node_index;
 }
 
 std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
@@ -281,7 +281,7 @@ void ClientCore::send_dedicated(const RequestRef& request) {
   close_dedicated(*request);
   NodeConnection::Settings settings = settings_;
   settings.read_timeout += std::min(request->block_time, kBlockingCallIdleTimeout);
-  request->next_probe = now() + kLivenessProbeInterval;
+  request->next_probe_at = now() + kLivenessProbeInterval;
   if (request->stream != nullptr) {
     settings.read_timeout =
         std::max<std::chrono::nanoseconds>(settings.read_timeout, kWatchStreamIdleTimeout);
@@ -314,7 +314,7 @@ void ClientCore::pool_connection(Request& request) {
   if (!request.reuses_connection || request.connection == nullptr) {
     return;
   }
-  if (idle_connections_.size() == kIdleLinksMax) {
+  if (idle_connections_.size() == kIdleConnectionsMax) {
     // Prefer to close a connection to another node, which may have lost its leadership.
     const auto first = idle_connections_.begin();
     const auto victim = first->first == request.node ? std::prev(idle_connections_.end()) : first;
@@ -325,7 +325,7 @@ void ClientCore::pool_connection(Request& request) {
 }
 
 void ClientCore::probe(Request& blocking_request) {
-  blocking_request.next_probe = now() + kLivenessProbeInterval;
+  blocking_request.next_probe_at = now() + kLivenessProbeInterval;
   const auto ping = std::make_shared<Request>();
   append_command({"PING"}, ping->bytes);
   ping->node = blocking_request.node;
@@ -353,7 +353,7 @@ void ClientCore::resume(const RequestRef& request) {
 void ClientCore::cancel(const RequestRef& request) {
   asio::post(loop_, [this, request] {
     if (request->done) {
-      end(request, Status(Code::kUnavailable, "the call was cancelled"));
+      complete_request(request, Status(Code::kUnavailable, "the call was cancelled"));
     }
   });
 }
@@ -392,11 +392,11 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
       router_.is_fallback(request->node) && may_be_other_cluster(reply.status());
   if (reply.ok() || !(is_foreign_node || is_retryable(*request, reply.status()))) {
     pool_connection(*request);
-    return end(request, std::move(reply));
+    return complete_request(request, std::move(reply));
   }
   const bool was_not_applied = reply.status().code() != Code::kUnknownOutcome;
   if (request->retry_policy == RetryPolicy::kIfNotApplied && !was_not_applied) {
-    return end(request, std::move(reply));
+    return complete_request(request, std::move(reply));
   }
   request->has_unknown_outcome = request->has_unknown_outcome || !was_not_applied;
   // `may_have_executed` means that the request may have been executed. Now that this attempt has
@@ -408,16 +408,16 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
 }
 
 void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> requests,
-                                    const Status& status, bool is_tls_error) {
+                                    const Status& status, bool is_permanent) {
   for (const RequestRef& request : requests) {
     router_.fail_over_from(request->node);
     if (!request->done) {
       continue;
     }
-    if (is_tls_error && !request->may_have_executed && !router_.is_fallback(request->node)) {
-      end(request, status);
+    if (is_permanent && !request->may_have_executed && !router_.is_fallback(request->node)) {
+      complete_request(request, status);
     } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotApplied) {
-      end(request, Status(Code::kUnknownOutcome, status.message()));
+      complete_request(request, Status(Code::kUnknownOutcome, status.message()));
     } else {
       request->has_unknown_outcome = request->may_have_executed;
       retry(request, status);
@@ -430,7 +430,8 @@ void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> req
 }
 
 void ClientCore::retry(const RequestRef& request, const Status& status) {
-  const auto pause = kPauseMin * (1 << std::min(request->attempts, kRetryBackoffDoublingsMax));
+  const auto pause =
+      kRetryBackoffMin * (1 << std::min(request->attempts, kRetryBackoffDoublingsMax));
   ++request->attempts;
   request->retry_at = now() + pause;
   const bool is_outcome_unknown = request->is_write && request->may_have_executed;
@@ -439,14 +440,15 @@ void ClientCore::retry(const RequestRef& request, const Status& status) {
   const Time last_retry_at =
       request->deadline - (request->is_write && !is_outcome_unknown ? pause / 2 : pause.zero());
   if (request->retry_at >= last_retry_at) {
-    return end(request, Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
-                               status.message() + ", after " + std::to_string(request->attempts) +
-                                   " tries"));
+    return complete_request(
+        request,
+        Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
+               status.message() + ", after " + std::to_string(request->attempts) + " tries"));
   }
   backing_off_.push_back(request);
 }
 
-void ClientCore::end(const RequestRef& request, ParsedReply result) {
+void ClientCore::complete_request(const RequestRef& request, ParsedReply result) {
   // Copy the pointer, because `request` may be a reference to the list element that is erased
   // below.
   const RequestRef retained = request;
@@ -472,10 +474,10 @@ void ClientCore::sweep() {
       // After a failed attempt, report kUnavailable as retry() does. The error code then does not
       // depend on whether the deadline passed during an attempt or between two attempts.
       const Code fallback_code = request->attempts > 0 ? Code::kUnavailable : Code::kTimeout;
-      end(request,
-          Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
-                 "no response in time, after " + std::to_string(request->attempts + 1) + " tries"));
-    } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe <= time) {
+      complete_request(request, Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
+                                       "no response in time, after " +
+                                           std::to_string(request->attempts + 1) + " tries"));
+    } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe_at <= time) {
       probe(*request);
     }
   }
@@ -505,7 +507,7 @@ void ClientCore::sweep() {
   }
   flush();
   is_idle_ = in_flight_.empty();
-  timer_.expires_after(is_idle_ ? kIdleSweepInterval : kSweep);
+  timer_.expires_after(is_idle_ ? kIdleSweepInterval : kSweepInterval);
   timer_.async_wait([this](const boost::system::error_code& error) {
     if (!error) {
       sweep();

@@ -63,12 +63,12 @@ class ClientCore final : public NodeConnection::ReplyHandler {
 
   void on_reply(const RequestRef& request, ParsedReply reply) override;
   void on_connection_lost(NodeConnection& connection, std::vector<RequestRef> requests,
-                          const Status& status, bool is_tls_error) override;
+                          const Status& status, bool is_permanent) override;
 
   void dispatch_submitted();
   void send(const RequestRef& request);
   void retry(const RequestRef& request, const Status& status);
-  void end(const RequestRef& request, ParsedReply result);
+  void complete_request(const RequestRef& request, ParsedReply result);
   [[nodiscard]] size_t node_for(const Request& request);
   [[nodiscard]] std::shared_ptr<NodeConnection> connect_to(
       size_t node, const NodeConnection::Settings& settings);
@@ -147,8 +147,8 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
     prefix.insert(prefix.end(), {"ONCE", id});
   }
   request.is_write = !id.empty();
-  request.words += prefix.size() + words.size();
-  append_array_header(request.words, request.bytes);
+  request.word_count += prefix.size() + words.size();
+  append_array_header(request.word_count, request.bytes);
   append_words(prefix, request.bytes);
   request.age_offset = id.empty() ? 0 : request.bytes.size();
   append_words(words, request.bytes);

@@ -36,7 +36,7 @@ uint64_t number_field(const Reply& map, std::string_view name) {
   return static_cast<uint64_t>(field->integer);
 }
 
-std::string text_of(const Reply& map, std::string_view name) {
+std::string text_field(const Reply& map, std::string_view name) {
   const Reply* const field = reply_field(map, name);
   if (field == nullptr) {
     return {};
@@ -65,9 +65,9 @@ Duration staleness_of(const Reply& millis) {
 
 Entry entry_of(const Reply& map) {
   Entry entry;
-  entry.value = text_of(map, "value");
+  entry.value = text_field(map, "value");
   if (reply_field(map, "type") != nullptr) {
-    entry.type = text_of(map, "type");
+    entry.type = text_field(map, "type");
     entry.count = number_field(map, "count");
   }
   entry.version = number_field(map, "version");
@@ -140,7 +140,7 @@ Result<Page> as_page(Reply reply) {
   Page page;
   page.resume = std::move(reply.items[0].text);
   for (const Reply& item : reply.items[1].items) {
-    page.items.push_back({text_of(item, "key"), entry_of(item)});
+    page.items.push_back({text_field(item, "key"), entry_of(item)});
     page.items.back().entry.staleness = staleness_of(reply.items[2]);
   }
   return page;
@@ -149,8 +149,8 @@ Result<Page> as_page(Reply reply) {
 Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
   std::vector<IndexInfo> indexes;
   for (const Reply& item : reply.items) {
-    indexes.push_back({text_of(item, "index"), text_of(item, "field"),
-                       number_field(item, "unique") != 0, text_of(item, "state"),
+    indexes.push_back({text_field(item, "index"), text_field(item, "field"),
+                       number_field(item, "unique") != 0, text_field(item, "state"),
                        number_field(item, "entries")});
   }
   return indexes;

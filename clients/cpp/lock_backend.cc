@@ -12,7 +12,7 @@ namespace quorate::locks {
 std::string new_idempotency_key() { return client::new_idempotency_key(); }
 
 bool is_idempotency_key_expired(const Status& status) {
-  return status.reason() == Reason::kForgotten;
+  return status.reason() == Reason::kOutsideDedupWindow;
 }
 
 // Finds out whether an acquire or upgrade (`request`) with an unknown outcome was granted, by
@@ -72,26 +72,26 @@ Status LockBackend::release(const ReleaseRequest& request) {
 }
 
 Result<uint64_t> LockBackend::resume_acquire(AcquireRequest& request,
-                                             client::LeaseClock::time_point end,
-                                             const ShouldGiveUp& is_over) {
-  constexpr std::chrono::milliseconds kPause(50);
+                                             client::LeaseClock::time_point deadline,
+                                             const ShouldGiveUp& should_give_up) {
+  constexpr std::chrono::milliseconds kRetryDelay(50);
   for (;;) {
-    const Duration remaining = Duration::nanos((end - client::LeaseClock::now()).count());
+    const Duration remaining = Duration::nanos((deadline - client::LeaseClock::now()).count());
     const Result<AcquireOutcome> outcome = query_outcome(request, CallerKind::kSession);
     if (outcome.ok() && outcome->token != 0) {
       return outcome->token;
     }
     if (outcome.ok() && remaining > Duration()) {
-      request.begin(remaining, outcome->ticket);
+      request.begin_attempt(remaining, outcome->ticket);
       return 0;
     }
     if (outcome.ok() && outcome->ticket == 0) {
       return Status(Code::kTimeout, "the lock did not become free in time");
     }
-    if (is_over() || (!outcome.ok() && remaining <= Duration())) {
+    if (should_give_up() || (!outcome.ok() && remaining <= Duration())) {
       return Status(Code::kUnknownOutcome, "no node responded in time");
     }
-    std::this_thread::sleep_for(kPause);
+    std::this_thread::sleep_for(kRetryDelay);
   }
 }
 
@@ -142,7 +142,7 @@ std::vector<LockState> states_of(const lock::LockPage& page) {
     states.push_back({.name = std::string(lock.name),
                       .mode = mode_of(lock.mode),
                       .limit = lock.limit,
-                      .used = lock.used,
+                      .used = lock.used_permits,
                       .holders = lock.holders,
                       .waiters = lock.waiters,
                       .owner = std::string(lock.owner),
@@ -152,18 +152,19 @@ std::vector<LockState> states_of(const lock::LockPage& page) {
 }
 
 OwnerLocks to_owner_locks(const lock::OwnerDetails& details) {
-  OwnerLocks now;
-  for (const lock::HeldLock& each : details.held) {
-    now.held[std::string(each.name)] = {.token = each.token.value(),
-                                        .count = each.count,
-                                        .is_exclusive = each.mode == lock::Mode::kExclusive};
+  OwnerLocks owner_locks;
+  for (const lock::HeldLock& held_lock : details.held_locks) {
+    owner_locks.held[std::string(held_lock.name)] = {
+        .token = held_lock.token.value(),
+        .count = held_lock.count,
+        .is_exclusive = held_lock.mode == lock::Mode::kExclusive};
   }
   if (details.wait.state == lock::WaitState::kWaiting) {
-    now.ticket = details.wait.ticket.value();
+    owner_locks.ticket = details.wait.ticket.value();
   } else {
-    now.ticket = 0;
+    owner_locks.ticket = 0;
   }
-  return now;
+  return owner_locks;
 }
 
 // Builds the Acquire command for `request`. The lease duration is left unset, because the session

@@ -49,7 +49,7 @@ struct AcquireRequest {
   IdempotencyKey idempotency_key = {.key = {}};  // the idempotency key of the newest attempt
   uint64_t ticket = 0;  // the queued wait that this attempt continues; 0 if none
 
-  void begin(Duration wait_time, uint64_t wait_ticket = 0) {
+  void begin_attempt(Duration wait_time, uint64_t wait_ticket = 0) {
     wait = wait_time;
     ticket = wait_ticket;
     idempotency_key = {.first_sent_at = client::LeaseClock::now()};
@@ -104,14 +104,14 @@ class LockBackend {
   [[nodiscard]] virtual Result<OwnerLocks> read_owner(const std::string& after,
                                                       CallerKind caller) = 0;
   virtual void close() = 0;
-  // acquire() waits for the locks and returns the fencing token. It polls `is_over`, and gives up
-  // when that returns true. The errors are:
+  // acquire() waits for the locks and returns the fencing token. It polls `should_give_up`, and
+  // gives up when that returns true. The errors are:
   // - kTimeout: the lock did not become free in time (kPreconditionFailed if `wait` was zero).
   // - kUnavailable or kUnknownOutcome: no node responded, or the call gave up. The lock may still
   //   be granted, so the caller must call cancel_acquire().
   using ShouldGiveUp = std::function<bool()>;
   [[nodiscard]] virtual Result<uint64_t> acquire(AcquireRequest& request,
-                                                 const ShouldGiveUp& is_over) = 0;
+                                                 const ShouldGiveUp& should_give_up) = 0;
   // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> cancel_acquire(const AcquireRequest& request) = 0;
@@ -143,10 +143,11 @@ class LockBackend {
   // with a new idempotency key and the remaining wait time. If the request is still queued,
   // `request` also gets its ID (ticket), so that it keeps its place in the queue.
   //
-  // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
+  // Fails with kTimeout at the deadline `deadline`, or with kUnknownOutcome if no node has
+  // responded.
   [[nodiscard]] Result<uint64_t> resume_acquire(AcquireRequest& request,
-                                                client::LeaseClock::time_point end,
-                                                const ShouldGiveUp& is_over);
+                                                client::LeaseClock::time_point deadline,
+                                                const ShouldGiveUp& should_give_up);
 };
 
 // VerbLockBackend: the code that the embedded and the remote backend share. It maps each operation
@@ -156,7 +157,7 @@ class LockBackend {
 //   Result<T> call<T>(verb, asker, once, take)
 //
 // It sends `verb`, with the idempotency key `idempotency_key` if the verb is a command. It then
-// calls `take` to convert the response to T, while the string views in the response are still
+// calls `convert` to convert the response to T, while the string views in the response are still
 // valid.
 
 namespace lock = service::lock;
@@ -186,11 +187,13 @@ class VerbLockBackend : public LockBackend {
   }
   Result<bool> open(Duration lease) override {
     return send(lock::OpenOwner{owner_ref(), lease},
-                [](const lock::OwnerLease& owner_lease) { return owner_lease.opened; });
+                [](const lock::OwnerLease& owner_lease) { return owner_lease.created; });
   }
   Result<uint64_t> renew() override {
-    const auto broken = [](const lock::OwnerLease& owner_lease) { return owner_lease.broken; };
-    return send(lock::Renew{owner_ref()}, broken, CallerKind::kRenewer);
+    const auto to_broken_count = [](const lock::OwnerLease& owner_lease) {
+      return owner_lease.force_released_count;
+    };
+    return send(lock::Renew{owner_ref()}, to_broken_count, CallerKind::kRenewer);
   }
   void close() override {
     (void)send(lock::CloseOwner{owner_ref()}, [](const lock::CloseResult&) { return true; });
@@ -202,22 +205,24 @@ class VerbLockBackend : public LockBackend {
       return outcome->token;
     }
     const lock::Ticket ticket(outcome->ticket);
-    const auto cancelled = [](const lock::CancelResult& response) { return response.cancelled; };
+    const auto to_is_cancelled = [](const lock::CancelResult& response) {
+      return response.cancelled;
+    };
     const Result<bool> is_cancelled =
-        send(lock::Cancel{owner_ref(), ticket}, cancelled, CallerKind::kReleaser);
+        send(lock::Cancel{owner_ref(), ticket}, to_is_cancelled, CallerKind::kReleaser);
     RETURN_IF_ERROR(is_cancelled);
     if (*is_cancelled) {
       return 0;
     }
     // The request was no longer queued, so it could not be cancelled. Check whether it was granted.
-    const auto token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
+    const auto to_granted_token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
       const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
       if (!is_granted) {
         return 0;
       }
       return wait.token.value();
     };
-    return send(lock::GetWait{owner_ref()}, token, CallerKind::kReleaser);
+    return send(lock::GetWait{owner_ref()}, to_granted_token, CallerKind::kReleaser);
   }
   Result<uint64_t> downgrade(const std::string& name) override {
     return send(lock::Downgrade{owner_ref(), name},
@@ -237,26 +242,28 @@ class VerbLockBackend : public LockBackend {
 
  protected:
   Status send_release(const ReleaseRequest& request) override {
-    const auto remaining = [](const lock::ReleaseResult& released) { return released.left; };
-    return send(lock::Release{owner_ref(), request.name, request.count}, remaining,
+    const auto to_remaining_holds = [](const lock::ReleaseResult& released) {
+      return released.remaining_count;
+    };
+    return send(lock::Release{owner_ref(), request.name, request.count}, to_remaining_holds,
                 CallerKind::kReleaser, request.idempotency_key)
         .status();
   }
   [[nodiscard]] lock::OwnerRef owner_ref() const { return {domain_, owner_}; }
-  // Builds the Acquire or Upgrade command for `request`, and returns use(command).
-  template <class Use>
-  auto with_acquire_command(const AcquireRequest& request, Use use) const {
-    return request.is_upgrade ? use(make_upgrade(request, owner_ref()))
-                              : use(make_acquire(request, owner_ref()));
+  // Builds the Acquire or Upgrade command for `request`, and returns callback(command).
+  template <class Callback>
+  auto with_acquire_command(const AcquireRequest& request, Callback callback) const {
+    return request.is_upgrade ? callback(make_upgrade(request, owner_ref()))
+                              : callback(make_acquire(request, owner_ref()));
   }
 
  private:
-  template <class V, class Take>
-  auto send(const V& verb, Take take, CallerKind caller = CallerKind::kSession,
+  template <class V, class Convert>
+  auto send(const V& verb, Convert convert, CallerKind caller = CallerKind::kSession,
             const IdempotencyKey& idempotency_key = {})
-      -> Result<std::invoke_result_t<Take, const typename V::Answer&>> {
-    using T = std::invoke_result_t<Take, const typename V::Answer&>;
-    return static_cast<Self&>(*this).template call<T>(verb, caller, idempotency_key, take);
+      -> Result<std::invoke_result_t<Convert, const typename V::Answer&>> {
+    using T = std::invoke_result_t<Convert, const typename V::Answer&>;
+    return static_cast<Self&>(*this).template call<T>(verb, caller, idempotency_key, convert);
   }
   // Finds out the state of a lock request by repeating it with the same idempotency key. With the
   // `background` flag, the cluster responds at once: with the fencing token if the lock was

@@ -25,7 +25,7 @@ using client::time_until;
 
 // The delay before the client requests a lock again, after a node has cancelled the waiting request
 // because the client's connection closed.
-constexpr std::chrono::milliseconds kPause(50);
+constexpr std::chrono::milliseconds kReacquireDelay(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
 
@@ -62,7 +62,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // - The idempotency key expired during a long wait. resume_acquire() finds out the request's
   // state.
   Result<uint64_t> acquire(locks::AcquireRequest& acquire_request,
-                           const ShouldGiveUp& is_over) override {
+                           const ShouldGiveUp& should_give_up) override {
     const Clock::time_point end = Clock::now() + nanos(acquire_request.wait);
     for (;;) {
       const wire::RequestRef request = with_acquire_command(acquire_request, [&](const auto& verb) {
@@ -72,7 +72,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
           std::chrono::ceil<std::chrono::milliseconds>(nanos(acquire_request.wait));
       request->deadline += request->block_time;
       request->is_retryable = is_acquire_retryable;
-      const Response response = exchange(request, is_over);
+      const Response response = exchange(request, should_give_up);
       const auto acquire_result = client::decode_response<lock::AcquireResult>(response.body);
       if (acquire_result.ok()) {
         // Every grant has a fencing token, so a successful response without one is invalid.
@@ -82,14 +82,14 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
         return acquire_result->token.value();
       }
       if (locks::is_idempotency_key_expired(acquire_result.status())) {
-        const Result<uint64_t> token = resume_acquire(acquire_request, end, is_over);
+        const Result<uint64_t> token = resume_acquire(acquire_request, end, should_give_up);
         if (!token.ok() || *token != 0) {
           return token;
         }
       } else if (response.was_interrupted && client::is_wait_cancelled(acquire_result.status()) &&
                  time_until(end) > Duration()) {
-        std::this_thread::sleep_for(kPause);
-        acquire_request.begin(time_until(end));
+        std::this_thread::sleep_for(kReacquireDelay);
+        acquire_request.begin_attempt(time_until(end));
       } else {
         return acquire_result.status();
       }
@@ -104,9 +104,9 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     bool was_interrupted = false;  // an earlier attempt has an unknown outcome
   };
 
-  template <class T, class V, class Take>
+  template <class T, class V, class Convert>
   Result<T> call(const V& verb, locks::CallerKind caller,
-                 const locks::IdempotencyKey& idempotency_key, Take take) {
+                 const locks::IdempotencyKey& idempotency_key, Convert convert) {
     const bool is_query = V::kVerb.http.starts_with("GET");
     const wire::RequestRef request = make_request(verb, is_query ? "" : idempotency_key.key);
     request->first_sent_at = idempotency_key.first_sent_at;
@@ -118,7 +118,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     }
     const auto answer = client::decode_response<client::AnswerOf<V>>(exchange(request, {}).body);
     RETURN_IF_ERROR(answer);
-    return take(*answer);
+    return convert(*answer);
   }
 
   // Builds the command LOCK.CALL cluster verb domain json. The JSON comes from the HTTP client's
@@ -126,28 +126,30 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // parameters keeps them in the JSON.
   template <class V>
   wire::RequestRef make_request(const V& verb, std::string_view key) {
-    static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
+    static constexpr verb::Verb kRouteWithoutPathParams = {
+        .name = {}, .text = {}, .http = "POST /"};
     const std::string body =
-        client::make_http_request(kBareRoute, client::RequestFields(verb), {}).body;
+        client::make_http_request(kRouteWithoutPathParams, client::RequestFields(verb), {}).body;
     const auto request = std::make_shared<wire::Request>();
     request->deadline = wire::deadline_after(core_->timeout());
     request->is_retryable = is_call_retryable;
     const std::lock_guard guard(mutex_);
-    wire::set_command({"LOCK.CALL", cluster_, V::kVerb.name, domain_argument_, body}, nullptr, key,
-                      *request);
+    wire::set_command({"LOCK.CALL", cluster_id_, V::kVerb.name, domain_argument_, body}, nullptr,
+                      key, *request);
     return request;
   }
 
-  Response exchange(const wire::RequestRef& request, const ShouldGiveUp& is_over) {
+  Response exchange(const wire::RequestRef& request, const ShouldGiveUp& should_give_up) {
     std::promise<Response> promise;
     std::future<Response> response = promise.get_future();
     request->done = [this, &sent_request = *request,
                      promise = std::move(promise)](wire::ParsedReply reply) mutable {
-      promise.set_value({read(std::move(reply), sent_request), sent_request.has_unknown_outcome});
+      promise.set_value(
+          {decode_reply(std::move(reply), sent_request), sent_request.has_unknown_outcome});
     };
     core_->submit(request);
-    while (is_over && response.wait_for(kCancelCheckInterval) != std::future_status::ready) {
-      if (is_over()) {
+    while (should_give_up && response.wait_for(kCancelCheckInterval) != std::future_status::ready) {
+      if (should_give_up()) {
         core_->cancel(request);
         break;
       }
@@ -157,23 +159,24 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
 
   // Decodes the reply to LOCK.CALL: an array of the cluster's id and the result. Returns the
   // result, and remembers the id from the first reply.
-  Result<std::shared_ptr<client::ResponseBody>> read(wire::ParsedReply reply,
-                                                     const wire::Request& request) {
+  Result<std::shared_ptr<client::ResponseBody>> decode_reply(wire::ParsedReply reply,
+                                                             const wire::Request& request) {
     if (!reply.ok()) {
       const Code code = reply.status().code();
-      const std::string word = std::string(info_of(code).resp) + " ";
+      const std::string error_prefix = std::string(info_of(code).resp_prefix) + " ";
       const std::string& text = reply.status().message();
       // Report a timeout of a request that was never sent as kUnavailable. To the caller of
       // acquire(), kTimeout would mean that another owner holds the lock.
       return Status(
           code == Code::kTimeout && !request.may_have_executed ? Code::kUnavailable : code,
-          text.substr(text.starts_with(word) ? word.size() : 0), reply.status().reason());
+          text.substr(text.starts_with(error_prefix) ? error_prefix.size() : 0),
+          reply.status().reason());
     }
     if (reply->items.size() != 2) {
       return wire::unexpected_reply(*reply);
     }
-    if (const std::lock_guard guard(mutex_); cluster_ == kAnyCluster) {
-      cluster_ = reply->items[0].text;
+    if (const std::lock_guard guard(mutex_); cluster_id_ == kAnyCluster) {
+      cluster_id_ = reply->items[0].text;
     }
     return wire::body_of({}, std::move(reply->items[1]));
   }
@@ -185,7 +188,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   std::mutex mutex_;
   // The identity of the first cluster that responded; guarded by mutex_. It is sent with each later
   // call, so that nodes of any other cluster reject the session.
-  std::string cluster_{kAnyCluster};
+  std::string cluster_id_{kAnyCluster};
   const std::unique_ptr<wire::ClientCore>
       core_;  // declared last: its thread uses the other members
 };

@@ -10,18 +10,18 @@ namespace quorate {
 
 SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, uint64_t count,
                                         uint64_t token,
-                                        const std::map<std::string, uint64_t>& own_tokens) {
+                                        const std::map<std::string, uint64_t>& tokens_by_name) {
   const auto grant = std::make_shared<LockGuard::Grant>();
   grant->count = count;
   for (const std::string& name : names) {
-    const auto found = own_tokens.find(name);
-    grant->locks.push_back({name, found == own_tokens.end() ? token : found->second});
+    const auto found = tokens_by_name.find(name);
+    grant->locks.push_back({name, found == tokens_by_name.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
   // If a lock comes back with a larger fencing token than before, the session had lost it in
   // between. Checking that needs each lock's exact token. For several locks, `token` is only the
-  // maximum, so the check is skipped unless `own_tokens` has the individual tokens.
-  if (names.size() == 1 || !own_tokens.empty()) {
+  // maximum, so the check is skipped unless `tokens_by_name` has the individual tokens.
+  if (names.size() == 1 || !tokens_by_name.empty()) {
     for (const LockGuard::Grant::Lock& lock : grant->locks) {
       mark_superseded(lock);
     }
@@ -83,12 +83,12 @@ bool SessionGrants::is_broken(const Grant& grant) const {
 
 void SessionGrants::begin_upgrade(const std::string& name) {
   const std::lock_guard guard(mutex_);
-  upgrading_ = name;
+  upgrading_lock_name_ = name;
 }
 
 void SessionGrants::end_upgrade() {
   const std::lock_guard guard(mutex_);
-  upgrading_.clear();
+  upgrading_lock_name_.clear();
 }
 
 void SessionGrants::set_token(const std::string& name, uint64_t token) {
@@ -121,7 +121,7 @@ bool SessionGrants::mark_broken(const std::set<Grant>& snapshot,
     for (LockGuard::Grant::Lock& lock : grant->locks) {
       const auto found = held.find(lock.name);
       const bool is_lost =
-          found == held.end() || (found->second > lock.token && lock.name != upgrading_);
+          found == held.end() || (found->second > lock.token && lock.name != upgrading_lock_name_);
       any_marked = any_marked || (is_lost && !lock.is_broken);
       lock.is_broken = lock.is_broken || is_lost;
     }
@@ -197,7 +197,7 @@ using client::nanos;
 
 // The maximum polling interval. It applies when waiting at a barrier, and when an acquire waits for
 // earlier releases to complete.
-constexpr std::chrono::milliseconds kPauseMax(50);
+constexpr std::chrono::milliseconds kPollIntervalMax(50);
 // After a failed renewal, the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRenewRetryDelayMax = std::chrono::seconds(1);
 
@@ -206,15 +206,15 @@ constexpr std::chrono::nanoseconds kRenewRetryDelayMax = std::chrono::seconds(1)
 // ---- the session and its lease ------------------------------------------------------------------
 
 Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
-  RETURN_IF_ERROR(state->begin());
-  state->renewer = std::thread([at = state.get()] { at->renew_loop(); });
+  RETURN_IF_ERROR(state->open_owner());
+  state->renewer = std::thread([raw_state = state.get()] { raw_state->renew_loop(); });
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
 }
 
 // Creates the lock owner in the cluster. If the caller chose the owner's name, another session may
 // already use that owner. open() overwrites the lease duration, and could shorten that session's
 // lease. So the existing duration is read first, and the longer of the two is used.
-Status LockSession::State::begin() {
+Status LockSession::State::open_owner() {
   const Status owner_in_use(
       Code::kAlreadyExists,
       "another session uses the name '" + options.owner +
@@ -236,9 +236,9 @@ Status LockSession::State::begin() {
   const Result<bool> opened = backend->open(lease);
   RETURN_IF_ERROR(opened);
   lease_valid_until = sent_at + nanos(options.lease);
-  is_joined = has_explicit_owner && !*opened;
+  joined_existing_owner = has_explicit_owner && !*opened;
   // Another process may have created the owner between our calls to lease() and open().
-  if (is_joined && !options.join) {
+  if (joined_existing_owner && !options.join) {
     return owner_in_use;
   }
   return Status::success();
@@ -341,14 +341,14 @@ Result<uint64_t> LockSession::State::acquire(locks::AcquireRequest request) {
   const Clock::time_point end = Clock::now() + nanos(request.wait);
   bool is_flushed = flush_releases();
   while (!is_flushed && !is_lost() && Clock::now() < end) {
-    std::this_thread::sleep_for(kPauseMax);
+    std::this_thread::sleep_for(kPollIntervalMax);
     is_flushed = flush_releases();
     request.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
   }
   for (locks::RequestedLock& item : request.items) {
     item.prior_holds = grants.hold_count(item.name);
   }
-  request.begin(request.wait);
+  request.begin_attempt(request.wait);
   const Result<uint64_t> token =
       is_flushed ? backend->acquire(request, [this] { return is_lost(); })
                  : Result<uint64_t>(Status(Code::kUnavailable, "no node responds"));
@@ -372,7 +372,7 @@ LockSession::LockSession(std::unique_ptr<State> state) : state_(std::move(state)
 
 LockSession::~LockSession() {
   state_->stop();
-  if (!state_->is_joined) {
+  if (!state_->joined_existing_owner) {
     state_->backend->close();
   } else {
     (void)state_->pending_releases.flush();
@@ -445,11 +445,11 @@ LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t coun
   LockGuard held;
   held.session_ = this;
   const bool tokens_may_differ =
-      names.size() > 1 && (state_->is_joined || state_->grants.has_any(names));
-  const Result<State::Tokens> own_tokens =
+      names.size() > 1 && (state_->joined_existing_owner || state_->grants.has_any(names));
+  const Result<State::Tokens> tokens_by_name =
       tokens_may_differ ? state_->fetch_tokens(locks::CallerKind::kSession) : State::Tokens();
-  held.grant_ =
-      state_->grants.add(names, count, token, own_tokens.ok() ? *own_tokens : State::Tokens());
+  held.grant_ = state_->grants.add(names, count, token,
+                                   tokens_by_name.ok() ? *tokens_by_name : State::Tokens());
   return held;
 }
 
@@ -461,7 +461,7 @@ void LockSession::release(const std::shared_ptr<LockGuard::Grant>& grant) {
   for (const LockGuard::Grant::Lock& lock : grant->locks) {
     if (!lock.is_broken && !lock.is_superseded) {
       const uint64_t remaining_holds =
-          state_->is_joined ? UINT64_MAX : state_->grants.hold_count(lock.name);
+          state_->joined_existing_owner ? UINT64_MAX : state_->grants.hold_count(lock.name);
       state_->pending_releases.add(locks::ReleaseRequest{lock.name, grant->count, remaining_holds});
     }
   }
@@ -524,7 +524,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   // that the counter reaches once all parties of the current round have arrived.
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t target_arrivals = arrival_ - number - 1 + parties_;
-  for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {
+  for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPollIntervalMax)) {
     const Result<int64_t> arrived = arrived_();
     RETURN_IF_ERROR(arrived);
     if (*arrived >= target_arrivals) {
@@ -560,15 +560,16 @@ Result<States> list_all_locks(locks::LockBackend& backend, const std::string& pr
   return states;
 }
 
-// Reports the locks that became free, then those that are new or changed. Returns false if `see`
-// asks to stop.
-bool report_changes(const States& before, const States& now, const LockSession::See& see) {
+// Reports the locks that became free, then those that are new or changed. Returns false if
+// `on_change` asks to stop.
+bool report_changes(const States& before, const States& after, const LockSession::See& on_change) {
   const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
-    return now.contains(lock.first) || see({.name = lock.first});
+    return after.contains(lock.first) || on_change({.name = lock.first});
   });
-  return wants_more && std::all_of(now.begin(), now.end(), [&](const auto& lock) {
+  return wants_more && std::all_of(after.begin(), after.end(), [&](const auto& lock) {
            const auto previous = before.find(lock.first);
-           return (previous != before.end() && previous->second == lock.second) || see(lock.second);
+           return (previous != before.end() && previous->second == lock.second) ||
+                  on_change(lock.second);
          });
 }
 

@@ -44,9 +44,9 @@ class SessionGrants {
   using Grant = std::shared_ptr<LockGuard::Grant>;
 
   // Records the locks of one acquire call. The cluster returns only their largest fencing token,
-  // `token`. `own_tokens` can give the exact tokens of individual locks.
+  // `token`. `tokens_by_name` can give the exact tokens of individual locks.
   Grant add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
-            const std::map<std::string, uint64_t>& own_tokens = {});
+            const std::map<std::string, uint64_t>& tokens_by_name = {});
   // Returns true if the session already has a grant of any of these locks.
   [[nodiscard]] bool has_any(const std::vector<std::string>& names) const;
   // Returns the session's hold count for a reentrant lock, or its number of permits for a
@@ -81,7 +81,7 @@ class SessionGrants {
 
   mutable std::mutex mutex_;
   std::set<Grant> grants_;
-  std::string upgrading_;
+  std::string upgrading_lock_name_;
 };
 
 // PendingReleases: the lock releases of a session that no node has confirmed yet. It also holds
@@ -127,7 +127,7 @@ struct LockSession::State {
   ~State() { stop(); }
 
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
-  [[nodiscard]] Status begin();
+  [[nodiscard]] Status open_owner();
   // Stops the thread that renews the lease. on_lost is not called afterwards.
   void stop();
   void renew_loop();
@@ -149,7 +149,7 @@ struct LockSession::State {
   const bool has_explicit_owner;  // the caller chose the name, so it may be in use
   std::atomic<Clock::time_point> lease_valid_until = Clock::time_point();
   std::atomic<bool> lost = false;
-  bool is_joined = false;  // the owner was created by another session (see `join`)
+  bool joined_existing_owner = false;  // the owner was created by another session (see `join`)
   SessionGrants grants;
   PendingReleases pending_releases{*backend, grants};
   uint64_t last_broken_count = 0;  // used only by the keeper thread

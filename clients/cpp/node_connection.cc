@@ -35,7 +35,7 @@ void append_attempt(Request& request, std::string& out) {
   const std::string age = std::to_string(
       std::chrono::duration_cast<std::chrono::milliseconds>(time - request.first_sent_at).count());
   const size_t first_word = request.bytes.find('$');
-  append_array_header(request.words + 2, out);
+  append_array_header(request.word_count + 2, out);
   out.append(request.bytes, first_word, request.age_offset - first_word);
   append_words({"AGE", age}, out);
   out.append(request.bytes, request.age_offset);
@@ -51,12 +51,12 @@ NodeConnection::NodeConnection(asio::io_context& loop, std::string host, std::st
       settings_(settings),
       handler_(&handler) {}
 
-template <class Then>
-auto NodeConnection::guard_handler(Then handler) {
+template <class Handler>
+auto NodeConnection::guard_handler(Handler handler) {
   return
       [ self = shared_from_this(), socket = socket_, handler = std::move(handler) ]<class... More>(
           const Error& error,
-          More&&... more) mutable requires std::is_invocable_v<Then&, const Error&, More&&...> {
+          More&&... more) mutable requires std::is_invocable_v<Handler&, const Error&, More&&...> {
     if (self->socket_ == socket) {
       handler(error, more...);
     }
@@ -112,9 +112,9 @@ void NodeConnection::connect() {
           return fail("no such host: " + error.message());
         }
         asio::async_connect(socket_->socket, found,
-                            guard_handler([this](const Error& problem, const tcp::endpoint&) {
-                              if (problem) {
-                                fail("cannot connect: " + problem.message());
+                            guard_handler([this](const Error& connect_error, const tcp::endpoint&) {
+                              if (connect_error) {
+                                fail("cannot connect: " + connect_error.message());
                               } else {
                                 on_connected();
                               }
@@ -213,10 +213,10 @@ void NodeConnection::parse_replies() {
   while (!unparsed.empty()) {
     ParsedReply reply = Reply{};
     const ReplyParser::ParseStatus parse_status = parser_.parse(unparsed, reply);
-    if (parse_status == ReplyParser::ParseStatus::kMore) {
+    if (parse_status == ReplyParser::ParseStatus::kIncomplete) {
       break;
     }
-    if (parse_status == ReplyParser::ParseStatus::kBroken || awaiting_reply_.empty()) {
+    if (parse_status == ReplyParser::ParseStatus::kMalformed || awaiting_reply_.empty()) {
       return fail("the response is not in the Redis protocol");
     }
     const RequestRef request = awaiting_reply_.front();
@@ -239,19 +239,19 @@ void NodeConnection::parse_replies() {
   // Keep the unparsed bytes, which are the beginning of the next reply.
   std::copy(unparsed.begin(), unparsed.end(), socket->in.begin());
   socket->in_used = unparsed.size();
-  is_read_paused_ = is_full();
+  is_read_paused_ = is_receiver_full();
   if (!is_read_paused_) {
     read();
   }
 }
 
-bool NodeConnection::is_full() const {
+bool NodeConnection::is_receiver_full() const {
   const Request* const first = awaiting_reply_.empty() ? nullptr : awaiting_reply_.front().get();
-  return first != nullptr && first->stream != nullptr && !first->stream->has_room();
+  return first != nullptr && first->stream != nullptr && !first->stream->has_capacity();
 }
 
 void NodeConnection::resume() {
-  if (is_read_paused_ && !is_full()) {
+  if (is_read_paused_ && !is_receiver_full()) {
     is_read_paused_ = false;
     last_activity_ = now();
     read();

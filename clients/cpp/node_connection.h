@@ -39,7 +39,7 @@ class PushReceiver {
   virtual ~PushReceiver() = default;
   virtual void on_event(Reply event) = 0;
   // Backpressure: if this returns false, the connection is not read until ClientCore::resume().
-  [[nodiscard]] virtual bool has_room() = 0;
+  [[nodiscard]] virtual bool has_capacity() = 0;
   // Returns the command that starts the stream. After a reconnect, the returned command resumes the
   // stream where it was interrupted.
   [[nodiscard]] virtual std::string command() = 0;
@@ -57,8 +57,8 @@ struct Request {
   // retry inserts "AGE ms" here, the time since the first attempt. Zero if the request has no
   // idempotency key.
   size_t age_offset = 0;
-  size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
-  int slot = -1;     // hash slot of its key; -1: any node
+  size_t word_count = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
+  int slot = -1;          // hash slot of its key; -1: any node
   RetryPolicy retry_policy = RetryPolicy::kIdempotent;
   bool is_write = false;
   Time deadline;
@@ -77,8 +77,8 @@ struct Request {
   // ---- batching (batching.h)
   // Requests with equal heads may be merged into one command that begins with these words.
   std::vector<std::string> batch_prefix;
-  std::string batch_part;  // the encoded words that this request adds to that command
-  size_t batch_words = 0;  // their number
+  std::string batch_part;       // the encoded words that this request adds to that command
+  size_t batch_word_count = 0;  // their number
   bool is_merged = false;
 
   // ---- the state of its attempts
@@ -91,7 +91,7 @@ struct Request {
   bool may_have_executed = false;    // some attempt may have been executed
   bool has_unknown_outcome = false;  // an earlier attempt has an unknown outcome
   Time retry_at;
-  Time next_probe;  // When to ping the node next, during a long blocking call.
+  Time next_probe_at;  // When to ping the node next, during a long blocking call.
   std::list<std::shared_ptr<Request>>::iterator
       in_flight_position;                      // its position in ClientCore::under_way_
   std::shared_ptr<NodeConnection> connection;  // its dedicated connection, if any
@@ -110,9 +110,9 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
    public:
     virtual ~ReplyHandler() = default;
     virtual void on_reply(const RequestRef& request, ParsedReply reply) = 0;
-    // `is_tls_error` is true for a permanent failure, such as wrong credentials.
+    // `is_permanent` is true for a permanent failure, such as wrong credentials.
     virtual void on_connection_lost(NodeConnection& connection, std::vector<RequestRef> requests,
-                                    const Status& status, bool is_tls_error) = 0;
+                                    const Status& status, bool is_permanent) = 0;
   };
 
   // `handler` must call close() on this NodeConnection before `handler` is destroyed.
@@ -159,8 +159,8 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   }
   // Wraps an I/O completion handler. The handler is skipped if the NodeConnection has dropped or
   // replaced the socket since the operation began.
-  template <class Then>
-  [[nodiscard]] auto guard_handler(Then handler);
+  template <class Handler>
+  [[nodiscard]] auto guard_handler(Handler handler);
 
   void connect();
   void on_connected();
@@ -168,7 +168,7 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   void write();
   void read();
   void parse_replies();
-  [[nodiscard]] bool is_full() const;
+  [[nodiscard]] bool is_receiver_full() const;
   // Drops the connection, and hands all requests back through ReplyHandler::on_connection_lost().
   // If `code` is not retryable, the failure is reported as permanent.
   void fail(const std::string& problem, Code code = Code::kUnavailable);

@@ -24,18 +24,18 @@ Result<Messages> as_messages(Reply reply) {
   const auto delivered = wire::decode_response<queue::Consume>(std::move(reply));
   RETURN_IF_ERROR(delivered);
   Messages messages;
-  for (const queue::ConsumeResult::Delivery& each : delivered->messages) {
-    if (each.receipt == queue::Receipt()) {
+  for (const queue::ConsumeResult::Delivery& delivery : delivered->messages) {
+    if (delivery.receipt == queue::Receipt()) {
       return wire::unexpected_reply({});
     }
-    messages.push_back({.receipt = queue::text_of(each.receipt),
-                        .id = each.id.value(),
-                        .body = std::string(each.body),
-                        .key = std::string(each.key),
-                        .priority = each.priority,
-                        .deliveries = each.deliveries,
-                        .produced_at_ms = each.produced_at.millis()});
-    for (const queue::MessageHeader& header : each.headers) {
+    messages.push_back({.receipt = queue::text_of(delivery.receipt),
+                        .id = delivery.id.value(),
+                        .body = std::string(delivery.body),
+                        .key = std::string(delivery.key),
+                        .priority = delivery.priority,
+                        .deliveries = delivery.deliveries,
+                        .produced_at_ms = delivery.produced_at.millis()});
+    for (const queue::MessageHeader& header : delivery.headers) {
       messages.back().headers.emplace_back(header.name, header.value);
     }
   }
@@ -66,9 +66,10 @@ Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
     return Status(Code::kNotFound, "no such queue");
   }
   std::vector<QueuePartition> partitions;
-  for (const queue::PartitionList::PartitionInfo& each : partition_list->partitions) {
-    partitions.push_back({each.partition, each.group.value(), each.node.value(),
-                          each.counts.waiting, each.counts.in_flight});
+  for (const queue::PartitionList::PartitionInfo& partition_info : partition_list->partitions) {
+    partitions.push_back({partition_info.partition, partition_info.group.value(),
+                          partition_info.leader.value(), partition_info.counts.waiting,
+                          partition_info.counts.in_flight});
   }
   return partitions;
 }
@@ -129,8 +130,9 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
         fence_(options.fence == nullptr ? Fence() : *options.fence),
         deadline_(wire::deadline_after(options.wait)) {}
 
-  void send_consume(std::chrono::milliseconds left, std::span<const QueueMessage> ack = {}) {
-    const auto wait = std::clamp<std::chrono::milliseconds>(left, {}, kWaitSliceMax);
+  void send_consume(std::chrono::milliseconds remaining_wait,
+                    std::span<const QueueMessage> ack = {}) {
+    const auto wait = std::clamp<std::chrono::milliseconds>(remaining_wait, {}, kWaitSliceMax);
     const auto request = std::make_shared<wire::Request>();
     request->slot = key_slot_;
     request->block_time = wait;
@@ -159,11 +161,12 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
 
  private:
   void on_messages(Result<Messages> messages) {
-    const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline_ - wire::now());
-    if (!messages.ok() || !messages->empty() || left.count() <= 0) {
+    const auto remaining_wait =
+        std::chrono::ceil<std::chrono::milliseconds>(deadline_ - wire::now());
+    if (!messages.ok() || !messages->empty() || remaining_wait.count() <= 0) {
       return slot->fill(std::move(messages));
     }
-    send_consume(left);
+    send_consume(remaining_wait);
   }
 
   wire::ClientCore& core_;
@@ -181,7 +184,7 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
                                   .priority = options.priority,
                                   .delay = options.delay,
                                   .ttl = options.ttl,
-                                  .dedup = options.id};
+                                  .dedup_id = options.id};
   if (options.headers != nullptr) {
     for (const auto& [name, value] : *options.headers) {
       message.headers.push_back({name, value});

@@ -8,7 +8,7 @@
 namespace quorate::wire {
 namespace {
 
-constexpr std::string_view kEnd = "\r\n";
+constexpr std::string_view kCrlf = "\r\n";
 
 std::optional<int64_t> parse_integer(std::string_view text) {
   int64_t number = 0;
@@ -31,7 +31,7 @@ Status status_of_error(std::string_view text) {
   const std::string_view word = text.substr(0, text.find(' '));
   Code code = Code::kInvalidArgument;
   for (const StatusCodeInfo& info : code_table()) {
-    if (info.resp == word && info.code != Code::kOk) {
+    if (info.resp_prefix == word && info.code != Code::kOk) {
       code = info.code;
     }
   }
@@ -54,8 +54,8 @@ ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply
   while (true) {
     ParsedReply element = Reply{};
     const size_t depth = open_arrays_.size();
-    const ParseStatus parse_status = value(bytes, element);
-    if (parse_status != ParseStatus::kReply) {
+    const ParseStatus parse_status = parse_value(bytes, element);
+    if (parse_status != ParseStatus::kComplete) {
       return parse_status;
     }
     if (open_arrays_.size() > depth) {
@@ -66,7 +66,7 @@ ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply
     while (true) {
       if (open_arrays_.empty()) {
         out = std::move(element);
-        return ParseStatus::kReply;
+        return ParseStatus::kComplete;
       }
       PartialArray& parent = open_arrays_.back();
       if (element.ok()) {
@@ -84,22 +84,22 @@ ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply
   }
 }
 
-ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply& out) {
-  const size_t line = bytes.find(kEnd);
-  if (line == std::string_view::npos) {
-    return bytes.size() > kLineBytesMax ? ParseStatus::kBroken : ParseStatus::kMore;
+ReplyParser::ParseStatus ReplyParser::parse_value(std::string_view& bytes, ParsedReply& out) {
+  const size_t line_length = bytes.find(kCrlf);
+  if (line_length == std::string_view::npos) {
+    return bytes.size() > kLineBytesMax ? ParseStatus::kMalformed : ParseStatus::kIncomplete;
   }
-  if (line == 0) {
-    return ParseStatus::kBroken;
+  if (line_length == 0) {
+    return ParseStatus::kMalformed;
   }
-  const std::string_view rest = bytes.substr(1, line - 1);
+  const std::string_view rest = bytes.substr(1, line_length - 1);
   switch (bytes.front()) {
     case '+': out = text_reply(rest); break;
     case '-': out = status_of_error(rest); break;
     case ':': {
       const std::optional<int64_t> number = parse_integer(rest);
       if (!number.has_value()) {
-        return ParseStatus::kBroken;
+        return ParseStatus::kMalformed;
       }
       Reply reply;
       reply.kind = Reply::Kind::kInteger;
@@ -107,60 +107,61 @@ ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply
       out = std::move(reply);
       break;
     }
-    case '$': return text(bytes, rest, line, out);
+    case '$': return parse_bulk_string(bytes, rest, line_length, out);
     case '*': {
       const ParseStatus parse_status = begin_array(rest, out);
-      if (parse_status == ParseStatus::kReply) {
-        bytes.remove_prefix(line + kEnd.size());
+      if (parse_status == ParseStatus::kComplete) {
+        bytes.remove_prefix(line_length + kCrlf.size());
       }
       return parse_status;
     }
-    default: return ParseStatus::kBroken;
+    default: return ParseStatus::kMalformed;
   }
-  bytes.remove_prefix(line + kEnd.size());
-  return ParseStatus::kReply;
+  bytes.remove_prefix(line_length + kCrlf.size());
+  return ParseStatus::kComplete;
 }
 
-ReplyParser::ParseStatus ReplyParser::text(std::string_view& bytes, std::string_view number,
-                                           size_t line, ParsedReply& out) {
+ReplyParser::ParseStatus ReplyParser::parse_bulk_string(std::string_view& bytes,
+                                                        std::string_view number, size_t line_length,
+                                                        ParsedReply& out) {
   const std::optional<int64_t> size = parse_integer(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kTextBytesMax)) {
-    return ParseStatus::kBroken;
+    return ParseStatus::kMalformed;
   }
-  const size_t begin = line + kEnd.size();
+  const size_t begin = line_length + kCrlf.size();
   if (*size == -1) {
     out = Reply{};
     bytes.remove_prefix(begin);
-    return ParseStatus::kReply;
+    return ParseStatus::kComplete;
   }
   const size_t length = static_cast<size_t>(*size);
-  if (bytes.size() < begin + length + kEnd.size()) {
-    return ParseStatus::kMore;
+  if (bytes.size() < begin + length + kCrlf.size()) {
+    return ParseStatus::kIncomplete;
   }
-  if (bytes.substr(begin + length, kEnd.size()) != kEnd) {
-    return ParseStatus::kBroken;
+  if (bytes.substr(begin + length, kCrlf.size()) != kCrlf) {
+    return ParseStatus::kMalformed;
   }
   out = text_reply(bytes.substr(begin, length));
-  bytes.remove_prefix(begin + length + kEnd.size());
-  return ParseStatus::kReply;
+  bytes.remove_prefix(begin + length + kCrlf.size());
+  return ParseStatus::kComplete;
 }
 
 ReplyParser::ParseStatus ReplyParser::begin_array(std::string_view number, ParsedReply& out) {
   const std::optional<int64_t> size = parse_integer(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kItemsMax)) {
-    return ParseStatus::kBroken;
+    return ParseStatus::kMalformed;
   }
   Reply reply;
   reply.kind = *size == -1 ? Reply::Kind::kNull : Reply::Kind::kArray;
   if (*size <= 0) {
     out = std::move(reply);
-    return ParseStatus::kReply;
+    return ParseStatus::kComplete;
   }
   if (open_arrays_.size() == kDepthMax) {
-    return ParseStatus::kBroken;
+    return ParseStatus::kMalformed;
   }
   open_arrays_.push_back({std::move(reply), static_cast<size_t>(*size)});
-  return ParseStatus::kReply;
+  return ParseStatus::kComplete;
 }
 
 void append_command(const std::vector<std::string_view>& words, std::string& out) {
@@ -171,16 +172,16 @@ void append_command(const std::vector<std::string_view>& words, std::string& out
 void append_array_header(size_t words, std::string& out) {
   out += '*';
   out += std::to_string(words);
-  out += kEnd;
+  out += kCrlf;
 }
 
 void append_words(const std::vector<std::string_view>& words, std::string& out) {
   for (const std::string_view word : words) {
     out += '$';
     out += std::to_string(word.size());
-    out += kEnd;
+    out += kCrlf;
     out += word;
-    out += kEnd;
+    out += kCrlf;
   }
 }
 

@@ -18,16 +18,16 @@ using ParsedReply = Result<Reply>;
 
 class ReplyParser {
  public:
-  enum class ParseStatus : uint8_t { kMore, kReply, kBroken };
+  enum class ParseStatus : uint8_t { kIncomplete, kComplete, kMalformed };
 
   static constexpr size_t kTextBytesMax = 64u << 20;
   static constexpr size_t kItemsMax = 4u << 20;
   static constexpr size_t kLineBytesMax = 64u << 10;
   static constexpr size_t kDepthMax = 16;
 
-  // Consumes one reply from the front of `bytes`. On kReply, `out` has it. On kMore, the rest of
-  // `bytes` must be passed again with more data appended. On kBroken, the data is malformed and the
-  // connection must be closed.
+  // Consumes one reply from the front of `bytes`. On kComplete, `out` has it. On kIncomplete, the
+  // rest of `bytes` must be passed again with more data appended. On kMalformed, the data is
+  // malformed and the connection must be closed.
   [[nodiscard]] ParseStatus parse(std::string_view& bytes, ParsedReply& out);
 
  private:
@@ -36,9 +36,9 @@ class ReplyParser {
     size_t remaining;
   };
 
-  [[nodiscard]] ParseStatus value(std::string_view& bytes, ParsedReply& out);
-  [[nodiscard]] ParseStatus text(std::string_view& bytes, std::string_view number, size_t line,
-                                 ParsedReply& out);
+  [[nodiscard]] ParseStatus parse_value(std::string_view& bytes, ParsedReply& out);
+  [[nodiscard]] ParseStatus parse_bulk_string(std::string_view& bytes, std::string_view number,
+                                              size_t line_length, ParsedReply& out);
   [[nodiscard]] ParseStatus begin_array(std::string_view number, ParsedReply& out);
 
   std::vector<PartialArray> open_arrays_;  // incomplete arrays, the innermost last

@@ -42,10 +42,10 @@ std::string parse(std::string_view bytes, size_t piece) {
     while (true) {
       ParsedReply out = Reply{};
       const ReplyParser::ParseStatus step = parser.parse(left, out);
-      if (step == ReplyParser::ParseStatus::kBroken) {
+      if (step == ReplyParser::ParseStatus::kMalformed) {
         return shown + "broken";
       }
-      if (step == ReplyParser::ParseStatus::kMore) {
+      if (step == ReplyParser::ParseStatus::kIncomplete) {
         break;
       }
       shown += (out.ok() ? show(*out) : out.status().to_string()) + ";";

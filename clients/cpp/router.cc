@@ -64,7 +64,7 @@ bool Router::update_slots(const Reply& slots, int first_slot) {
 
 size_t Router::pick_node(int slot, int attempts) {
   if (is_sticky_) {
-    return current_;
+    return sticky_node_;
   }
   if (attempts == 0 && leaders_.empty()) {
     return 0;  // the first calls stay in order, behind the requests for the slot maps
@@ -75,19 +75,19 @@ size_t Router::pick_node(int slot, int attempts) {
       return leader;
     }
   }
-  return next_++ % nodes_.size();
+  return round_robin_counter_++ % nodes_.size();
 }
 
 void Router::fail_over_from(size_t node) {
-  if (is_sticky_ && node == current_) {
+  if (is_sticky_ && node == sticky_node_) {
     const size_t discovered_count = nodes_.size() - seed_count_;
-    const bool is_last_seed = current_ + 1 == seed_count_;
-    if (current_ + 1 < seed_count_) {
-      ++current_;
+    const bool is_last_seed = sticky_node_ + 1 == seed_count_;
+    if (sticky_node_ + 1 < seed_count_) {
+      ++sticky_node_;
     } else if (is_last_seed && discovered_count != 0) {
-      current_ = seed_count_ + next_++ % discovered_count;
+      sticky_node_ = seed_count_ + round_robin_counter_++ % discovered_count;
     } else {
-      current_ = 0;
+      sticky_node_ = 0;
     }
   }
 }

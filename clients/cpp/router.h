@@ -53,10 +53,10 @@ class Router {
   std::vector<Address> nodes_;
   const size_t seed_count_;  // the number of configured nodes, which come first
   const bool is_sticky_;
-  size_t current_ = 0;  // the node that a sticky router uses
+  size_t sticky_node_ = 0;  // the node that a sticky router uses
   std::vector<uint16_t>
       leaders_;  // the leader's node number by hash slot; empty until update_slots()
-  size_t next_ = 0;
+  size_t round_robin_counter_ = 0;
 };
 
 }  // namespace quorate::wire

@@ -36,7 +36,8 @@ Result<std::shared_ptr<client::ResponseBody>> body_of(const verb::Verb& verb,
   // together.
   const auto body = std::make_shared<client::ResponseBody>(client::ResponseBody{
       boost::json::value(boost::json::make_shared_resource<boost::json::monotonic_resource>())});
-  reply_to_json(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);
+  reply_to_json(*reply, verb.reply_field.empty() ? body->tree
+                                                 : body->tree.emplace_object()[verb.reply_field]);
   return body;
 }
 

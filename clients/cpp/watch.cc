@@ -50,8 +50,8 @@ Change change_of(Reply& event) {
 // the user's Watch share ownership of this object.
 class RemoteWatch final : public Watch::State, public wire::PushReceiver {
  public:
-  RemoteWatch(std::string_view prefix, std::string_view after, WatchStartSlot started)
-      : State(after), prefix_(prefix), cursor_(after), begun_(std::move(started)) {}
+  RemoteWatch(std::string_view prefix, std::string_view after, WatchStartSlot start_slot)
+      : State(after), prefix_(prefix), cursor_(after), start_slot_(std::move(start_slot)) {}
 
   // ---- on the client's thread -------------------------------------------------------------------
   void on_event(Reply event) override {
@@ -65,11 +65,11 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
     // An event without a key only advances the cursor. The first such event confirms that the watch
     // has started.
     advance_cursor(cursor_);
-    if (const WatchStartSlot started = std::exchange(begun_, nullptr)) {
-      started->fill(std::make_unique<Watch>(self_.lock()));
+    if (const WatchStartSlot start_slot = std::exchange(start_slot_, nullptr)) {
+      start_slot->fill(std::make_unique<Watch>(self_.lock()));
     }
   }
-  [[nodiscard]] bool has_room() override { return can_accept_more(); }
+  [[nodiscard]] bool has_capacity() override { return can_accept_more(); }
   [[nodiscard]] std::string command() override {
     wire::Words words = {"KV.WATCH", "PREFIX", prefix_};
     if (!cursor_.empty()) {
@@ -85,8 +85,8 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
       core_ = nullptr;
       request_.reset();
     }
-    if (const WatchStartSlot started = std::exchange(begun_, nullptr)) {
-      started->fill(status);
+    if (const WatchStartSlot start_slot = std::exchange(start_slot_, nullptr)) {
+      start_slot->fill(status);
     }
     end_with(status);
   }
@@ -116,7 +116,7 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
   const std::string prefix_;
   std::string cursor_;  // position after the last event received; I/O thread only
   std::weak_ptr<RemoteWatch> self_;
-  WatchStartSlot begun_;  // null once the watch has started
+  WatchStartSlot start_slot_;  // null once the watch has started
 
   std::mutex mutex_;                  // guards the members below
   wire::ClientCore* core_ = nullptr;  // null once the watch has ended
@@ -126,16 +126,18 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
 }  // namespace
 
 Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::string_view after) {
-  auto started = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
-  const auto state = std::make_shared<RemoteWatch>(prefix, after, started);
+  auto start_slot = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
+  const auto state = std::make_shared<RemoteWatch>(prefix, after, start_slot);
   const auto request = std::make_shared<wire::Request>();
   request->slot = core_->slot_for_prefix(prefix);
   request->deadline = wire::deadline_after(core_->timeout());
   request->stream = state;
-  request->done = [state](const wire::ParsedReply& end) { state->end(end.status()); };
+  request->done = [state](const wire::ParsedReply& final_reply) {
+    state->end(final_reply.status());
+  };
   state->begin(*core_, state, request);
   core_->submit(request);
-  return Pending<std::unique_ptr<Watch>>(std::move(started));
+  return Pending<std::unique_ptr<Watch>>(std::move(start_slot));
 }
 
 }  // namespace quorate

@@ -22,19 +22,21 @@ struct Cache::State {
   std::shared_ptr<Host> host;
   std::string name;
   cached::Region region;
-  coherence::CacheFront& cache;
+  coherence::NodeCacheApi& cache;
 
-  // Runs the cache request on the node's thread and waits for the result. `take(answer)` converts
-  // the result on that thread, while its string views are still valid.
-  template <class T, class V, class Take>
-  [[nodiscard]] Result<T> call(const V& verb, const verb::CallOptions& options, Take take) const {
+  // Runs the cache request on the node's thread and waits for the result. `convert(answer)`
+  // converts the result on that thread, while its string views are still valid.
+  template <class T, class V, class Convert>
+  [[nodiscard]] Result<T> call(const V& verb, const verb::CallOptions& options,
+                               Convert convert) const {
     std::promise<Result<T>> promise;
     host->post([&] {
       host->runtime().services().api_of<service::cache::Verbs>().call(
           verb, options,
-          [&promise, &take](const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
+          [&promise, &convert](const Result<typename V::Answer>& answer,
+                               const state::AnswerOrigin&) {
             if (answer.ok()) {
-              promise.set_value(Result<T>(take(*answer)));
+              promise.set_value(Result<T>(convert(*answer)));
             } else {
               promise.set_value(answer.status());
             }
@@ -70,7 +72,7 @@ Result<Cache::Value> Cache::get(std::string_view key) {
   thread_local std::string scratch;
   std::string value;
   cached::PeekResult peeked = cached::peek(state_->cache, state_->region, key, scratch, value);
-  if (peeked == cached::PeekResult::kNothing) {
+  if (peeked == cached::PeekResult::kNotCached) {
     state_->host->try_run_inline([&] {
       cached::Caches& caches = state_->host->runtime().services().api_of<cached::Verbs>();
       peeked = caches.peek_as_leader({state_->name, key}, value);
@@ -79,7 +81,7 @@ Result<Cache::Value> Cache::get(std::string_view key) {
   switch (peeked) {
     case cached::PeekResult::kFound: return Value(std::move(value));
     case cached::PeekResult::kAbsent: return Value();
-    case cached::PeekResult::kNothing: break;
+    case cached::PeekResult::kNotCached: break;
   }
   Result<Value> found = state_->call<Value>(
       cached::Get{state_->name, key}, {},
@@ -103,13 +105,13 @@ Result<bool> Cache::remove(std::string_view key) {
 }
 
 Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
-  using Found = std::optional<CacheEntry>;
-  Result<Found> found =
-      state_->call<Found>(cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
-        return Found(CacheEntry{std::string(entry.value), entry.version});
+  using OptionalEntry = std::optional<CacheEntry>;
+  Result<OptionalEntry> found = state_->call<OptionalEntry>(
+      cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
+        return OptionalEntry(CacheEntry{std::string(entry.value), entry.version});
       });
   if (found.status().code() == Code::kNotFound) {
-    return Result<Found>(Found());
+    return Result<OptionalEntry>(OptionalEntry());
   }
   return found;
 }
@@ -181,7 +183,7 @@ Result<std::string> Cache::get_or_load(std::string_view key,
                                        const CacheOptions& options) {
   struct LoadedValue {
     Value value;
-    uint64_t number = 0;
+    uint64_t attempt_id = 0;
   };
   const os::Clock clock;
   const Instant deadline = clock.now() + options.timeout;
@@ -199,20 +201,20 @@ Result<std::string> Cache::get_or_load(std::string_view key,
         cached::Load{state_->name, key, options.lease}, {.wait_until = deadline},
         [](const cached::LoadResult& answer) {
           return LoadedValue{answer.found ? Value(std::string(answer.value)) : Value(),
-                             answer.load.value()};
+                             answer.load_token.value()};
         });
     RETURN_IF_ERROR(load_result);
     if (load_result->value.has_value()) {
       return *load_result->value;
     }
-    if (load_result->number == 0) {
+    if (load_result->attempt_id == 0) {
       break;  // another client was still loading the key at the deadline
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);
     const Result<uint64_t> stored = state_->call<uint64_t>(
-        cached::CompleteLoad{state_->name, key, *value, cached::LoadAttemptId(load_result->number),
-                             options.ttl},
+        cached::CompleteLoad{state_->name, key, *value,
+                             cached::LoadAttemptId(load_result->attempt_id), options.ttl},
         {}, [](const cached::PutResult& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {
       if (!stored.ok()) {

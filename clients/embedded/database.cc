@@ -70,24 +70,24 @@ Result<std::unique_ptr<Database>> Database::open(const DatabaseOptions& options)
 Result<std::vector<std::unique_ptr<Database>>> Database::open_cluster(
     const DatabaseOptions& options, uint32_t nodes) {
   std::vector<std::string> addresses;
-  std::string list;
+  std::string members;
   for (uint32_t n = 1; n <= nodes; ++n) {
     const Result<uint16_t> port = free_port();
     RETURN_IF_ERROR(port);
     addresses.push_back("127.0.0.1:" + std::to_string(*port));
     if (n != 1) {
-      list += ",";
+      members += ",";
     }
-    list += std::to_string(n) + "=" + addresses.back();
+    members += std::to_string(n) + "=" + addresses.back();
   }
   std::vector<std::unique_ptr<Database>> databases;
   for (uint32_t n = 1; n <= nodes; ++n) {
-    DatabaseOptions each = options;
-    each.node = n;
-    each.directory = options.directory + "/node" + std::to_string(n);
-    each.settings["cluster.nodes"] = list;
-    each.settings["raft.listen"] = addresses[n - 1];
-    Result<std::unique_ptr<Database>> database = open(each);
+    DatabaseOptions node_options = options;
+    node_options.node = n;
+    node_options.directory = options.directory + "/node" + std::to_string(n);
+    node_options.settings["cluster.nodes"] = members;
+    node_options.settings["raft.listen"] = addresses[n - 1];
+    Result<std::unique_ptr<Database>> database = open(node_options);
     RETURN_IF_ERROR(database);
     databases.push_back(std::move(*database));
   }

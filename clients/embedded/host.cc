@@ -68,18 +68,18 @@ class LocalWatchSink final : public kv::Watches::Sink {
 
   [[nodiscard]] bool is_disconnected() const override { return watch_->is_cancelled(); }
   // Returns true if the watch's queue can accept more changes. The queue triggers the callback from
-  // notify_on_room() only while its "full" flag is set, and can_accept_more() may clear that flag.
-  // So this function triggers the callback itself, to avoid a lost wake-up.
-  [[nodiscard]] bool has_room() const override {
+  // notify_when_writable() only while its "full" flag is set, and can_accept_more() may clear that
+  // flag. So this function triggers the callback itself, to avoid a lost wake-up.
+  [[nodiscard]] bool is_writable() const override {
     const bool has_room = watch_->can_accept_more();
     if (has_room) {
       watch_->on_space_available();
     }
     return has_room;
   }
-  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+  [[nodiscard]] bool notify_when_writable(UniqueFunction<void()> wake) override {
     watch_->set_wake(std::move(wake));
-    (void)has_room();  // the reader may have caught up before `wake` was set
+    (void)is_writable();  // the reader may have caught up before `wake` was set
     return true;
   }
 
@@ -87,19 +87,19 @@ class LocalWatchSink final : public kv::Watches::Sink {
     watch_->advance_cursor(cursor());
     std::exchange(done_, nullptr)(std::make_unique<Watch>(watch_));
   }
-  void on_change(GroupId, const kv::Change& each) override {
+  void on_change(GroupId, const kv::Change& kv_change) override {
     Change change;
-    change.kind = kind_of(each.kind);
-    change.key = each.key;
-    change.value = each.value;
-    change.value_omitted = each.value_omitted;
-    change.type = redis::name_of(each.type);
-    change.count = each.count;
-    change.version = each.version;
-    change.revision = each.revision.value();
+    change.kind = kind_of(kv_change.kind);
+    change.key = kv_change.key;
+    change.value = kv_change.value;
+    change.value_omitted = kv_change.value_omitted;
+    change.type = redis::name_of(kv_change.type);
+    change.count = kv_change.count;
+    change.version = kv_change.version;
+    change.revision = kv_change.revision.value();
     change.cursor = cursor();
-    if (each.had_previous) {
-      change.previous = each.previous;
+    if (kv_change.had_previous) {
+      change.previous = kv_change.previous;
     }
     watch_->deliver(std::move(change));
   }
@@ -121,7 +121,8 @@ class LocalWatchSink final : public kv::Watches::Sink {
 void LocalWatches::start(kv::KeyspaceId keyspace, const std::string& prefix,
                          const std::string& after, Done done) {
   const auto cursor = after.empty() ? std::nullopt : std::optional<std::string_view>(after);
-  Result<kv::Watches::WatchSpec> spec = watches_.admit(nullptr, keyspace, prefix, cursor);
+  Result<kv::Watches::WatchSpec> spec =
+      watches_.validate_request(nullptr, keyspace, prefix, cursor);
   if (!spec.ok()) {
     return done(spec.status());
   }
@@ -129,39 +130,41 @@ void LocalWatches::start(kv::KeyspaceId keyspace, const std::string& prefix,
   watches_.start(std::move(*spec), std::make_shared<LocalWatchSink>(watch, std::move(done)));
 }
 
-Host::Host(server::Config config, Sink sink)
+Host::Host(server::Config config, LogSink log_sink)
     : config_(std::move(config)),
       log_(
-          clock_, config_.log_level, sink ? std::move(sink) : [](std::string_view) {}) {}
+          clock_, config_.log_level, log_sink ? std::move(log_sink) : [](std::string_view) {}) {}
 
-Result<std::shared_ptr<Host>> Host::start(server::Config config, Sink sink, bool http) {
-  std::shared_ptr<Host> host(new Host(std::move(config), std::move(sink)));
+Result<std::shared_ptr<Host>> Host::start(server::Config config, LogSink log_sink,
+                                          bool serves_http) {
+  std::shared_ptr<Host> host(new Host(std::move(config), std::move(log_sink)));
   std::promise<Status> promise;
-  std::future<Status> opened = promise.get_future();
-  host->thread_ = std::thread([raw = host.get(), http, promise = std::move(promise)]() mutable {
-    raw->run(http, std::move(promise));
-  });
-  RETURN_IF_ERROR(opened.get());
+  std::future<Status> open_status = promise.get_future();
+  host->thread_ =
+      std::thread([raw = host.get(), serves_http, promise = std::move(promise)]() mutable {
+        raw->run(serves_http, std::move(promise));
+      });
+  RETURN_IF_ERROR(open_status.get());
   return host;
 }
 
 // All objects of the node are created, used and destroyed on this thread.
-void Host::run(bool http, std::promise<Status> opened) {
+void Host::run(bool serves_http, std::promise<Status> open_status) {
   os::ignore_broken_pipes();
   server::NodeRuntime::Options options;
-  options.http = http;
+  options.http = serves_http;
   options.install_reactor = install_unlocking_reactor;
   options.cache_mutex = &cache_mutex_;
   Result<std::unique_ptr<server::NodeRuntime>> runtime =
       server::NodeRuntime::open(config_, log_, options);
   if (!runtime.ok()) {
-    opened.set_value(runtime.status());
+    open_status.set_value(runtime.status());
     return;
   }
   LocalWatches watches((*runtime)->kv(), (*runtime)->loop());
   watches_ = &watches;
   runtime_ = runtime->get();
-  opened.set_value(Status::success());
+  open_status.set_value(Status::success());
   runtime_->run();
 }
 

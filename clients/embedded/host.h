@@ -51,11 +51,11 @@ class LocalWatches {
 
 class Host {
  public:
-  using Sink = std::function<void(std::string_view line)>;
+  using LogSink = std::function<void(std::string_view line)>;
 
   // Blocks while the data directory is recovered.
-  [[nodiscard]] static Result<std::shared_ptr<Host>> start(server::Config config, Sink sink,
-                                                           bool http);
+  [[nodiscard]] static Result<std::shared_ptr<Host>> start(server::Config config, LogSink log_sink,
+                                                           bool serves_http);
   ~Host();
   Host(const Host&) = delete;
   Host& operator=(const Host&) = delete;
@@ -76,8 +76,8 @@ class Host {
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
  private:
-  Host(server::Config config, Sink sink);
-  void run(bool http, std::promise<Status> opened);
+  Host(server::Config config, LogSink log_sink);
+  void run(bool serves_http, std::promise<Status> open_status);
 
   // Protects the node's cache, which application threads read directly on a cache hit. They hold
   // the lock only for one lookup, so a hit does not wait even while the node's thread is busy.
@@ -136,13 +136,13 @@ struct Database::State {
 };
 
 // Returns a callback for the key-value store. The callback converts the store's result with
-// `make(answer, origin)`, and passes the converted value to `done`.
-template <class T, class Make>
-auto adapt_callback(Database::Done<T> done, Make make) {
-  return [done = std::move(done), make](const auto& answer,
-                                        const state::AnswerOrigin& origin) mutable {
+// `convert(answer, origin)`, and passes the converted value to `done`.
+template <class T, class Convert>
+auto adapt_callback(Database::Done<T> done, Convert convert) {
+  return [done = std::move(done), convert](const auto& answer,
+                                           const state::AnswerOrigin& origin) mutable {
     if (answer.ok()) {
-      done(Result<T>(make(*answer, origin)));
+      done(Result<T>(convert(*answer, origin)));
     } else {
       done(Result<T>(answer.status()));
     }

@@ -70,9 +70,9 @@ Result<kv::WriteCondition> condition_of(const PutOptions& options) {
   using Kind = kv::WriteCondition::Kind;
   kv::WriteCondition condition;
   int condition_count = 0;
-  const auto add_condition = [&](bool is_set, const kv::WriteCondition& each) {
+  const auto add_condition = [&](bool is_set, const kv::WriteCondition& candidate) {
     if (is_set) {
-      condition = each;
+      condition = candidate;
     }
     if (is_set) {
       ++condition_count;
@@ -81,7 +81,7 @@ Result<kv::WriteCondition> condition_of(const PutOptions& options) {
   add_condition(options.if_absent, {Kind::kAbsent});
   add_condition(options.if_present, {Kind::kPresent});
   add_condition(options.if_version != 0, {Kind::kVersion, options.if_version});
-  add_condition(options.if_revision != 0, {Kind::kModified, options.if_revision});
+  add_condition(options.if_revision != 0, {Kind::kModRevision, options.if_revision});
   if (options.if_value.has_value()) {
     add_condition(true, {Kind::kValue, 0, *options.if_value});
   }
@@ -113,17 +113,19 @@ std::pair<Database::Done<T>, std::future<Result<T>>> make_callback_and_future() 
           std::move(future)};
 }
 
-constexpr auto kAny = [](const auto& answer, const state::AnswerOrigin&) {
+constexpr auto kHasNonzeroCount = [](const auto& answer, const state::AnswerOrigin&) {
   return answer.count > 0;
 };
-constexpr auto kCount = [](const auto& answer, const state::AnswerOrigin&) { return answer.count; };
+constexpr auto kExtractCount = [](const auto& answer, const state::AnswerOrigin&) {
+  return answer.count;
+};
 
 // Converts the result of a touch: a missing key is `false`, not an error.
 auto adapt_touch_callback(Database::Done<bool> done) {
   return [done = std::move(done)](const Result<kv::TouchResult>& touched,
                                   const state::AnswerOrigin&) mutable {
-    const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
-    if (is_answer) {
+    const bool is_definite = touched.ok() || touched.status().code() == Code::kNotFound;
+    if (is_definite) {
       done(Result<bool>(touched.ok() && touched->count > 0));
     } else {
       done(Result<bool>(touched.status()));
@@ -179,7 +181,7 @@ Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
       return;
     }
     api.write(kv::Delete{keyspace, key, *condition}, write_options(conditions),
-              adapt_callback<bool>(std::move(done), kAny));
+              adapt_callback<bool>(std::move(done), kHasNonzeroCount));
   });
 }
 
@@ -188,7 +190,7 @@ void Database::remove_async(std::string key, WriteOptions options, Done<bool> do
                     [key = std::move(key), options = std::move(options)](
                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
                       api.write(kv::Delete{keyspace, key}, write_options(options),
-                                adapt_callback<bool>(std::move(callback), kAny));
+                                adapt_callback<bool>(std::move(callback), kHasNonzeroCount));
                     });
 }
 
@@ -252,7 +254,7 @@ void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> do
       command.items.push_back({key, value, expiration_of(options)});
     }
     api.put_many(command, write_options(options),
-                 adapt_callback<uint64_t>(std::move(callback), kCount));
+                 adapt_callback<uint64_t>(std::move(callback), kExtractCount));
   });
 }
 
@@ -277,7 +279,7 @@ Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
   return state_->run_blocking<uint64_t>(
       [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
         api.delete_many({keyspace, views_of(keys)}, write_options(options),
-                        adapt_callback<uint64_t>(std::move(done), kCount));
+                        adapt_callback<uint64_t>(std::move(done), kExtractCount));
       });
 }
 
@@ -285,7 +287,7 @@ Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions opti
   return state_->run_blocking<uint64_t>(
       [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
         api.touch_many({keyspace, expiration_of(ttl), views_of(keys)}, write_options(options),
-                       adapt_callback<uint64_t>(std::move(done), kCount));
+                       adapt_callback<uint64_t>(std::move(done), kExtractCount));
       });
 }
 
@@ -415,7 +417,7 @@ Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
   return info_of(*keyspace);
 }
 
-constexpr auto kChanged = [](const kv::AdminResult& it, const state::AnswerOrigin&) {
+constexpr auto kHasChanged = [](const kv::AdminResult& it, const state::AnswerOrigin&) {
   return it.steps > 0;
 };
 
@@ -457,24 +459,25 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions g
       kv::bounds_of({options.equals, options.from, options.above, options.to, options.below});
   RETURN_IF_ERROR(bounds);
   return state_->run_blocking<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
-    api.find({.keyspace = keyspace,
-              .index = index,
-              .begin = bounds->begin,
-              .end = bounds->end,
-              .after = options.after,
-              .backwards = options.backwards,
-              .with_values = !options.keys_only,
-              .limit = options.limit},
-             read_options(get_options),
-             adapt_callback<Page>(
-                 std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
-                   Page page;
-                   page.resume = it.resume;
-                   for (const kv::IndexHit& hit : it.hits) {
-                     page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
-                   }
-                   return page;
-                 }));
+    api.find_by_index(
+        {.keyspace = keyspace,
+         .index = index,
+         .begin = bounds->begin,
+         .end = bounds->end,
+         .after = options.after,
+         .backwards = options.backwards,
+         .with_values = !options.keys_only,
+         .limit = options.limit},
+        read_options(get_options),
+        adapt_callback<Page>(
+            std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
+              Page page;
+              page.resume = it.resume;
+              for (const kv::IndexHit& hit : it.hits) {
+                page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
+              }
+              return page;
+            }));
   });
 }
 
@@ -483,13 +486,13 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions g
 Result<bool> Database::create_index(std::string index, std::string field, bool unique) {
   return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
     api.create_index({keyspace, index, field, unique}, {},
-                     adapt_callback<bool>(std::move(done), kChanged));
+                     adapt_callback<bool>(std::move(done), kHasChanged));
   });
 }
 
 Result<bool> Database::drop_index(std::string index) {
   return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kChanged));
+    api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kHasChanged));
   });
 }
 
@@ -555,8 +558,8 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
         *state_->host,
         [&](kv::Keyspaces& it, auto done) { it.list(after, kKeyspacesPerPage, std::move(done)); });
     RETURN_IF_ERROR(page);
-    for (const kv::Keyspace& each : page->keyspaces) {
-      all.push_back(info_of(each));
+    for (const kv::Keyspace& entry : page->keyspaces) {
+      all.push_back(info_of(entry));
     }
     more = page->more;
   }
@@ -576,12 +579,12 @@ namespace {
 Result<TxnResult> to_txn_result(const kv::RedisBatchResult& result) {
   std::string bytes;
   resp::ReplyWriter reply(bytes, 2);
-  TxnArgumentParser::write(result, reply);
+  TxnArgumentParser::write_reply(result, reply);
   wire::ReplyParser parser;
   wire::ParsedReply parsed = Reply{};
   std::string_view rest = bytes;
-  const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::ParseStatus::kReply;
-  ASSERT(is_whole && rest.empty(),
+  const bool is_complete = parser.parse(rest, parsed) == wire::ReplyParser::ParseStatus::kComplete;
+  ASSERT(is_complete && rest.empty(),
          "the transaction's result must encode as exactly one RESP reply");
   if (!parsed.ok()) {
     return parsed.status();
@@ -591,9 +594,9 @@ Result<TxnResult> to_txn_result(const kv::RedisBatchResult& result) {
 
 // Returns the slot of the first key, or an error if the keys are in different groups.
 Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace,
-                              const TxnArgumentParser& words) {
+                              const TxnArgumentParser& parser) {
   redis::KeyUses uses;
-  for (const TxnArgumentParser::TxnCommand& step : words.steps()) {
+  for (const TxnArgumentParser::TxnCommand& step : parser.steps()) {
     step.command->add_keys(step.arguments, uses);
   }
   const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
@@ -614,9 +617,9 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
                            kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> callback) {
         wire::CommandBuilder command = {"KV.TXN"};
         command.add(txn);
-        TxnArgumentParser words;
-        const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
-        const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
+        TxnArgumentParser parser;
+        const std::string error = parser.parse(resp::Arguments(command.words()).subspan(1));
+        const Result<uint16_t> slot = slot_of_keys(api, keyspace, parser);
         if (!error.empty() || !slot.ok()) {
           if (error.empty()) {
             callback(slot.status());
@@ -625,19 +628,20 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
           }
           return;
         }
-        kv::RedisBatch batch = words.run();
+        kv::RedisBatch batch = parser.to_batch();
         batch.keyspace = kv::parent_keyspace(keyspace);
         batch.db = kv::db_of(keyspace);
-        batch.access = api.access_of(nullptr, keyspace, *slot, false);
-        api.run(api.group_of_slot(keyspace, *slot), batch, write_options(options),
-                [callback = std::move(callback)](const Result<kv::RedisBatchResult>& result,
-                                                 const state::AnswerOrigin&) mutable {
-                  if (result.ok()) {
-                    callback(to_txn_result(*result));
-                  } else {
-                    callback(Result<TxnResult>(result.status()));
-                  }
-                });
+        batch.access = api.client_access_of(nullptr, keyspace, *slot, false);
+        api.propose_redis_batch(
+            api.group_of_slot(keyspace, *slot), batch, write_options(options),
+            [callback = std::move(callback)](const Result<kv::RedisBatchResult>& result,
+                                             const state::AnswerOrigin&) mutable {
+              if (result.ok()) {
+                callback(to_txn_result(*result));
+              } else {
+                callback(Result<TxnResult>(result.status()));
+              }
+            });
       });
 }
 

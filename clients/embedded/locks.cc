@@ -25,7 +25,7 @@ using Clock = client::LeaseClock;
 using client::nanos;
 
 constexpr Duration kTimeout = Duration::seconds(10);
-constexpr std::chrono::milliseconds kPause(50);
+constexpr std::chrono::milliseconds kRetryDelay(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kCancelCheckInterval(500);
 
@@ -39,17 +39,18 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   EmbeddedLockBackend(Database& database, const LockSessionOptions& options)
       : VerbLockBackend(options),
         database_(database),
-        timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
+        release_timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
   // While the group has no leader, the request is retried with the same idempotency key until the
   // wait time is over.
-  Result<uint64_t> acquire(locks::AcquireRequest& request, const ShouldGiveUp& is_over) override {
+  Result<uint64_t> acquire(locks::AcquireRequest& request,
+                           const ShouldGiveUp& should_give_up) override {
     const Clock::time_point end = Clock::now() + nanos(request.wait);
     bool is_retry = false;
     for (;;) {
-      const Result<uint64_t> token = acquire_and_wait(request, is_retry, is_over);
+      const Result<uint64_t> token = acquire_and_wait(request, is_retry, should_give_up);
       if (locks::is_idempotency_key_expired(token.status())) {
-        const Result<uint64_t> granted = resume_acquire(request, end, is_over);
+        const Result<uint64_t> granted = resume_acquire(request, end, should_give_up);
         if (!granted.ok() || *granted != 0) {
           return granted;
         }
@@ -59,11 +60,11 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
       const Code code = token.status().code();
       const bool is_transient = code == Code::kUnavailable || code == Code::kUnknownOutcome ||
                                 token.status().reason() == Reason::kOverloaded;
-      if (!is_transient || is_over() || Clock::now() >= end) {
+      if (!is_transient || should_give_up() || Clock::now() >= end) {
         return token;
       }
       is_retry = true;
-      std::this_thread::sleep_for(kPause);
+      std::this_thread::sleep_for(kRetryDelay);
     }
   }
 
@@ -73,12 +74,12 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   // Makes the call on the node's thread and waits for the result. Cleanup calls (kReleaser) get a
   // short timeout, because they may come from the thread that renews the lease. If that thread were
   // blocked for long, the lease would expire.
-  template <class T, class V, class Take>
+  template <class T, class V, class Convert>
   Result<T> call(const V& verb, locks::CallerKind caller,
-                 const locks::IdempotencyKey& idempotency_key, Take take) {
+                 const locks::IdempotencyKey& idempotency_key, Convert convert) {
     verb::CallOptions options;
     if (caller == locks::CallerKind::kReleaser) {
-      options.timeout = timeout_;
+      options.timeout = release_timeout_;
     }
     if constexpr (!lock::Api::kIsQuery<V>) {
       options.key =
@@ -86,15 +87,15 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
     }
     std::promise<Result<T>> promise;
     database_.run_with_locks([&](lock::Api& api) {
-      api.call(
-          verb, options,
-          [&promise, take](const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
-            if (answer.ok()) {
-              promise.set_value(Result<T>(take(*answer)));
-            } else {
-              promise.set_value(answer.status());
-            }
-          });
+      api.call(verb, options,
+               [&promise, convert](const Result<typename V::Answer>& answer,
+                                   const state::AnswerOrigin&) {
+                 if (answer.ok()) {
+                   promise.set_value(Result<T>(convert(*answer)));
+                 } else {
+                   promise.set_value(answer.status());
+                 }
+               });
     });
     return promise.get_future().get();
   }
@@ -115,7 +116,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   // This function may give up and return before its callback runs. The promise is therefore in a
   // shared_ptr, which the callback keeps alive.
   Result<uint64_t> acquire_and_wait(const locks::AcquireRequest& request, bool is_retry,
-                                    const ShouldGiveUp& is_over) {
+                                    const ShouldGiveUp& should_give_up) {
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> wait_id_promise;
@@ -135,8 +136,8 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
     });
     const uint64_t wait_id = wait_id_promise.get_future().get();
     while (token.wait_for(kCancelCheckInterval) != std::future_status::ready) {
-      if (is_over()) {
-        database_.run_with_locks([wait_id](lock::Api& api) { api.give_up(wait_id); });
+      if (should_give_up()) {
+        database_.run_with_locks([wait_id](lock::Api& api) { api.cancel_call(wait_id); });
         return Status(Code::kUnknownOutcome, "no node responded in time");
       }
     }
@@ -144,7 +145,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
   }
 
   Database& database_;
-  const Duration timeout_;
+  const Duration release_timeout_;
 };
 
 }  // namespace

@@ -201,13 +201,13 @@ class SocketConnection : public Connection {
     if (error) {
       return error;
     }
-    auto& lowest = beast::get_lowest_layer(stream_);
-    lowest.expires_at(deadline);
-    error = wait([&](SaveErrorHandler done) { lowest.async_connect(found, done); });
+    auto& tcp_layer = beast::get_lowest_layer(stream_);
+    tcp_layer.expires_at(deadline);
+    error = wait([&](SaveErrorHandler done) { tcp_layer.async_connect(found, done); });
     if (error) {
       return error;
     }
-    lowest.socket().set_option(tcp::no_delay(true), error);
+    tcp_layer.socket().set_option(tcp::no_delay(true), error);
     return handshake();
   }
 
@@ -301,7 +301,7 @@ class SocketConnection : public Connection {
   bool keep_alive_ = false;
 };
 
-using Plain = SocketConnection<beast::tcp_stream>;
+using TcpConnection = SocketConnection<beast::tcp_stream>;
 
 class TlsConnection final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> {
  public:
@@ -344,7 +344,7 @@ class FailedConnection final : public Connection {
 
 std::unique_ptr<Connection> make_connection(const Options& options, const std::string& node) {
   if (!options.tls) {
-    return std::make_unique<Plain>(node, authorization_header(options));
+    return std::make_unique<TcpConnection>(node, authorization_header(options));
   }
   const Result<std::shared_ptr<asio::ssl::context>> context = make_tls_context(options);
   if (!context.ok()) {

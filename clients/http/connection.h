@@ -12,10 +12,10 @@
 namespace quorate::client {
 
 // How far an attempt to send a request got. This decides whether the request may be repeated.
-enum class SendProgress : uint8_t { kNothing, kConnected, kSent, kAnswered };
+enum class SendProgress : uint8_t { kNotConnected, kConnected, kSent, kAnswered };
 
 struct SendOutcome {
-  SendProgress progress = SendProgress::kNothing;
+  SendProgress progress = SendProgress::kNotConnected;
   std::string error_message;  // empty if answered
   // An error code if every request to this address would fail, for example because of a wrong
   // certificate. Otherwise kOk.

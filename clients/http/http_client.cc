@@ -20,7 +20,7 @@ namespace {
 namespace json = boost::json;
 
 constexpr Duration kInitialRetryBackoff = Duration::millis(20);
-constexpr Duration kPauseMax = Duration::millis(500);
+constexpr Duration kRetryBackoffMax = Duration::millis(500);
 // Between attempts, the client sleeps in slices of this length, and checks for cancellation
 // (HttpRequest::is_cancelled) after each.
 constexpr Duration kBackoffSleepSlice = Duration::millis(50);
@@ -31,7 +31,7 @@ constexpr Duration kLivenessProbeInterval = Duration::seconds(2);
 constexpr Duration kProbeTimeout = Duration::seconds(1);
 constexpr int kFailedProbesMax = 3;
 constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
-constexpr std::string_view kIdentityHeader = "Quorate-Cluster";
+constexpr std::string_view kClusterIdHeader = "Quorate-Cluster";
 
 Instant now() {
   return Instant::from_nanos(std::chrono::steady_clock::now().time_since_epoch().count());
@@ -42,7 +42,7 @@ uint64_t random_bits() {
   return (uint64_t{device()} << 32) | device();
 }
 
-bool same_name(std::string_view a, std::string_view b) {
+bool equals_ignoring_case(std::string_view a, std::string_view b) {
   const auto lower = [](char c) {
     return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
   };
@@ -87,8 +87,9 @@ bool is_read_only_request(const HttpRequest& request) {
 
 bool has_timeout_header(const HttpRequest& request) {
   return request.is_blocking || request.target.find("timeout=") != std::string::npos ||
-         std::any_of(request.headers.begin(), request.headers.end(),
-                     [](const auto& header) { return same_name(header.first, kTimeoutHeader); });
+         std::any_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
+           return equals_ignoring_case(header.first, kTimeoutHeader);
+         });
 }
 
 void set_header(std::string_view name, std::string value, HttpRequest& request) {
@@ -112,9 +113,9 @@ void set_timeout_header(Duration attempt_timeout, HttpRequest& request) {
 
 // Sets the header with the time since the idempotency key was first used. If the cluster no longer
 // remembers keys of that age, it rejects the retry instead of possibly executing it twice. `age` is
-// the key's age at the time `first`, when this call began.
-void set_age_header(Duration age, LeaseClock::time_point first, HttpRequest& request) {
-  const Duration elapsed = Duration::nanos((LeaseClock::now() - first).count());
+// the key's age at the time `call_started_at`, when this call began.
+void set_age_header(Duration age, LeaseClock::time_point call_started_at, HttpRequest& request) {
+  const Duration elapsed = Duration::nanos((LeaseClock::now() - call_started_at).count());
   set_header("Idempotency-Age", std::to_string((age + elapsed).millis()), request);
 }
 
@@ -122,16 +123,16 @@ bool is_cancelled(const HttpRequest& request) {
   return request.is_cancelled && request.is_cancelled();
 }
 
-// Returns the error to report after the last attempt has failed with `last`. The code becomes
+// Returns the error to report after the last attempt has failed with `last_error`. The code becomes
 // kUnknownOutcome if an earlier attempt may have taken effect (`maybe_applied`). A non-retryable
 // error stays unchanged: all attempts share one idempotency key, so the error applies to all of
 // them.
-Status final_error(bool maybe_applied, const Status& last) {
-  const bool is_final = info_of(last.code()).retry == RetrySafety::kNo;
+Status final_error(bool maybe_applied, const Status& last_error) {
+  const bool is_final = info_of(last_error.code()).retry == RetrySafety::kNo;
   if (maybe_applied && !is_final) {
-    return Status(Code::kUnknownOutcome, last.message());
+    return Status(Code::kUnknownOutcome, last_error.message());
   }
-  return last;
+  return last_error;
 }
 
 Status failure_of(const SendOutcome& outcome, const std::string& node) {
@@ -140,14 +141,14 @@ Status failure_of(const SendOutcome& outcome, const std::string& node) {
   }
   return Status(
       Code::kUnavailable, node + ": " + outcome.error_message,
-      outcome.progress == SendProgress::kNothing ? Reason::kCannotConnect : Reason::kNone);
+      outcome.progress == SendProgress::kNotConnected ? Reason::kCannotConnect : Reason::kNone);
 }
 
 }  // namespace
 
 std::optional<std::string_view> HttpResponse::header(std::string_view name) const {
   for (const auto& [header_name, value] : headers) {
-    if (same_name(header_name, name)) {
+    if (equals_ignoring_case(header_name, name)) {
       return value;
     }
   }
@@ -185,7 +186,7 @@ struct HttpClient::State {
       // The request on the old connection may have taken effect, even if this retry cannot connect.
       outcome.progress = std::max(outcome.progress, before);
     }
-    probe.reset();
+    probe_connection.reset();
     if (connection && !connection->is_reusable()) {
       connection.reset();
     }
@@ -198,15 +199,15 @@ struct HttpClient::State {
 
   ClusterIdPin& cluster_pin() {
     if (options.discovery == nullptr) {
-      return own_cluster_pin;
+      return default_cluster_pin;
     }
     return options.discovery->cluster_pin;
   }
   void set_cluster_header(HttpRequest& request) {
-    set_header(kIdentityHeader, cluster_pin().expected_id(), request);
+    set_header(kClusterIdHeader, cluster_pin().expected_id(), request);
   }
   void record_cluster_id(const SendOutcome& outcome) {
-    cluster_pin().record(options, node, outcome.response.header(kIdentityHeader).value_or(""));
+    cluster_pin().record(options, node, outcome.response.header(kClusterIdHeader).value_or(""));
   }
 
   // Returns false if the node of a waiting call seems to be dead. A suspended node, or a machine
@@ -216,11 +217,12 @@ struct HttpClient::State {
     if (now() - probed_at < kLivenessProbeInterval) {
       return true;
     }
-    if (probe == nullptr) {
-      probe = make_connection(options, node);
+    if (probe_connection == nullptr) {
+      probe_connection = make_connection(options, node);
       failed_probes = 0;
     }
-    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).progress == SendProgress::kAnswered) {
+    if (probe_connection->attempt({.target = "/healthz"}, kProbeTimeout).progress ==
+        SendProgress::kAnswered) {
       failed_probes = 0;
       discover_nodes();  // the call may wait for long, so keep the list of nodes current
     } else if (++failed_probes == kFailedProbesMax) {
@@ -244,7 +246,7 @@ struct HttpClient::State {
   }
 
   void switch_node(const HttpResponse* response) {
-    if (node == options.nodes[position]) {
+    if (node == options.nodes[node_index]) {
       unresponsive_nodes = response == nullptr ? unresponsive_nodes + 1 : 0;
     }
     const auto hint = response != nullptr ? response->header("Quorate-Leader") : std::nullopt;
@@ -252,13 +254,13 @@ struct HttpClient::State {
       node = std::string(*hint);
       return;
     }
-    position = (position + 1) % options.nodes.size();
-    node = options.nodes[position];
+    node_index = (node_index + 1) % options.nodes.size();
+    node = options.nodes[node_index];
     if (options.discovery != nullptr && unresponsive_nodes >= options.nodes.size() &&
         may_use_discovered_nodes()) {
-      const std::string other = options.discovery->next(options);
-      if (!other.empty()) {
-        node = other;
+      const std::string discovered_node = options.discovery->probe_next_node(options);
+      if (!discovered_node.empty()) {
+        node = discovered_node;
       }
     }
   }
@@ -269,10 +271,10 @@ struct HttpClient::State {
   // time out, which would turn a definite failure into an unknown outcome.
   [[nodiscard]] bool back_off(const HttpRequest& request, Instant deadline, bool was_rejected) {
     if (was_rejected && !is_read_only_request(request)) {
-      deadline = deadline - std::min(options.timeout / 5, kPauseMax);
+      deadline = deadline - std::min(options.timeout / 5, kRetryBackoffMax);
     }
     const Duration max = std::max(std::min(next_backoff, deadline - now()), Duration());
-    next_backoff = std::min(next_backoff * 2, kPauseMax);
+    next_backoff = std::min(next_backoff * 2, kRetryBackoffMax);
     const int64_t half = max.nanos() / 2;
     const Instant end = now() + Duration::nanos(half + prng.between(0, half));
     for (Duration left = end - now(); left > Duration() && !is_cancelled(request);
@@ -285,15 +287,15 @@ struct HttpClient::State {
 
   const Options options;
   Prng prng;
-  ClusterIdPin own_cluster_pin;
-  size_t position = 0;            // in options.nodes
+  ClusterIdPin default_cluster_pin;
+  size_t node_index = 0;          // in options.nodes
   size_t unresponsive_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
   std::string connected_to;
   std::unique_ptr<Connection> connection;
-  std::unique_ptr<Connection> probe;  // to the node of a waiting call
-  bool was_wait_interrupted = false;  // see HttpClient::was_wait_interrupted()
-  int failed_probes = 0;              // consecutive probes without a response
+  std::unique_ptr<Connection> probe_connection;  // to the node of a waiting call
+  bool was_wait_interrupted = false;             // see HttpClient::was_wait_interrupted()
+  int failed_probes = 0;                         // consecutive probes without a response
   Instant probed_at;
   Duration next_backoff = kInitialRetryBackoff;
 };
@@ -314,45 +316,47 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
   }
   const Instant deadline = now() + state_->options.timeout;
   state_->next_backoff = kInitialRetryBackoff;
-  Status last;
+  Status last_error;
   const Instant started_at = now();
-  HttpRequest sent = request;  // the call with the headers of this attempt
-  bool maybe_applied = false;  // an attempt of this write may have taken effect
-  bool is_from_node = false;   // `last` came from a node, not from the connection
-  bool reached_node = false;   // a node has responded to an earlier attempt
+  HttpRequest attempt_request = request;  // the call with the headers of this attempt
+  bool maybe_applied = false;             // an attempt of this write may have taken effect
+  bool is_error_from_node = false;        // `last_error` came from a node, not from the connection
+  bool reached_node = false;              // a node has responded to an earlier attempt
   state_->was_wait_interrupted = false;
-  const LeaseClock::time_point first = LeaseClock::now();
+  const LeaseClock::time_point call_started_at = LeaseClock::now();
   for (int attempts = 1;; ++attempts) {
     // The Idempotency-Age header lets the cluster reject retries that are too old to deduplicate.
     // That protection is needed only if an earlier attempt may have taken effect.
-    if (maybe_applied || request.age > Duration() || (request.is_blocking && attempts > 1)) {
-      set_age_header(request.age, first, sent);
+    if (maybe_applied || request.idempotency_key_age > Duration() ||
+        (request.is_blocking && attempts > 1)) {
+      set_age_header(request.idempotency_key_age, call_started_at, attempt_request);
     }
     const std::string target_node = state_->node;
     const Duration timeout = std::min(state_->options.attempt_timeout, deadline - now());
     if (!has_timeout_header(request)) {
-      set_timeout_header(timeout, sent);
+      set_timeout_header(timeout, attempt_request);
     }
-    state_->set_cluster_header(sent);
-    SendOutcome outcome = state_->attempt(sent, timeout);
+    state_->set_cluster_header(attempt_request);
+    SendOutcome outcome = state_->attempt(attempt_request, timeout);
     bool may_retry = request.idempotent || outcome.progress < SendProgress::kSent;
     if (outcome.progress == SendProgress::kAnswered) {
       outcome.response.attempts = attempts;
       if (outcome.response.status < 400) {
         return std::move(outcome.response);
       }
-      last = status_of(outcome.response);
-      is_from_node = last.code() != Code::kNotLeader;
-      state_->was_wait_interrupted = reached_node && is_wait_cancelled(last);
-      const bool ends_wait = last.code() == Code::kTimeout || last.code() == Code::kDeadlock;
-      if (last.reason() == Reason::kForgotten || state_->was_wait_interrupted ||
+      last_error = status_of(outcome.response);
+      is_error_from_node = last_error.code() != Code::kNotLeader;
+      state_->was_wait_interrupted = reached_node && is_wait_cancelled(last_error);
+      const bool ends_wait =
+          last_error.code() == Code::kTimeout || last_error.code() == Code::kDeadlock;
+      if (last_error.reason() == Reason::kOutsideDedupWindow || state_->was_wait_interrupted ||
           (request.is_blocking && ends_wait)) {
-        return last;
+        return last_error;
       }
-      const RetrySafety retry = info_of(last.code()).retry;
-      maybe_applied |= retry == RetrySafety::kWithKey;
-      may_retry =
-          retry == RetrySafety::kSafe || (retry == RetrySafety::kWithKey && request.idempotent);
+      const RetrySafety retry = info_of(last_error.code()).retry;
+      maybe_applied |= retry == RetrySafety::kWithIdempotencyKey;
+      may_retry = retry == RetrySafety::kSafe ||
+                  (retry == RetrySafety::kWithIdempotencyKey && request.idempotent);
     } else {
       maybe_applied |= outcome.progress == SendProgress::kSent && !is_read_only_request(request);
       if (outcome.permanent_error != Code::kOk) {
@@ -360,28 +364,28 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
       }
       // If a node has responded to an earlier attempt with an error, keep that error. It is more
       // informative than this connection error.
-      if (!is_from_node) {
-        last = failure_of(outcome, target_node);
+      if (!is_error_from_node) {
+        last_error = failure_of(outcome, target_node);
       }
     }
     if (!may_retry) {
-      return final_error(maybe_applied, last);
+      return final_error(maybe_applied, last_error);
     }
     if (state_->options.on_retry) {
-      state_->options.on_retry(last, now() - started_at);
+      state_->options.on_retry(last_error, now() - started_at);
     }
     reached_node |= outcome.progress >= SendProgress::kSent;
     state_->switch_node(outcome.progress == SendProgress::kAnswered ? &outcome.response : nullptr);
-    if (!state_->back_off(request, deadline, is_from_node && !maybe_applied) ||
+    if (!state_->back_off(request, deadline, is_error_from_node && !maybe_applied) ||
         is_cancelled(request)) {
-      return final_error(maybe_applied, last);
+      return final_error(maybe_applied, last_error);
     }
   }
 }
 
 Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
                           const OnChunk& on_chunk) {
-  Status last(Code::kInvalidArgument, "no node is given");
+  Status last_error(Code::kInvalidArgument, "no node is given");
   for (size_t attempts = 0; attempts < state_->options.nodes.size(); ++attempts) {
     bool caller_stopped = false;
     bool has_begun = false;
@@ -395,31 +399,31 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
     };
     const std::string target_node = state_->node;
     const std::unique_ptr<Connection> connection = make_connection(state_->options, target_node);
-    HttpRequest sent = request;
-    state_->set_cluster_header(sent);
-    const SendOutcome outcome = connection->attempt(sent, idle_timeout, &forward_chunk);
+    HttpRequest attempt_request = request;
+    state_->set_cluster_header(attempt_request);
+    const SendOutcome outcome = connection->attempt(attempt_request, idle_timeout, &forward_chunk);
     state_->record_cluster_id(outcome);
     if (caller_stopped) {
       return Status::success();
     }
     if (outcome.progress == SendProgress::kAnswered) {
       if (outcome.response.status < 400) {
-        last = Status::success();
+        last_error = Status::success();
       } else {
-        last = status_of(outcome.response);
+        last_error = status_of(outcome.response);
       }
     } else {
-      last = failure_of(outcome, target_node);
+      last_error = failure_of(outcome, target_node);
     }
-    if (last.ok() || info_of(last.code()).retry == RetrySafety::kNo) {
-      return last;
+    if (last_error.ok() || info_of(last_error.code()).retry == RetrySafety::kNo) {
+      return last_error;
     }
     state_->switch_node(nullptr);
     if (has_begun) {
-      return last;
+      return last_error;
     }
   }
-  return last;
+  return last_error;
 }
 
 std::string new_idempotency_key() {

@@ -57,7 +57,7 @@ struct Options {
   std::shared_ptr<NodeDiscovery> discovery = {};
   // Called before each pause between attempts, with the error of the last attempt and the time
   // since the call began.
-  std::function<void(const Status& last, Duration elapsed)> on_retry = {};
+  std::function<void(const Status& last_error, Duration elapsed)> on_retry = {};
 };
 
 struct HttpRequest {
@@ -70,7 +70,7 @@ struct HttpRequest {
   bool is_read_only = false;  // true for a POST that changes nothing
   // If this call repeats an earlier call with the same idempotency key, this is the time since the
   // earlier call began.
-  Duration age = {};
+  Duration idempotency_key_age = {};
   // True for a call that blocks in the cluster, such as acquiring a lock. A timeout or a deadlock
   // is then the result of the call, and is not retried. The node is probed while the call waits;
   // after about 9 s without a response, the connection counts as lost.
@@ -126,9 +126,9 @@ class HttpClient {
 // moves passwords and tokens to memory where only getenv() finds them. Call it before other threads
 // start.
 inline void hide_environment_secrets() {
-  for (char** each = environ; *each != nullptr; ++each) {
-    char* const visible_entry = *each;
-    *each = ::strdup(visible_entry);
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    char* const visible_entry = *entry;
+    *entry = ::strdup(visible_entry);
     ::explicit_bzero(visible_entry, std::strlen(visible_entry));
   }
 }

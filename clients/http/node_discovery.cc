@@ -19,7 +19,7 @@ constexpr std::chrono::seconds kDiscoveryRetryPause(1);
 constexpr Duration kStatusTimeout = Duration::seconds(1);
 
 struct ClusterNodes {
-  std::string cluster;  // its identity; empty if the node did not say it
+  std::string cluster_id;  // its identity; empty if the node did not say it
   std::vector<std::string> addresses;
   bool is_unanswered = false;  // the node did not respond in time, or was overloaded
 };
@@ -60,7 +60,7 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
 
 std::string ClusterIdPin::expected_id() {
   const std::lock_guard lock(mutex_);
-  return cluster_.empty() ? "any" : cluster_;
+  return cluster_id_.empty() ? "any" : cluster_id_;
 }
 
 void ClusterIdPin::record(const Options& options, const std::string& node,
@@ -74,8 +74,8 @@ void ClusterIdPin::record(const Options& options, const std::string& node,
   const auto agreeing_nodes = static_cast<size_t>(
       std::count_if(seen_cluster_ids_.begin(), seen_cluster_ids_.end(),
                     [cluster](const auto& response) { return response.second == cluster; }));
-  if (cluster_.empty() || 2 * agreeing_nodes > options.nodes.size()) {
-    cluster_ = cluster;
+  if (cluster_id_.empty() || 2 * agreeing_nodes > options.nodes.size()) {
+    cluster_id_ = cluster;
   }
 }
 
@@ -96,14 +96,14 @@ void NodeDiscovery::refresh(const Options& options, const std::string& node) {
   std::erase_if(found.addresses, [&options](const std::string& address) {
     return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
   });
-  if (!found.cluster.empty()) {
+  if (!found.cluster_id.empty()) {
     const std::lock_guard lock(mutex_);
-    cluster_ = std::move(found.cluster);
+    cluster_id_ = std::move(found.cluster_id);
     addresses_ = std::move(found.addresses);
   }
 }
 
-std::string NodeDiscovery::next(const Options& options) {
+std::string NodeDiscovery::probe_next_node(const Options& options) {
   std::string address;
   std::string cluster;
   {
@@ -111,12 +111,12 @@ std::string NodeDiscovery::next(const Options& options) {
     if (addresses_.empty()) {
       return {};
     }
-    address = addresses_[position_++ % addresses_.size()];
-    cluster = cluster_;
+    address = addresses_[next_probe_index_++ % addresses_.size()];
+    cluster = cluster_id_;
   }
   // Check that the node at this address belongs to the same cluster. From the client's machine, an
   // advertised address such as 127.0.0.1:8001 may lead to another cluster.
-  if (fetch_nodes(options, address).cluster == cluster) {
+  if (fetch_nodes(options, address).cluster_id == cluster) {
     return address;
   }
   return {};

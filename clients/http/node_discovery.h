@@ -30,7 +30,7 @@ class ClusterIdPin {
 
  private:
   std::mutex mutex_;
-  std::string cluster_;
+  std::string cluster_id_;
   std::map<std::string, std::string>
       seen_cluster_ids_;  // the last identity seen at each configured address
 };
@@ -47,16 +47,16 @@ class NodeDiscovery {
   // Probes the next discovered node in round-robin order. Returns its address if it responds and
   // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could
   // take long, because their advertised addresses may be unreachable from the client.
-  [[nodiscard]] std::string next(const Options& options);
+  [[nodiscard]] std::string probe_next_node(const Options& options);
 
  private:
   using Clock = std::chrono::steady_clock;
 
   std::mutex mutex_;  // guards the members below; never held during a request
   Clock::time_point refresh_at_ = Clock::now() + std::chrono::seconds(1);
-  std::string cluster_;
+  std::string cluster_id_;
   std::vector<std::string> addresses_;
-  size_t position_ = 0;
+  size_t next_probe_index_ = 0;
 };
 
 // Asks a node for the addresses of the cluster's Redis ports. Fails if there are none.

@@ -71,7 +71,7 @@ class RequestValueSink final : public verb::FieldSink {
     open_values_.push_back(&add(field, Kind::kPairs));
   }
   void end_pairs() override { open_values_.pop_back(); }
-  [[nodiscard]] bool omits() const override { return false; }
+  [[nodiscard]] bool omits_defaults() const override { return false; }
   [[nodiscard]] bool is_example() const override { return is_example_; }
 
  private:
@@ -86,9 +86,9 @@ class RequestValueSink final : public verb::FieldSink {
 };
 
 // Removes the fields that have their default values, and marks which of the others are required.
-void drop_defaults(RequestValue& given, const RequestValue& defaults) {
+void drop_defaults(RequestValue& tree, const RequestValue& defaults) {
   std::vector<RequestValue> kept;
-  for (RequestValue& field : given.children) {
+  for (RequestValue& field : tree.children) {
     const auto default_field =
         std::ranges::find(defaults.children, field.name, &RequestValue::name);
     field.is_optional = default_field == defaults.children.end();
@@ -109,26 +109,27 @@ void drop_defaults(RequestValue& given, const RequestValue& defaults) {
     }
     kept.push_back(std::move(field));
   }
-  given.children = std::move(kept);
+  tree.children = std::move(kept);
 }
 
 RequestValue non_default_fields(const RequestFields& fields, const ExtraFields& extra_fields = {}) {
-  static constexpr verb::Rule kInQuery = {.resource = verb::ResourceRole::kScope};
+  static constexpr verb::Rule kQueryStringRule = {.resource = verb::ResourceRole::kScope};
   const RequestValue defaults = RequestValueSink::collect(fields.defaults, true);
-  RequestValue given = RequestValueSink::collect(fields.values, false);
-  drop_defaults(given, defaults);
+  RequestValue tree = RequestValueSink::collect(fields.values, false);
+  drop_defaults(tree, defaults);
   for (const auto& [name, text] : extra_fields) {
-    std::erase_if(given.children,
+    std::erase_if(tree.children,
                   [&name = name](const RequestValue& field) { return field.name == name; });
     // `fence` and `fence_domain` are not declared as fields of the request, so they have no Rule
-    // that says where to send them. kInQuery puts them into the query string.
+    // that says where to send them. kQueryStringRule puts them into the query string.
     const auto default_field = std::ranges::find(defaults.children, name, &RequestValue::name);
-    const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
-    given.children.push_back(
-        {Kind::kText, name, default_field == defaults.children.end() ? other : default_field->rule,
-         text});
+    const verb::Rule* const fallback_rule =
+        name.starts_with("fence") ? &kQueryStringRule : &verb::kAnyValue;
+    tree.children.push_back(
+        {Kind::kText, name,
+         default_field == defaults.children.end() ? fallback_rule : default_field->rule, text});
   }
-  return given;
+  return tree;
 }
 
 // Returns the value of a field as text, in the form used in a query string.
@@ -141,17 +142,17 @@ std::string query_text(const RequestValue& field) {
   }
 }
 
-json::value to_json(const RequestValue& given) {
-  if (given.kind == Kind::kList) {
+json::value to_json(const RequestValue& tree) {
+  if (tree.kind == Kind::kList) {
     json::array items;
-    for (const RequestValue& item : given.children) {
+    for (const RequestValue& item : tree.children) {
       items.push_back(to_json(item));
     }
     return items;
   }
-  if (given.kind == Kind::kStruct || given.kind == Kind::kPairs) {
+  if (tree.kind == Kind::kStruct || tree.kind == Kind::kPairs) {
     json::object object;
-    for (const RequestValue& field : given.children) {
+    for (const RequestValue& field : tree.children) {
       if (field.kind == Kind::kText) {
         put_bytes(object, std::string(field.name), field.text);
       } else {
@@ -160,13 +161,13 @@ json::value to_json(const RequestValue& given) {
     }
     return object;
   }
-  if (given.kind == Kind::kNumber) {
-    return json::value(given.number);
+  if (tree.kind == Kind::kNumber) {
+    return json::value(tree.number);
   }
-  if (given.kind == Kind::kFlag) {
-    return json::value(given.number != 0);
+  if (tree.kind == Kind::kFlag) {
+    return json::value(tree.number != 0);
   }
-  return json::value(query_text(given));
+  return json::value(query_text(tree));
 }
 
 // Returns the position of "{name}" or "{name...}" in the pattern of a route.
@@ -175,22 +176,23 @@ size_t find_placeholder(std::string_view pattern, std::string_view name) {
   return std::min(pattern.find(braced + "}"), pattern.find(braced + "...}"));
 }
 
-void add_words(const RequestValue& given, std::vector<std::string>& words);
+void add_words(const RequestValue& tree, std::vector<std::string>& words);
 
 // Appends the value of a field, or one item of a list.
 void add_value(const RequestValue& value, std::vector<std::string>& words) {
   if (value.kind == Kind::kStruct) {
-    const size_t count = words.size();
+    const size_t count_position = words.size();
     words.emplace_back();
     add_words(value, words);
-    words[count] = std::to_string(words.size() - count - 1);
+    words[count_position] = std::to_string(words.size() - count_position - 1);
   } else {
     words.push_back(value.kind == Kind::kText ? value.text : std::to_string(value.number));
   }
 }
 
 void add_option(const RequestValue& field, std::vector<std::string>& words) {
-  const std::string word = upper_case(field.rule->word.empty() ? field.name : field.rule->word);
+  const std::string word =
+      upper_case(field.rule->resp_name.empty() ? field.name : field.rule->resp_name);
   if (field.kind == Kind::kList || field.kind == Kind::kPairs) {
     for (const RequestValue& item : field.children) {
       words.push_back(word);
@@ -205,16 +207,18 @@ void add_option(const RequestValue& field, std::vector<std::string>& words) {
   if (field.kind != Kind::kFlag) {
     add_value(field, words);
   } else if (field.is_optional) {
-    const std::string_view choice = field.rule->choice.empty() ? "no|yes" : field.rule->choice;
-    const size_t middle = choice.find('|');
-    words.emplace_back(field.number != 0 ? choice.substr(middle + 1) : choice.substr(0, middle));
+    const std::string_view choice =
+        field.rule->resp_flag_words.empty() ? "no|yes" : field.rule->resp_flag_words;
+    const size_t separator = choice.find('|');
+    words.emplace_back(field.number != 0 ? choice.substr(separator + 1)
+                                         : choice.substr(0, separator));
   } else {
     ASSERT(field.number != 0, "a Redis command has no word that sets this flag to false");
   }
 }
 
-void add_words(const RequestValue& given, std::vector<std::string>& words) {
-  for (const RequestValue& field : given.children) {
+void add_words(const RequestValue& tree, std::vector<std::string>& words) {
+  for (const RequestValue& field : tree.children) {
     if (field.is_required) {
       for (const RequestValue& value : field.kind == Kind::kList
                                            ? std::span(field.children)
@@ -223,7 +227,7 @@ void add_words(const RequestValue& given, std::vector<std::string>& words) {
       }
     }
   }
-  for (const RequestValue& field : given.children) {
+  for (const RequestValue& field : tree.children) {
     if (!field.is_required) {
       add_option(field, words);
     }
@@ -236,14 +240,14 @@ ExtraFields wait_field(Duration wait) { return {{"wait", std::to_string(wait.mil
 
 HttpRequest make_http_request(const verb::Verb& verb, const RequestFields& fields,
                               HttpRequest request, const ExtraFields& extra_fields) {
-  RequestValue given = non_default_fields(fields, extra_fields);
+  RequestValue tree = non_default_fields(fields, extra_fields);
   const size_t space = verb.http.find(' ');
   request.method = verb.http.substr(0, space);
   request.target = verb.http.substr(space + 1);
   const bool has_body = request.method == "POST" || request.method == "PUT";
   std::string query;
   RequestValue body;
-  for (RequestValue& field : given.children) {
+  for (RequestValue& field : tree.children) {
     if (const size_t at = find_placeholder(request.target, field.name); at != std::string::npos) {
       request.target.replace(at, request.target.find('}', at) + 1 - at,
                              percent_encode(query_text(field)));
@@ -269,13 +273,14 @@ std::string json_of(const RequestFields& fields) {
 
 std::vector<std::string> to_redis_command(std::string_view service, const verb::Verb& verb,
                                           const RequestFields& fields) {
-  RequestValue given = non_default_fields(fields);
-  std::ranges::stable_partition(given.children, [&verb](const RequestValue& field) {
+  RequestValue tree = non_default_fields(fields);
+  std::ranges::stable_partition(tree.children, [&verb](const RequestValue& field) {
     return find_placeholder(verb.http, field.name) != std::string::npos;
   });
-  std::vector<std::string> words = {upper_case(service) + "." +
-                                    upper_case(verb.word.empty() ? verb.name : verb.word)};
-  add_words(given, words);
+  std::vector<std::string> words = {
+      upper_case(service) + "." +
+      upper_case(verb.command_name.empty() ? verb.name : verb.command_name)};
+  add_words(tree, words);
   return words;
 }
 
@@ -319,17 +324,17 @@ class JsonResponseDecoder final : public verb::MutableVisitor {
   [[nodiscard]] std::optional<uint64_t> number(std::string_view name) const;
   [[nodiscard]] std::optional<Duration> duration(std::string_view name) const;
   [[nodiscard]] std::optional<Stamp> stamp(std::string_view name, const verb::Rule& rule) const;
-  [[nodiscard]] std::optional<size_t> choice(std::string_view name,
-                                             std::span<const std::string_view> words) const;
+  [[nodiscard]] std::optional<size_t> enum_index(std::string_view name,
+                                                 std::span<const std::string_view> words) const;
 
   const json::value& value_;
   ResponseBody& body_;
 };
 
 template <class T>
-void assign_if_given(const std::optional<T>& given, verb::MutableValueRef value) {
-  if (given.has_value()) {
-    value.as<T>() = *given;
+void assign_if_given(const std::optional<T>& decoded, verb::MutableValueRef value) {
+  if (decoded.has_value()) {
+    value.as<T>() = *decoded;
   }
 }
 
@@ -344,7 +349,7 @@ void JsonResponseDecoder::visit(std::string_view name, verb::MutableValueRef val
     case ValueKind::kFlag: return value.set_number(number(name).value_or(value.number()) != 0);
     case ValueKind::kNumber: return value.set_number(number(name).value_or(value.number()));
     case ValueKind::kEnum:
-      return value.set_number(choice(name, type.names).value_or(value.number()));
+      return value.set_number(enum_index(name, type.enum_names).value_or(value.number()));
     case ValueKind::kStringEncoded:
       (void)type.parse(text(name).value_or(""), value.address);
       return;
@@ -419,14 +424,15 @@ JsonResponseDecoder::Pairs JsonResponseDecoder::pairs(std::string_view name) con
 }
 
 std::optional<std::string_view> JsonResponseDecoder::text(std::string_view name) const {
-  if (const json::value* const plain = find(name); plain != nullptr && plain->is_string()) {
-    return std::string_view(plain->get_string());
+  if (const json::value* const unencoded = find(name);
+      unencoded != nullptr && unencoded->is_string()) {
+    return std::string_view(unencoded->get_string());
   }
   const json::value* const encoded = find(std::string(name).append(kBase64NameSuffix));
   if (encoded == nullptr || !encoded->is_string()) {
     return std::nullopt;
   }
-  return body_.decoded.emplace_back(
+  return body_.base64_decoded_strings.emplace_back(
       base64_decode(std::string_view(encoded->get_string())).value_or(""));
 }
 
@@ -483,8 +489,8 @@ std::optional<Stamp> JsonResponseDecoder::stamp(std::string_view name,
   return stamp;
 }
 
-std::optional<size_t> JsonResponseDecoder::choice(std::string_view name,
-                                                  std::span<const std::string_view> words) const {
+std::optional<size_t> JsonResponseDecoder::enum_index(
+    std::string_view name, std::span<const std::string_view> words) const {
   const std::optional<std::string_view> word = text(name);
   const auto found = word ? std::ranges::find(words, *word) : words.end();
   if (found == words.end()) {

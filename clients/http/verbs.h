@@ -81,9 +81,10 @@ using ExtraFields = std::vector<std::pair<std::string, std::string>>;
 // views into it, so the ResponseBody must outlive the struct.
 struct ResponseBody {
   boost::json::value tree = {};
-  std::string text = {};                 // as it arrived over HTTP
-  std::deque<std::string> decoded = {};  // owns the strings that were decoded from base64
-  Stamp now = {};                        // the node's clock, if the response reveals it
+  std::string text = {};  // as it arrived over HTTP
+  std::deque<std::string> base64_decoded_strings =
+      {};          // owns the strings that were decoded from base64
+  Stamp now = {};  // the node's clock, if the response reveals it
 };
 
 // DecodedResponse<T> is a decoded response of type T. It keeps alive the ResponseBody that T's

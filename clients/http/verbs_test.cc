@@ -60,7 +60,7 @@ struct Store {
       .name = "store", .text = "", .http = "POST /v1/boxes/{box...}/store"};
   static constexpr Rule kScopeRule = {.resource = verb::ResourceRole::kScope};
   static constexpr Rule kLease = {.default_value = 30'000};
-  static constexpr Rule kPieces = {.word = "piece"};
+  static constexpr Rule kPieces = {.resp_name = "piece"};
   uint64_t scope = 0;
   std::string_view box = {};
   uint64_t limit = 1;

@@ -11,7 +11,7 @@
 namespace quorate::cli {
 namespace {
 
-constexpr char kArchivedName[] = "/archived";
+constexpr char kStatusFileName[] = "/archived";
 
 std::string numbered_file_name(std::string_view prefix, uint64_t number, std::string_view suffix) {
   const std::string digits = std::to_string(number);
@@ -50,14 +50,14 @@ Result<std::optional<ArchiveStatus>> read_archive_status(const std::string& path
   ArchiveStatus archived{header.cluster,  get_bytes(body, "name"),
                          header.timeline, get_number(body, "gap_ms"),
                          header.position, ClusterLogPosition::from_json(body).indexes};
-  archived.stamps.resize(archived.position.indexes.size());
+  archived.entry_timestamps.resize(archived.position.indexes.size());
   return std::optional(std::move(archived));
 }
 
 }  // namespace
 
 Result<Archive> Archive::open(const std::string& directory) {
-  Result<std::optional<ArchiveStatus>> archived = read_archive_status(directory + kArchivedName);
+  Result<std::optional<ArchiveStatus>> archived = read_archive_status(directory + kStatusFileName);
   RETURN_IF_ERROR(archived);
   Archive archive{directory, std::move(*archived)};
   std::error_code error;
@@ -67,7 +67,7 @@ Result<Archive> Archive::open(const std::string& directory) {
     const uint64_t base = parse_file_number(name, "base-", ".qb");
     const uint64_t log = parse_file_number(name, "log-", ".ql");
     if (base + log != 0) {
-      (base != 0 ? archive.bases : archive.logs)[base + log] = at->path().string();
+      (base != 0 ? archive.base_paths : archive.log_paths)[base + log] = at->path().string();
     }
     archive.last_number = std::max(archive.last_number, base + log);
   }
@@ -85,18 +85,20 @@ std::string Archive::new_log_path() {
   return directory + numbered_file_name("/log-", ++last_number, ".ql");
 }
 
-Status Archive::save(const ArchiveStatus& now) {
+Status Archive::save(const ArchiveStatus& new_status) {
   Result<BlockWriter> file =
-      BlockWriter::create(directory + kArchivedName, BlockWriter::Mode::kWhole);
+      BlockWriter::create(directory + kStatusFileName, BlockWriter::Mode::kPublishOnFinish);
   RETURN_IF_ERROR(file);
-  boost::json::object body = ClusterLogPosition{.indexes = now.stamps}.to_json();
-  body["name"] = now.name;
-  body["gap_ms"] = now.gap_ms;
-  RETURN_IF_ERROR(file->write_header(
-      {.cluster = now.cluster, .timeline = now.timeline, .position = now.position}));
-  RETURN_IF_ERROR(file->write({.kind = BlockKind::kMark, .body = boost::json::serialize(body)}));
+  boost::json::object body = ClusterLogPosition{.indexes = new_status.entry_timestamps}.to_json();
+  body["name"] = new_status.name;
+  body["gap_ms"] = new_status.last_gap_at_ms;
+  RETURN_IF_ERROR(file->write_header({.cluster = new_status.cluster,
+                                      .timeline = new_status.timeline,
+                                      .position = new_status.position}));
+  RETURN_IF_ERROR(
+      file->write({.kind = BlockKind::kPositionMark, .body = boost::json::serialize(body)}));
   RETURN_IF_ERROR(file->finish());
-  archived = now;
+  saved_status = new_status;
   return Status::success();
 }
 

@@ -23,11 +23,12 @@ struct ArchiveStatus {
   std::string cluster = {};
   std::string name = {};  // the name under which the cluster retains its log for this archive
   uint64_t timeline = 0;
-  uint64_t gap_ms = 0;  // when the archiver last found a gap
+  uint64_t last_gap_at_ms = 0;  // when the archiver last found a gap
   // The index of the last archived entry of each group, and the time up to which the logs of all
   // groups are archived. The log of an individual group may be archived beyond that time.
   ClusterLogPosition position = {};
-  std::vector<uint64_t> stamps = {};  // timestamps of the entries at `position`; zero if unknown
+  std::vector<uint64_t> entry_timestamps =
+      {};  // timestamps of the entries at `position`; zero if unknown
 };
 
 struct Archive {
@@ -40,12 +41,12 @@ struct Archive {
   [[nodiscard]] std::string new_base_path();
   [[nodiscard]] std::string new_log_path();
   // Replaces the file `archived`, durably.
-  [[nodiscard]] Status save(const ArchiveStatus& now);
+  [[nodiscard]] Status save(const ArchiveStatus& new_status);
 
   std::string directory;
-  std::optional<ArchiveStatus> archived = {};  // empty if the file is missing or damaged
-  std::map<uint64_t, std::string> bases = {};  // the paths, by number
-  std::map<uint64_t, std::string> logs = {};
+  std::optional<ArchiveStatus> saved_status = {};   // empty if the file is missing or damaged
+  std::map<uint64_t, std::string> base_paths = {};  // the paths, by number
+  std::map<uint64_t, std::string> log_paths = {};
   uint64_t last_number = 0;
 };
 

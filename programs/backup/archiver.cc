@@ -34,17 +34,18 @@ Status Archiver::run(const system::GracefulStop& stop) {
     const Result<bool> is_idle = run_round();
     if (!is_idle.ok()) {
       roll_back();
-      if (options_.once || info_of(is_idle.status().code()).retry == RetrySafety::kNo) {
+      if (options_.exit_when_caught_up ||
+          info_of(is_idle.status().code()).retry == RetrySafety::kNo) {
         return is_idle.status();
       }
       if (!std::exchange(is_waiting, true)) {
         log_event("waiting", is_idle.status().to_string());
       }
       std::this_thread::sleep_for(kRetryPause);
-    } else if (*is_idle && options_.once) {
+    } else if (*is_idle && options_.exit_when_caught_up) {
       break;
     } else if (*is_idle) {
-      if (is_waiting && archive_.archived->position.at_ms == written_.position.at_ms) {
+      if (is_waiting && archive_.saved_status->position.at_ms == written_status_.position.at_ms) {
         is_waiting = false;
         log_event("following", "the archive is up to date again");
       }
@@ -52,17 +53,18 @@ Status Archiver::run(const system::GracefulStop& stop) {
     }
   }
   base_job_.reset();
-  if (needs_timeline_) {
-    return gap_;
+  if (needs_new_timeline_) {
+    return gap_error_;
   }
   RETURN_IF_ERROR(sync());
   RETURN_IF_ERROR(report_progress());
   RETURN_IF_ERROR(prune());
-  if (base_ms_ != 0) {
-    log_event("archived", "up to " + format_time(std::max(written_.position.at_ms, base_ms_)));
+  if (newest_base_at_ms_ != 0) {
+    log_event("archived",
+              "up to " + format_time(std::max(written_status_.position.at_ms, newest_base_at_ms_)));
   }
-  if (options_.once) {
-    return gap_;
+  if (options_.exit_when_caught_up) {
+    return gap_error_;
   }
   return Status::success();
 }
@@ -85,38 +87,38 @@ Status Archiver::open() {
   Result<Archive> archive = Archive::open(options_.directory);
   RETURN_IF_ERROR(archive);
   archive_ = std::move(*archive);
-  written_ = archive_.archived.value_or(ArchiveStatus());
-  needs_timeline_ = !archive_.archived.has_value();
+  written_status_ = archive_.saved_status.value_or(ArchiveStatus());
+  needs_new_timeline_ = !archive_.saved_status.has_value();
   return check_files();
 }
 
 // Checks that the newest base backup and the log files after it are complete, without reading their
 // data. If anything is missing or damaged, a new base backup is scheduled.
 Status Archiver::check_files() {
-  if (archive_.bases.empty()) {
+  if (archive_.base_paths.empty()) {
     return Status::success();
   }
-  const auto& [number, path] = *archive_.bases.rbegin();
+  const auto& [number, path] = *archive_.base_paths.rbegin();
   Result<RestorePlan> plan =
       RestorePlan::from_base_backup(path, RestorePlan::BodyReadMode::kSkip, silent_progress_);
   if (plan.status().code() == Code::kPreconditionFailed) {
     return plan.status();
   }
   if (!plan.ok()) {
-    damaged_base_ = number;
+    damaged_base_number_ = number;
     log_event("damaged", plan.status().message() + ". Starting a new base backup");
     return Status::success();
   }
-  written_.cluster = plan->header().cluster;
-  if (archive_.archived.has_value() && plan->header().timeline != written_.timeline) {
+  written_status_.cluster = plan->header().cluster;
+  if (archive_.saved_status.has_value() && plan->header().timeline != written_status_.timeline) {
     // The archive has a gap after its newest base backup. An earlier archiver process has already
     // reported that gap, but was stopped before it finished a new base backup. Do not report it
     // again.
     return Status::success();
   }
-  base_ms_ = plan->header().position.at_ms;
-  if (const Status status =
-          plan->extend(archive_, number, {}, RestorePlan::BodyReadMode::kSkip, silent_progress_);
+  newest_base_at_ms_ = plan->header().position.at_ms;
+  if (const Status status = plan->add_archive_logs(
+          archive_, number, {}, RestorePlan::BodyReadMode::kSkip, silent_progress_);
       !status.ok()) {
     record_gap(status.message());
   }
@@ -124,12 +126,14 @@ Status Archiver::check_files() {
 }
 
 Result<bool> Archiver::run_round() {
-  const bool is_done = options_.once && mark_count_ > 0 && !needs_timeline_;
-  if (!target_.has_value() && !is_done && (needs_timeline_ || Clock::now() >= fetch_target_at_)) {
+  const bool is_done =
+      options_.exit_when_caught_up && position_mark_count_ > 0 && !needs_new_timeline_;
+  if (!target_.has_value() && !is_done &&
+      (needs_new_timeline_ || Clock::now() >= fetch_target_at_)) {
     RETURN_IF_ERROR(fetch_target_position());
   }
   RETURN_IF_ERROR(copy_log());
-  if (needs_timeline_) {
+  if (needs_new_timeline_) {
     return false;
   }
   if (Clock::now() >= sync_at_) {
@@ -140,7 +144,8 @@ Result<bool> Archiver::run_round() {
     RETURN_IF_ERROR(prune());
   }
   RETURN_IF_ERROR(copy_base());
-  return !target_.has_value() && base_job_ == nullptr && base_ms_ != 0 && mark_count_ > 0;
+  return !target_.has_value() && base_job_ == nullptr && newest_base_at_ms_ != 0 &&
+         position_mark_count_ > 0;
 }
 
 // ---- the log ------------------------------------------------------------------------------------
@@ -149,16 +154,16 @@ Status Archiver::fetch_target_position() {
   fetch_target_at_ = Clock::now() + kTargetFetchInterval;
   const Result<FileHeader> cluster = fetch_position(context_);
   RETURN_IF_ERROR(cluster);
-  if (!written_.cluster.empty() && written_.cluster != cluster->cluster) {
+  if (!written_status_.cluster.empty() && written_status_.cluster != cluster->cluster) {
     return Status(Code::kPreconditionFailed,
                   options_.directory +
                       " is the archive of another cluster. A restored cluster needs a new archive");
   }
-  if (!needs_timeline_ && !std::ranges::equal(written_.position.indexes, cluster->position.indexes,
-                                              std::less_equal())) {
+  if (!needs_new_timeline_ && !std::ranges::equal(written_status_.position.indexes,
+                                                  cluster->position.indexes, std::less_equal())) {
     record_gap("the cluster has lost writes that the archive contains");
   }
-  if (needs_timeline_) {
+  if (needs_new_timeline_) {
     RETURN_IF_ERROR(begin_timeline(*cluster));
   }
   target_ = cluster->position;
@@ -170,23 +175,24 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
   RETURN_IF_ERROR(sync());
   log_.reset();
   base_job_.reset();
-  base_ms_ = 0;
-  mark_count_ = 0;
-  ArchiveStatus new_status{.cluster = cluster.cluster,
-                           .name = written_.name,
-                           .timeline = random_id(),
-                           .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
-                           .position = cluster.position,
-                           .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
+  newest_base_at_ms_ = 0;
+  position_mark_count_ = 0;
+  ArchiveStatus new_status{
+      .cluster = cluster.cluster,
+      .name = written_status_.name,
+      .timeline = random_id(),
+      .last_gap_at_ms = gap_error_.ok() ? written_status_.last_gap_at_ms : cluster.position.at_ms,
+      .position = cluster.position,
+      .entry_timestamps = std::vector<uint64_t>(cluster.position.indexes.size())};
   if (new_status.name.empty()) {
     new_status.name = client::new_idempotency_key().substr(0, kNameBytes);
   }
   RETURN_IF_ERROR(archive_.save(new_status));
-  written_ = new_status;
-  needs_timeline_ = false;
+  written_status_ = new_status;
+  needs_new_timeline_ = false;
   RETURN_IF_ERROR(report_progress());
   log_event("archive",
-            "the cluster keeps its log for this archive, under the name " + written_.name);
+            "the cluster keeps its log for this archive, under the name " + written_status_.name);
   return Status::success();
 }
 
@@ -194,11 +200,11 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
 // is not reported if the old timeline has no base backup, because such a timeline could not be
 // restored anyway.
 void Archiver::record_gap(const std::string& reason) {
-  if (base_ms_ != 0 || damaged_base_ != 0) {
-    gap_ = Status(Code::kCorrupted, reason);
+  if (newest_base_at_ms_ != 0 || damaged_base_number_ != 0) {
+    gap_error_ = Status(Code::kCorrupted, reason);
     log_event("gap", reason + ". Starting a new base backup");
   }
-  needs_timeline_ = true;
+  needs_new_timeline_ = true;
   target_.reset();
 }
 
@@ -207,33 +213,34 @@ Status Archiver::copy_log() {
   while (target_.has_value() && Clock::now() < round_deadline) {
     bool is_target_reached = true;
     for (uint32_t group = 0; group < target_->indexes.size(); ++group) {
-      uint64_t& index = written_.position.indexes[group];
+      uint64_t& index = written_status_.position.indexes[group];
       if (index >= target_->indexes[group]) {
         continue;
       }
       UrlBuilder url("/cluster/backup/log");
       url.add("group", std::to_string(group));
-      url.add("stamp", std::to_string(written_.stamps[group]));
+      url.add("stamp", std::to_string(written_status_.entry_timestamps[group]));
       const Result<LogPage> page =
           fetch_log_page(context_, url, group, index, target_->indexes[group]);
       if (page.status().code() == Code::kPreconditionFailed ||
           page.status().code() == Code::kCorrupted) {
-        record_gap("the archive has a gap after " + format_time(written_.position.at_ms) + ": " +
-                   page.status().message());
+        record_gap("the archive has a gap after " + format_time(written_status_.position.at_ms) +
+                   ": " + page.status().message());
         return Status::success();
       }
       RETURN_IF_ERROR(page);
       RETURN_IF_ERROR(write(page->block));
       index += page->block.count;
-      written_.stamps[group] = static_cast<uint64_t>(page->last_timestamp.micros());
+      written_status_.entry_timestamps[group] =
+          static_cast<uint64_t>(page->last_timestamp.micros());
       is_target_reached = is_target_reached && index >= target_->indexes[group];
     }
     if (is_target_reached) {
-      RETURN_IF_ERROR(
-          write({.kind = BlockKind::kMark, .body = boost::json::serialize(target_->to_json())}));
-      written_.position.at_ms = std::max(written_.position.at_ms, target_->at_ms);
+      RETURN_IF_ERROR(write(
+          {.kind = BlockKind::kPositionMark, .body = boost::json::serialize(target_->to_json())}));
+      written_status_.position.at_ms = std::max(written_status_.position.at_ms, target_->at_ms);
       target_.reset();
-      ++mark_count_;
+      ++position_mark_count_;
     }
   }
   return Status::success();
@@ -245,8 +252,8 @@ Status Archiver::write(const Block& block) {
         BlockWriter::create(archive_.new_log_path(), BlockWriter::Mode::kWriteInPlace);
     RETURN_IF_ERROR(file);
     log_.emplace(std::move(*file));
-    RETURN_IF_ERROR(
-        log_->write_header({.cluster = written_.cluster, .timeline = written_.timeline}));
+    RETURN_IF_ERROR(log_->write_header(
+        {.cluster = written_status_.cluster, .timeline = written_status_.timeline}));
   }
   return log_->write(block);
 }
@@ -257,7 +264,7 @@ Status Archiver::sync() {
     return Status::success();
   }
   RETURN_IF_ERROR(log_->sync());
-  RETURN_IF_ERROR(archive_.save(written_));
+  RETURN_IF_ERROR(archive_.save(written_status_));
   if (log_->bytes() >= kLogFileBytesMax) {
     log_.reset();
   }
@@ -265,11 +272,11 @@ Status Archiver::sync() {
 }
 
 Status Archiver::report_progress() {
-  boost::json::object body = archive_.archived->position.to_json();
-  body["gap_ms"] = archive_.archived->gap_ms;
+  boost::json::object body = archive_.saved_status->position.to_json();
+  body["gap_ms"] = archive_.saved_status->last_gap_at_ms;
   const Result<client::HttpResponse> response =
       context_.call({.method = "PUT",
-                     .target = "/cluster/backup/archives/" + percent_encode(written_.name),
+                     .target = "/cluster/backup/archives/" + percent_encode(written_status_.name),
                      .body = boost::json::serialize(body)});
   // These two errors mean that a retry of this request raced with the original. They can be
   // ignored, because the archiver reports its progress to the cluster periodically.
@@ -289,24 +296,24 @@ void Archiver::roll_back() {
   log_.reset();
   base_job_.reset();
   target_.reset();
-  mark_count_ = 0;
-  written_ = archive_.archived.value_or(written_);
+  position_mark_count_ = 0;
+  written_status_ = archive_.saved_status.value_or(written_status_);
 }
 
 // ---- base backups -------------------------------------------------------------------------------
 
 Status Archiver::copy_base() {
-  const bool is_due =
-      base_ms_ == 0 || written_.position.at_ms >= base_ms_ + options_.base_interval_ms;
+  const bool is_due = newest_base_at_ms_ == 0 || written_status_.position.at_ms >=
+                                                     newest_base_at_ms_ + options_.base_interval_ms;
   if (base_job_ == nullptr && is_due) {
     RETURN_IF_ERROR(sync());
     log_.reset();
     base_path_ = archive_.new_base_path();
-    Result<BlockWriter> file = BlockWriter::create(base_path_, BlockWriter::Mode::kWhole);
+    Result<BlockWriter> file = BlockWriter::create(base_path_, BlockWriter::Mode::kPublishOnFinish);
     RETURN_IF_ERROR(file);
-    base_job_ = std::make_unique<BackupJob>(context_, std::move(*file),
-                                            BackupJob::Options{.timeline = written_.timeline},
-                                            silent_progress_);
+    base_job_ = std::make_unique<BackupJob>(
+        context_, std::move(*file), BackupJob::Options{.timeline = written_status_.timeline},
+        silent_progress_);
   }
   for (const auto round_deadline = Clock::now() + kCopyTimeSlice;
        base_job_ != nullptr && Clock::now() < round_deadline;) {
@@ -319,9 +326,9 @@ Status Archiver::copy_base() {
     }
     RETURN_IF_ERROR(is_complete);
     if (*is_complete) {
-      base_ms_ = base_job_->at_ms();
+      newest_base_at_ms_ = base_job_->at_ms();
       log_event("base", base_path_ + ", " + format_size(base_job_->bytes()) + ", as of " +
-                            format_time(base_ms_));
+                            format_time(newest_base_at_ms_));
       base_job_.reset();
       (void)context_.call({.method = "POST", .target = "/cluster/backups"});
     }
@@ -333,34 +340,35 @@ Status Archiver::copy_base() {
 // backup from before the retention period, and all later files. The oldest files are deleted first,
 // so that an interruption leaves no gap.
 Status Archiver::prune() {
-  if (options_.retention_ms == 0 || written_.position.at_ms < options_.retention_ms) {
+  if (options_.retention_ms == 0 || written_status_.position.at_ms < options_.retention_ms) {
     return Status::success();
   }
   Result<Archive> files = Archive::open(options_.directory);
   RETURN_IF_ERROR(files);
   uint64_t first_kept = 0;
-  for (const auto& [number, path] : files->bases) {
+  for (const auto& [number, path] : files->base_paths) {
     const Result<BlockReader> base = BlockReader::open(path);
     if (base.ok() &&
-        base->header().position.at_ms <= written_.position.at_ms - options_.retention_ms) {
+        base->header().position.at_ms <= written_status_.position.at_ms - options_.retention_ms) {
       first_kept = number;
     }
   }
   // Verify the oldest base backup that will remain. If it is damaged, nothing is deleted, because a
   // restore then needs an older base backup.
-  if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
+  if (first_kept != 0 && first_kept != files->base_paths.begin()->first &&
+      first_kept != damaged_base_number_) {
     const Result<RestorePlan> plan = RestorePlan::from_base_backup(
-        files->bases[first_kept], RestorePlan::BodyReadMode::kVerify, silent_progress_);
+        files->base_paths[first_kept], RestorePlan::BodyReadMode::kVerify, silent_progress_);
     if (!plan.ok()) {
-      damaged_base_ = first_kept;
+      damaged_base_number_ = first_kept;
       log_event("damaged", plan.status().message() + ". Keeping the older files");
     }
   }
-  if (first_kept == damaged_base_) {
+  if (first_kept == damaged_base_number_) {
     return Status::success();
   }
-  files->bases.merge(files->logs);
-  for (const auto& [number, path] : files->bases) {
+  files->base_paths.merge(files->log_paths);
+  for (const auto& [number, path] : files->base_paths) {
     if (number < first_kept && std::remove(path.c_str()) != 0) {
       return system::write_error(path);
     }

@@ -32,15 +32,15 @@ class Archiver {
   struct Options {
     std::string directory;
     uint64_t base_interval_ms = 0;
-    uint64_t retention_ms = 0;  // zero: keep everything
-    bool once = false;          // exit once the archive has all writes from before this run
+    uint64_t retention_ms = 0;         // zero: keep everything
+    bool exit_when_caught_up = false;  // exit once the archive has all writes from before this run
   };
 
   Archiver(CommandContext& context, Options options)
       : context_(context), options_(std::move(options)) {}
 
-  // Runs until a stop is requested. With the option `once`, returns when the archive is up to date,
-  // and fails if log entries were found to be missing.
+  // Runs until a stop is requested. With the option `exit_when_caught_up`, returns when the archive
+  // is up to date, and fails if log entries were found to be missing.
   [[nodiscard]] Status run(const system::GracefulStop& stop);
 
  private:
@@ -67,17 +67,18 @@ class Archiver {
   const Options options_;
   system::File lock_;
   Archive archive_;
-  ArchiveStatus written_;  // like archive_.archived, but including what is not synced yet
-  bool needs_timeline_ = false;
-  Status gap_;
+  ArchiveStatus written_status_;  // like archive_.archived, but including what is not synced yet
+  bool needs_new_timeline_ = false;
+  Status gap_error_;
   std::optional<ClusterLogPosition> target_;  // the position up to which the log is being copied
-  uint64_t mark_count_ = 0;                   // marks since the last rollback or new timeline
+  uint64_t position_mark_count_ = 0;          // marks since the last rollback or new timeline
   std::optional<BlockWriter> log_;
   ProgressReporter silent_progress_;
   std::unique_ptr<BackupJob> base_job_;
   std::string base_path_;
-  uint64_t base_ms_ = 0;       // the time of the newest base of this timeline; zero if it has none
-  uint64_t damaged_base_ = 0;  // the number of the last base that was found damaged, or zero
+  uint64_t newest_base_at_ms_ =
+      0;  // the time of the newest base of this timeline; zero if it has none
+  uint64_t damaged_base_number_ = 0;  // the number of the last base that was found damaged, or zero
   Clock::time_point fetch_target_at_;
   Clock::time_point sync_at_;
   Clock::time_point report_at_;

@@ -45,7 +45,7 @@ struct BackupSummary {
 
 Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
   HaltedGroupCutoffs cutoffs;
-  for (const std::string& text : split_nodes(arguments.value("--before").value_or(""))) {
+  for (const std::string& text : split_comma_list(arguments.value("--before").value_or(""))) {
     const std::optional<state::CommandId> command = state::CommandId::parse(text);
     if (!command.has_value() || !cutoffs.emplace(command->group.value(), *command).second) {
       return Status(
@@ -58,7 +58,7 @@ Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
 
 Result<BackupSummary> write_backup(CommandContext& context, const std::string& path,
                                    const BackupJob::Options& options) {
-  Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
+  Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kPublishOnFinish);
   RETURN_IF_ERROR(file);
   ProgressReporter progress(&context.io());
   BackupJob job(context, std::move(*file), options, progress);
@@ -150,7 +150,7 @@ Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
   return Archiver::Options{.directory = arguments.words[0],
                            .base_interval_ms = static_cast<uint64_t>(base_interval->millis()),
                            .retention_ms = static_cast<uint64_t>(retention->millis()),
-                           .once = arguments.has("--once")};
+                           .exit_when_caught_up = arguments.has("--once")};
 }
 
 // Runs the archiver. The first signal only sets a flag, so that the archiver can finish its
@@ -202,11 +202,11 @@ Status verify_archive(CommandContext& context, const std::string& path,
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
   Status problem;
-  if (archive->bases.empty()) {
+  if (archive->base_paths.empty()) {
     problem = Status(Code::kNotFound, "no base backup found in " + path);
   }
   std::map<uint64_t, RestorePlan> plans;
-  for (const auto& [number, base] : archive->bases) {
+  for (const auto& [number, base] : archive->base_paths) {
     Result<RestorePlan> plan =
         RestorePlan::from_base_backup(base, RestorePlan::BodyReadMode::kVerify, progress);
     if (problem.ok()) {
@@ -227,8 +227,8 @@ Status verify_archive(CommandContext& context, const std::string& path,
     if (!is_last) {
       until_ms = std::next(at)->second.as_of_ms();
     }
-    const Status status =
-        plan.extend(*archive, at->first, until_ms, RestorePlan::BodyReadMode::kVerify, progress);
+    const Status status = plan.add_archive_logs(*archive, at->first, until_ms,
+                                                RestorePlan::BodyReadMode::kVerify, progress);
     // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
     // that entries were lost, only that the archiver has not yet copied the log up to the time of
     // the next base backup.

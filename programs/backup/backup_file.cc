@@ -44,8 +44,8 @@ FileHeader decode_header(std::string_view text) {
   const json::object body = parse_object(text);
   FileHeader header{get_bytes(body, "cluster"), get_number(body, "partitions"),
                     get_number(body, "timeline"), ClusterLogPosition::from_json(body)};
-  for (const json::value& each : get_list(body, "snapshots")) {
-    const json::object snapshot = each.is_object() ? each.get_object() : json::object();
+  for (const json::value& element : get_list(body, "snapshots")) {
+    const json::object snapshot = element.is_object() ? element.get_object() : json::object();
     header.snapshots.push_back({get_number(snapshot, "index"), get_number(snapshot, "bytes")});
   }
   return header;
@@ -92,9 +92,9 @@ Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
     (void)::unlink(name.c_str());  // a file that an interrupted backup has left
   }
   const int flags = O_WRONLY | O_CLOEXEC | (writer.is_pipe_ ? 0 : O_CREAT | O_EXCL);
-  const int opened =
+  const int fd =
       path == "-" ? ::dup(STDOUT_FILENO) : ::open(name.c_str(), flags, S_IRUSR | S_IWUSR);
-  writer.file_.reset(opened < 0 ? nullptr : ::fdopen(opened, "wb"));
+  writer.file_.reset(fd < 0 ? nullptr : ::fdopen(fd, "wb"));
   if (writer.file_ == nullptr) {
     return system::write_error(writer.path_);
   }
@@ -231,12 +231,12 @@ Result<std::optional<Block>> BlockReader::next(BodyReadMode mode) {
   const uint32_t body_bytes = reader.u32();
   const uint32_t compressed_bytes = reader.u32();
   const uint32_t compressed_crc = reader.u32();
-  const std::string_view checked = std::string_view(*head).substr(0, kBlockHeadBytes - 4);
-  if (reader.u32() != crc32c(checked, crc_seed_) || body_bytes > kBodyBytesMax ||
+  const std::string_view checksummed_bytes = std::string_view(*head).substr(0, kBlockHeadBytes - 4);
+  if (reader.u32() != crc32c(checksummed_bytes, crc_seed_) || body_bytes > kBodyBytesMax ||
       compressed_bytes == 0 || compressed_bytes > ZSTD_compressBound(kBodyBytesMax)) {
     return corruption_error();
   }
-  if (block.kind == BlockKind::kMark) {
+  if (block.kind == BlockKind::kPositionMark) {
     mode = BodyReadMode::kDecompress;
   }
   if (mode == BodyReadMode::kSkip) {

@@ -49,9 +49,9 @@ struct FileHeader {
 
 enum class BlockKind : char {
   kHeader = 'H',
-  kSnapshot = 'S',  // the bytes of a group's snapshot from `position` on
-  kLog = 'L',       // `count` log entries of a group, from the index `position` on
-  kMark = 'M',      // in a log file: a ClusterLogPosition that the archive has reached
+  kSnapshot = 'S',      // the bytes of a group's snapshot from `position` on
+  kLog = 'L',           // `count` log entries of a group, from the index `position` on
+  kPositionMark = 'M',  // in a log file: a ClusterLogPosition that the archive has reached
   kEnd = 'E',
 };
 
@@ -77,8 +77,8 @@ struct LogEntry {
 class BlockWriter {
  public:
   enum class Mode : uint8_t {
-    kWhole,         // the file gets its name in finish(); "-" and pipes are written directly
-    kWriteInPlace,  // readers see it at once; it is removed again unless sync() has succeeded
+    kPublishOnFinish,  // the file gets its name in finish(); "-" and pipes are written directly
+    kWriteInPlace,     // readers see it at once; it is removed again unless sync() has succeeded
   };
   // Creates a file that only its owner can read.
   [[nodiscard]] static Result<BlockWriter> create(const std::string& path, Mode mode);
@@ -100,7 +100,7 @@ class BlockWriter {
   system::File file_;
   std::string path_;
   std::string unfinished_path_;  // the file to remove if the writer is destroyed now
-  Mode mode_ = Mode::kWhole;
+  Mode mode_ = Mode::kPublishOnFinish;
   bool is_pipe_ = false;
   uint32_t crc_seed_ = 0;
   uint64_t bytes_ = 0;
@@ -116,8 +116,8 @@ class BlockReader {
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
   // Returns the next block, or nullopt at the end of the file. `mode` says whether the body is
-  // skipped, only verified, or decompressed. The body of a kMark block (a log position that the
-  // archive has reached) is always read.
+  // skipped, only verified, or decompressed. The body of a kPositionMark block (a log position that
+  // the archive has reached) is always read.
   [[nodiscard]] Result<std::optional<Block>> next(BodyReadMode mode);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }

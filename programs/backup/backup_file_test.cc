@@ -19,7 +19,7 @@ class BackupFile : public ::testing::Test {
 
   // Returns a backup of two groups, with the given blocks.
   std::string backup_with(const std::vector<Block>& blocks) {
-    Result<BlockWriter> file = BlockWriter::create(path_, BlockWriter::Mode::kWhole);
+    Result<BlockWriter> file = BlockWriter::create(path_, BlockWriter::Mode::kPublishOnFinish);
     EXPECT_TRUE(file->write_header({"7", 1, 0, {5, {0, 4}}, {{0, 0}, {2, 6}}}).ok());
     for (const Block& block : blocks) {
       EXPECT_TRUE(file->write(block).ok());

@@ -13,15 +13,15 @@ Result<FileHeader> fetch_position(CommandContext& context, bool is_survivor,
   if (is_survivor) {
     url.add("survivor", "true");
   }
-  std::string halted;
+  std::string cutoff_list;
   for (const auto& [group, command] : cutoffs) {
-    if (!halted.empty()) {
-      halted += ",";
+    if (!cutoff_list.empty()) {
+      cutoff_list += ",";
     }
-    halted += command.text();
+    cutoff_list += command.text();
   }
-  if (!halted.empty()) {
-    url.add("before", halted);
+  if (!cutoff_list.empty()) {
+    url.add("before", cutoff_list);
   }
   const Result<client::HttpResponse> response = context.call({.target = url.text()});
   RETURN_IF_ERROR(response);
@@ -56,7 +56,7 @@ BackupJob::~BackupJob() {
   client::Options options = context_.client_options();
   options.timeout = std::min(options.timeout, Duration::seconds(1));
   client::HttpClient http(options);
-  for (const uint64_t node : std::set<uint64_t>(nodes_.begin(), nodes_.end())) {
+  for (const uint64_t node : std::set<uint64_t>(snapshot_nodes_.begin(), snapshot_nodes_.end())) {
     UrlBuilder url("/cluster/backup/close");
     url.add("backup", std::to_string(id_)).add("node", std::to_string(node));
     if (node != 0) {
@@ -66,7 +66,7 @@ BackupJob::~BackupJob() {
 }
 
 Result<bool> BackupJob::step() {
-  if (phase_ != Phase::kStart && group_ < nodes_.size()) {
+  if (phase_ != Phase::kStart && group_ < snapshot_nodes_.size()) {
     keep_alive();
     if (phase_ == Phase::kOpen) {
       RETURN_IF_ERROR(open_snapshot());
@@ -82,7 +82,7 @@ Result<bool> BackupJob::step() {
     const Result<FileHeader> cluster =
         fetch_position(context_, options_.is_survivor, options_.cutoffs);
     RETURN_IF_ERROR(cluster);
-    nodes_.resize(cluster->position.indexes.size());
+    snapshot_nodes_.resize(cluster->position.indexes.size());
     phase_ = Phase::kOpen;
   } else if (phase_ == Phase::kOpen) {
     RETURN_IF_ERROR(pin_log_position());
@@ -112,9 +112,10 @@ void BackupJob::keep_alive() {
     return;
   }
   last_keep_alive_ = now;
-  std::set<uint64_t> pinged_nodes = {0, nodes_[group_]};
-  for (uint32_t group = phase_ == Phase::kSnapshots ? group_ : 0; group < nodes_.size(); ++group) {
-    if (pinged_nodes.insert(nodes_[group]).second) {
+  std::set<uint64_t> pinged_nodes = {0, snapshot_nodes_[group_]};
+  for (uint32_t group = phase_ == Phase::kSnapshots ? group_ : 0; group < snapshot_nodes_.size();
+       ++group) {
+    if (pinged_nodes.insert(snapshot_nodes_[group]).second) {
       (void)fetch_log_page(context_, group_url("log", group), group, 0, 1);
     }
   }
@@ -123,7 +124,7 @@ void BackupJob::keep_alive() {
 UrlBuilder BackupJob::group_url(std::string_view step, uint32_t group) const {
   UrlBuilder url("/cluster/backup/" + std::string(step));
   url.add("backup", std::to_string(id_)).add("group", std::to_string(group));
-  url.add("node", std::to_string(nodes_[group]));
+  url.add("node", std::to_string(snapshot_nodes_[group]));
   if (options_.cutoffs.contains(group)) {
     url.add("before", options_.cutoffs.at(group).text());
   }
@@ -140,15 +141,16 @@ Status BackupJob::open_snapshot() {
       context_.call({.method = "POST", .target = url.text()});
   RETURN_IF_ERROR(response);
   const boost::json::object opened = response_object(response);
-  nodes_[group_] = get_number(opened, "node");
+  snapshot_nodes_[group_] = get_number(opened, "node");
   progress_.begin("taking snapshot " + std::to_string(group_ + 1) + " of " +
-                  std::to_string(nodes_.size()));
+                  std::to_string(snapshot_nodes_.size()));
   progress_.add(get_number(opened, "bytes"));
   if (get_flag(opened, "ready")) {
     header_.snapshots.push_back({get_number(opened, "index"), get_number(opened, "bytes")});
     next_group();
   } else {
-    std::this_thread::sleep_for(std::chrono::milliseconds(std::min(++copied_, kPauseMillisMax)));
+    std::this_thread::sleep_for(
+        std::chrono::milliseconds(std::min(++group_progress_, kPauseMillisMax)));
   }
   return Status::success();
 }
@@ -159,10 +161,10 @@ Status BackupJob::pin_log_position() {
   cluster->snapshots = std::move(header_.snapshots);
   cluster->timeline = options_.timeline;
   header_ = std::move(*cluster);
-  if (header_.position.indexes.size() != nodes_.size()) {
+  if (header_.position.indexes.size() != snapshot_nodes_.size()) {
     return Status(Code::kPreconditionFailed, "a different cluster responded during the backup");
   }
-  for (size_t group = 0; group < nodes_.size(); ++group) {
+  for (size_t group = 0; group < snapshot_nodes_.size(); ++group) {
     uint64_t& index = header_.position.indexes[group];
     index = std::max(index, header_.snapshots[group].index);
   }
@@ -170,7 +172,7 @@ Status BackupJob::pin_log_position() {
 }
 
 Status BackupJob::copy_log() {
-  const uint64_t after = header_.snapshots[group_].index + copied_;
+  const uint64_t after = header_.snapshots[group_].index + group_progress_;
   const uint64_t through = header_.position.indexes[group_];
   if (after == through) {
     next_group();
@@ -179,26 +181,28 @@ Status BackupJob::copy_log() {
   const Result<LogPage> page =
       fetch_log_page(context_, group_url("log", group_), group_, after, through);
   RETURN_IF_ERROR(page);
-  copied_ += page->block.count;
+  group_progress_ += page->block.count;
   progress_.add(page->block.body.size());
   return file_.write(page->block);
 }
 
 Status BackupJob::copy_snapshot() {
-  if (copied_ == header_.snapshots[group_].bytes) {
+  if (group_progress_ == header_.snapshots[group_].bytes) {
     next_group();
     return Status::success();
   }
   Result<client::HttpResponse> chunk = context_.call(
-      {.target = group_url("snapshot", group_).add("offset", std::to_string(copied_)).text()});
+      {.target =
+           group_url("snapshot", group_).add("offset", std::to_string(group_progress_)).text()});
   RETURN_IF_ERROR(chunk);
   const auto bytes = static_cast<uint32_t>(chunk->body.size());
-  if (bytes == 0 || bytes > header_.snapshots[group_].bytes - copied_) {
+  if (bytes == 0 || bytes > header_.snapshots[group_].bytes - group_progress_) {
     return Status(Code::kInternal,
                   "a snapshot's size differs from the size that its node reported");
   }
   progress_.add(bytes);
-  return file_.write({BlockKind::kSnapshot, group_, std::exchange(copied_, copied_ + bytes), bytes,
+  return file_.write({BlockKind::kSnapshot, group_,
+                      std::exchange(group_progress_, group_progress_ + bytes), bytes,
                       std::move(chunk->body)});
 }
 

@@ -74,7 +74,7 @@ class BackupJob {
   [[nodiscard]] UrlBuilder group_url(std::string_view step, uint32_t group) const;
   void next_group() {
     ++group_;
-    copied_ = 0;
+    group_progress_ = 0;
   }
 
   CommandContext& context_;
@@ -83,13 +83,14 @@ class BackupJob {
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   FileHeader header_;
-  std::vector<uint64_t> nodes_;  // for each group, the node that has opened its snapshot, or zero
+  std::vector<uint64_t>
+      snapshot_nodes_;  // for each group, the node that has opened its snapshot, or zero
   std::chrono::steady_clock::time_point last_keep_alive_ = std::chrono::steady_clock::now();
   Phase phase_ = Phase::kStart;
   uint32_t group_ = 0;
   // The progress of the current group in this phase: attempts to open its snapshot (kOpen), entries
   // copied (kLog), or bytes copied (kSnapshots).
-  uint64_t copied_ = 0;
+  uint64_t group_progress_ = 0;
 };
 
 }  // namespace quorate::cli

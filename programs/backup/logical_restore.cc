@@ -124,7 +124,7 @@ class KeyCountingEndpoint final : public RedisEndpoint {
 
 constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
-constexpr int64_t kLeftoverKeyTtlMillis = 3'600'000;
+constexpr int64_t kRecreatedKeyTtlMillis = 3'600'000;
 
 // AtomicKeyWriter builds each collection under a temporary key, which must expire if the restore is
 // killed. If that key is evicted meanwhile, the next command recreates it without a TTL. So
@@ -142,7 +142,7 @@ class StagedKeyExpirer final : public RedisEndpoint {
     }
     std::vector<Strings> all_commands = commands;
     for (const std::string& key : keys) {
-      all_commands.push_back({"PEXPIRE", key, std::to_string(kLeftoverKeyTtlMillis), "NX"});
+      all_commands.push_back({"PEXPIRE", key, std::to_string(kRecreatedKeyTtlMillis), "NX"});
     }
     Result<std::vector<ReplyTree>> replies = target_.run(all_commands);
     RETURN_IF_ERROR(replies);
@@ -198,14 +198,14 @@ class AtomicKeyWriter final : public KeySink {
     }
     if (name == "DEL") {  // the first command of every collection
       staged_.push_back(
-          {key, hash_tag_for(key) + ":quorate-restore:" + std::to_string(next_name_++)});
+          {key, hash_tag_for(key) + ":quorate-restore:" + std::to_string(next_temporary_id_++)});
     }
     StagedKey& staged = staged_.back();
     if (name == "PEXPIREAT") {
       staged.expires_millis = millis;
       return Status::success();
     }
-    command[name == "XGROUP" ? 2 : 1] = staged.name;
+    command[name == "XGROUP" ? 2 : 1] = staged.temporary_name;
     if (name == "HPEXPIREAT") {
       staged.last_field_expires_millis = std::max(staged.last_field_expires_millis, millis);
       staged.field_expiries.push_back(std::move(command));
@@ -214,29 +214,29 @@ class AtomicKeyWriter final : public KeySink {
     if (name == "HSET") {
       staged.fields += command.size() / 2 - 1;
     }
-    RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+    RETURN_IF_ERROR(writer_.add_command(staged.temporary_name, std::move(command)));
     if (name == "DEL" || std::exchange(staged.is_created, true)) {
       return Status::success();
     }
-    return writer_.add_command(staged.name,
-                               {"PEXPIRE", staged.name, std::to_string(kTemporaryTtlMillis)});
+    return writer_.add_command(staged.temporary_name, {"PEXPIRE", staged.temporary_name,
+                                                       std::to_string(kTemporaryTtlMillis)});
   }
 
   Status finish() {
     for (StagedKey& staged : staged_) {
       for (Strings& command : staged.field_expiries) {
-        RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
+        RETURN_IF_ERROR(writer_.add_command(staged.temporary_name, std::move(command)));
       }
     }
     RETURN_IF_ERROR(writer_.finish());
     for (const StagedKey& staged : staged_) {
-      if (auto failure = writer_.failures.extract(staged.name)) {
+      if (auto failure = writer_.failures.extract(staged.temporary_name)) {
         failures.emplace(staged.key, failure.mapped());
       }
     }
     failures.merge(writer_.failures);
     for (size_t at = 0; at < staged_.size(); at += kKeysPerPipeline) {
-      RETURN_IF_ERROR(rename(
+      RETURN_IF_ERROR(publish_staged_keys(
           std::span(staged_).subspan(at).first(std::min(kKeysPerPipeline, staged_.size() - at))));
     }
     return Status::success();
@@ -247,7 +247,7 @@ class AtomicKeyWriter final : public KeySink {
   void discard() {
     std::vector<Strings> commands;
     for (const StagedKey& staged : staged_) {
-      commands.push_back({"DEL", staged.name});
+      commands.push_back({"DEL", staged.temporary_name});
       if (commands.size() == kKeysPerPipeline || &staged == &staged_.back()) {
         (void)target_.run(std::exchange(commands, {}));
       }
@@ -257,7 +257,7 @@ class AtomicKeyWriter final : public KeySink {
  private:
   struct StagedKey {
     std::string key;
-    std::string name;  // the temporary key under which the collection is built
+    std::string temporary_name;  // the temporary key under which the collection is built
     int64_t expires_millis = 0;
     bool is_created = false;  // stays false for a hash whose fields have all expired
     // The HPEXPIREAT commands of a hash. They are sent only after all fields are written. If they
@@ -275,17 +275,17 @@ class AtomicKeyWriter final : public KeySink {
     }
   };
 
-  Status rename(std::span<const StagedKey> staged_keys) {
+  Status publish_staged_keys(std::span<const StagedKey> staged_keys) {
     std::vector<Strings> commands;
     for (const StagedKey& staged : staged_keys) {
-      commands.push_back({"PTTL", staged.name});
+      commands.push_back({"PTTL", staged.temporary_name});
     }
     const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
     RETURN_IF_ERROR(ttls);
     std::vector<const StagedKey*> ready;
     for (size_t at = 0; at < staged_keys.size(); ++at) {
       const StagedKey& staged = staged_keys[at];
-      const bool is_complete = staged.is_created && (*ttls)[at].number > kLeftoverKeyTtlMillis;
+      const bool is_complete = staged.is_created && (*ttls)[at].number > kRecreatedKeyTtlMillis;
       if (staged.is_created && !is_complete && !staged.has_expired()) {
         failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
       }
@@ -300,7 +300,8 @@ class AtomicKeyWriter final : public KeySink {
     for (const StagedKey* staged : ready) {
       if (staged->expires_millis != 0) {
         expiring.push_back(staged);
-        commands.push_back({"PEXPIREAT", staged->name, std::to_string(staged->expires_millis)});
+        commands.push_back(
+            {"PEXPIREAT", staged->temporary_name, std::to_string(staged->expires_millis)});
       }
     }
     RETURN_IF_ERROR(run_for_keys(expiring, std::exchange(commands, {})));
@@ -312,13 +313,14 @@ class AtomicKeyWriter final : public KeySink {
         continue;
       }
       if (staged->expires_millis == 0) {
-        commands.push_back({"PERSIST", staged->name});
+        commands.push_back({"PERSIST", staged->temporary_name});
       }
-      commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged->name, staged->key});
+      commands.push_back(
+          {keeps_existing_ ? "RENAMENX" : "RENAME", staged->temporary_name, staged->key});
       command_keys.resize(commands.size(), staged);
     }
     for (const StagedKey& staged : staged_keys) {
-      commands.push_back({"DEL", staged.name});
+      commands.push_back({"DEL", staged.temporary_name});
     }
     return run_for_keys(command_keys, commands);
   }
@@ -333,9 +335,9 @@ class AtomicKeyWriter final : public KeySink {
     const Result<std::vector<ReplyTree>> replies = target_.run(commands);
     RETURN_IF_ERROR(replies);
     for (size_t at = 0; at < command_keys.size(); ++at) {
-      const bool is_gone =
+      const bool expired_before_rename =
           commands[at].front().starts_with("RENAME") && command_keys[at]->has_expired();
-      if ((*replies)[at].is_error() && !is_gone) {
+      if ((*replies)[at].is_error() && !expired_before_rename) {
         failures.emplace(command_keys[at]->key, (*replies)[at].text);
       }
     }
@@ -348,7 +350,7 @@ class AtomicKeyWriter final : public KeySink {
   const bool keeps_existing_;
   const int64_t shift_millis_;
   ProgressReporter& progress_;
-  uint64_t next_name_ = random_id();
+  uint64_t next_temporary_id_ = random_id();
   std::vector<StagedKey> staged_;
 };
 
@@ -379,10 +381,10 @@ class LogicalRestorer {
   Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_queue(const queue::State& queues, const std::string& name);
   [[nodiscard]] queue::Restore make_restore_command(const queue::ExportPage& page,
-                                                    uint64_t partitions) const;
+                                                    uint64_t reduced_partitions) const;
   Status copy_jobs(const stream::State& jobs);
   Status copy_caches(const meta::State& catalogue);
-  Status finish();
+  Status apply_deferred_settings();
 
   CommandContext& context_;
   const RestorePlan& plan_;
@@ -416,7 +418,7 @@ Status LogicalRestorer::run() {
     }
   }
   if (!options_.prefix.has_value()) {
-    RETURN_IF_ERROR(finish());
+    RETURN_IF_ERROR(apply_deferred_settings());
   }
   if (options_.keyspace.has_value()) {
     return Status::success();
@@ -445,7 +447,7 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   }
   for (const kv::Keyspace& parent : parents) {
     keyspaces_.push_back(parent);
-    for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
+    for (redis::DbIndex db = 1; db < redis::kDatabaseCount; ++db) {
       keyspaces_.push_back({.name = kv::name_of_database(db, parent.name),
                             .id = kv::keyspace_of(parent.id, db),
                             .partitions = parent.partitions});
@@ -472,10 +474,10 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   return Status::success();
 }
 
-// Creates the keyspace in the cluster. Its quota is only set by finish(), after the keys are
-// copied. An existing keyspace keeps its settings, with two exceptions. The default keyspace gets
-// those from the backup. A keyspace without a quota gets the backup's quota, because an interrupted
-// restore may have created it.
+// Creates the keyspace in the cluster. Its quota is only set by apply_deferred_settings(), after
+// the keys are copied. An existing keyspace keeps its settings, with two exceptions. The default
+// keyspace gets those from the backup. A keyspace without a quota gets the backup's quota, because
+// an interrupted restore may have created it.
 Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.settings.is_volatile) {
@@ -484,9 +486,9 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   if (keyspace.settings.has_local_reads) {
     settings["local_reads"] = true;
   }
-  if (keyspace.object == 0) {
+  if (keyspace.catalog_id == 0) {
     const bool has_default_compression =
-        keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
+        keyspace.settings.compress_above == limits::kKvCompressThresholdDefault;
     if (has_default_compression && !keyspace.settings.has_local_reads) {
       return Status::success();
     }
@@ -517,7 +519,7 @@ Status LogicalRestorer::update_keyspace(const std::string& name,
       .status();
 }
 
-Status LogicalRestorer::finish() {
+Status LogicalRestorer::apply_deferred_settings() {
   for (const kv::Keyspace& keyspace : keyspaces_) {
     const kv::KeyspaceSettings& settings = keyspace.settings;
     if (settings.keys_max != 0 || settings.bytes_max != 0) {
@@ -626,9 +628,9 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
 // in indexes_, to be created later. Scripts that were cached only by EVAL are skipped: copying a
 // script takes a SCRIPT LOAD, which would exempt the script from eviction.
 Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace) {
-  const auto& keys = group.service<kv::State>(ServiceId::kKv);
+  const auto& kv_state = group.service<kv::State>(ServiceId::kKv);
   for (const kv::IndexList::Index& index :
-       run_query(keys, kv::Indexes{keyspace.id}, backup_time_).indexes) {
+       run_query(kv_state, kv::Indexes{keyspace.id}, backup_time_).indexes) {
     boost::json::object body = {{"unique", index.unique}};
     put_bytes(body, "index", index.name);
     put_bytes(body, "field", index.path);
@@ -641,19 +643,19 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
     return Status::success();
   }
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
-  const std::string settings = prefix + static_cast<char>(redis::MetaRowKind::kSettings);
-  const std::string scripts = prefix + static_cast<char>(redis::MetaRowKind::kScripts) + 's';
+  const std::string settings_prefix = prefix + static_cast<char>(redis::MetaRowKind::kSettings);
+  const std::string scripts_prefix = prefix + static_cast<char>(redis::MetaRowKind::kScripts) + 's';
   // Only scripts from SCRIPT LOAD are copied. The first 8 bytes of a script's record give its
   // position in the eviction order, and are zero for such a script (redis/scripts.cc).
   const std::string zero_timestamp(sizeof(uint64_t), '\0');
   KeyspaceEndpoint target(context_, keyspace.name);
-  for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
+  for (auto at = kv_state.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
     const std::string value(at.record());
-    if (at.key().starts_with(settings)) {
-      RETURN_IF_ERROR(
-          target.run_one({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
-    } else if (at.key().starts_with(scripts) && value.starts_with(zero_timestamp)) {
+    if (at.key().starts_with(settings_prefix)) {
+      RETURN_IF_ERROR(target.run_one(
+          {"CONFIG", "SET", std::string(at.key().substr(settings_prefix.size())), value}));
+    } else if (at.key().starts_with(scripts_prefix) && value.starts_with(zero_timestamp)) {
       RETURN_IF_ERROR(target.run_one({"SCRIPT", "LOAD", value.substr(zero_timestamp.size())}));
     }
   }
@@ -675,11 +677,11 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
   // Each partition needs a group of its own, and this cluster may have fewer groups.
   const uint64_t partitions = std::min<uint64_t>(settings.partitions, options_.target_groups);
   if (queue_settings_.emplace(name, settings).second) {
-    queue::Configure first = queue::make_configure_command(name, settings);
-    first.messages_max = first.bytes_max = 0;
-    first.paused = true;
-    first.partitions = partitions;
-    RETURN_IF_ERROR(call_verb(context_, first));
+    queue::Configure initial_configure = queue::make_configure_command(name, settings);
+    initial_configure.messages_max = initial_configure.bytes_max = 0;
+    initial_configure.paused = true;
+    initial_configure.partitions = partitions;
+    RETURN_IF_ERROR(call_verb(context_, initial_configure));
     restored_.queues.insert(name);
   }
   queue::Export export_query{.queue = name};
@@ -689,15 +691,16 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
     queue::Restore restore =
         make_restore_command(page, partitions < settings.partitions ? partitions : 0);
     restore.queue = name;
-    // Send the messages first, and then the deduplication ids in batches. `restore.through` raises
-    // the queue's id counter to the newest id in the backup. It must not arrive before the
+    // Send the messages first, and then the deduplication ids in batches. `restore.last_message_id`
+    // raises the queue's id counter to the newest id in the backup. It must not arrive before the
     // messages, because a message keeps its old id only if that is above the counter.
-    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(restore.ids, {});
+    const std::vector<queue::Restore::DedupEntry> ids = std::exchange(restore.dedup_entries, {});
     Status status = call_verb(context_, restore).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
       const auto part =
           std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));
-      status = call_verb(context_, queue::Restore{.queue = name, .ids = {part.begin(), part.end()}})
+      status = call_verb(context_,
+                         queue::Restore{.queue = name, .dedup_entries = {part.begin(), part.end()}})
                    .status();
     }
     if (!status.ok()) {
@@ -708,8 +711,9 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
     if (!page.messages.empty()) {
       export_query.after = page.messages.back().message.id;
     }
-    export_query.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
-    export_query.through = page.through;
+    export_query.after_dedup_id =
+        page.dedup_entries.empty() ? after_id : after_id.assign(page.dedup_entries.back().id);
+    export_query.last_message_id = page.last_message_id;
     has_more = page.more;
   }
   return Status::success();
@@ -718,19 +722,19 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
 // Converts a page of a queue to a Restore command. Messages and deduplication ids that have expired
 // are left out.
 //
-// `partitions` is zero unless the queue is restored with fewer partitions; then it is their new
-// number. A producer's retry is routed by its message key, which is not stored with the
+// `reduced_partitions` is zero unless the queue is restored with fewer partitions; then it is their
+// new number. A producer's retry is routed by its message key, which is not stored with the
 // deduplication id, so the id's new partition is unknown. Each id is therefore added once per
 // partition, with a message number that selects that partition.
 queue::Restore LogicalRestorer::make_restore_command(const queue::ExportPage& page,
-                                                     uint64_t partitions) const {
+                                                     uint64_t reduced_partitions) const {
   const auto duration_between = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
                                                 static_cast<int64_t>(limits::kTtlMillisMax)));
   };
-  queue::Restore restore{.through = page.through};
+  queue::Restore restore{.last_message_id = page.last_message_id};
   for (const auto& [message, expires_at] : page.messages) {
-    queue::Restore::Message item{.number = message.id,
+    queue::Restore::Message item{.message_id = message.id,
                                  .body = message.body,
                                  .key = message.key,
                                  .headers = message.headers,
@@ -738,23 +742,26 @@ queue::Restore LogicalRestorer::make_restore_command(const queue::ExportPage& pa
                                  .deliveries = message.deliveries,
                                  .age = duration_between(message.produced_at, now_)};
     if (message.state == queue::MessageState::kDead) {
-      item.dead_for = duration_between(message.until, now_);
+      item.dead_for = duration_between(message.state_timestamp, now_);
     } else if (expires_at != Stamp::never()) {
       item.ttl = duration_between(now_, expires_at);
     }
     if (message.state == queue::MessageState::kDelayed) {
-      item.delay = duration_between(now_, message.until);
+      item.delay = duration_between(now_, message.state_timestamp);
     }
     if (item.dead_for.has_value() || expires_at == Stamp::never() || item.ttl > Duration()) {
       restore.messages.push_back(std::move(item));
     }
   }
-  for (const queue::ExportPage::DedupEntry& id : page.ids) {
-    const Duration remaining =
-        std::min(duration_between(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
-    for (uint64_t at = 0; remaining > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
-      restore.ids.push_back(
-          {id.id, partitions == 0 ? id.number : queue::MessageId(partitions + at), remaining});
+  for (const queue::ExportPage::DedupEntry& id : page.dedup_entries) {
+    const Duration remaining = std::min(duration_between(now_, id.expires_at),
+                                        Duration::millis(limits::kQueueDedupMillisMax));
+    for (uint64_t at = 0; remaining > Duration() && at < std::max<uint64_t>(reduced_partitions, 1);
+         ++at) {
+      restore.dedup_entries.push_back(
+          {id.id,
+           reduced_partitions == 0 ? id.message_id : queue::MessageId(reduced_partitions + at),
+           remaining});
     }
   }
   return restore;
@@ -763,9 +770,10 @@ queue::Restore LogicalRestorer::make_restore_command(const queue::ExportPage& pa
 // Copies the stream jobs that the cluster does not have yet. A copied job has no checkpoint, and
 // does not run until the user resumes it.
 Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
-  for (const stream::JobPage::Summary& each : run_query(jobs, stream::List(), backup_time_).jobs) {
+  for (const stream::JobPage::Summary& summary :
+       run_query(jobs, stream::List(), backup_time_).jobs) {
     const stream::JobDetails job =
-        run_query(jobs, stream::Info{each.name, each.pool}, backup_time_);
+        run_query(jobs, stream::Info{summary.name, summary.pool}, backup_time_);
     const std::string hold_reason = "restored from a backup, where it was " +
                                     enum_name(job.job_status.state) +
                                     "; 'quorate stream resume' runs the job from the beginning";
@@ -774,9 +782,9 @@ Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
                                                               .pool = job.pool,
                                                               .interval = job.interval,
                                                               .failures_max = job.failures_max,
-                                                              .parallel = job.parallel,
+                                                              .parallelism = job.parallelism,
                                                               .runner = job.runner,
-                                                              .held = hold_reason});
+                                                              .hold_reason = hold_reason});
     if (submitted.status().code() != Code::kAlreadyExists) {
       RETURN_IF_ERROR(submitted);
       if (submitted->created) {
@@ -805,9 +813,9 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
                                .eviction = settings->eviction,
                                .ttl = settings->ttl,
                                .backing = settings->backing,
-                               .write_back = settings->write_back};
-    if (!settings->redis.empty()) {
-      configure.redis = settings->redis;
+                               .write_back_delay = settings->write_back_delay};
+    if (!settings->redis_url.empty()) {
+      configure.redis_url = settings->redis_url;
     }
     if (!get_flag(response_object(existing), "configured")) {
       RETURN_IF_ERROR(call_verb(context_, configure).status());
@@ -823,8 +831,8 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
   for (queue::QueuePage page{.more = true}; page.more;) {
     const std::string after(page.queues.empty() ? "" : page.queues.back().name);
     page = run_query(queues, queue::List{.after = after}, group.stamp);
-    for (const queue::QueuePage::Summary& each : page.queues) {
-      names.emplace(each.name);
+    for (const queue::QueuePage::Summary& summary : page.queues) {
+      names.emplace(summary.name);
     }
   }
 }
@@ -834,7 +842,7 @@ Strings selected_databases(const LogicalRestoreOptions& options) {
   const bool is_single_database = options.prefix.has_value() || name == kv::kDefaultKeyspace ||
                                   kv::parse_database_name(name) != 0;
   Strings names = {name};
-  for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabaseCount; ++db) {
     names.push_back(kv::name_of_database(db, name));
   }
   return names;

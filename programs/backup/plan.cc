@@ -34,7 +34,7 @@ class RevisionApplyLimit final : public state::ApplyBudget {
  public:
   RevisionApplyLimit(const RebuiltState& rebuilt, uint64_t revision)
       : rebuilt_(rebuilt), revision_(revision) {}
-  bool may_go_on() override { return revision_of(rebuilt_) < revision_; }
+  bool may_continue() override { return revision_of(rebuilt_) < revision_; }
 
  private:
   const RebuiltState& rebuilt_;
@@ -47,14 +47,15 @@ Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
   rebuilt.stamp = std::max(rebuilt.stamp, entry.timestamp);
   const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
   const auto kind = static_cast<raft::EntryKind>(entry.kind);
-  uint32_t done = 0;
+  uint32_t applied_commands = 0;
   if (kind == raft::EntryKind::kNoop) {
     rebuilt.machine->on_new_leader(context);
   }
   if (kind != raft::EntryKind::kCommand) {
     return Status::success();
   }
-  return rebuilt.machine->apply_with_budget(entry.payload, context, nullptr, budget, done);
+  return rebuilt.machine->apply_with_budget(entry.payload, context, nullptr, budget,
+                                            applied_commands);
 }
 
 Status before_backup_error(uint64_t at_ms) {
@@ -92,9 +93,9 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
   const bool is_archive = std::filesystem::is_directory(path, ignored);
   const Result<Archive> archive =
       is_archive ? Archive::open(path)
-                 : Result<Archive>(Archive{.directory = path, .bases = {{0, path}}});
+                 : Result<Archive>(Archive{.directory = path, .base_paths = {{0, path}}});
   RETURN_IF_ERROR(archive);
-  if (archive->bases.empty()) {
+  if (archive->base_paths.empty()) {
     return Status(Code::kNotFound, "no base backup found in " + path);
   }
   if (point.is_newest() && !is_archive) {
@@ -107,11 +108,11 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
   // base backups from the newest to the oldest. kAlreadyExists means that a base backup is already
   // past a wanted revision.
   Status status;
-  for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
+  for (auto base = archive->base_paths.rbegin(); base != archive->base_paths.rend(); ++base) {
     Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
     RETURN_IF_ERROR(plan);
     const Status extended =
-        plan->extend(*archive, base->first, {}, BodyReadMode::kVerify, progress);
+        plan->add_archive_logs(*archive, base->first, {}, BodyReadMode::kVerify, progress);
     status = plan->stop_at_revisions(point, keyspace, progress);
     if (status.ok()) {
       return plan;
@@ -133,7 +134,7 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
                                                ProgressReporter& progress) {
   Status failure;
   uint64_t begin_ms = 0;
-  for (auto base = archive.bases.rbegin(); base != archive.bases.rend(); ++base) {
+  for (auto base = archive.base_paths.rbegin(); base != archive.base_paths.rend(); ++base) {
     const Result<BlockReader> file = BlockReader::open(base->second);
     if (file.ok()) {
       begin_ms = file->header().position.at_ms;
@@ -149,14 +150,14 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
       continue;
     }
     const Status status =
-        plan->extend(archive, base->first, at_ms, BodyReadMode::kVerify, progress);
+        plan->add_archive_logs(archive, base->first, at_ms, BodyReadMode::kVerify, progress);
     if (!status.ok()) {
       if (!failure.ok()) {
         return failure;
       }
       return status;
     }
-    if (at_ms.value_or(UINT64_MAX) < plan->end_.at_ms) {
+    if (at_ms.value_or(UINT64_MAX) < plan->end_position_.at_ms) {
       plan->limit_ms_ = at_ms;
     }
     return plan;
@@ -177,7 +178,7 @@ Result<RestorePlan> RestorePlan::from_base_backup(const std::string& path, BodyR
     return Status(Code::kCorrupted, path + " is part of an archive; use the archive's directory");
   }
   plan.files_ = {path};
-  plan.end_ = header.position;
+  plan.end_position_ = header.position;
   for (const FileHeader::SnapshotExtent& snapshot : header.snapshots) {
     plan.groups_.emplace_back().last_index = snapshot.index;
   }
@@ -233,37 +234,38 @@ bool RestorePlan::add_block(const Block& block, BlockLocation location) {
 // Adds the log files after the base backup `base` to the plan, up to the time `until_ms`. A damaged
 // log file is an error only if entries are missing as a result. If the archiver was killed, its
 // last file may end in a torn write, but the next file repeats the lost entries.
-Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
-                           BodyReadMode mode, ProgressReporter& progress) {
+Status RestorePlan::add_archive_logs(const Archive& archive, uint64_t base,
+                                     std::optional<uint64_t> until_ms, BodyReadMode mode,
+                                     ProgressReporter& progress) {
   progress.begin("verifying the archive");
   const uint64_t target_ms = until_ms.value_or(UINT64_MAX);
   Status cause;
-  for (auto log = archive.logs.upper_bound(base); log != archive.logs.end(); ++log) {
-    if (end_.at_ms >= target_ms) {
+  for (auto log = archive.log_paths.upper_bound(base); log != archive.log_paths.end(); ++log) {
+    if (end_position_.at_ms >= target_ms) {
       break;
     }
-    const uint64_t before_ms = end_.at_ms;
+    const uint64_t before_ms = end_position_.at_ms;
     const Status status = add_log_file(log->second, until_ms, mode, progress);
-    if (cause.ok() || end_.at_ms > before_ms) {
+    if (cause.ok() || end_position_.at_ms > before_ms) {
       cause = status;
     }
     if (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound) {
       break;
     }
   }
-  const std::optional<ArchiveStatus>& archived = archive.archived;
-  bool has_end = archived.has_value() && archived->timeline == header_.timeline &&
-                 archived->position.indexes.size() == groups() &&
-                 archived->position.at_ms <= end_.at_ms;
-  for (uint32_t number = 0; has_end && number < groups(); ++number) {
-    has_end = archived->position.indexes[number] <= groups_[number].last_index;
+  const std::optional<ArchiveStatus>& archived = archive.saved_status;
+  bool reached_archive_end = archived.has_value() && archived->timeline == header_.timeline &&
+                             archived->position.indexes.size() == groups() &&
+                             archived->position.at_ms <= end_position_.at_ms;
+  for (uint32_t number = 0; reached_archive_end && number < groups(); ++number) {
+    reached_archive_end = archived->position.indexes[number] <= groups_[number].last_index;
   }
-  if (end_.at_ms >= target_ms || (has_end && !until_ms.has_value())) {
+  if (end_position_.at_ms >= target_ms || (reached_archive_end && !until_ms.has_value())) {
     return Status::success();
   }
-  const std::string limit = "--at can restore up to " + format_time(end_.at_ms);
-  if (has_end || base == 0) {
-    return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit);
+  const std::string limit_hint = "--at can restore up to " + format_time(end_position_.at_ms);
+  if (reached_archive_end || base == 0) {
+    return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit_hint);
   }
   std::string reason = "its file 'archived' is missing or damaged";
   if (!cause.ok()) {
@@ -271,7 +273,7 @@ Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<
   } else if (archived.has_value()) {
     reason = "its last log files are missing";
   }
-  return Status(Code::kCorrupted, "the archive has a gap: " + reason + "; " + limit +
+  return Status(Code::kCorrupted, "the archive has a gap: " + reason + "; " + limit_hint +
                                       ", or after a later base backup");
 }
 
@@ -286,14 +288,14 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
     return gap;
   }
   files_.push_back(path);
-  while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
+  while (end_position_.at_ms < until_ms.value_or(UINT64_MAX)) {
     const BlockLocation location{static_cast<uint32_t>(files_.size() - 1), file->offset()};
     const Result<std::optional<Block>> block = file->next(mode);
     if (!block.ok() || !block->has_value()) {
       return block.status();
     }
     progress.add(file->offset() - location.offset);
-    if ((*block)->kind != BlockKind::kMark) {
+    if ((*block)->kind != BlockKind::kPositionMark) {
       if (!add_block(**block, location)) {
         return gap;
       }
@@ -305,10 +307,10 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
       if (position.indexes[number] > groups_[number].last_index) {
         return gap;
       }
-      position.indexes[number] = std::max(position.indexes[number], end_.indexes[number]);
+      position.indexes[number] = std::max(position.indexes[number], end_position_.indexes[number]);
     }
-    if (position.at_ms > end_.at_ms) {
-      end_ = position;
+    if (position.at_ms > end_position_.at_ms) {
+      end_position_ = position;
     }
   }
   return Status::success();
@@ -361,11 +363,11 @@ Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revi
       at_ms = static_cast<uint64_t>(rebuilt->stamp.millis());
     }
     if (revision_of(*rebuilt) > target_revision) {
-      found.exceeded_at = rebuilt->applied.value();
+      found.exceeded_at_index = rebuilt->applied.value();
     } else {
-      found.exceeded_at = UINT64_MAX;
+      found.exceeded_at_index = UINT64_MAX;
     }
-    return found.exceeded_at == UINT64_MAX;
+    return found.exceeded_at_index == UINT64_MAX;
   };
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
   if (revision_of(*rebuilt) < target_revision) {
@@ -383,9 +385,9 @@ Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& prog
   const auto revision = revisions_.find(group);
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     if (revision != revisions_.end() &&
-        rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
+        rebuilt->applied.value() + 1 == revision->second.exceeded_at_index) {
       RevisionApplyLimit apply_limit(*rebuilt, revision->second.revision);
-      if (apply_limit.may_go_on()) {
+      if (apply_limit.may_continue()) {
         RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &apply_limit));
       }
       return false;
@@ -455,7 +457,7 @@ Status RestorePlan::replay(uint32_t group, const RebuiltState& rebuilt, Progress
       return Status(Code::kCorrupted, "the files have changed during the restore");
     }
     for (uint64_t at = rebuilt.applied.value() + 1 - block.position; at < block.count; ++at) {
-      if (rebuilt.applied.value() >= end_.indexes[group]) {
+      if (rebuilt.applied.value() >= end_position_.indexes[group]) {
         return false;
       }
       if (Result<bool> should_continue = on_entry((*entries)[at]);

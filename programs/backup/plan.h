@@ -62,16 +62,16 @@ class RestorePlan {
   // the log files after base backup number `base`, up to the time `until_ms`, or by default to the
   // end of the archive. Returns an error if the logs end too early. The plan remains usable after
   // that error, and as_of_ms() gives the earlier time that it restores.
-  [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
-                              std::optional<uint64_t> until_ms, BodyReadMode mode,
-                              ProgressReporter& progress);
+  [[nodiscard]] Status add_archive_logs(const Archive& archive, uint64_t base,
+                                        std::optional<uint64_t> until_ms, BodyReadMode mode,
+                                        ProgressReporter& progress);
 
   [[nodiscard]] Result<RebuiltState> rebuild(uint32_t group, ProgressReporter& progress) const;
 
   [[nodiscard]] const FileHeader& header() const { return header_; }
   // The number of groups, including the meta group.
   [[nodiscard]] uint32_t groups() const { return static_cast<uint32_t>(groups_.size()); }
-  [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_.at_ms); }
+  [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_position_.at_ms); }
   // Returns true if the restore point (--at) is defined for this group. A time applies to all
   // groups, but a list of revisions applies only to the groups that it names.
   [[nodiscard]] bool has_restore_point(uint32_t group) const {
@@ -91,7 +91,7 @@ class RestorePlan {
   };
   struct TargetRevision {
     uint64_t revision = 0;
-    uint64_t exceeded_at = UINT64_MAX;  // index of the first entry that exceeds `revision`
+    uint64_t exceeded_at_index = UINT64_MAX;  // index of the first entry that exceeds `revision`
   };
   using OnBlock = std::function<Result<bool>(const Block& block)>;
   // Returns false to end the replay.
@@ -117,7 +117,7 @@ class RestorePlan {
   FileHeader header_;  // the header of the base backup
   std::vector<std::string> files_;
   std::vector<GroupBlocks> groups_;
-  ClusterLogPosition end_;            // the replay stops at these log indexes
+  ClusterLogPosition end_position_;   // the replay stops at these log indexes
   std::optional<uint64_t> limit_ms_;  // if set, the replay also stops after this time
   std::map<uint32_t, TargetRevision> revisions_;
 };

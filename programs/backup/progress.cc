@@ -18,31 +18,31 @@ constexpr std::string_view kEraseLine = "\r\033[K";
 ProgressReporter::ProgressReporter(ConsoleIo* io)
     : io_(io),
       is_terminal_(::isatty(STDERR_FILENO) != 0),
-      next_at_(std::chrono::steady_clock::now() +
-               (is_terminal_ ? kTerminalInterval : kLogInterval)) {}
+      next_report_at_(std::chrono::steady_clock::now() +
+                      (is_terminal_ ? kTerminalInterval : kLogInterval)) {}
 
 void ProgressReporter::begin(std::string step, uint64_t total) {
   step_ = std::move(step);
-  done_ = 0;
-  total_ = total;
+  done_bytes_ = 0;
+  total_bytes_ = total;
 }
 
 void ProgressReporter::add(uint64_t bytes) {
-  done_ += bytes;
+  done_bytes_ += bytes;
   if (on_progress) {
     on_progress();
   }
   const auto now = std::chrono::steady_clock::now();
-  if (io_ == nullptr || now < next_at_) {
+  if (io_ == nullptr || now < next_report_at_) {
     return;
   }
-  next_at_ = now + (is_terminal_ ? kTerminalInterval : kLogInterval);
+  next_report_at_ = now + (is_terminal_ ? kTerminalInterval : kLogInterval);
   std::string line = step_;
-  if (total_ > 0) {
-    line += ": " + std::to_string(std::min(done_, total_) * 100 / total_) + " % of " +
-            format_size(total_);
-  } else if (done_ > 0) {
-    line += ": " + format_size(done_);
+  if (total_bytes_ > 0) {
+    line += ": " + std::to_string(std::min(done_bytes_, total_bytes_) * 100 / total_bytes_) +
+            " % of " + format_size(total_bytes_);
+  } else if (done_bytes_ > 0) {
+    line += ": " + format_size(done_bytes_);
   }
   io_->error(is_terminal_ ? std::string(kEraseLine) + line : line + "\n");
   is_shown_ = is_terminal_;

@@ -32,10 +32,10 @@ class ProgressReporter {
  private:
   ConsoleIo* const io_;
   const bool is_terminal_;
-  std::chrono::steady_clock::time_point next_at_;
+  std::chrono::steady_clock::time_point next_report_at_;
   std::string step_;
-  uint64_t done_ = 0;
-  uint64_t total_ = 0;
+  uint64_t done_bytes_ = 0;
+  uint64_t total_bytes_ = 0;
   bool is_shown_ = false;
 };
 

@@ -33,7 +33,7 @@ class SnapshotUploader {
   // fails, they discard the state after a timeout.
   ~SnapshotUploader() {
     progress_.on_progress = nullptr;
-    for (const auto& [group, sent] : groups_) {
+    for (const auto& [group, uploaded] : groups_) {
       if (!send(step_url("cancel", group)).ok() && !is_reachable_) {
         break;
       }
@@ -50,10 +50,10 @@ class SnapshotUploader {
     return Status::success();
   }
 
-  Status load(uint32_t group, state::GroupMachine& machine) {
+  Status upload_image(uint32_t group, state::GroupMachine& machine) {
     constexpr size_t kPieceBytes = 1024 * 1024;
     progress_.begin("sending group " + std::to_string(group));
-    groups_[group].level = machine.level();
+    groups_[group].format_level = machine.level();
     const std::unique_ptr<state::SnapshotSource> image = machine.freeze();
     std::string bytes;
     for (bool has_more = true; has_more || !bytes.empty();) {
@@ -73,7 +73,7 @@ class SnapshotUploader {
   // chunk, which is rejected after such a write. The meta group switches last, because its state
   // makes the keyspaces visible.
   Status commit() {
-    for (const auto& [group, sent] : groups_) {
+    for (const auto& [group, uploaded] : groups_) {
       RETURN_IF_ERROR(upload_chunk(group, {}, false));
     }
     while (!groups_.empty()) {
@@ -92,7 +92,7 @@ class SnapshotUploader {
  private:
   struct UploadedImage {
     uint64_t bytes = 0;
-    uint8_t level = 0;
+    uint8_t format_level = 0;
   };
 
   [[nodiscard]] UrlBuilder step_url(const std::string& step, uint32_t group) const {
@@ -110,14 +110,17 @@ class SnapshotUploader {
     return status;
   }
   Status upload_chunk(uint32_t group, std::string chunk, bool is_last) {
-    UploadedImage& sent = groups_.at(group);
+    UploadedImage& uploaded = groups_.at(group);
     UrlBuilder url = step_url("load", group);
-    url.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
-    const bool is_first = sent.bytes == 0;
-    sent.bytes += chunk.size();
+    url.add("offset", std::to_string(uploaded.bytes))
+        .add("level", std::to_string(uploaded.format_level));
+    const bool is_first = uploaded.bytes == 0;
+    uploaded.bytes += chunk.size();
     const Status status = send(is_last ? url.add("last", "true") : url, std::move(chunk));
-    if (status.code() == Code::kInvalidArgument && sent.level > state::kFirstLevel && is_first) {
-      return status.with_message("the backup has format level " + std::to_string(sent.level) +
+    if (status.code() == Code::kInvalidArgument && uploaded.format_level > state::kBaselineLevel &&
+        is_first) {
+      return status.with_message("the backup has format level " +
+                                 std::to_string(uploaded.format_level) +
                                  ", which the cluster does not support; upgrade the cluster first");
     }
     return status;
@@ -128,7 +131,7 @@ class SnapshotUploader {
     const auto now = std::chrono::steady_clock::now();
     if (now - last_keep_alive_ >= std::chrono::nanoseconds(state::kRestoreTimeout.nanos() / 10)) {
       last_keep_alive_ = now;
-      for (const auto& [group, sent] : groups_) {
+      for (const auto& [group, uploaded] : groups_) {
         (void)upload_chunk(group, {}, false);
       }
     }
@@ -205,35 +208,35 @@ void remove_principals(RebuiltState& group) {
 // fields whose TTL has passed. To get the same count, this first applies those expiry commands to
 // the local copy.
 void count_keys(RebuiltState& group, ProgressReporter& progress, RestoreCounts& restored) {
-  const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
+  const auto& kv_state = group.service<kv::State>(state::ServiceId::kKv);
   // due_command() rotates between kinds of background work, based on the microseconds of `now`. At
   // a whole millisecond it prefers expiry to cleanup. This loop needs that: it stops when a
   // repeated command changes nothing, so a cleanup command could end it while expired keys remain.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
-  for (std::string previous; keys.next_due() <= now;) {
-    const std::string bytes = keys.due_command(now);
-    const uint64_t digest = keys.digest();
-    const uint64_t count = keys.usage().keys;
+  for (std::string previous; kv_state.next_due() <= now;) {
+    const std::string bytes = kv_state.due_command(now);
+    const uint64_t digest = kv_state.digest();
+    const uint64_t count = kv_state.usage().keys;
     (void)group.apply(state::ServiceId::kKv, bytes, now);
     const kv::Command command = *kv::decode_command(bytes);
     if (std::holds_alternative<kv::ExpireDue>(command) ||
         std::holds_alternative<kv::RedisBatch>(command)) {
-      restored.expired += count - keys.usage().keys;
+      restored.expired += count - kv_state.usage().keys;
     }
-    if (std::exchange(previous, bytes) == bytes && keys.digest() == digest) {
+    if (std::exchange(previous, bytes) == bytes && kv_state.digest() == digest) {
       break;
     }
     progress.add(0);  // triggers SnapshotUploader::keep_alive()
   }
-  restored.keys += keys.usage().keys;
+  restored.keys += kv_state.usage().keys;
 }
 
 // Installs the complete state (image) of each group. Fails with kAlreadyExists if the cluster is
 // not empty.
-Status install_all(CommandContext& context, const RestorePlan& plan,
-                   const LogicalRestoreOptions& options, ProgressReporter& progress,
-                   RestoreCounts& restored) {
+Status install_group_images(CommandContext& context, const RestorePlan& plan,
+                            const LogicalRestoreOptions& options, ProgressReporter& progress,
+                            RestoreCounts& restored) {
   SnapshotUploader uploader(context, progress);
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     RETURN_IF_ERROR(uploader.begin(group, false));
@@ -248,7 +251,7 @@ Status install_all(CommandContext& context, const RestorePlan& plan,
     } else if (options.is_same_cluster) {
       remove_principals(*rebuilt);
     }
-    RETURN_IF_ERROR(uploader.load(group, *rebuilt->machine));
+    RETURN_IF_ERROR(uploader.upload_image(group, *rebuilt->machine));
     if (group != 0) {
       count_keys(*rebuilt, progress, restored);
     }
@@ -272,12 +275,12 @@ Status check_groups_empty(CommandContext& context, uint32_t groups, ProgressRepo
 Status prepare_logical_restore(CommandContext& context, const RestorePlan& plan,
                                const LogicalRestoreOptions& options, ProgressReporter& progress) {
   SnapshotUploader uploader(context, progress);
-  const bool has_users = !options.is_same_cluster && !options.keyspace.has_value();
-  for (uint32_t group = has_users ? 0 : 1; group <= options.target_groups; ++group) {
+  const bool restores_users = !options.is_same_cluster && !options.keyspace.has_value();
+  for (uint32_t group = restores_users ? 0 : 1; group <= options.target_groups; ++group) {
     Result<RebuiltState> rebuilt = group == 0 ? plan.rebuild(group, progress) : RebuiltState(group);
     RETURN_IF_ERROR(rebuilt);
     RETURN_IF_ERROR(uploader.begin(group, true));
-    RETURN_IF_ERROR(uploader.load(group, *rebuilt->machine));
+    RETURN_IF_ERROR(uploader.upload_image(group, *rebuilt->machine));
   }
   return uploader.commit();
 }
@@ -327,7 +330,7 @@ Status restore_all(CommandContext& context, const RestorePlan& plan,
   std::string reason = logical_restore_reason(plan.header(), options);
   Status status;
   if (reason.empty()) {
-    status = install_all(context, plan, options, progress, restored);
+    status = install_group_images(context, plan, options, progress, restored);
   } else {
     status = check_groups_empty(context, groups, progress);
   }
@@ -350,7 +353,7 @@ Status restore_all(CommandContext& context, const RestorePlan& plan,
   return copy_into_cluster(context, plan, options, progress, restored);
 }
 
-Status restore_plan(CommandContext& context, const RestorePlan& plan, LogicalRestoreOptions options,
+Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRestoreOptions options,
                     ProgressReporter& progress, RestoreCounts& restored) {
   constexpr uint64_t kClockSkewMillisMax = 1'000;
   const Result<FileHeader> cluster = fetch_position(context);
@@ -394,8 +397,8 @@ Result<std::string> spool(const std::string& path, system::File& copy, ProgressR
   }
   const char* const directory = std::getenv("TMPDIR");
   std::string name = std::string(directory == nullptr ? "/var/tmp" : directory) + "/quorate-XXXXXX";
-  const int created = ::mkstemp(name.data());
-  copy.reset(created < 0 ? nullptr : ::fdopen(created, "wb"));
+  const int fd = ::mkstemp(name.data());
+  copy.reset(fd < 0 ? nullptr : ::fdopen(fd, "wb"));
   if (copy == nullptr) {
     return system::write_error(name);
   }
@@ -412,7 +415,7 @@ Result<std::string> spool(const std::string& path, system::File& copy, ProgressR
   if (std::fflush(copy.get()) != 0) {
     return system::write_error(name);
   }
-  return "/dev/fd/" + std::to_string(created);
+  return "/dev/fd/" + std::to_string(fd);
 }
 
 std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
@@ -459,7 +462,7 @@ ExitCode restore(CommandContext& context) {
                                              : Result<RestorePlan>(path.status());
   RestoreCounts restored;
   Status status =
-      plan.ok() ? restore_plan(context, *plan, options, progress, restored) : plan.status();
+      plan.ok() ? execute_plan(context, *plan, options, progress, restored) : plan.status();
   progress.clear();
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,

@@ -71,12 +71,12 @@ bool consume_time_zone(std::string_view& text, int64_t& minutes) {
   }
   const bool is_west = text.starts_with("-");
   uint64_t hours = 0;
-  uint64_t rest = 0;
+  uint64_t offset_minutes = 0;
   if (!consume_one_of(text, "+-") || !consume_digits(text, 2, 23, hours) ||
-      !consume_one_of(text, ":") || !consume_digits(text, 2, 59, rest)) {
+      !consume_one_of(text, ":") || !consume_digits(text, 2, 59, offset_minutes)) {
     return false;
   }
-  minutes = static_cast<int64_t>(hours * 60 + rest) * (is_west ? -1 : 1);
+  minutes = static_cast<int64_t>(hours * 60 + offset_minutes) * (is_west ? -1 : 1);
   return true;
 }
 
@@ -158,12 +158,13 @@ std::string format_time(uint64_t at_ms) {
   const std::chrono::sys_time<milliseconds> at{milliseconds(at_ms)};
   const auto day = std::chrono::floor<std::chrono::days>(at);
   const std::chrono::year_month_day date(day);
-  const auto rest = static_cast<unsigned>((at - day).count());
+  const auto millis_of_day = static_cast<unsigned>((at - day).count());
   std::array<char, 48> text{};
   (void)std::snprintf(text.data(), text.size(), "%04d-%02u-%02uT%02u:%02u:%02u.%03uZ",
                       static_cast<int>(date.year()), static_cast<unsigned>(date.month()),
-                      static_cast<unsigned>(date.day()), rest / 3'600'000, rest / 60'000 % 60,
-                      rest / 1'000 % 60, rest % 1'000);
+                      static_cast<unsigned>(date.day()), millis_of_day / 3'600'000,
+                      millis_of_day / 60'000 % 60, millis_of_day / 1'000 % 60,
+                      millis_of_day % 1'000);
   return text.data();
 }
 

@@ -22,9 +22,9 @@ const FlagSpec* find_flag(std::string_view name, std::span<const FlagSpec> flags
 }
 
 Status unknown_flag_error(std::string_view name, std::span<const FlagSpec> command_flags,
-                          std::span<const FlagSpec> common) {
+                          std::span<const FlagSpec> shared_flags) {
   std::vector<std::string_view> known;
-  for (const std::span<const FlagSpec> flags : {command_flags, common}) {
+  for (const std::span<const FlagSpec> flags : {command_flags, shared_flags}) {
     for (const FlagSpec& flag : flags) {
       known.push_back(flag.name);
     }
@@ -44,7 +44,7 @@ Status set_flag(const FlagSpec& flag, std::string_view value, Arguments& argumen
     return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
   }
   std::string& stored = arguments.flags[std::string(flag.name)];
-  const bool appends = flag.value.ends_with(",...") && !stored.empty();
+  const bool appends = flag.value_name.ends_with(",...") && !stored.empty();
   stored = (appends ? stored + "," : "") + std::string(value);
   return Status::success();
 }
@@ -61,7 +61,7 @@ std::optional<std::string> Arguments::value(std::string_view flag) const {
 
 Result<Arguments> parse_arguments(const std::vector<std::string>& words,
                                   std::span<const FlagSpec> command_flags,
-                                  std::span<const FlagSpec> common) {
+                                  std::span<const FlagSpec> shared_flags) {
   Arguments arguments;
   for (size_t i = 0; i < words.size(); ++i) {
     const std::string& word = words[i];
@@ -88,15 +88,15 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words,
     }
     const FlagSpec* flag = find_flag(name, command_flags);
     if (flag == nullptr) {
-      flag = find_flag(name, common);
+      flag = find_flag(name, shared_flags);
     }
     if (flag == nullptr) {
-      return unknown_flag_error(name, command_flags, common);
+      return unknown_flag_error(name, command_flags, shared_flags);
     }
-    if (flag->value.empty() != (equals == std::string::npos) && flag->value.empty()) {
+    if (flag->value_name.empty() != (equals == std::string::npos) && flag->value_name.empty()) {
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
-    if (flag->value.empty()) {
+    if (flag->value_name.empty()) {
       arguments.flags[name] = "";
     } else if (equals != std::string::npos) {
       RETURN_IF_ERROR(set_flag(*flag, word.substr(equals + 1), arguments));
@@ -112,9 +112,9 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words,
 std::string describe_flags(std::span<const FlagSpec> flags) {
   std::string text;
   for (const FlagSpec& flag : flags) {
-    std::string left = "  " + std::string(flag.name);
-    left.append(flag.value.empty() ? "" : " ").append(flag.value);
-    text += format_help_entry(std::move(left), flag.help, 26);
+    std::string left_column = "  " + std::string(flag.name);
+    left_column.append(flag.value_name.empty() ? "" : " ").append(flag.value_name);
+    text += format_help_entry(std::move(left_column), flag.help, 26);
   }
   return text;
 }

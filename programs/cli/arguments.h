@@ -19,8 +19,8 @@
 namespace quorate::cli {
 
 struct FlagSpec {
-  std::string_view name;   // "--ttl"
-  std::string_view value;  // the placeholder in the help, such as "DURATION"; empty if none
+  std::string_view name;        // "--ttl"
+  std::string_view value_name;  // the placeholder in the help, such as "DURATION"; empty if none
   std::string_view help;
 };
 
@@ -34,10 +34,10 @@ struct Arguments {
 };
 
 // Splits `words` into flags and positional arguments. `command_flags` has the flags of this
-// command, and `common` those that every command accepts.
+// command, and `shared_flags` those that every command accepts.
 [[nodiscard]] Result<Arguments> parse_arguments(const std::vector<std::string>& words,
                                                 std::span<const FlagSpec> command_flags,
-                                                std::span<const FlagSpec> common);
+                                                std::span<const FlagSpec> shared_flags);
 [[nodiscard]] std::string describe_flags(std::span<const FlagSpec> flags);
 
 struct DurationLimits {

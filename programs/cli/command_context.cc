@@ -61,9 +61,9 @@ Result<std::string> read_token(const std::string& text) {
   std::string line;
   const Result<bool> has_line = lines.ok() ? lines->next(line) : Result<bool>(lines.status());
   if (!has_line.ok() || line.empty()) {
-    const std::string empty = text.substr(1) + " holds no token";
+    const std::string no_token_message = text.substr(1) + " holds no token";
     return Status(Code::kInvalidArgument,
-                  "--token: " + (has_line.ok() ? empty : has_line.status().message()));
+                  "--token: " + (has_line.ok() ? no_token_message : has_line.status().message()));
   }
   return line;
 }
@@ -74,8 +74,9 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
       {"--tls-certificate", &options.tls_certificate},
       {"--tls-key", &options.tls_key}};
   for (const auto& [flag, path] : files) {
-    const bool has_variable = flag == "--tls-authority";
-    *path = arguments.value(flag).value_or(has_variable ? get_env("QUORATE_TLS_AUTHORITY") : "");
+    const bool has_env_fallback = flag == "--tls-authority";
+    *path =
+        arguments.value(flag).value_or(has_env_fallback ? get_env("QUORATE_TLS_AUTHORITY") : "");
     Status readable;
     if (!path->empty()) {
       readable = system::check_readable(*path);
@@ -93,8 +94,8 @@ std::string group_help(std::string_view group, std::string_view intro,
   std::string text = wrapped_paragraphs(intro) + "\nUsage: quorate " + std::string(group) +
                      " COMMAND [ARGUMENTS] [FLAGS]\n\n";
   for (const Command& command : commands) {
-    std::string left = "  " + std::string(command.name) + " " + std::string(command.usage);
-    text += format_help_entry(std::move(left), command.summary, 28);
+    std::string left_column = "  " + std::string(command.name) + " " + std::string(command.usage);
+    text += format_help_entry(std::move(left_column), command.summary, 28);
   }
   text += "\nFlags of every command:\n" + describe_flags(kCommonFlags);
   return text + "\n" +
@@ -171,13 +172,13 @@ constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
 std::function<void(const Status&, Duration)> retry_reporter(const client::Options& options,
                                                             ConsoleIo& io) {
   return [&io, has_warned = false, refused = size_t{0}, nodes = options.nodes.size(),
-          max = options.timeout](const Status& last, Duration elapsed) mutable {
-    if (last.reason() == Reason::kCannotConnect) {
+          timeout = options.timeout](const Status& last_error, Duration elapsed) mutable {
+    if (last_error.reason() == Reason::kCannotConnect) {
       ++refused;
     }
     if (!has_warned && (elapsed >= kRetryWarningDelay || refused >= nodes)) {
-      io.error("waiting for up to " + format_duration(static_cast<uint64_t>(max.millis())) + ": " +
-               last.message() + "\n");
+      io.error("waiting for up to " + format_duration(static_cast<uint64_t>(timeout.millis())) +
+               ": " + last_error.message() + "\n");
       has_warned = true;
     }
   };
@@ -220,9 +221,9 @@ ExitCode parse_and_run(std::string_view group, const Command& command,
                                   std::string(command.usage),
                               help_topic, json, io);
   }
-  const std::string missing = empty_name_error(command, positional);
-  if (!missing.empty()) {
-    return report_usage_error(missing, help_topic, json, io);
+  const std::string name_error = empty_name_error(command, positional);
+  if (!name_error.empty()) {
+    return report_usage_error(name_error, help_topic, json, io);
   }
   Result<client::Options> options = read_client_options(*arguments);
   if (!options.ok()) {
@@ -275,8 +276,9 @@ std::string_view hint_for(const Status& status) {
 
 const Command* find_command(std::string_view name, std::span<const Command> commands) {
   const auto find_by_name = [commands](std::string_view wanted) {
-    const auto at = std::find_if(commands.begin(), commands.end(),
-                                 [wanted](const Command& each) { return each.name == wanted; });
+    const auto at =
+        std::find_if(commands.begin(), commands.end(),
+                     [wanted](const Command& candidate) { return candidate.name == wanted; });
     return at == commands.end() ? nullptr : &*at;
   };
   const Command* found = find_by_name(name);
@@ -292,7 +294,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   client::Options options;
   const std::string nodes = arguments.value("--node").value_or(get_env("QUORATE_NODES"));
   if (!nodes.empty()) {
-    options.nodes = split_nodes(nodes);
+    options.nodes = split_comma_list(nodes);
   }
   for (const std::string& node : options.nodes) {
     if (!parse_address(node).has_value()) {
@@ -320,7 +322,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
 ExitCode exit_code_of(Code code) {
   switch (code) {
     case Code::kOk: return ExitCode::kDone;
-    case Code::kUnknownOutcome: return ExitCode::kUnknown;
+    case Code::kUnknownOutcome: return ExitCode::kUnknownOutcome;
     case Code::kUnavailable:
     case Code::kTimeout:
     case Code::kNotLeader:
@@ -407,8 +409,8 @@ ExitCode run_command(std::string_view group, std::string_view intro,
   const Command* command = find_command(name, commands);
   if (command == nullptr) {
     std::vector<std::string_view> known;
-    for (const Command& each : commands) {
-      known.push_back(each.name);
+    for (const Command& candidate : commands) {
+      known.push_back(candidate.name);
     }
     const std::string_view suggestion = closest_match(name, known);
     return report_usage_error(
@@ -423,7 +425,8 @@ ExitCode run_command(std::string_view group, std::string_view intro,
   return parse_and_run(group, *command, {words.begin() + 1, words.end()}, io);
 }
 
-ExitCode run_single(const Command& command, const std::vector<std::string>& words, ConsoleIo& io) {
+ExitCode run_standalone_command(const Command& command, const std::vector<std::string>& words,
+                                ConsoleIo& io) {
   const bool wants_help = !words.empty() && (words[0] == "help" || words[0] == "-h");
   if (wants_help) {
     io.out(command_help("", command));
@@ -443,7 +446,7 @@ boost::json::value parse_json(std::string_view text) {
   return value;
 }
 
-std::vector<std::string> split_nodes(std::string_view text) {
+std::vector<std::string> split_comma_list(std::string_view text) {
   std::vector<std::string> nodes;
   while (!text.empty()) {
     const size_t comma = text.find(',');

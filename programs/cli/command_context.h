@@ -20,10 +20,10 @@ namespace quorate::cli {
 // The exit codes.
 enum class ExitCode : int {
   kDone = 0,
-  kRefused = 1,      // not found, a condition does not hold, ...
-  kUsage = 2,        // the command line itself is wrong
-  kUnavailable = 3,  // no response, and nothing was done
-  kUnknown = 4,      // no response, and the outcome is unknown
+  kRefused = 1,         // not found, a condition does not hold, ...
+  kUsage = 2,           // the command line itself is wrong
+  kUnavailable = 3,     // no response, and nothing was done
+  kUnknownOutcome = 4,  // no response, and the outcome is unknown
 };
 [[nodiscard]] ExitCode exit_code_of(Code code);
 
@@ -120,8 +120,8 @@ struct Command {
 [[nodiscard]] const Command* find_command(std::string_view name, std::span<const Command> commands);
 
 // Runs a top-level command that has no subcommands, such as "quorate top".
-[[nodiscard]] ExitCode run_single(const Command& command, const std::vector<std::string>& words,
-                                  ConsoleIo& io);
+[[nodiscard]] ExitCode run_standalone_command(const Command& command,
+                                              const std::vector<std::string>& words, ConsoleIo& io);
 
 [[nodiscard]] std::span<const FlagSpec> common_flags();
 // Reads the addresses of the cluster and the credentials from the flags or the environment.
@@ -129,6 +129,6 @@ struct Command {
 // Parses a body that should be JSON; returns null if it is not.
 [[nodiscard]] boost::json::value parse_json(std::string_view text);
 // Splits a comma-separated list such as "a:1,b:2", and skips empty items.
-[[nodiscard]] std::vector<std::string> split_nodes(std::string_view text);
+[[nodiscard]] std::vector<std::string> split_comma_list(std::string_view text);
 
 }  // namespace quorate::cli

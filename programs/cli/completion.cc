@@ -28,50 +28,53 @@ std::string shell_quoted(std::string_view text) {
 
 using Items = std::vector<CompletionItem>;
 
-// Returns the completions that may follow `word`. They are the same for bash and zsh.
-Items completions_after(const CompletionCommand& word) {
-  Items items = word.words;
-  for (const Command& command : word.commands) {
+// Returns the completions that may follow `top_level_command`. They are the same for bash and zsh.
+Items completions_after(const CompletionCommand& top_level_command) {
+  Items items = top_level_command.subcommand_items;
+  for (const Command& command : top_level_command.commands) {
     items.push_back({std::string(command.name), std::string(command.summary)});
   }
   return items;
 }
 
 // A function that formats the items as the shell code for one branch of a `case` statement.
-using Show = std::string (*)(const Items& items);
+using ItemFormatter = std::string (*)(const Items& items);
 
-std::string case_branch(const std::string& pattern, const std::string& shown) {
-  if (shown.empty()) {
+std::string case_branch(const std::string& pattern, const std::string& shell_code) {
+  if (shell_code.empty()) {
     return "";
   }
-  return "      " + pattern + ") " + shown + " ;;\n";
+  return "      " + pattern + ") " + shell_code + " ;;\n";
 }
 
-std::string word_branches(std::span<const CompletionCommand> words, Show show) {
+std::string subcommand_branches(std::span<const CompletionCommand> top_level_commands,
+                                ItemFormatter format_items) {
   std::string branches;
-  for (const CompletionCommand& word : words) {
-    branches += case_branch(std::string(word.name), show(completions_after(word)));
+  for (const CompletionCommand& top_level_command : top_level_commands) {
+    branches += case_branch(std::string(top_level_command.name),
+                            format_items(completions_after(top_level_command)));
   }
   return branches;
 }
 
-std::string flag_branches(std::span<const CompletionCommand> words, Show show) {
+std::string flag_branches(std::span<const CompletionCommand> top_level_commands,
+                          ItemFormatter format_items) {
   std::string branches;
-  for (const CompletionCommand& word : words) {
-    const std::string name(word.name);
-    for (const Command& command : word.commands) {
+  for (const CompletionCommand& top_level_command : top_level_commands) {
+    const std::string name(top_level_command.name);
+    for (const Command& command : top_level_command.commands) {
       branches += case_branch(shell_quoted(name + " " + std::string(command.name)),
-                              show(completion_flags(command.flags)));
+                              format_items(completion_flags(command.flags)));
     }
-    branches += case_branch(shell_quoted(name + " ") + "*", show(word.flags));
+    branches += case_branch(shell_quoted(name + " ") + "*", format_items(top_level_command.flags));
   }
   return branches;
 }
 
-Items top_level_items(std::span<const CompletionCommand> words) {
+Items top_level_items(std::span<const CompletionCommand> top_level_commands) {
   Items items;
-  for (const CompletionCommand& word : words) {
-    items.push_back({std::string(word.name), std::string(word.summary)});
+  for (const CompletionCommand& top_level_command : top_level_commands) {
+    items.push_back({std::string(top_level_command.name), std::string(top_level_command.summary)});
   }
   items.push_back({"help", "list the commands and flags"});
   return items;
@@ -90,7 +93,7 @@ std::string bash_words(const Items& items) {
   return "words=" + shell_quoted(names);
 }
 
-std::string bash_script(std::span<const CompletionCommand> words) {
+std::string bash_script(std::span<const CompletionCommand> top_level_commands) {
   return "# bash completion of quorate\n"
          "_quorate() {\n"
          "  local current=\"${COMP_WORDS[COMP_CWORD]}\" words='' at=$COMP_CWORD\n"
@@ -102,15 +105,15 @@ std::string bash_script(std::span<const CompletionCommand> words) {
          "  fi\n"
          "  if ((at == 1)); then\n"
          "    " +
-         bash_words(top_level_items(words)) +
+         bash_words(top_level_items(top_level_commands)) +
          "\n"
          "  elif [[ $current == -* ]]; then\n"
          "    case \"${line[1]} ${line[2]}\" in\n" +
-         flag_branches(words, bash_words) +
+         flag_branches(top_level_commands, bash_words) +
          "    esac\n"
          "  elif ((at == 2)); then\n"
          "    case \"${line[1]}\" in\n" +
-         word_branches(words, bash_words) +
+         subcommand_branches(top_level_commands, bash_words) +
          "    esac\n"
          "  fi\n"
          "  [[ -n $words ]] && COMPREPLY=($(compgen -W \"$words\" -- \"$current\"))\n"
@@ -135,7 +138,7 @@ std::string zsh_items(const Items& items) {
   return "items=(" + list + ")";
 }
 
-std::string zsh_script(std::span<const CompletionCommand> words) {
+std::string zsh_script(std::span<const CompletionCommand> top_level_commands) {
   return "#compdef quorate\n"
          "_quorate() {\n"
          "  local -a items line\n"
@@ -147,15 +150,15 @@ std::string zsh_script(std::span<const CompletionCommand> words) {
          "  fi\n"
          "  if ((at == 2)); then\n"
          "    " +
-         zsh_items(top_level_items(words)) +
+         zsh_items(top_level_items(top_level_commands)) +
          "\n"
          "  elif [[ $PREFIX == -* ]]; then\n"
          "    case \"$line[2] $line[3]\" in\n" +
-         flag_branches(words, zsh_items) +
+         flag_branches(top_level_commands, zsh_items) +
          "    esac\n"
          "  elif ((at == 3)); then\n"
          "    case \"$line[2]\" in\n" +
-         word_branches(words, zsh_items) +
+         subcommand_branches(top_level_commands, zsh_items) +
          "    esac\n"
          "  fi\n"
          "  if (($#items)); then _describe quorate items; else _files; fi\n"
@@ -206,14 +209,14 @@ std::vector<CompletionItem> completion_flags(std::span<const FlagSpec> command_f
   return items;
 }
 
-std::string completion_script(Shell shell, std::span<const CompletionCommand> words) {
+std::string completion_script(Shell shell, std::span<const CompletionCommand> top_level_commands) {
   if (shell == Shell::kBash) {
-    return bash_script(words);
+    return bash_script(top_level_commands);
   }
-  return zsh_script(words);
+  return zsh_script(top_level_commands);
 }
 
-ExitCode completion_main(std::span<const CompletionCommand> words,
+ExitCode completion_main(std::span<const CompletionCommand> top_level_commands,
                          const std::vector<std::string>& arguments, ConsoleIo& io) {
   if (!arguments.empty() && (arguments[0] == "help" || arguments[0] == "--help")) {
     io.out(kUsage);
@@ -223,7 +226,8 @@ ExitCode completion_main(std::span<const CompletionCommand> words,
     io.error(kUsage);
     return ExitCode::kUsage;
   }
-  io.out(completion_script(arguments[0] == "bash" ? Shell::kBash : Shell::kZsh, words));
+  io.out(
+      completion_script(arguments[0] == "bash" ? Shell::kBash : Shell::kZsh, top_level_commands));
   return ExitCode::kDone;
 }
 

@@ -29,13 +29,14 @@ struct Subcommand {
 [[nodiscard]] std::vector<CompletionItem> completion_words(std::span<const Subcommand> subcommands);
 
 // A top-level command, such as "kv" or "server". Its subcommands normally come from the table
-// `commands`. A command with its own argument parser instead lists its subcommands in `words` and
-// its flags in `flags`; the shell then offers the same flags for every subcommand.
+// `commands`. A command with its own argument parser instead lists its subcommands in
+// `subcommand_items` and its flags in `flags`; the shell then offers the same flags for every
+// subcommand.
 struct CompletionCommand {
   std::string_view name;
   std::string_view summary;
   std::span<const Command> commands = {};
-  std::vector<CompletionItem> words = {};
+  std::vector<CompletionItem> subcommand_items = {};
   std::vector<CompletionItem> flags = {};
 };
 
@@ -44,10 +45,11 @@ struct CompletionCommand {
 
 enum class Shell : uint8_t { kBash, kZsh };
 
-[[nodiscard]] std::string completion_script(Shell shell, std::span<const CompletionCommand> words);
+[[nodiscard]] std::string completion_script(Shell shell,
+                                            std::span<const CompletionCommand> top_level_commands);
 
 // Runs `quorate completion bash|zsh`, which prints the script.
-[[nodiscard]] ExitCode completion_main(std::span<const CompletionCommand> words,
+[[nodiscard]] ExitCode completion_main(std::span<const CompletionCommand> top_level_commands,
                                        const std::vector<std::string>& arguments, ConsoleIo& io);
 
 }  // namespace quorate::cli

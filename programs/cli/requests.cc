@@ -109,7 +109,7 @@ json::array key_list(const std::vector<std::string>& keys) {
   return list;
 }
 
-Result<uint64_t> parse_whole(std::string_view text, std::string_view flag) {
+Result<uint64_t> parse_unsigned_flag(std::string_view text, std::string_view flag) {
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
   if (error != std::errc() || end != text.data() + text.size()) {
@@ -139,19 +139,19 @@ std::string format_duration(uint64_t millis) {
   return text;
 }
 
-Result<std::string> read_value(CommandContext& context, size_t word) {
+Result<std::string> read_value(CommandContext& context, size_t argument_index) {
   const Arguments& arguments = context.arguments();
   const std::optional<std::string> file = arguments.value("--file");
-  if (file && arguments.words.size() > word) {
+  if (file && arguments.words.size() > argument_index) {
     return Status(Code::kInvalidArgument, "give a value or --file, not both");
   }
   if (file && *file != "-") {
     return system::read_file(*file);
   }
-  if (arguments.words.size() <= word || arguments.words[word] == "-") {
+  if (arguments.words.size() <= argument_index || arguments.words[argument_index] == "-") {
     return context.io().read_input();
   }
-  return arguments.words[word];
+  return arguments.words[argument_index];
 }
 
 }  // namespace quorate::cli

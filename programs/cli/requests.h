@@ -58,19 +58,19 @@ UrlBuilder& add_read_flags(const CommandContext& context, UrlBuilder& url);
 // if the key is not plain text.
 [[nodiscard]] boost::json::array key_list(const std::vector<std::string>& keys);
 // Parses a non-negative integer. Fails with kInvalidArgument and a message that names `flag`.
-[[nodiscard]] Result<uint64_t> parse_whole(std::string_view text, std::string_view flag);
+[[nodiscard]] Result<uint64_t> parse_unsigned_flag(std::string_view text, std::string_view flag);
 // Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
 // seconds that is not a whole number of seconds is shown as "4200 ms".
 [[nodiscard]] std::string format_duration(uint64_t millis);
-// Reads a command's value from the positional argument with the index `word`, or from --file. In
-// both places, "-" means standard input. Standard input is also the default.
-[[nodiscard]] Result<std::string> read_value(CommandContext& context, size_t word);
+// Reads a command's value from the positional argument with the index `argument_index`, or from
+// --file. In both places, "-" means standard input. Standard input is also the default.
+[[nodiscard]] Result<std::string> read_value(CommandContext& context, size_t argument_index);
 
 // Prints a response or its error, and returns the exit code. With --json it prints the body
-// unchanged, and otherwise the text that `line` returns for the parsed body.
-template <class Line>
+// unchanged, and otherwise the text that `format_result` returns for the parsed body.
+template <class Formatter>
 ExitCode print_response(CommandContext& context, const Result<client::HttpResponse>& response,
-                        Line line) {
+                        Formatter format_result) {
   if (!response.ok()) {
     return context.fail(response.status());
   }
@@ -78,7 +78,7 @@ ExitCode print_response(CommandContext& context, const Result<client::HttpRespon
     context.print(response->body);
     return ExitCode::kDone;
   }
-  context.print(line(response_object(response)));
+  context.print(format_result(response_object(response)));
   return ExitCode::kDone;
 }
 

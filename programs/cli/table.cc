@@ -10,10 +10,10 @@ namespace quorate::cli {
 std::string escape_for_terminal(std::string_view bytes) {
   static constexpr char kDigits[] = "0123456789abcdef";
   std::string text;
-  for (const char each : bytes) {
-    const auto byte = static_cast<unsigned char>(each);
+  for (const char character : bytes) {
+    const auto byte = static_cast<unsigned char>(character);
     if (byte >= ' ' && byte != 0x7f) {
-      text += each;
+      text += character;
     } else {
       text += {'\\', 'x', kDigits[byte / 16], kDigits[byte % 16]};
     }
@@ -21,7 +21,8 @@ std::string escape_for_terminal(std::string_view bytes) {
   return text;
 }
 
-std::string table(const std::vector<std::vector<std::string>>& raw_rows, size_t left) {
+std::string table(const std::vector<std::vector<std::string>>& raw_rows,
+                  size_t left_aligned_columns) {
   std::vector<std::vector<std::string>> rows = raw_rows;
   std::vector<size_t> widths;
   for (std::vector<std::string>& row : rows) {
@@ -36,7 +37,7 @@ std::string table(const std::vector<std::vector<std::string>>& raw_rows, size_t 
     std::string line;
     for (size_t i = 0; i < row.size(); ++i) {
       const std::string space(widths[i] - width_of(row[i]), ' ');
-      line += (i < left ? row[i] + space : space + row[i]) + "  ";
+      line += (i < left_aligned_columns ? row[i] + space : space + row[i]) + "  ";
     }
     line.erase(line.find_last_not_of(' ') + 1);
     text += line + "\n";

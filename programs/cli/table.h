@@ -16,10 +16,10 @@ namespace quorate::cli {
 // Escapes control characters, as in \x1b, so that a name cannot send commands to a terminal.
 [[nodiscard]] std::string escape_for_terminal(std::string_view bytes);
 
-// Formats rows as columns, and escapes the cells with escape_for_terminal(). The first `left`
-// columns are aligned to the left, and the others to the right.
+// Formats rows as columns, and escapes the cells with escape_for_terminal(). The first
+// `left_aligned_columns` columns are aligned to the left, and the others to the right.
 [[nodiscard]] std::string table(const std::vector<std::vector<std::string>>& rows,
-                                size_t left = SIZE_MAX);
+                                size_t left_aligned_columns = SIZE_MAX);
 
 // Makes a table fit into `width` characters, by removing as many as needed of the columns whose
 // titles are in `droppable_columns`, in that order. The first row has the titles.

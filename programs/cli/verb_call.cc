@@ -21,12 +21,12 @@ client::ExtraFields fields_from_flags(const CommandContext& context, FlagNames f
 }
 
 Status print_items(CommandContext& context, const client::ResponseBody& page,
-                   std::string_view list) {
-  if (!page.tree.get_object().contains(list)) {
-    return Status(Code::kInternal, "the response has no " + std::string(list));
+                   std::string_view list_field) {
+  if (!page.tree.get_object().contains(list_field)) {
+    return Status(Code::kInternal, "the response has no " + std::string(list_field));
   }
   if (context.json()) {
-    for (const boost::json::value& item : get_list(page.tree.get_object(), list)) {
+    for (const boost::json::value& item : get_list(page.tree.get_object(), list_field)) {
       context.print(boost::json::serialize(item) + "\n");
     }
   }

@@ -34,28 +34,28 @@ template <class V>
 }
 
 // Prints an answer or its error, and returns the exit code. With --json it prints the response body
-// unchanged, and otherwise the text that `line` returns for the answer.
-template <class T, class Line>
+// unchanged, and otherwise the text that `format_result` returns for the answer.
+template <class T, class Formatter>
 ExitCode print_response(CommandContext& context, const Result<DecodedResponse<T>>& answer,
-                        Line line) {
+                        Formatter format_result) {
   if (!answer.ok()) {
     return context.fail(answer.status());
   }
-  context.print(context.json() ? answer->body->text : std::string(line(*answer)));
+  context.print(context.json() ? answer->body->text : std::string(format_result(*answer)));
   return ExitCode::kDone;
 }
 
-// Checks that one page of a listing has the field named `list`. With --json, it also prints each
-// item of that list on its own line.
+// Checks that one page of a listing has the field named `list_field`. With --json, it also prints
+// each item of that list on its own line.
 [[nodiscard]] Status print_items(CommandContext& context, const client::ResponseBody& page,
-                                 std::string_view list);
+                                 std::string_view list_field);
 template <class T>
 [[nodiscard]] Status print_items(CommandContext& context, const Result<DecodedResponse<T>>& page,
-                                 std::string_view list) {
+                                 std::string_view list_field) {
   if (!page.ok()) {
     return page.status();
   }
-  return print_items(context, *page->body, list);
+  return print_items(context, *page->body, list_field);
 }
 
 [[nodiscard]] std::string format_duration(Duration duration);

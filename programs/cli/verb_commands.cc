@@ -38,7 +38,7 @@ struct VerbCommand {
 namespace {
 
 // The command line uses the customary shell names for some verbs.
-constexpr std::pair<std::string_view, std::string_view> kShellWords[] = {
+constexpr std::pair<std::string_view, std::string_view> kShellAliases[] = {
     {"list", "ls"},
     {"drop", "rm"},
     {"getmany", "get-many"},
@@ -52,9 +52,9 @@ constexpr FlagSpec kDomainFlag = {"--fence-domain", "N",
 
 std::string_view name_of(const verb::Verb& verb) {
   const std::string_view name = verb::command_name_of(verb);
-  const auto* const found = std::find_if(std::begin(kShellWords), std::end(kShellWords),
+  const auto* const found = std::find_if(std::begin(kShellAliases), std::end(kShellAliases),
                                          [name](const auto& word) { return word.first == name; });
-  return found == std::end(kShellWords) ? name : found->second;
+  return found == std::end(kShellAliases) ? name : found->second;
 }
 
 std::string_view value_placeholder(const FieldInfo& field) {
@@ -98,8 +98,8 @@ std::string example_setting(const VerbCommand& command) {
   const auto setting = std::find_if(
       command.fields.begin(), command.fields.end(),
       [](const FieldInfo& field) { return !field.is_required && !field.rule->example.empty(); });
-  const bool has_any = command.route.method == "PUT" && setting != command.fields.end();
-  if (!has_any) {
+  const bool has_example_setting = command.route.method == "PUT" && setting != command.fields.end();
+  if (!has_example_setting) {
     return "";
   }
   return " " + flag_name_of(*setting) + " " + example_word(*setting);
@@ -110,15 +110,15 @@ std::string example_setting(const VerbCommand& command) {
 std::string sentence_to_phrase(std::string_view text) {
   std::string words(text);
   // Keep the capital letter of an abbreviation such as TTL.
-  const bool is_name = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';
-  if (!is_name && !words.empty() && words[0] >= 'A' && words[0] <= 'Z') {
+  const bool is_abbreviation = words.size() > 1 && words[1] >= 'A' && words[1] <= 'Z';
+  if (!is_abbreviation && !words.empty() && words[0] >= 'A' && words[0] <= 'Z') {
     words[0] = static_cast<char>(words[0] - 'A' + 'a');
   }
   words.resize(words.size() - (words.ends_with('.') ? 1 : 0));
   return words;
 }
 
-void describe(VerbCommand& command) {
+void fill_help_and_flags(VerbCommand& command) {
   command.help = wrapped(command.verb->verb.details) + "Example:\n  quorate " +
                  std::string(command.service) + " " + command.name;
   for (const FieldInfo& field : command.fields) {
@@ -140,7 +140,7 @@ void describe(VerbCommand& command) {
 
 // Returns true if any of a request's fields is a list of structs. Such a list cannot be written on
 // a command line, so no subcommand is generated for the request.
-bool takes_structs(const std::vector<FieldInfo>& fields) {
+bool has_struct_list_field(const std::vector<FieldInfo>& fields) {
   return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
   });
@@ -152,7 +152,7 @@ Status put_flag(const FieldInfo& field, const std::string& flag, const std::stri
                 json::object& body) {
   const json::string_view name(field.name.data(), field.name.size());
   if (field.type == FieldType::kNumber) {
-    const Result<uint64_t> number = parse_whole(value, flag);
+    const Result<uint64_t> number = parse_unsigned_flag(value, flag);
     RETURN_IF_ERROR(number);
     body[name] = *number;
   } else if (field.type != FieldType::kFlag) {
@@ -171,21 +171,22 @@ Status build_request(const VerbCommand& command, const CommandContext& context,
   const Arguments& arguments = context.arguments();
   json::object body;
   std::string path = command.route.pattern;
-  size_t word = 0;
+  size_t argument_index = 0;
   for (const FieldInfo& field : command.fields) {
     const std::string flag = flag_name_of(field);
-    if (command.route.names(field.name)) {
+    if (command.route.has_path_parameter(field.name)) {
       const size_t begin = path.find('{');
       const size_t end = path.find('}');
-      path.replace(begin, end + 1 - begin, percent_encode(arguments.words[word++]));
+      path.replace(begin, end + 1 - begin, percent_encode(arguments.words[argument_index++]));
     } else if (field.is_required && field.type == FieldType::kList) {
       json::array items;
-      for (; word < arguments.words.size(); ++word) {
-        items.emplace_back(arguments.words[word]);
+      for (; argument_index < arguments.words.size(); ++argument_index) {
+        items.emplace_back(arguments.words[argument_index]);
       }
       body[json::string_view(field.name.data(), field.name.size())] = std::move(items);
     } else if (field.is_required) {
-      RETURN_IF_ERROR(put_flag(field, placeholder_of(field), arguments.words[word++], body));
+      RETURN_IF_ERROR(
+          put_flag(field, placeholder_of(field), arguments.words[argument_index++], body));
     } else if (!command.route.is_query_parameter(field) && arguments.has(flag)) {
       RETURN_IF_ERROR(put_flag(field, flag, arguments.value(flag).value_or(""), body));
     }
@@ -222,12 +223,12 @@ std::string expand_template(std::string_view pattern, const json::object& answer
     const size_t end = pattern.find('}');
     std::string_view name = pattern.substr(1, end - 1);
     pattern.remove_prefix(end + 1);
-    const size_t request = name.find('?');
+    const size_t question_mark = name.find('?');
     std::string_view choice;
-    if (request != std::string_view::npos) {
-      choice = name.substr(request + 1);
+    if (question_mark != std::string_view::npos) {
+      choice = name.substr(question_mark + 1);
     }
-    name = name.substr(0, request);
+    name = name.substr(0, question_mark);
     if (choice.empty()) {
       const json::value* const value = answer.if_contains({name.data(), name.size()});
       if (value != nullptr) {
@@ -280,8 +281,8 @@ std::string format_fields(const json::object& answer) {
 bool report_unprocessed(const verb::Verb& verb, const json::object& answer,
                         CommandContext& context) {
   const json::array& unprocessed = get_list(answer, verb.unprocessed_field);
-  for (const json::value& each : unprocessed) {
-    context.io().error(std::string(verb.unprocessed_field) + ": " + std::string(each.as_string()) +
+  for (const json::value& item : unprocessed) {
+    context.io().error(std::string(verb.unprocessed_field) + ": " + std::string(item.as_string()) +
                        "\n");
   }
   return !unprocessed.empty();
@@ -329,11 +330,11 @@ std::vector<Command> verb_commands(const verb::ServiceInfo& service,
   for (const verb::VerbInfo& info : service.verbs()) {
     const std::string_view name = name_of(info.verb);
     std::vector<FieldInfo> fields = verb::fields_of(info);
-    if (!verb::has_command_name(info.verb) || takes_structs(fields) ||
+    if (!verb::has_command_name(info.verb) || has_struct_list_field(fields) ||
         std::ranges::count(commands, name, &Command::name) != 0) {
       continue;
     }
-    const auto words =
+    const auto required_count =
         static_cast<size_t>(std::ranges::count(fields, true, &FieldInfo::is_required));
     VerbCommand& verb =
         storage.emplace_back(VerbCommand{.service = service.name.singular,
@@ -341,10 +342,11 @@ std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                          .route = verb::http_route_of(service.name, info),
                                          .fields = std::move(fields),
                                          .name = std::string(name)});
-    describe(verb);
+    fill_help_and_flags(verb);
     const bool is_variadic = verb.usage.ends_with("...");
-    commands.push_back({verb.name, verb.usage, info.verb.text, verb.help, verb.flags, words,
-                        is_variadic ? words + limits::kBatchItemsMax : words, nullptr, &verb});
+    commands.push_back(
+        {verb.name, verb.usage, info.verb.text, verb.help, verb.flags, required_count,
+         is_variadic ? required_count + limits::kBatchItemsMax : required_count, nullptr, &verb});
   }
   return commands;
 }

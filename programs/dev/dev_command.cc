@@ -55,14 +55,14 @@ two seconds.
 )";
 
 struct DevOptions {
-  // A count of 0 stands for that of an earlier run in the directory, or else for kNodes.
+  // A count of 0 stands for that of an earlier run in the directory, or else for kDefaultNodeCount.
   LocalNodes nodes = {.count = 0, .directory = "data/dev"};
   bool fresh = false;
   bool verbose = false;
-  Words server_arguments;
+  Args server_arguments;
 };
 
-constexpr int kNodes = 3;
+constexpr int kDefaultNodeCount = 3;
 constexpr int kNodesMax = 9;
 constexpr int kPortOffsetMax = 50'000;
 
@@ -72,7 +72,7 @@ constexpr int kStopSignal = SIGUSR1;
 
 constexpr Duration kRestartDelay = Duration::seconds(2);
 // The time after which a start that has not finished is reported.
-constexpr std::chrono::seconds kSlowStart(30);
+constexpr std::chrono::seconds kSlowStartThreshold(30);
 
 Status read_number(const std::string& flag, const std::string& text, std::pair<int, int> range,
                    int& number) {
@@ -86,7 +86,7 @@ Status read_number(const std::string& flag, const std::string& text, std::pair<i
   return Status::success();
 }
 
-Result<DevOptions> parse(const Words& words) {
+Result<DevOptions> parse(const Args& words) {
   DevOptions options;
   for (size_t i = 0; i < words.size(); ++i) {
     const std::string& word = words[i];
@@ -134,7 +134,7 @@ Status resolve_node_count(DevOptions& options) {
                                               "--fresh, or choose another --dir");
   }
   if (options.nodes.count == 0) {
-    options.nodes.count = stored_count != 0 ? stored_count : kNodes;
+    options.nodes.count = stored_count != 0 ? stored_count : kDefaultNodeCount;
   }
   return Status::success();
 }
@@ -185,8 +185,8 @@ Status make_directories(const DevOptions& options) {
   return Status::success();
 }
 
-Words flags_of(int node, const DevOptions& options) {
-  Words flags = options.nodes.server_flags(node);
+Args flags_of(int node, const DevOptions& options) {
+  Args flags = options.nodes.server_flags(node);
   flags.insert(flags.end(), options.server_arguments.begin(), options.server_arguments.end());
   return flags;
 }
@@ -255,14 +255,16 @@ class Banner {
   [[nodiscard]] std::string redis_cli_flags() const {
     return (config_.tls() ? " --tls --cacert " + config_.tls_authority : std::string()) +
            (needs_client_certificate() ? " --cert FILE --key FILE" : "") +
-           (config_.access_control ? " --no-auth-warning --pass \"" + root_token() + "\"" : "");
+           (config_.access_control ? " --no-auth-warning --pass \"" + root_token_shell_expr() + "\""
+                                   : "");
   }
   [[nodiscard]] std::string curl_flags() const {
     return (config_.tls() ? "--cacert " + config_.tls_authority + " " : std::string()) +
            (needs_client_certificate() ? "--cert FILE --key FILE " : "") +
-           (config_.access_control ? "-H \"Authorization: Bearer " + root_token() + "\" " : "");
+           (config_.access_control ? "-H \"Authorization: Bearer " + root_token_shell_expr() + "\" "
+                                   : "");
   }
-  [[nodiscard]] std::string root_token() const {
+  [[nodiscard]] std::string root_token_shell_expr() const {
     return "$(head -1 " + config_.access_root_token_file + ")";
   }
 
@@ -291,8 +293,8 @@ class DevCluster {
         read_log(slot);
       }
       handle_signals();
-      if (!has_shown_banner_ && std::chrono::steady_clock::now() > slow_start_at_) {
-        slow_start_at_ = std::chrono::steady_clock::time_point::max();
+      if (!has_shown_banner_ && std::chrono::steady_clock::now() > slow_start_warning_at_) {
+        slow_start_warning_at_ = std::chrono::steady_clock::time_point::max();
         print_message("the nodes are not ready yet; the reason is in " + log_path());
       }
     }
@@ -325,7 +327,7 @@ class DevCluster {
                                      {.input = system::kDevNull,
                                       .output = pipe->write.get(),
                                       .error_output = pipe->write.get(),
-                                      .has_own_group = true,
+                                      .has_own_process_group = true,
                                       .parent_death_signal = kStopSignal});
   }
 
@@ -373,7 +375,7 @@ class DevCluster {
 
   void fail(const std::string& reason) {
     print_message(reason + "; stopping the rest");
-    if (has_conflict_) {
+    if (saw_in_use_error_) {
       print_message("if a cluster is running already, add --port-offset 10 --dir OTHER");
     }
     has_failed_ = true;
@@ -424,7 +426,8 @@ class DevCluster {
       std::cout << prefix << line.substr(11, 8) << " " << event << std::endl;
     }
     // This matches the errors for both a port and a data directory.
-    has_conflict_ |= event.starts_with("error ") && event.find(" in use") != std::string_view::npos;
+    saw_in_use_error_ |=
+        event.starts_with("error ") && event.find(" in use") != std::string_view::npos;
     if (!event.starts_with("info  ready ")) {
       return;
     }
@@ -479,21 +482,21 @@ class DevCluster {
   std::ofstream log_;
   std::vector<NodeState> nodes_;
   system::Supervisor processes_;
-  std::chrono::steady_clock::time_point slow_start_at_ =
-      std::chrono::steady_clock::now() + kSlowStart;
+  std::chrono::steady_clock::time_point slow_start_warning_at_ =
+      std::chrono::steady_clock::now() + kSlowStartThreshold;
   bool has_shown_banner_ = false;
   bool has_failed_ = false;
-  bool has_conflict_ = false;
+  bool saw_in_use_error_ = false;
 };
 
 }  // namespace
 
-int dev_main(const Words& words) {
-  if (!words.empty() && (words[0] == "--help" || words[0] == "-h" || words[0] == "help")) {
+int dev_main(const Args& args) {
+  if (!args.empty() && (args[0] == "--help" || args[0] == "-h" || args[0] == "help")) {
     std::cout << kDevHelp;
     return 0;
   }
-  Result<DevOptions> options = parse(words);
+  Result<DevOptions> options = parse(args);
   const Status resolved = options.ok() ? resolve_node_count(*options) : options.status();
   if (!resolved.ok()) {
     std::cerr << "quorate: " << resolved.message() << "\n";

@@ -24,8 +24,8 @@ std::vector<std::string> LocalNodes::server_flags(int node) const {
 std::string loopback_address(int port) { return "127.0.0.1:" + std::to_string(port); }
 
 system::Program server_program(const std::vector<std::string>& flags) {
-  system::Program program = {.words = {"quorate", "server"}, .path = "/proc/self/exe"};
-  program.words.insert(program.words.end(), flags.begin(), flags.end());
+  system::Program program = {.argv = {"quorate", "server"}, .path = "/proc/self/exe"};
+  program.argv.insert(program.argv.end(), flags.begin(), flags.end());
   return program;
 }
 

@@ -286,7 +286,7 @@ TEST(commands, each_status_code_maps_to_an_exit_code) {
   EXPECT_EQ(exit_code_of(Code::kOk), ExitCode::kDone);
   EXPECT_EQ(exit_code_of(Code::kNotFound), ExitCode::kRefused);
   EXPECT_EQ(exit_code_of(Code::kUnavailable), ExitCode::kUnavailable);
-  EXPECT_EQ(exit_code_of(Code::kUnknownOutcome), ExitCode::kUnknown);
+  EXPECT_EQ(exit_code_of(Code::kUnknownOutcome), ExitCode::kUnknownOutcome);
 }
 
 }  // namespace

@@ -31,8 +31,8 @@ system::ProcessOptions background_options(const std::string& folder, int output)
   return {.input = system::kDevNull,
           .output = output,
           .error_output = output,
-          .folder = folder,
-          .has_own_group = true};
+          .working_directory = folder,
+          .has_own_process_group = true};
 }
 
 // Appends everything from the pipe `source` to `text`, until all its writers have closed it.
@@ -95,10 +95,10 @@ namespace {
 constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
 constexpr Duration kClusterStartTimeout =
-    Duration::seconds(60);           // generous, for a heavily loaded machine
-constexpr size_t kLogBytes = 1'500;  // log tail shown if a node does not start
-constexpr int kReportTries = 50;
-constexpr std::chrono::milliseconds kReportPause(100);
+    Duration::seconds(60);               // generous, for a heavily loaded machine
+constexpr size_t kLogTailBytes = 1'500;  // log tail shown if a node does not start
+constexpr int kReadyPollsMax = 50;
+constexpr std::chrono::milliseconds kReadyPollInterval(100);
 
 bool is_port_free(int port) {
   const int probe = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -129,7 +129,7 @@ std::string read_file_tail(const std::string& path) {
   std::stringstream text;
   text << file.rdbuf();
   const std::string all = text.str();
-  return all.substr(all.size() - std::min(all.size(), kLogBytes));
+  return all.substr(all.size() - std::min(all.size(), kLogTailBytes));
 }
 
 }  // namespace
@@ -176,13 +176,14 @@ Status LocalCluster::restart_node(int node) {
 
 void LocalCluster::await_all_ready() const {
   client::HttpClient http({.nodes = {addresses().front()}});
-  for (int attempts = 0; attempts < kReportTries && !system::StopSignal::is_pending(); ++attempts) {
+  for (int attempts = 0; attempts < kReadyPollsMax && !system::StopSignal::is_pending();
+       ++attempts) {
     const Result<client::HttpResponse> status = http.call({.target = "/cluster/status"});
     if (!status.ok() || (status->body.find(R"("ready":false)") == std::string::npos &&
                          status->body.find(R"("may_stop":false)") == std::string::npos)) {
       return;
     }
-    std::this_thread::sleep_for(kReportPause);
+    std::this_thread::sleep_for(kReadyPollInterval);
   }
 }
 

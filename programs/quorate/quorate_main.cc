@@ -31,7 +31,7 @@
 
 namespace {
 
-using quorate::server::Words;
+using quorate::server::Args;
 
 using quorate::cli::CompletionItem;
 
@@ -40,15 +40,15 @@ using quorate::cli::CompletionItem;
 struct TopLevelCommand {
   std::string_view name;
   std::string_view summary;
-  std::function<int(const Words& words)> run;
+  std::function<int(const Args& words)> run;
   std::span<const quorate::cli::Command> commands = {};
-  std::vector<CompletionItem> words = {};
+  std::vector<CompletionItem> subcommand_items = {};
   std::vector<CompletionItem> flags = {};
   std::string_view heading = {};  // a section title, printed above this entry in the help
 };
 
-template <quorate::cli::ExitCode (*run)(const Words&, quorate::cli::ConsoleIo&)>
-int run_client(const Words& words) {
+template <quorate::cli::ExitCode (*run)(const Args&, quorate::cli::ConsoleIo&)>
+int run_client(const Args& words) {
   quorate::cli::ConsoleIo io = quorate::cli::standard_io();
   return static_cast<int>(run(words, io));
 }
@@ -81,11 +81,11 @@ std::vector<CompletionItem> test_flag_items() {
 
 const std::vector<TopLevelCommand>& top_level_commands();
 
-int run_completion(const Words& words) {
+int run_completion(const Args& words) {
   std::vector<quorate::cli::CompletionCommand> known;
   for (const TopLevelCommand& command : top_level_commands()) {
     known.push_back(
-        {command.name, command.summary, command.commands, command.words, command.flags});
+        {command.name, command.summary, command.commands, command.subcommand_items, command.flags});
   }
   quorate::cli::ConsoleIo io = quorate::cli::standard_io();
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
@@ -95,7 +95,7 @@ bool asks_for_help(std::string_view word) {
   return word == "help" || word == "--help" || word == "-h";
 }
 
-quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::ConsoleIo& io) {
+quorate::cli::ExitCode run_bench(const Args& words, quorate::cli::ConsoleIo& io) {
   if (std::any_of(words.begin(), words.end(), asks_for_help)) {
     std::cout << quorate::cli::bench_help();
     return quorate::cli::ExitCode::kDone;
@@ -104,7 +104,7 @@ quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::ConsoleIo& io
       {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
 }
 
-int run_version(const Words&) {
+int run_version(const Args&) {
   std::cout << "quorate " << quorate::server::kVersion << "\n";
   return 0;
 }
@@ -160,17 +160,17 @@ std::vector<TopLevelCommand> service_commands() {
           return command.name == service.name.singular || command.name == service.name.plural;
         });
     if (found != all.end()) {
-      found->summary = service.name.about;
+      found->summary = service.name.description;
       continue;
     }
     static std::deque<std::vector<cli::Command>> commands;  // each TopLevelCommand points into this
     const std::vector<cli::Command>& subcommands =
         commands.emplace_back(cli::verb_commands(service, {}));
-    all.push_back({service.name.singular, service.name.about,
-                   [&service, &subcommands](const Words& words) {
+    all.push_back({service.name.singular, service.name.description,
+                   [&service, &subcommands](const Args& words) {
                      cli::ConsoleIo io = cli::standard_io();
                      return static_cast<int>(cli::run_command(
-                         service.name.singular, service.name.text, subcommands, words, io));
+                         service.name.singular, service.name.title, subcommands, words, io));
                    },
                    subcommands});
   }
@@ -263,22 +263,22 @@ std::vector<TopLevelCommand> other_commands() {
 // Returns the top-level commands in the order in which the help lists them. A section's heading is
 // stored in its first command.
 const std::vector<TopLevelCommand>& top_level_commands() {
-  static const std::vector<TopLevelCommand> kTopics = [] {
-    const std::pair<std::string_view, std::vector<TopLevelCommand> (*)()> kParts[] = {
+  static const std::vector<TopLevelCommand> kTopLevelCommands = [] {
+    const std::pair<std::string_view, std::vector<TopLevelCommand> (*)()> kSections[] = {
         {"Try it:", demo_commands},
         {"Use a cluster:", service_commands},
         {"Operate a cluster:", admin_commands},
         {"Run a node:", node_commands},
         {"Without a cluster:", other_commands}};
     std::vector<TopLevelCommand> all;
-    for (const auto& [heading, make] : kParts) {
+    for (const auto& [heading, make] : kSections) {
       std::vector<TopLevelCommand> section = make();
       section.front().heading = heading;
       std::move(section.begin(), section.end(), std::back_inserter(all));
     }
     return all;
   }();
-  return kTopics;
+  return kTopLevelCommands;
 }
 
 std::string help() {
@@ -321,8 +321,8 @@ int unknown_command(const std::string& name) {
 
 // Flags that all commands share may come first, as in "quorate --node a:8001 kv get x". This moves
 // them after the command and subcommand ("kv get"), where the command's parser expects them.
-Words move_flags_after_command(Words words) {
-  Words flags;
+Args move_flags_after_command(Args words) {
+  Args flags;
   while (!words.empty() && words[0].starts_with("--")) {
     const std::string name = words[0].substr(0, words[0].find('='));
     const auto known = quorate::cli::common_flags();
@@ -331,7 +331,7 @@ Words move_flags_after_command(Words words) {
     if (flag == known.end() || name == "--help") {
       break;
     }
-    const bool has_separate_value = !flag->value.empty() && name.size() == words[0].size();
+    const bool has_separate_value = !flag->value_name.empty() && name.size() == words[0].size();
     const auto end = words.begin() + (has_separate_value && words.size() > 1 ? 2 : 1);
     flags.insert(flags.end(), words.begin(), end);
     words.erase(words.begin(), end);
@@ -344,7 +344,7 @@ Words move_flags_after_command(Words words) {
 }  // namespace
 
 int main(int count, char** arguments) {
-  Words words = move_flags_after_command(Words(arguments + 1, arguments + count));
+  Args words = move_flags_after_command(Args(arguments + 1, arguments + count));
   const bool wants_help = !words.empty() && asks_for_help(words[0]);
   if (words.empty() || (wants_help && (words.size() == 1 || words[1] == "--help"))) {
     (words.empty() ? std::cerr : std::cout) << help();

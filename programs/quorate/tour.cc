@@ -36,7 +36,7 @@ struct TourStep {
   std::string_view text;             // explanation, in lines of at most 76 characters
   std::string_view command;          // run by /bin/sh, after LAST_NODE and *_PORT are replaced
   std::string_view expected_output;  // text that the output must contain
-  int code = 0;                      // expected exit code
+  int expected_exit_code = 0;        // expected exit code
 };
 
 struct TourChapter {
@@ -77,7 +77,7 @@ constexpr TourStep kKeys[] = {
              "exit code is 1.",
      .command = "quorate kv put tour/greeting goodbye --if-absent",
      .expected_output = "already_exists",
-     .code = 1},
+     .expected_exit_code = 1},
 };
 
 constexpr TourStep kLocks[] = {
@@ -93,7 +93,7 @@ constexpr TourStep kLocks[] = {
              "too late. Its old token is rejected, so it cannot overwrite the new value.",
      .command = "quorate kv put tour/live v1 --fence tour/deploy=$(cat first-token)",
      .expected_output = "fenced off",
-     .code = 1},
+     .expected_exit_code = 1},
 };
 
 constexpr TourStep kQueues[] = {
@@ -166,31 +166,34 @@ struct FailoverResult {
 namespace json = boost::json;
 using SteadyClock = std::chrono::steady_clock;
 
-constexpr std::chrono::milliseconds kBefore(1'000);  // time to keep incrementing before the kill
-constexpr std::chrono::milliseconds kAfter(1'500);   // time to keep incrementing after the kill
+constexpr std::chrono::milliseconds kLoadTimeBeforeKill(
+    1'000);  // time to keep incrementing before the kill
+constexpr std::chrono::milliseconds kLoadTimeAfterKill(
+    1'500);  // time to keep incrementing after the kill
 
 // Returns the leader of the group that served `response`, or 0 if it is unknown.
 int leader_for(client::HttpClient& http, const client::HttpResponse& response) {
   const std::string group(response.header("Quorate-Group").value_or(""));
   const json::object status =
       response_object(http.call({.target = "/cluster/status", .idempotent = true}));
-  for (const json::value& each : get_list(status, "groups")) {
-    if (each.is_object() && std::to_string(get_number(each.get_object(), "id")) == group) {
-      return static_cast<int>(get_number(each.get_object(), "leader"));
+  for (const json::value& group_status : get_list(status, "groups")) {
+    if (group_status.is_object() &&
+        std::to_string(get_number(group_status.get_object(), "id")) == group) {
+      return static_cast<int>(get_number(group_status.get_object(), "leader"));
     }
   }
   return 0;
 }
 
-// Increments `key` in a loop, and after kBefore kills the leader of the key's group. Each increment
-// has an idempotency key, so that a retry is applied only once. Returns an error if any increment
-// fails.
+// Increments `key` in a loop, and after kLoadTimeBeforeKill kills the leader of the key's group.
+// Each increment has an idempotency key, so that a retry is applied only once. Returns an error if
+// any increment fails.
 Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const std::string& key) {
   client::HttpClient http({.nodes = cluster.addresses()});
   const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
   FailoverResult failover;
   const auto begin = SteadyClock::now();
-  auto end = begin + kBefore;
+  auto end = begin + kLoadTimeBeforeKill;
   while ((failover.killed_node == 0 || SteadyClock::now() < end) &&
          !system::StopSignal::is_pending()) {
     const auto sent_at = SteadyClock::now();
@@ -208,7 +211,7 @@ Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const s
     if (failover.killed_node == 0 && SteadyClock::now() >= end) {
       failover.killed_node = std::clamp(leader_for(http, *response), 1, LocalCluster::kNodes);
       cluster.kill_node(failover.killed_node);
-      end = SteadyClock::now() + kAfter;
+      end = SteadyClock::now() + kLoadTimeAfterKill;
     }
   }
   return failover;
@@ -279,16 +282,16 @@ class Tour {
   bool run() {
     context_.print(is_interactive_ ? "Each step shows a command. Enter runs it; q ends the tour.\n"
                                    : "");
-    const bool ok = open() && run_chapters() && (!owns_cluster_ || kill_a_node());
+    const bool ok = set_up_cluster() && run_chapters() && (!owns_cluster_ || kill_a_node());
     const bool is_complete = ok && !has_quit_;
     if (is_complete || !owns_cluster_) {
-      close();
+      finish_tour();
     }
     return ok;
   }
 
  private:
-  bool open() {
+  bool set_up_cluster() {
     std::error_code error;
     const auto self = std::filesystem::read_symlink("/proc/self/exe", error);
     std::filesystem::create_symlink(self, folder_ + "/quorate", error);
@@ -343,8 +346,8 @@ class Tour {
         continue;
       }
       print_title(chapter.title);
-      for (const TourStep& each : chapter.steps) {
-        if (!run_step(each)) {
+      for (const TourStep& step : chapter.steps) {
+        if (!run_step(step)) {
           return false;
         }
       }
@@ -392,7 +395,7 @@ class Tour {
                      .expected_output = "have a leader"});
   }
 
-  void close() {
+  void finish_tour() {
     if (!owns_cluster_) {
       const ProcessOutput output =
           run_shell_command(std::string(kTourCleanUp), folder_, environment_, kShellCommandTimeout);
@@ -443,10 +446,11 @@ class Tour {
     if (system::StopSignal::is_pending()) {
       return true;
     }
-    if (output.code == step.code && output.text.find(step.expected_output) != std::string::npos) {
+    if (output.code == step.expected_exit_code &&
+        output.text.find(step.expected_output) != std::string::npos) {
       return true;
     }
-    return fail("This should have ended with exit code " + std::to_string(step.code) +
+    return fail("This should have ended with exit code " + std::to_string(step.expected_exit_code) +
                 (step.expected_output.empty()
                      ? ""
                      : " and shown '" + std::string(step.expected_output) + "'") +
@@ -568,7 +572,7 @@ const Command kTour = {
 std::span<const FlagSpec> tour_flags() { return kFlags; }
 
 ExitCode tour_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  return run_single(kTour, words, io);
+  return run_standalone_command(kTour, words, io);
 }
 
 }  // namespace quorate::cli

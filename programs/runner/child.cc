@@ -69,8 +69,8 @@ Result<Child> Child::start(const ChildOptions& options) {
   system::ProcessOptions process_options = {.input = input->get(),
                                             .output = output->write.get(),
                                             .inherited_fds = options.inherited_fds,
-                                            .folder = options.folder,
-                                            .has_own_group = true};
+                                            .working_directory = options.folder,
+                                            .has_own_process_group = true};
   Result<system::Pipe> errors = system::Pipe();
   if (options.stderr_mode == StderrMode::kSeparate) {
     errors = system::make_pipe();
@@ -84,7 +84,7 @@ Result<Child> Child::start(const ChildOptions& options) {
   static std::atomic<uint64_t> start_count = 0;
   const std::string marker_name =
       "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++start_count);
-  system::Program program = {options.words, options.environment};
+  system::Program program = {options.argv, options.environment};
   (*program.environment)[marker_name] = "1";
   Result<system::Subprocess> process = system::Subprocess::spawn(program, process_options);
   RETURN_IF_ERROR(process);
@@ -94,7 +94,7 @@ Result<Child> Child::start(const ChildOptions& options) {
   child.output_ = std::move(output->read);
   child.error_output_ = std::move(errors->read);
   for (const StdStreamKind stream : kStreams) {
-    fcntl(child.output(stream), F_SETFL, O_NONBLOCK);
+    fcntl(child.output_fd(stream), F_SETFL, O_NONBLOCK);
   }
   return child;
 }

@@ -17,9 +17,9 @@
 
 namespace quorate::runner {
 
-enum class StdStreamKind : uint8_t { kOutput, kErrors };
-inline constexpr std::array<StdStreamKind, 2> kStreams = {StdStreamKind::kOutput,
-                                                          StdStreamKind::kErrors};
+enum class StdStreamKind : uint8_t { kStdout, kStderr };
+inline constexpr std::array<StdStreamKind, 2> kStreams = {StdStreamKind::kStdout,
+                                                          StdStreamKind::kStderr};
 
 enum class StderrMode : uint8_t {
   kWithOutput,  // one pipe for both streams, so that their order is kept
@@ -28,7 +28,7 @@ enum class StderrMode : uint8_t {
 };
 
 struct ChildOptions {
-  std::vector<std::string> words;
+  std::vector<std::string> argv;
   std::string folder;  // working directory; empty: the current one
   Environment environment;
   std::string input;                    // contents of its standard input
@@ -47,11 +47,11 @@ class Child {
 
   // Returns the read end of the stream's pipe, or -1 if that pipe is closed. stderr has a pipe of
   // its own only with StderrMode::kSeparate.
-  [[nodiscard]] int output(StdStreamKind stream = StdStreamKind::kOutput) const {
-    return (stream == StdStreamKind::kOutput ? output_ : error_output_).get();
+  [[nodiscard]] int output_fd(StdStreamKind stream = StdStreamKind::kStdout) const {
+    return (stream == StdStreamKind::kStdout ? output_ : error_output_).get();
   }
-  void close_output(StdStreamKind stream = StdStreamKind::kOutput) {
-    (stream == StdStreamKind::kOutput ? output_ : error_output_).close();
+  void close_output(StdStreamKind stream = StdStreamKind::kStdout) {
+    (stream == StdStreamKind::kStdout ? output_ : error_output_).close();
   }
   // Reads from a pipe without blocking. Returns nullopt if no bytes are available, and an empty
   // view at EOF. The view points into a thread-local buffer, which the next read() overwrites.

@@ -36,12 +36,13 @@ std::vector<RequirementGroup> parse_resource_groups(const json::value& value) {
   std::vector<RequirementGroup> groups;
   for (const json::value& group : value.is_array() ? value.get_array() : json::array()) {
     groups.emplace_back();
-    const json::value* all = nullptr;
+    const json::value* requirements = nullptr;
     if (group.is_object()) {
-      all = group.get_object().if_contains("requirements");
+      requirements = group.get_object().if_contains("requirements");
     }
-    for (const json::value& each :
-         all != nullptr && all->is_array() ? all->get_array() : json::array()) {
+    for (const json::value& each : requirements != nullptr && requirements->is_array()
+                                       ? requirements->get_array()
+                                       : json::array()) {
       const json::object& requirement = each.as_object();
       groups.back().push_back({std::string(requirement.at(".type").as_string()),
                                static_cast<uint32_t>(int_of(requirement.at("slots")))});
@@ -54,9 +55,9 @@ std::vector<RequirementGroup> parse_resource_groups(const json::value& value) {
 // to test IDs once all tests have been read.
 struct TestDependencies {
   std::vector<std::string> depends;
-  std::vector<std::string> setup;  // this and the next two lists hold fixture names
-  std::vector<std::string> required;
-  std::vector<std::string> cleanup;
+  std::vector<std::string> fixtures_setup;  // this and the next two lists hold fixture names
+  std::vector<std::string> fixtures_required;
+  std::vector<std::string> fixtures_cleanup;
 };
 
 void read_property(std::string_view name, const json::value& value, TestSpec& test,
@@ -64,9 +65,9 @@ void read_property(std::string_view name, const json::value& value, TestSpec& te
   LaunchSpec& command = test.command;
   const std::pair<std::string_view, std::vector<std::string>*> lists[] = {
       {"DEPENDS", &dependencies.depends},
-      {"FIXTURES_SETUP", &dependencies.setup},
-      {"FIXTURES_REQUIRED", &dependencies.required},
-      {"FIXTURES_CLEANUP", &dependencies.cleanup},
+      {"FIXTURES_SETUP", &dependencies.fixtures_setup},
+      {"FIXTURES_REQUIRED", &dependencies.fixtures_required},
+      {"FIXTURES_CLEANUP", &dependencies.fixtures_cleanup},
       {"RESOURCE_LOCK", &test.locks},
       {"ENVIRONMENT", &command.environment},
       {"ENVIRONMENT_MODIFICATION", &command.environment_modifications},
@@ -111,8 +112,8 @@ void read_test(const json::object& object, Duration time_limit, TestSpec& test,
   test.name = object.at("name").as_string();
   test.command.time_limit = time_limit;
   test.command.environment = {};
-  if (const json::value* words = object.if_contains("command")) {
-    test.command.words = strings_of(*words);
+  if (const json::value* argv = object.if_contains("command")) {
+    test.command.argv = strings_of(*argv);
   }
   if (const json::value* properties = object.if_contains("properties")) {
     for (const json::value& each : properties->as_array()) {
@@ -120,7 +121,7 @@ void read_test(const json::object& object, Duration time_limit, TestSpec& test,
       read_property(property.at("name").as_string(), property.at("value"), test, dependencies);
     }
   }
-  if (test.command.words.empty() && test.unrunnable_reason.empty()) {
+  if (test.command.argv.empty() && test.unrunnable_reason.empty()) {
     test.unrunnable_reason = "not built: its program does not exist";
   }
   test.command.environment.push_back("CTEST_INTERACTIVE_DEBUG_MODE=1");
@@ -135,23 +136,23 @@ void resolve_dependencies(const std::vector<TestDependencies>& dependencies,
   std::map<std::string, std::vector<TestId>> setups;
   for (TestId id = 0; id < tests.size(); ++id) {
     ids_by_name[tests[id].name] = id;
-    for (const std::string& fixture : dependencies[id].setup) {
+    for (const std::string& fixture : dependencies[id].fixtures_setup) {
       setups[fixture].push_back(id);
     }
   }
   for (TestId id = 0; id < tests.size(); ++id) {
-    std::set<TestId> needs;
-    for (const std::string& fixture : dependencies[id].required) {
-      needs.insert(setups[fixture].begin(), setups[fixture].end());
+    std::set<TestId> setup_ids;
+    for (const std::string& fixture : dependencies[id].fixtures_required) {
+      setup_ids.insert(setups[fixture].begin(), setups[fixture].end());
     }
-    tests[id].prerequisites.assign(needs.begin(), needs.end());
-    for (const std::string& fixture : dependencies[id].cleanup) {
+    tests[id].prerequisites.assign(setup_ids.begin(), setup_ids.end());
+    for (const std::string& fixture : dependencies[id].fixtures_cleanup) {
       tests[id].cleaned_up_setups.insert(tests[id].cleaned_up_setups.end(), setups[fixture].begin(),
                                          setups[fixture].end());
     }
     for (const std::string& name : dependencies[id].depends) {
       const auto found = ids_by_name.find(name);
-      if (found != ids_by_name.end() && !needs.contains(found->second)) {
+      if (found != ids_by_name.end() && !setup_ids.contains(found->second)) {
         tests[id].run_after.push_back(found->second);
       }
     }
@@ -177,23 +178,23 @@ void warn_about_invalid_patterns(const TestSpec& test, std::vector<std::string>&
 // These constants recognize the tests that CMake's gtest_discover_tests() registers. Their command
 // is `PROGRAM --gtest_filter=Suite.name --gtest_also_run_disabled_tests`, followed by any arguments
 // that the project adds.
-constexpr std::string_view kFilter = "--gtest_filter=";
+constexpr std::string_view kFilterFlag = "--gtest_filter=";
 constexpr std::string_view kRunDisabledFlag = "--gtest_also_run_disabled_tests";
-constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
+constexpr std::string_view kSkipPattern = "\\[  SKIPPED \\]";
 
 // Returns true if the test is a single GoogleTest case that can share a process with others. CTest
 // properties such as WILL_FAIL or RESOURCE_LOCK rule that out.
 bool is_gtest_case(const TestSpec& test) {
   const LaunchSpec& command = test.command;
   const VerdictRules& rules = command.rules;
-  const bool has_plain_rules =
+  const bool has_default_rules =
       !rules.will_fail && rules.skip_code < 0 && rules.pass_patterns.empty() &&
       rules.fail_patterns.empty() && rules.timeout_restart_patterns.empty() &&
       (rules.skip_patterns.empty() ||
-       rules.skip_patterns == std::vector<std::string>{std::string(kSkipped)});
-  return command.words.size() >= 3 && command.words[1].starts_with(kFilter) &&
-         command.words[1].find_first_of("*?:-", kFilter.size()) == std::string::npos &&
-         command.words[2] == kRunDisabledFlag && has_plain_rules && test.locks.empty() &&
+       rules.skip_patterns == std::vector<std::string>{std::string(kSkipPattern)});
+  return command.argv.size() >= 3 && command.argv[1].starts_with(kFilterFlag) &&
+         command.argv[1].find_first_of("*?:-", kFilterFlag.size()) == std::string::npos &&
+         command.argv[2] == kRunDisabledFlag && has_default_rules && test.locks.empty() &&
          test.resource_groups.empty() && !test.is_serial && test.slots == 1 &&
          test.run_after.empty() && test.prerequisites.empty() && command.required_files.empty() &&
          test.unrunnable_reason.empty();
@@ -202,24 +203,24 @@ bool is_gtest_case(const TestSpec& test) {
 // Finds GoogleTest cases whose commands differ only in --gtest_filter, and gives them the same
 // TestSpec::family. Tests of one family can run in one process, which saves its startup time.
 void assign_gtest_families(DiscoveredTests& found) {
-  std::set<TestId> needed;
+  std::set<TestId> depended_on;
   for (const TestSpec& test : found.tests) {
-    needed.insert(test.run_after.begin(), test.run_after.end());
-    needed.insert(test.prerequisites.begin(), test.prerequisites.end());
+    depended_on.insert(test.run_after.begin(), test.run_after.end());
+    depended_on.insert(test.prerequisites.begin(), test.prerequisites.end());
   }
   std::vector<std::pair<LaunchSpec, std::string>> families;
   for (TestId id = 0; id < found.tests.size(); ++id) {
     TestSpec& test = found.tests[id];
-    if (needed.contains(id) || !is_gtest_case(test)) {
+    if (depended_on.contains(id) || !is_gtest_case(test)) {
       continue;
     }
     LaunchSpec program = test.command;
-    test.case_name = program.words[1].substr(kFilter.size());
-    program.words.erase(program.words.begin() + 1, program.words.begin() + 3);
+    test.case_name = program.argv[1].substr(kFilterFlag.size());
+    program.argv.erase(program.argv.begin() + 1, program.argv.begin() + 3);
     // CTest lists the tests of one program consecutively, so it is enough to compare this program
     // with the previous one.
     if (families.empty() || families.back().first != program) {
-      families.emplace_back(program, std::to_string(families.size()) + " " + program.words[0]);
+      families.emplace_back(program, std::to_string(families.size()) + " " + program.argv[0]);
     }
     test.family = families.back().second;
     found.programs.emplace(test.family, std::move(program));
@@ -247,10 +248,13 @@ void read_costs(const std::string& text, std::vector<TestSpec>& tests) {
   while (begin < text.size() && text.compare(begin, 3, "---") != 0) {
     const size_t end = std::min(text.find('\n', begin), text.size());
     const std::string line = text.substr(begin, end - begin);
-    const size_t last = line.rfind(' ');
-    const size_t middle = last == std::string::npos || last == 0 ? last : line.rfind(' ', last - 1);
-    if (middle != std::string::npos) {
-      costs[line.substr(0, middle)] = from_seconds(std::strtod(line.c_str() + last, nullptr));
+    const size_t seconds_pos = line.rfind(' ');
+    const size_t runs_pos = seconds_pos == std::string::npos || seconds_pos == 0
+                                ? seconds_pos
+                                : line.rfind(' ', seconds_pos - 1);
+    if (runs_pos != std::string::npos) {
+      costs[line.substr(0, runs_pos)] =
+          from_seconds(std::strtod(line.c_str() + seconds_pos, nullptr));
     }
     begin = end + 1;
   }
@@ -303,10 +307,11 @@ Status read_resources(std::string_view text, ResourcePool& resources) {
 }
 
 Result<DiscoveredTests> discover_ctest_tests(const CtestOptions& options) {
-  LaunchSpec list;
-  list.words = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
-  list.words.insert(list.words.end(), options.arguments.begin(), options.arguments.end());
-  const Result<CapturedOutput> captured = run_and_capture(list);
+  LaunchSpec list_command;
+  list_command.argv = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
+  list_command.argv.insert(list_command.argv.end(), options.arguments.begin(),
+                           options.arguments.end());
+  const Result<CapturedOutput> captured = run_and_capture(list_command);
   RETURN_IF_ERROR(captured);
   if (captured->process_exit.exit_code != 0 || captured->process_exit.signal != 0) {
     return Status(Code::kInvalidArgument,

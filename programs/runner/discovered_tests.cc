@@ -16,16 +16,16 @@ namespace quorate::runner {
 
 Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
   ChildOptions options;
-  options.words = command.words;
+  options.argv = command.argv;
   options.environment = environment_of(command, system::inherited_environment());
   options.stderr_mode = StderrMode::kInherited;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
   CapturedOutput captured;
-  while (child->output() >= 0) {
-    pollfd poll_fd = {child->output(), POLLIN, 0};
+  while (child->output_fd() >= 0) {
+    pollfd poll_fd = {child->output_fd(), POLLIN, 0};
     (void)poll(&poll_fd, 1, -1);
-    const auto bytes = Child::read(child->output());
+    const auto bytes = Child::read(child->output_fd());
     if (bytes && bytes->empty()) {
       child->close_output();
     }
@@ -34,7 +34,7 @@ Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
   captured.process_exit = child->wait();
   const std::string error = child->start_error();
   if (!error.empty()) {
-    return Status(Code::kUnavailable, "cannot run " + command.words.front() + ": " + error);
+    return Status(Code::kUnavailable, "cannot run " + command.argv.front() + ": " + error);
   }
   return captured;
 }

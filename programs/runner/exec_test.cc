@@ -41,7 +41,7 @@ std::string said_by(std::string_view text, size_t piece) {
   for (size_t at = 0; at < text.size(); at += piece) {
     lines.feed(text.substr(at, piece));
   }
-  return printed + lines.rest();
+  return printed + lines.pending_output();
 }
 
 TEST(gtest_output, test_markers_are_found_however_the_output_is_chunked) {
@@ -83,7 +83,7 @@ TestProcessSpec shell(const std::string& script, Duration limit = Duration::seco
   TestProcessSpec process;
   process.id = 1;
   process.names = {""};
-  process.command.words = {"sh", "-c", script};
+  process.command.argv = {"sh", "-c", script};
   process.command.time_limit = limit;
   return process;
 }
@@ -99,7 +99,7 @@ AttemptReport run(const TestProcessSpec& process) {
     if (event.type == ProcessEvent::Type::kResult) {
       report = event.report;
     }
-    ended = ended || event.type == ProcessEvent::Type::kEnded;
+    ended = ended || event.type == ProcessEvent::Type::kProcessExited;
   });
   pool.start(process);
   while (!ended) {
@@ -155,11 +155,11 @@ TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment
   std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
   std::filesystem::permissions(folder + "/only-there", std::filesystem::perms::owner_all);
   TestProcessSpec process = shell("");
-  process.command.words = {"only-there"};
+  process.command.argv = {"only-there"};
   EXPECT_EQ(run(process).message, "cannot run only-there: No such file or directory");
   process.command.environment = {"PATH=/nowhere::" + folder + ":/bin"};
   EXPECT_EQ(run(process).output, folder + "/only-there found\n");
-  process.command.words = {"sh"};
+  process.command.argv = {"sh"};
   process.command.environment = {"PATH=" + folder};
   EXPECT_EQ(run(process).message, "cannot run sh: No such file or directory");
   std::filesystem::remove_all(folder);
@@ -172,7 +172,7 @@ TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_han
   options.signals = &signals;
   bool ended = false;
   ProcessPool pool(options, [&](const ProcessEvent& event) {
-    ended |= event.type == ProcessEvent::Type::kEnded;
+    ended |= event.type == ProcessEvent::Type::kProcessExited;
   });
   const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
   pool.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
@@ -237,8 +237,8 @@ TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_o
     pool.run_once(Instant::never());
   }
   ASSERT_GE(events.size(), 2U);
-  EXPECT_EQ(events[events.size() - 2].type, ProcessEvent::Type::kComplete);
-  EXPECT_EQ(events.back().type, ProcessEvent::Type::kEnded);
+  EXPECT_EQ(events[events.size() - 2].type, ProcessEvent::Type::kFileComplete);
+  EXPECT_EQ(events.back().type, ProcessEvent::Type::kProcessExited);
   EXPECT_EQ(events.back().process_id, 0U);
   EXPECT_EQ(events.back().report.message, "") << "the limit of a file that is gone";
 }

@@ -29,14 +29,14 @@ Result<std::unique_ptr<ProcessMonitor>> ExternalToolMonitor::start(ChildOptions 
                   "this version of Quorate does not support the test tool or format " +
                       process.command.adapter);
   }
-  for (std::string& word : child.words) {
-    if (process.command.report_glob == kReportFile && word.ends_with(kReportFile)) {
-      word.replace(word.size() - kReportFile.size(), kReportFile.size(), report_path);
+  for (std::string& arg : child.argv) {
+    if (process.command.report_glob == kReportFile && arg.ends_with(kReportFile)) {
+      arg.replace(arg.size() - kReportFile.size(), kReportFile.size(), report_path);
     }
   }
   // Remove a stale report, which a killed worker may have left at the same path.
   (void)std::remove(report_path.c_str());
-  Files old_reports = find_reports(process, report_path);
+  FingerprintsByPath old_reports = find_reports(process, report_path);
   child.stderr_mode = adapter->reads_stderr ? StderrMode::kWithOutput : StderrMode::kSeparate;
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
@@ -46,7 +46,7 @@ Result<std::unique_ptr<ProcessMonitor>> ExternalToolMonitor::start(ChildOptions 
   monitor->report_path_ = report_path;
   monitor->old_reports_ = std::move(old_reports);
   monitor->reader_ =
-      adapter->make_reader({process.file, process.folder, child.words, child.environment,
+      adapter->make_reader({process.file, process.folder, child.argv, child.environment,
                             [self = monitor.get()](std::string name, AttemptReport report) {
                               self->handle_result(std::move(name), std::move(report));
                             }});
@@ -60,13 +60,13 @@ ExternalToolMonitor::ExternalToolMonitor(Child child, OnEvent on_event, TestProc
       started_at_(now),
       now_(now) {
   deadline_ = deadline_after(now, process_.command.time_limit);
-  emit({ProcessEvent::Type::kBegun, process_.id, now});
+  emit({ProcessEvent::Type::kProcessStarted, process_.id, now});
 }
 
 ExternalToolMonitor::~ExternalToolMonitor() { (void)std::remove(report_path_.c_str()); }
 
-ExternalToolMonitor::Files ExternalToolMonitor::find_reports(const TestProcessSpec& process,
-                                                             const std::string& report_path) {
+ExternalToolMonitor::FingerprintsByPath ExternalToolMonitor::find_reports(
+    const TestProcessSpec& process, const std::string& report_path) {
   namespace fs = std::filesystem;
   const std::string& pattern = process.command.report_glob;
   std::vector<std::string> paths;
@@ -77,7 +77,7 @@ ExternalToolMonitor::Files ExternalToolMonitor::find_reports(const TestProcessSp
   } else {
     paths = expand_glob(process.host_folder, pattern);
   }
-  Files files;
+  FingerprintsByPath files;
   for (const std::string& each : paths) {
     const fs::path path =
         pattern == kReportFile ? fs::path(each) : fs::path(process.host_folder) / each;
@@ -128,9 +128,10 @@ void ExternalToolMonitor::handle_result(std::string name, AttemptReport report) 
 
 // Parses the report files that this command wrote. Stale reports of earlier runs are ignored.
 Status ExternalToolMonitor::read_reports() {
-  bool has_any = process_.command.report_glob.empty();
+  bool has_new_report = process_.command.report_glob.empty();
   for (const auto& [path, fingerprint] : find_reports(process_, report_path_)) {
-    const std::string report = "the report " + std::filesystem::path(path).filename().string();
+    const std::string report_label =
+        "the report " + std::filesystem::path(path).filename().string();
     const auto old = old_reports_.find(path);
     if (old != old_reports_.end() && old->second.identity == fingerprint.identity &&
         old->second.content_hash == fingerprint.content_hash) {
@@ -138,24 +139,24 @@ Status ExternalToolMonitor::read_reports() {
         continue;
       }
       return Status(Code::kNotFound,
-                    report +
+                    report_label +
                         " has a new modification time but unchanged contents; if the command "
                         "always writes the same report, make it delete the file first");
     }
-    has_any = true;
+    has_new_report = true;
     const Result<std::string> text = read_text_file(path);
     const Status status = text.ok() ? reader_->parse_report(*text) : text.status();
     if (!status.ok()) {
-      return status.with_message(report + " is not valid: " + status.message());
+      return status.with_message(report_label + " is not valid: " + status.message());
     }
   }
-  if (!has_any) {
+  if (!has_new_report) {
     return Status(Code::kNotFound, "the command has written no new report");
   }
   return Status();
 }
 
-void ExternalToolMonitor::end(ProcessExit process_exit, Instant now) {
+void ExternalToolMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   now_ = now;
   if (!line_.empty()) {
     handle_line();
@@ -166,27 +167,27 @@ void ExternalToolMonitor::end(ProcessExit process_exit, Instant now) {
   }
   process_exit.timed_out = timed_out_;
   ProcessEvent exit_event = {
-      ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit};
+      ProcessEvent::Type::kProcessExited, process_.id, now, {}, {}, {}, process_exit};
   AttemptReport& report = exit_event.report;
   apply_verdict_rules(process_.command.rules, process_exit, report);
   report.duration = now - started_at_;
-  report.code = shell_exit_code(process_exit);
+  report.exit_code = shell_exit_code(process_exit);
   report.output = output_.text();
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    report.message = std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
+    report.message = std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
   } else if (timed_out_) {
     report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||
                               (report.outcome == Outcome::kFailed && !results_per_name_.empty()))) {
-    AttemptReport missing = report;
-    missing.outcome = Outcome::kFailed;
-    missing.message = status.message();
-    handle_result(process_.file, std::move(missing));
+    AttemptReport report_failure = report;
+    report_failure.outcome = Outcome::kFailed;
+    report_failure.message = status.message();
+    handle_result(process_.file, std::move(report_failure));
   }
   exit_event.is_machine_error =
-      is_adapter_command_ && results_per_name_.empty() && report.code == kNotFoundCode;
+      is_adapter_command_ && results_per_name_.empty() && report.exit_code == kNotFoundCode;
   emit(std::move(exit_event));
 }
 

@@ -25,7 +25,7 @@ class ExternalToolMonitor : public ProcessMonitor {
                                                                      OnEvent on_event, Instant now);
   ~ExternalToolMonitor() override;
 
-  void end(ProcessExit process_exit, Instant now) override;
+  void handle_exit(ProcessExit process_exit, Instant now) override;
 
  private:
   // A fingerprint of a report file, taken before and after the command to detect whether the
@@ -36,12 +36,12 @@ class ExternalToolMonitor : public ProcessMonitor {
     std::array<int64_t, 2> ctime = {};     // ctime, which programs cannot set
     size_t content_hash = 0;               // a hash
   };
-  using Files = std::map<std::string, FileFingerprint>;  // by path
+  using FingerprintsByPath = std::map<std::string, FileFingerprint>;  // by path
 
   ExternalToolMonitor(Child child, OnEvent on_event, TestProcessSpec process, Instant now);
 
-  [[nodiscard]] static Files find_reports(const TestProcessSpec& process,
-                                          const std::string& report_path);
+  [[nodiscard]] static FingerprintsByPath find_reports(const TestProcessSpec& process,
+                                                       const std::string& report_path);
   void handle_output(std::string_view bytes, Instant now) override;
   void handle_stderr(std::string_view bytes, Instant now) override;
   void handle_line();
@@ -53,7 +53,7 @@ class ExternalToolMonitor : public ProcessMonitor {
   Instant now_;
   bool is_adapter_command_ = false;  // an adapter built the command, not the user
   std::string report_path_;
-  Files old_reports_;
+  FingerprintsByPath old_reports_;
   std::unique_ptr<ReportReader> reader_;
   std::string line_;
   // The command's output, except for the machine-readable lines that reader_ has consumed.

@@ -16,8 +16,8 @@
 namespace quorate::runner {
 namespace {
 
-constexpr std::string_view kRun = "[ RUN      ] ";
-constexpr std::array<std::pair<std::string_view, Outcome>, 3> kResults = {{
+constexpr std::string_view kRunMarker = "[ RUN      ] ";
+constexpr std::array<std::pair<std::string_view, Outcome>, 3> kResultMarkers = {{
     {"[       OK ] ", Outcome::kPassed},
     {"[  FAILED  ] ", Outcome::kFailed},
     {"[  SKIPPED ] ", Outcome::kSkipped},
@@ -53,7 +53,7 @@ void GtestOutputParser::feed(std::string_view bytes) {
       parse_line(line_);
       line_.clear();
     } else if (line_.size() > kLineBytesMax) {
-      text_.add(line_);
+      output_.add(line_);
       line_.clear();
     }
   }
@@ -69,33 +69,33 @@ std::string GtestOutputParser::test_name_at(std::string_view line, size_t at) co
 }
 
 void GtestOutputParser::parse_line(std::string_view line) {
-  const size_t run_marker_pos = line.find(kRun);
-  std::string started;
+  const size_t run_marker_pos = line.find(kRunMarker);
+  std::string started_test;
   if (run_marker_pos != std::string_view::npos) {
-    started = test_name_at(line, run_marker_pos + kRun.size());
+    started_test = test_name_at(line, run_marker_pos + kRunMarker.size());
   }
-  if (!started.empty()) {
-    current_test_ = started;
-    text_.clear();
+  if (!started_test.empty()) {
+    current_test_ = started_test;
+    output_.clear();
     on_start_(current_test_);
     return;
   }
-  for (const auto& [marker, outcome] : kResults) {
+  for (const auto& [marker, outcome] : kResultMarkers) {
     const size_t at = current_test_.empty() ? std::string_view::npos : line.find(marker);
     if (at == std::string_view::npos || test_name_at(line, at + marker.size()) != current_test_) {
       continue;
     }
-    text_.add(line.substr(0, at));
+    output_.add(line.substr(0, at));
     AttemptReport report;
     report.outcome = outcome;
     report.duration = parse_duration_suffix(line);
-    report.output = text_.text();
-    text_.clear();
+    report.output = output_.text();
+    output_.clear();
     on_result_(std::exchange(current_test_, {}), std::move(report));
     return;
   }
-  text_.add(line);
-  text_.add("\n");
+  output_.add(line);
+  output_.add("\n");
 }
 
 namespace json = boost::json;
@@ -147,25 +147,25 @@ constexpr size_t kArgumentBytesMax = 120 * 1024;
 // scheduler treats a duration of zero as "unknown".
 constexpr Duration kTestDurationMin = Duration::micros(100);
 
-std::string flags_path(const std::string& report_path) { return report_path + ".flags"; }
+std::string flag_file_path(const std::string& report_path) { return report_path + ".flags"; }
 
 }  // namespace
 
 std::vector<std::string> GtestMonitor::command_line_for(const TestProcessSpec& process,
                                                         const std::string& report_path) {
-  std::vector<std::string> words = process.command.words;
+  std::vector<std::string> argv = process.command.argv;
   std::string filter = "--gtest_filter=";
   for (const std::string& name : process.names) {
     filter += name + ":";
   }
   filter.pop_back();
   if (filter.size() > kArgumentBytesMax) {
-    std::ofstream(flags_path(report_path)) << filter << "\n";
-    filter = "--gtest_flagfile=" + flags_path(report_path);
+    std::ofstream(flag_file_path(report_path)) << filter << "\n";
+    filter = "--gtest_flagfile=" + flag_file_path(report_path);
   }
-  words.insert(words.end(), {filter, "--gtest_output=json:" + report_path, "--gtest_color=no",
-                             "--gtest_also_run_disabled_tests"});
-  return words;
+  argv.insert(argv.end(), {filter, "--gtest_output=json:" + report_path, "--gtest_color=no",
+                           "--gtest_also_run_disabled_tests"});
+  return argv;
 }
 
 GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process,
@@ -177,19 +177,19 @@ GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const TestProcessSpec&
           process.names,
           [this](const std::string& name) {
             deadline_ = deadline_after(now_, process_.command.time_limit);
-            emit({ProcessEvent::Type::kStarted, process_.id, now_, name});
+            emit({ProcessEvent::Type::kTestStarted, process_.id, now_, name});
           },
           [this](const std::string& name, AttemptReport report) {
             reports_[name] = std::move(report);
           }),
       now_(now) {
   deadline_ = deadline_after(now, process_.command.time_limit);
-  emit({ProcessEvent::Type::kBegun, process_.id, now});
+  emit({ProcessEvent::Type::kProcessStarted, process_.id, now});
 }
 
 GtestMonitor::~GtestMonitor() {
   (void)std::remove(report_path_.c_str());
-  (void)std::remove(flags_path(report_path_).c_str());
+  (void)std::remove(flag_file_path(report_path_).c_str());
 }
 
 void GtestMonitor::handle_output(std::string_view bytes, Instant now) {
@@ -197,16 +197,16 @@ void GtestMonitor::handle_output(std::string_view bytes, Instant now) {
   parser_.feed(bytes);
 }
 
-void GtestMonitor::end(ProcessExit process_exit, Instant now) {
+void GtestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   // The JSON report is authoritative for outcomes. The progress lines supply each test's output and
   // the reason for a skip.
   for (auto& [name, report] : read_gtest_report(read_file_or_empty(report_path_))) {
-    const auto line = reports_.find(name);
-    if (line == reports_.end()) {
+    const auto parsed_report = reports_.find(name);
+    if (parsed_report == reports_.end()) {
       reports_.emplace(name, std::move(report));
     } else {
-      line->second.outcome = report.outcome;
-      line->second.duration = report.duration;
+      parsed_report->second.outcome = report.outcome;
+      parsed_report->second.duration = report.duration;
     }
   }
   for (const std::string& name : process_.names) {
@@ -218,13 +218,13 @@ void GtestMonitor::end(ProcessExit process_exit, Instant now) {
   }
   process_exit.timed_out = timed_out_;
   ProcessEvent exit_event = {
-      ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit};
+      ProcessEvent::Type::kProcessExited, process_.id, now, {}, {}, {}, process_exit};
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
-  exit_event.report.output = parser_.rest();
+  exit_event.report.output = parser_.pending_output();
   if (!error.empty()) {
     exit_event.report.message =
-        std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
+        std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
   } else if (timed_out_) {
     exit_event.report.message = time_limit_message(process_.command.time_limit);
   }

@@ -31,7 +31,7 @@ class GtestOutputParser {
   GtestOutputParser(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
   void feed(std::string_view bytes);
   // Returns the output since the last test started or ended.
-  [[nodiscard]] std::string rest() const { return text_.text() + line_; }
+  [[nodiscard]] std::string pending_output() const { return output_.text() + line_; }
 
  private:
   void parse_line(std::string_view line);
@@ -42,7 +42,7 @@ class GtestOutputParser {
   const OnStart on_start_;
   const OnResult on_result_;
   std::string line_;
-  TruncatedOutput text_;
+  TruncatedOutput output_;
   std::string current_test_;
 };
 
@@ -62,7 +62,7 @@ class GtestMonitor : public ProcessMonitor {
                std::string report_path, Instant now);
   ~GtestMonitor() override;
 
-  void end(ProcessExit process_exit, Instant now) override;
+  void handle_exit(ProcessExit process_exit, Instant now) override;
 
  private:
   void handle_output(std::string_view bytes, Instant now) override;

@@ -45,9 +45,9 @@ bool ProcessMonitor::read(Instant now) {
 }
 
 bool ProcessMonitor::read_output(StdStreamKind stream, Instant now) {
-  for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
+  for (int reads = 0; child_.output_fd(stream) >= 0; ++reads) {
     const auto bytes =
-        pieces < kReadsPerPollMax ? Child::read(child_.output(stream)) : std::nullopt;
+        reads < kReadsPerPollMax ? Child::read(child_.output_fd(stream)) : std::nullopt;
     if (!bytes) {
       return true;
     }
@@ -58,7 +58,7 @@ bool ProcessMonitor::read_output(StdStreamKind stream, Instant now) {
     if (on_output_) {
       on_output_(stream, *bytes);
     }
-    if (stream == StdStreamKind::kOutput) {
+    if (stream == StdStreamKind::kStdout) {
       handle_output(*bytes, now);
     } else {
       handle_stderr(*bytes, now);
@@ -84,8 +84,8 @@ SingleTestMonitor::SingleTestMonitor(Child child, OnEvent on_event, const TestPr
       skip_scanners_(compile_scanners(process.command.rules.skip_patterns)),
       timeout_restart_scanners_(compile_scanners(process.command.rules.timeout_restart_patterns)) {
   deadline_ = deadline_after(now, time_limit_);
-  emit({ProcessEvent::Type::kBegun, process.id, now});
-  emit({ProcessEvent::Type::kStarted, process.id, now, process.names.front()});
+  emit({ProcessEvent::Type::kProcessStarted, process.id, now});
+  emit({ProcessEvent::Type::kTestStarted, process.id, now, process.names.front()});
 }
 
 void SingleTestMonitor::handle_output(std::string_view bytes, Instant now) {
@@ -103,7 +103,7 @@ void SingleTestMonitor::handle_output(std::string_view bytes, Instant now) {
   }
 }
 
-void SingleTestMonitor::end(ProcessExit process_exit, Instant now) {
+void SingleTestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
   process_exit.timed_out = timed_out_;
   process_exit.could_not_start = !error.empty();
@@ -113,11 +113,11 @@ void SingleTestMonitor::end(ProcessExit process_exit, Instant now) {
   ProcessEvent result = {ProcessEvent::Type::kResult, process_.id, now, process_.names.front()};
   AttemptReport& report = result.report;
   report.duration = now - started_at_;
-  report.code = shell_exit_code(process_exit);
+  report.exit_code = shell_exit_code(process_exit);
   report.output = output_.text();
   if (!error.empty()) {
     report.outcome = Outcome::kFailed;
-    report.message = std::string(kCannotRunPrefix) + process_.command.words.front() + ": " + error;
+    report.message = std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
   } else {
     apply_verdict_rules(process_.command.rules, process_exit, report);
     if (timed_out_) {
@@ -128,15 +128,15 @@ void SingleTestMonitor::end(ProcessExit process_exit, Instant now) {
     report.message = "the test left a process behind that kept its output pipe open";
   }
   emit(std::move(result));
-  emit({ProcessEvent::Type::kEnded, process_.id, now, {}, {}, {}, process_exit});
+  emit({ProcessEvent::Type::kProcessExited, process_.id, now, {}, {}, {}, process_exit});
 }
 
 std::string time_limit_message(Duration limit) {
   const int64_t millis = limit.millis();
   std::string text = std::to_string(millis / 1'000);
   if (millis % 1'000 != 0) {
-    const std::string part = std::to_string(1'000 + millis % 1'000).substr(1);
-    text += "." + part.substr(0, part.find_last_not_of('0') + 1);
+    const std::string fraction = std::to_string(1'000 + millis % 1'000).substr(1);
+    text += "." + fraction.substr(0, fraction.find_last_not_of('0') + 1);
   }
   return "it did not end within " + text + " s";
 }

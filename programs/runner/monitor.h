@@ -41,7 +41,7 @@ class ProcessMonitor {
   [[nodiscard]] virtual Instant deadline() const { return deadline_; }
   virtual void handle_timeout(Instant now);
   // Called when the process has exited and all its output has been read.
-  virtual void end(ProcessExit process_exit, Instant now) = 0;
+  virtual void handle_exit(ProcessExit process_exit, Instant now) = 0;
 
   void mark_output_held_open() { output_held_open_ = true; }
 
@@ -78,7 +78,7 @@ class SingleTestMonitor : public ProcessMonitor {
  public:
   SingleTestMonitor(Child child, OnEvent on_event, const TestProcessSpec& process, Instant now);
 
-  void end(ProcessExit process_exit, Instant now) override;
+  void handle_exit(ProcessExit process_exit, Instant now) override;
 
  private:
   void handle_output(std::string_view bytes, Instant now) override;

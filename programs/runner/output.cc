@@ -12,7 +12,7 @@ constexpr size_t kTailBytes = 48 * 1024;
 }  // namespace
 
 void TruncatedOutput::add(std::string_view bytes) {
-  total_ += bytes.size();
+  total_bytes_ += bytes.size();
   const size_t head_space = std::min(kHeadBytes - head_.size(), bytes.size());
   head_.append(bytes.substr(0, head_space));
   bytes.remove_prefix(head_space);
@@ -25,7 +25,7 @@ void TruncatedOutput::add(std::string_view bytes) {
 
 std::string TruncatedOutput::text() const {
   const size_t tail = std::min(tail_.size(), kTailBytes);
-  const uint64_t omitted_bytes = total_ - head_.size() - tail;
+  const uint64_t omitted_bytes = total_bytes_ - head_.size() - tail;
   std::string text = head_;
   if (omitted_bytes > 0) {
     text += "\n[... " + std::to_string(omitted_bytes) + " bytes left out ...]\n";

@@ -19,7 +19,7 @@ class TruncatedOutput {
  private:
   std::string head_;
   std::string tail_;  // may grow to twice its limit, to amortize trimming
-  uint64_t total_ = 0;
+  uint64_t total_bytes_ = 0;
 };
 
 }  // namespace quorate::runner

@@ -48,10 +48,10 @@ Instant ProcessPool::now() {
 }
 
 void ProcessPool::report_start_failure(uint32_t process, const std::string& reason) const {
-  ProcessEvent exit_event = {ProcessEvent::Type::kEnded, process, now()};
+  ProcessEvent exit_event = {ProcessEvent::Type::kProcessExited, process, now()};
   exit_event.report.outcome = Outcome::kFailed;
   exit_event.report.message = reason;
-  exit_event.report.code = kNotStartedCode;
+  exit_event.report.exit_code = kNotStartedCode;
   exit_event.process_exit.exit_code = kNotStartedCode;
   on_event_(std::move(exit_event));
 }
@@ -91,7 +91,7 @@ void ProcessPool::start(const TestProcessSpec& process) {
 
 ChildOptions ProcessPool::child_options(const LaunchSpec& command) const {
   ChildOptions options;
-  options.words = command.words;
+  options.argv = command.argv;
   options.folder = command.folder;
   options.input = command.input;
   options.environment = environment_of(command, options_.environment);
@@ -112,7 +112,7 @@ Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
                                       started_at);
   }
   if (process.kind == ProcessKind::kGtest) {
-    options.words = GtestMonitor::command_line_for(process, report_path);
+    options.argv = GtestMonitor::command_line_for(process, report_path);
   }
   options.stderr_mode = process.separates_stderr ? StderrMode::kSeparate : StderrMode::kWithOutput;
   Result<Child> child = Child::start(options);
@@ -189,7 +189,7 @@ void ProcessPool::run_once(Instant until) {
       continue;
     }
     // Read the clock again, because the process may have exited since the last reading.
-    slot.monitor->end(*slot.process_exit, now());
+    slot.monitor->handle_exit(*slot.process_exit, now());
     if (options_.kills_daemons && slot.pytest != nullptr) {
       slot.monitor->child().signal(SIGKILL);
     }
@@ -206,8 +206,9 @@ void ProcessPool::wait(Instant until) const {
                                   {options_.signals->child_exit_fd(), POLLIN, 0},
                                   {options_.wake_fd, POLLIN, 0}};
   const auto add = [&poll_fds](ProcessMonitor& monitor) {
-    for (const int each : {monitor.child().output(StdStreamKind::kOutput),
-                           monitor.child().output(StdStreamKind::kErrors), monitor.message_fd()}) {
+    for (const int each :
+         {monitor.child().output_fd(StdStreamKind::kStdout),
+          monitor.child().output_fd(StdStreamKind::kStderr), monitor.message_fd()}) {
       if (each >= 0) {
         poll_fds.push_back({each, POLLIN, 0});
       }

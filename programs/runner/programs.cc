@@ -54,13 +54,13 @@ Status read_needs(const json::value& value, size_t line, TestSpec& test) {
 
 Status read_command(const json::value& value, size_t line, TestSpec& test) {
   if (value.is_string()) {
-    test.command.words = shell_command(std::string(value.get_string()));
+    test.command.argv = shell_command(std::string(value.get_string()));
     return Status::success();
   }
   for (const json::value& each : value.is_array() ? value.get_array() : json::array()) {
-    test.command.words.push_back(each.is_string() ? std::string(each.get_string()) : "");
+    test.command.argv.push_back(each.is_string() ? std::string(each.get_string()) : "");
   }
-  if (test.command.words.empty()) {
+  if (test.command.argv.empty()) {
     return line_error(line, "command must be a shell command or an array of arguments");
   }
   return Status();
@@ -103,7 +103,7 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
                               "report files below cwd) or tap (must be true)");
 }
 
-Status read_object(std::string_view text, size_t line, TestSpec& test) {
+Status parse_json_test(std::string_view text, size_t line, TestSpec& test) {
   boost::system::error_code error;
   const json::value value = json::parse({text.data(), text.size()}, error);
   if (error || !value.is_object()) {
@@ -112,7 +112,7 @@ Status read_object(std::string_view text, size_t line, TestSpec& test) {
   for (const auto& [name, each] : value.get_object()) {
     RETURN_IF_ERROR(read_field(name, each, line, test));
   }
-  if (test.command.words.empty()) {
+  if (test.command.argv.empty()) {
     return line_error(line, "command is missing");
   }
   return Status::success();
@@ -147,29 +147,29 @@ Result<DiscoveredTests> discover_gtest_tests(const TestProgramOptions& options) 
     std::error_code error;
     LaunchSpec program;
     program.time_limit = options.time_limit;
-    program.words = {std::filesystem::absolute(path, error).string()};
-    program.words.insert(program.words.end(), options.arguments.begin(), options.arguments.end());
+    program.argv = {std::filesystem::absolute(path, error).string()};
+    program.argv.insert(program.argv.end(), options.arguments.begin(), options.arguments.end());
     // Unset GoogleTest's sharding variables. The runner chooses the tests of each process, and
     // GoogleTest would skip some of them if it sharded that selection again.
     program.environment_modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};
-    const std::string list = options.folder + "/list.json";
+    const std::string listing_path = options.folder + "/list.json";
     LaunchSpec list_command = program;
-    list_command.words.insert(list_command.words.end(),
-                              {"--gtest_list_tests", "--gtest_output=json:" + list});
+    list_command.argv.insert(list_command.argv.end(),
+                             {"--gtest_list_tests", "--gtest_output=json:" + listing_path});
     const Result<CapturedOutput> captured = run_and_capture(list_command);
     RETURN_IF_ERROR(captured);
-    const Result<std::string> text = read_text_file(list);
+    const Result<std::string> text = read_text_file(listing_path);
     const Result<std::vector<ListedCase>> cases =
         text.ok() ? read_gtest_list(*text) : Result<std::vector<ListedCase>>(text.status());
-    std::filesystem::remove(list, error);
+    std::filesystem::remove(listing_path, error);
     if (!cases.ok()) {
       return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
                                                 describe(captured->process_exit) + ")");
     }
     // Drop the user's --gtest_filter, which has already been applied to the listing. Each process
     // later gets a filter that names exactly its tests.
-    std::erase_if(program.words,
-                  [](const std::string& word) { return word.starts_with("--gtest_filter"); });
+    std::erase_if(program.argv,
+                  [](const std::string& arg) { return arg.starts_with("--gtest_filter"); });
     std::string prefix;
     if (options.programs.size() > 1) {
       prefix = std::filesystem::path(path).filename().string() + ": ";
@@ -203,9 +203,9 @@ Result<DiscoveredTests> parse_test_list(std::string_view text, Duration time_lim
     test.command.time_limit = time_limit;
     test.command.rules.skip_code = kSkipCode;
     if (line[begin] == '{') {
-      RETURN_IF_ERROR(read_object(line, number, test));
+      RETURN_IF_ERROR(parse_json_test(line, number, test));
     } else {
-      test.command.words = shell_command(line);
+      test.command.argv = shell_command(line);
     }
     if (test.name.empty()) {
       test.name = line.substr(begin);

@@ -31,8 +31,8 @@ Outcome outcome_of(std::string_view word) {
       {"skipped", Outcome::kSkipped},
       {"xfailed", Outcome::kExpectedFailure},
       {"xpassed", Outcome::kUnexpectedPass}};
-  for (const auto& [known, outcome] : kOutcomeByName) {
-    if (known == word) {
+  for (const auto& [outcome_name, outcome] : kOutcomeByName) {
+    if (outcome_name == word) {
       return outcome;
     }
   }
@@ -55,12 +55,13 @@ AttemptReport report_from(const json::object& message) {
 // `settings`, so that our pytest plugin can restore the variable.
 void prepend(Environment& environment, const std::string& name, const std::string& value,
              char separator, json::object& settings) {
-  const auto before = environment.find(name);
-  const bool is_set = before != environment.end();
+  const auto old_entry = environment.find(name);
+  const bool is_set = old_entry != environment.end();
   json::value& restore = settings["restore"];
   (restore.is_null() ? restore.emplace_object() : restore.as_object())[name] =
-      is_set ? json::value(json::string(before->second)) : json::value();
-  environment[name] = value + (is_set && !before->second.empty() ? separator + before->second : "");
+      is_set ? json::value(json::string(old_entry->second)) : json::value();
+  environment[name] =
+      value + (is_set && !old_entry->second.empty() ? separator + old_entry->second : "");
 }
 
 // Returns the JSON settings for our pytest plugin, which reads them from the environment variable
@@ -254,18 +255,18 @@ bool PytestMonitor::read_messages(Instant now) {
 void PytestMonitor::handle_message(const json::object& message, Instant now) {
   const std::string type = text_of(message, "type");
   const uint32_t process = files_.empty() ? 0 : files_.front().id;
-  Duration limit;
+  Duration time_limit;
   if (!files_.empty()) {
-    limit = files_.front().command.time_limit;
+    time_limit = files_.front().command.time_limit;
   }
   if (type == "files") {
-    emit({ProcessEvent::Type::kFiles, 0, now, {}, strings_of(array_of(message, "files"))});
+    emit({ProcessEvent::Type::kFilesFound, 0, now, {}, strings_of(array_of(message, "files"))});
     for (const json::value& each : array_of(message, "lost")) {
       const json::object& report = each.as_object();
       emit({ProcessEvent::Type::kResult, 0, now, text_of(report, "name"), {}, report_from(report)});
     }
   } else if (type == "log") {
-    ProcessEvent log = {ProcessEvent::Type::kLog, 0, now, text_of(message, "log")};
+    ProcessEvent log = {ProcessEvent::Type::kSessionLog, 0, now, text_of(message, "log")};
     log.report.group = run_id_;
     emit(std::move(log));
   } else if (type == "ready") {
@@ -273,22 +274,25 @@ void PytestMonitor::handle_message(const json::object& message, Instant now) {
     is_waiting_ = true;
     awaits_next_file_ = is_file_running_;
     if (is_file_running_) {
-      emit({ProcessEvent::Type::kReady, process, now});
+      emit({ProcessEvent::Type::kReadyForFile, process, now});
     }
     send_next();
   } else if (type == "begun") {
     is_file_running_ = true;
-    deadline_ = deadline_after(now, limit);
-    emit({ProcessEvent::Type::kBegun, process, now});
+    deadline_ = deadline_after(now, time_limit);
+    emit({ProcessEvent::Type::kProcessStarted, process, now});
   } else if (type == "found") {
-    ProcessEvent found = {
-        ProcessEvent::Type::kFound, process, now, {}, strings_of(array_of(message, "names"))};
+    ProcessEvent found = {ProcessEvent::Type::kTestsCollected,
+                          process,
+                          now,
+                          {},
+                          strings_of(array_of(message, "names"))};
     found.groups = strings_of(array_of(message, "groups"));
     emit(std::move(found));
   } else if (type == "started") {
     output_.clear();
-    deadline_ = deadline_after(now, limit);
-    emit({ProcessEvent::Type::kStarted, process, now, text_of(message, "name")});
+    deadline_ = deadline_after(now, time_limit);
+    emit({ProcessEvent::Type::kTestStarted, process, now, text_of(message, "name")});
   } else if (type == "result") {
     deadline_ = Instant::never();
     emit({ProcessEvent::Type::kResult,
@@ -301,20 +305,20 @@ void PytestMonitor::handle_message(const json::object& message, Instant now) {
     deadline_ = Instant::never();
     is_file_running_ = false;
     files_.pop_front();
-    emit({ProcessEvent::Type::kComplete, process, now});
+    emit({ProcessEvent::Type::kFileComplete, process, now});
   }
 }
 
 void PytestMonitor::handle_timeout(Instant now) {
   timed_out_ = true;
-  child_.signal(was_aborted_ ? SIGKILL : SIGABRT);
-  deadline_ = was_aborted_ ? Instant::never() : now + kStackDumpTimeout;
-  was_aborted_ = true;
+  child_.signal(sent_sigabrt_ ? SIGKILL : SIGABRT);
+  deadline_ = sent_sigabrt_ ? Instant::never() : now + kStackDumpTimeout;
+  sent_sigabrt_ = true;
 }
 
-void PytestMonitor::end(ProcessExit process_exit, Instant now) {
+void PytestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   process_exit.timed_out = timed_out_;
-  ProcessEvent exit_event = {ProcessEvent::Type::kEnded, 0, now, {}, {}, {}, process_exit};
+  ProcessEvent exit_event = {ProcessEvent::Type::kProcessExited, 0, now, {}, {}, {}, process_exit};
   exit_event.report.output = output_.text();
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
@@ -323,15 +327,15 @@ void PytestMonitor::end(ProcessExit process_exit, Instant now) {
   } else if (timed_out_ && !files_.empty()) {
     exit_event.report.message = time_limit_message(files_.front().command.time_limit);
   }
-  // A file that the pytest process never started is reported as kReturned, so that it runs again
-  // instead of failing. The exception is a process that died during startup: a new process would
-  // die in the same way, so the first file fails.
+  // A file that the pytest process never started is reported as kFileNotStarted, so that it runs
+  // again instead of failing. The exception is a process that died during startup: a new process
+  // would die in the same way, so the first file fails.
   const bool is_blamed = is_file_running_ || !was_ready_;
   exit_event.is_machine_error = !was_ready_;
   for (size_t at = 0; at < files_.size(); ++at) {
     exit_event.process_id = files_[at].id;
-    exit_event.type =
-        at == 0 && is_blamed ? ProcessEvent::Type::kEnded : ProcessEvent::Type::kReturned;
+    exit_event.type = at == 0 && is_blamed ? ProcessEvent::Type::kProcessExited
+                                           : ProcessEvent::Type::kFileNotStarted;
     emit(exit_event);
   }
   if (files_.empty()) {

@@ -72,7 +72,7 @@ class PytestMonitor : public ProcessMonitor {
 
   [[nodiscard]] int message_fd() const override { return from_worker_.get(); }
   void handle_timeout(Instant now) override;
-  void end(ProcessExit process_exit, Instant now) override;
+  void handle_exit(ProcessExit process_exit, Instant now) override;
 
  private:
   PytestMonitor(Child child, OnEvent on_event, system::Descriptor to_worker,
@@ -91,8 +91,8 @@ class PytestMonitor : public ProcessMonitor {
   std::string run_id_;
   std::string line_;  // an incomplete message
   std::deque<TestProcessSpec>
-      files_;         // queued by enqueue_file(); the first is running if is_file_running_
-  std::string name_;  // name of the running test
+      files_;              // queued by enqueue_file(); the first is running if is_file_running_
+  std::string test_name_;  // name of the running test
   // The output that has bypassed pytest's capturing since the last test started.
   TruncatedOutput output_;
   bool is_file_running_ = false;
@@ -101,7 +101,7 @@ class PytestMonitor : public ProcessMonitor {
   // Consecutive test files can share fixtures, so the process asks for its next file before it
   // tears down those of the current file. True while the process waits at that point.
   bool awaits_next_file_ = false;
-  bool was_aborted_ = false;
+  bool sent_sigabrt_ = false;
 };
 
 // The sources of quorate_pytest.py and quorate_controller.py, embedded by the build.

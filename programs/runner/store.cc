@@ -28,7 +28,7 @@ namespace {
 constexpr size_t kRunsKept = 20;
 constexpr uint32_t kHistoryFormat = 1;
 // The moving average of a test's duration is (3 * old average + new duration) / 4.
-constexpr int64_t kOldWeight = 3;
+constexpr int64_t kOldAverageWeight = 3;
 
 // Returns a directory name for the project that is readable, and unique for each path.
 std::string project_folder_name(const std::string& project) {
@@ -45,7 +45,7 @@ std::string project_folder_name(const std::string& project) {
   return fs::path(project).filename().string() + "-" + digits;
 }
 
-std::string file_of_run(const std::string& id) {
+std::string run_file_stem(const std::string& id) {
   return "run-" + std::string(id.size() < 6 ? 6 - id.size() : 0, '0') + id;
 }
 
@@ -68,7 +68,8 @@ void update_history(const TestResultRecord& record, TestHistory& history) {
     if (history.mean_duration == Duration()) {
       history.mean_duration = elapsed;
     } else {
-      history.mean_duration = (history.mean_duration * kOldWeight + elapsed) / (kOldWeight + 1);
+      history.mean_duration =
+          (history.mean_duration * kOldAverageWeight + elapsed) / (kOldAverageWeight + 1);
     }
   }
   history.group = record.report().group;
@@ -188,35 +189,35 @@ std::vector<uint32_t> HistoryStore::run_numbers() const {
 }
 
 std::string HistoryStore::next_run_id() const {
-  const std::vector<uint32_t> all = run_numbers();
-  return std::to_string(all.empty() ? 1 : all.back() + 1);
+  const std::vector<uint32_t> numbers = run_numbers();
+  return std::to_string(numbers.empty() ? 1 : numbers.back() + 1);
 }
 
 std::string HistoryStore::path_of_results(const std::string& id) const {
-  return (fs::path(folder_) / (file_of_run(id) + ".jsonl")).string();
+  return (fs::path(folder_) / (run_file_stem(id) + ".jsonl")).string();
 }
 
 Status HistoryStore::add_run(const PastRun& run, const std::string& lines) {
-  json::array words;
-  for (const std::string& word : run.words) {
-    words.emplace_back(word);
+  json::array args;
+  for (const std::string& word : run.args) {
+    args.emplace_back(word);
   }
   const json::object metadata = {{"format", kHistoryFormat},
-                                 {"words", std::move(words)},
+                                 {"words", std::move(args)},
                                  {"date", run.date},
                                  {"summary", run.summary},
                                  {"cluster_run", run.cluster_run},
                                  {"pool", run.pool},
-                                 {"key", run.key},
+                                 {"key", run.output_secret_key},
                                  {"nodes", run.nodes}};
   // Write the results (.jsonl) before the summary (.json). runs() finds a run by its .json file, so
   // a reader never sees a run whose results are still missing.
-  RETURN_IF_ERROR(write(file_of_run(run.id) + ".jsonl", lines));
-  RETURN_IF_ERROR(write(file_of_run(run.id) + ".json", json::serialize(metadata) + "\n"));
-  std::vector<uint32_t> all = run_numbers();
+  RETURN_IF_ERROR(write(run_file_stem(run.id) + ".jsonl", lines));
+  RETURN_IF_ERROR(write(run_file_stem(run.id) + ".json", json::serialize(metadata) + "\n"));
+  std::vector<uint32_t> numbers = run_numbers();
   std::error_code error;
-  for (size_t at = 0; at + kRunsKept < all.size(); ++at) {
-    const std::string name = file_of_run(std::to_string(all[at]));
+  for (size_t at = 0; at + kRunsKept < numbers.size(); ++at) {
+    const std::string name = run_file_stem(std::to_string(numbers[at]));
     fs::remove(fs::path(folder_) / (name + ".json"), error);
     fs::remove(fs::path(folder_) / (name + ".jsonl"), error);
   }
@@ -224,17 +225,17 @@ Status HistoryStore::add_run(const PastRun& run, const std::string& lines) {
 }
 
 Result<PastRun> HistoryStore::load_run(const std::string& id) const {
-  const std::vector<uint32_t> all = run_numbers();
-  if (all.empty()) {
+  const std::vector<uint32_t> numbers = run_numbers();
+  if (numbers.empty()) {
     return Status(Code::kNotFound, "no tests have been run in this folder");
   }
   PastRun run;
-  run.id = id.empty() ? std::to_string(all.back()) : id;
+  run.id = id.empty() ? std::to_string(numbers.back()) : id;
   const std::vector<json::object> metadata =
-      parse_json_lines(read_file_or_empty(fs::path(folder_) / (file_of_run(run.id) + ".json")));
+      parse_json_lines(read_file_or_empty(fs::path(folder_) / (run_file_stem(run.id) + ".json")));
   if (metadata.empty()) {
-    return Status(Code::kNotFound,
-                  "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
+    return Status(Code::kNotFound, "there is no run " + run.id + "; the last one is " +
+                                       std::to_string(numbers.back()));
   }
   if (number_of(metadata[0], "format") > kHistoryFormat) {
     return Status(Code::kPreconditionFailed,
@@ -244,9 +245,9 @@ Result<PastRun> HistoryStore::load_run(const std::string& id) const {
   run.summary = text_of(metadata[0], "summary");
   run.cluster_run = text_of(metadata[0], "cluster_run");
   run.pool = text_of(metadata[0], "pool");
-  run.key = text_of(metadata[0], "key");
+  run.output_secret_key = text_of(metadata[0], "key");
   run.nodes = text_of(metadata[0], "nodes");
-  run.words = strings_of(array_of(metadata[0], "words"));
+  run.args = strings_of(array_of(metadata[0], "words"));
   for (const json::object& line : parse_json_lines(read_file_or_empty(path_of_results(run.id)))) {
     run.results.push_back({text_of(line, "test"), text_of(line, "outcome"), bool_of(line, "flaky"),
                            from_seconds(number_of(line, "seconds")), text_of(line, "place"),

@@ -49,15 +49,15 @@ struct PastResult {
 };
 
 struct PastRun {
-  std::string id;                  // the number of the run, such as "12"
-  std::vector<std::string> words;  // the arguments after "quorate test"
+  std::string id;                 // the number of the run, such as "12"
+  std::vector<std::string> args;  // the arguments after "quorate test"
   std::string date;
   std::string summary;  // "1 failed, 12 passed"
   std::vector<PastResult> results;
   std::string cluster_run = {};  // its name in the cluster; empty for a local run
   std::string pool = {};
-  std::string key = {};    // secret key for fetching test output from workers
-  std::string nodes = {};  // cluster addresses: "HOST:PORT,..."
+  std::string output_secret_key = {};  // secret key for fetching test output from workers
+  std::string nodes = {};              // cluster addresses: "HOST:PORT,..."
 };
 
 class HistoryStore {

@@ -52,7 +52,7 @@ TEST(store, persists_test_durations_and_past_runs) {
   const Result<PastRun> run = store.load_run("");
   ASSERT_TRUE(run.ok());
   EXPECT_EQ(run->id, "25");
-  EXPECT_EQ(run->words, (std::vector<std::string>{"list", "x y"}));
+  EXPECT_EQ(run->args, (std::vector<std::string>{"list", "x y"}));
   ASSERT_EQ(run->results.size(), 2U);
   EXPECT_TRUE(run->results[0].has_failed());
   EXPECT_FALSE(run->results[1].has_run());

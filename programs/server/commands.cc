@@ -90,7 +90,7 @@ Status check_audit_file(const std::string& path, AuditLogVerifier& verifier) {
 Status check_audit_denials(const std::string& directory) {
   AuditLogVerifier verifier({});
   RETURN_IF_ERROR(add_audit_files(audit_files(directory, kAuditDenials), verifier));
-  if (verifier.last() == 0) {
+  if (verifier.last_line_number() == 0) {
     return Status::success();
   }
   const Status status = verifier.finish();
@@ -102,23 +102,23 @@ Status check_audit_denials(const std::string& directory) {
 
 }  // namespace
 
-int audit_main(const Words& words) {
+int audit_main(const Args& args) {
   const bool wants_help =
-      !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
-  if (words.empty() || wants_help) {
+      !args.empty() && (args[0] == "help" || args[0] == "--help" || args[0] == "-h");
+  if (args.empty() || wants_help) {
     (wants_help ? std::cout : std::cerr) << kAuditHelp;
     return wants_help ? 0 : 2;
   }
-  if (words[0] != "verify") {
-    return report_usage_error("audit", "no such command: audit " + words[0]);
+  if (args[0] != "verify") {
+    return report_usage_error("audit", "no such command: audit " + args[0]);
   }
   const Result<cli::Arguments> arguments =
-      cli::parse_arguments({words.begin() + 1, words.end()}, kAuditFlags, {});
+      cli::parse_arguments({args.begin() + 1, args.end()}, kAuditFlags, {});
   if (!arguments.ok()) {
     return report_usage_error("audit", arguments.status().message());
   }
-  const AuditLogVerifier::KnownHashes known = {arguments->value("--after").value_or(""),
-                                               arguments->value("--with").value_or("")};
+  const AuditLogVerifier::KnownHashes known_hashes = {arguments->value("--after").value_or(""),
+                                                      arguments->value("--with").value_or("")};
   for (const auto& [flag, chain_hash] : arguments->flags) {
     if (!is_chain_hash(chain_hash)) {
       return report_usage_error("audit", flag + " must be a chain value of 64 hexadecimal digits");
@@ -127,7 +127,7 @@ int audit_main(const Words& words) {
   if (arguments->words.empty()) {
     return report_usage_error("audit", "audit verify needs a directory or files");
   }
-  AuditLogVerifier verifier(known);
+  AuditLogVerifier verifier(known_hashes);
   for (const std::string& path : arguments->words) {
     if (const Status status = check_audit_file(path, verifier); !status.ok()) {
       return report_failure(status);
@@ -141,8 +141,8 @@ int audit_main(const Words& words) {
       return report_failure(status);
     }
   }
-  std::cout << "whole: lines " << verifier.first() << " to " << verifier.last() << ", chain "
-            << verifier.chain_hash() << "\n";
+  std::cout << "whole: lines " << verifier.first_line_number() << " to "
+            << verifier.last_line_number() << ", chain " << verifier.chain_hash() << "\n";
   return 0;
 }
 
@@ -219,47 +219,48 @@ int create_certificate(const std::string& directory, const CertificateSpec& requ
 
 }  // namespace
 
-int certs_main(const Words& words) {
-  const bool wants_help =
-      std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
-        return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
-      });
-  if (words.empty() || wants_help) {
-    (words.empty() ? std::cerr : std::cout) << kCertsHelp;
-    return words.empty() ? 2 : 0;
+int certs_main(const Args& args) {
+  const bool wants_help = std::any_of(args.begin(), args.end(), [&args](const std::string& arg) {
+    return arg == "--help" || arg == "-h" || (arg == "help" && &arg == &args.front());
+  });
+  if (args.empty() || wants_help) {
+    (args.empty() ? std::cerr : std::cout) << kCertsHelp;
+    return args.empty() ? 2 : 0;
   }
   const Result<cli::Arguments> arguments =
-      cli::parse_arguments({words.begin() + 1, words.end()}, kCertsFlags, {});
+      cli::parse_arguments({args.begin() + 1, args.end()}, kCertsFlags, {});
   if (!arguments.ok()) {
     return report_usage_error("certs", arguments.status().message());
   }
   const std::string directory = arguments->value("--dir").value_or("certs");
-  if (words[0] == "show") {
+  if (args[0] == "show") {
     if (arguments->words.empty()) {
       return show_certificates(directory);
     }
     return report_usage_error("certs", "certs show takes no arguments");
   }
-  const bool nodes = words[0] == "node";
-  if (!nodes && words[0] != "client") {
-    return report_usage_error("certs", "no such command: certs " + words[0]);
+  const bool is_node_cert = args[0] == "node";
+  if (!is_node_cert && args[0] != "client") {
+    return report_usage_error("certs", "no such command: certs " + args[0]);
   }
   if (arguments->words.empty()) {
     return report_usage_error(
-        "certs", nodes ? "certs node needs a node number" : "certs client needs a name");
+        "certs", is_node_cert ? "certs node needs a node number" : "certs client needs a name");
   }
-  for (const std::string& word : arguments->words) {
-    if (nodes ? !is_number(word) : !is_safe_name(word)) {
-      return report_usage_error("certs", "'" + word + "' is not a " +
-                                             (nodes ? "valid node number" : "valid client name"));
+  for (const std::string& arg : arguments->words) {
+    if (is_node_cert ? !is_number(arg) : !is_safe_name(arg)) {
+      return report_usage_error(
+          "certs",
+          "'" + arg + "' is not a " + (is_node_cert ? "valid node number" : "valid client name"));
     }
   }
   const std::vector<std::string> hosts =
-      cli::split_nodes(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
-  for (const std::string& word : arguments->words) {
-    const std::string stem = (nodes ? "node-" : "client-") + word;
-    const CertificateSpec request = {stem, nodes ? stem : word,
-                                     nodes ? hosts : std::vector<std::string>(), nodes};
+      cli::split_comma_list(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
+  for (const std::string& arg : arguments->words) {
+    const std::string stem = (is_node_cert ? "node-" : "client-") + arg;
+    const CertificateSpec request = {stem, is_node_cert ? stem : arg,
+                                     is_node_cert ? hosts : std::vector<std::string>(),
+                                     is_node_cert};
     if (const int code = create_certificate(directory, request); code != 0) {
       return code;
     }

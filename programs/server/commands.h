@@ -11,7 +11,7 @@
 
 namespace quorate::server {
 
-using Words = std::vector<std::string>;
+using Args = std::vector<std::string>;
 
 // The exit codes of a server. The service units in deploy/ depend on them.
 inline constexpr int kExitStopped = 0;  // stopped on request, or removed from its cluster
@@ -21,12 +21,12 @@ inline constexpr int kExitUsage = 2;    // invalid settings
 // help; an operator must act.
 inline constexpr int kExitRefused = 3;
 
-[[nodiscard]] int server_main(const Words& words);
-[[nodiscard]] int dev_main(const Words& words);
-[[nodiscard]] int config_main(const Words& words);
-[[nodiscard]] int init_main(const Words& words);
-[[nodiscard]] int certs_main(const Words& words);
-[[nodiscard]] int audit_main(const Words& words);
+[[nodiscard]] int server_main(const Args& args);
+[[nodiscard]] int dev_main(const Args& args);
+[[nodiscard]] int config_main(const Args& args);
+[[nodiscard]] int init_main(const Args& args);
+[[nodiscard]] int certs_main(const Args& args);
+[[nodiscard]] int audit_main(const Args& args);
 
 // Both print the error to standard error, and return the exit code.
 int report_failure(const Status& status);
@@ -34,6 +34,6 @@ int report_usage_error(const std::string& command, const std::string& text);
 
 // Collects the sources of the configuration: the file named by --config, the environment, and the
 // remaining arguments.
-[[nodiscard]] Result<ConfigSources> read_config_sources(Words words);
+[[nodiscard]] Result<ConfigSources> read_config_sources(Args args);
 
 }  // namespace quorate::server

@@ -230,24 +230,23 @@ void print_next_steps(const ClusterInitSpec& cluster) {
 
 }  // namespace
 
-int init_main(const Words& words) {
-  const bool wants_help =
-      std::any_of(words.begin(), words.end(), [&words](const std::string& word) {
-        return word == "--help" || word == "-h" || (word == "help" && &word == &words.front());
-      });
-  if (words.empty() || wants_help) {
+int init_main(const Args& args) {
+  const bool wants_help = std::any_of(args.begin(), args.end(), [&args](const std::string& arg) {
+    return arg == "--help" || arg == "-h" || (arg == "help" && &arg == &args.front());
+  });
+  if (args.empty() || wants_help) {
     (wants_help ? std::cout : std::cerr) << kInitHelp;
     return wants_help ? 0 : kExitUsage;
   }
-  const Result<cli::Arguments> arguments = cli::parse_arguments(words, kInitFlags, {});
+  const Result<cli::Arguments> arguments = cli::parse_arguments(args, kInitFlags, {});
   if (!arguments.ok()) {
     return report_usage_error("init", arguments.status().message());
   }
   ClusterInitSpec cluster;
   cluster.directory = arguments->value("--dir").value_or("quorate-cluster");
-  cluster.shared_hosts = cli::split_nodes(arguments->value("--hosts").value_or(""));
-  for (const std::string& word : arguments->words) {
-    cluster.machines.push_back(cli::split_nodes(word));
+  cluster.shared_hosts = cli::split_comma_list(arguments->value("--hosts").value_or(""));
+  for (const std::string& arg : arguments->words) {
+    cluster.machines.push_back(cli::split_comma_list(arg));
   }
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
     return report_usage_error("init", status.message());

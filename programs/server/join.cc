@@ -21,7 +21,7 @@ namespace {
 namespace json = boost::json;
 
 constexpr int kJoinAttemptsMax = 240;
-constexpr std::chrono::milliseconds kJoinPause(250);
+constexpr std::chrono::milliseconds kJoinRetryDelay(250);
 
 client::Options client_options(const Config& config) {
   client::Options options;
@@ -73,21 +73,21 @@ const json::value* find_own_entry(const json::object& status, const Config& conf
 // id of the first; this function chooses the id of an additional process. The process keeps the
 // latest id that the cluster status lists for it. If that id was removed from the cluster, it
 // cannot be reused, so kRejoinNodeIdStep is added.
-uint32_t usable_process_id(const json::object& status, const Config& config) {
-  uint32_t usable = config.node;
+uint32_t choose_process_node_id(const json::object& status, const Config& config) {
+  uint32_t node_id = config.node;
   const json::value* const nodes = status.if_contains("nodes");
   if (nodes == nullptr || !nodes->is_array()) {
-    return usable;
+    return node_id;
   }
   for (const json::value& node : nodes->get_array()) {
     const json::value* const id = node.is_object() ? node.get_object().if_contains("id") : nullptr;
     if (id != nullptr && id->is_int64() &&
         id->get_int64() % kRejoinNodeIdStep == config.node % kRejoinNodeIdStep) {
       const uint32_t step = field_equals(node, "state", "removed") ? kRejoinNodeIdStep : 0;
-      usable = std::max(usable, static_cast<uint32_t>(id->get_int64()) + step);
+      node_id = std::max(node_id, static_cast<uint32_t>(id->get_int64()) + step);
     }
   }
-  return usable;
+  return node_id;
 }
 
 Result<json::object> apply_cluster_status(const client::HttpResponse& response, Config& config) {
@@ -154,9 +154,9 @@ Status join_cluster(Config& config, const Logger& log) {
     return Status::success();
   }
   client::Options options = client_options(config);
-  options.on_retry = [&log, has_warned = false](const Status& last, Duration) mutable {
+  options.on_retry = [&log, has_warned = false](const Status& last_error, Duration) mutable {
     if (!has_warned) {
-      log.warning("join", {{"waits_for", last.message()}});
+      log.warning("join", {{"waits_for", last_error.message()}});
       has_warned = true;
     }
   };
@@ -168,34 +168,34 @@ Status join_cluster(Config& config, const Logger& log) {
     const Result<json::object> cluster = apply_cluster_status(*status, config);
     RETURN_IF_ERROR(cluster);
     if (is_additional_process(config)) {
-      renumber_process(config, usable_process_id(*cluster, config));
+      renumber_process(config, choose_process_node_id(*cluster, config));
     }
-    const json::value* const row = find_own_entry(*cluster, config);
-    if (row != nullptr && !field_equals(*row, "state", "removed")) {
+    const json::value* const own_entry = find_own_entry(*cluster, config);
+    if (own_entry != nullptr && !field_equals(*own_entry, "state", "removed")) {
       // A node that is still replaying its log may not have reached the removal of this process.
       if (is_additional_process(config) && !field_equals(*cluster, "ready", true) &&
           attempt < kJoinAttemptsMax) {
-        std::this_thread::sleep_for(kJoinPause);
+        std::this_thread::sleep_for(kJoinRetryDelay);
         continue;
       }
       return Status::success();
     }
-    const Status added = register_node(client, config);
-    if (added.ok()) {
+    const Status registration = register_node(client, config);
+    if (registration.ok()) {
       return Status::success();
     }
-    if (added.code() != Code::kAlreadyExists) {
-      return added;
+    if (registration.code() != Code::kAlreadyExists) {
+      return registration;
     }
     // This node's id or address is taken, although the cluster status did not list this node. If
     // the status came from a node that was not ready, it may have missed an earlier registration
     // of this node, so fetch it again. Otherwise report the conflict.
     if (field_equals(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
-      return added.with_message(
-          added.message() +
+      return registration.with_message(
+          registration.message() +
           "; a new node needs a number and an address that no other node of the cluster has had");
     }
-    std::this_thread::sleep_for(kJoinPause);
+    std::this_thread::sleep_for(kJoinRetryDelay);
   }
 }
 

@@ -70,17 +70,18 @@ token and the data directory, and warns of settings that are unsafe. Examples:
 std::string keys_help() {
   std::string text;
   for (const ConfigKeySpec& key : config_keys()) {
-    std::string fallback;
+    std::string default_suffix;
     if (!key.default_value.empty()) {
-      fallback = " [" + std::string(key.default_value) + "]";
+      default_suffix = " [" + std::string(key.default_value) + "]";
     }
-    text += cli::format_help_entry("  " + flag_of(key.name), std::string(key.help) + fallback, 28);
+    text += cli::format_help_entry("  " + flag_of(key.name), std::string(key.help) + default_suffix,
+                                   28);
   }
   return text;
 }
 
-bool asks_for_help(const Words& words) {
-  return !words.empty() && (words[0] == "--help" || words[0] == "-h" || words[0] == "help");
+bool asks_for_help(const Args& args) {
+  return !args.empty() && (args[0] == "--help" || args[0] == "-h" || args[0] == "help");
 }
 
 int report_config_error(const std::string& text) {
@@ -141,7 +142,7 @@ Logger::Sink make_log_sink(const Config& config) {
   };
 }
 
-int run(Config config, const std::vector<std::string>& warnings) {
+int run_node(Config config, const std::vector<std::string>& warnings) {
   os::start_background_purging();
   const os::Clock clock;
   const Logger log(clock, config.log_level, make_log_sink(config));
@@ -201,14 +202,15 @@ int run_processes(const Config& machine_config, const std::vector<std::string>& 
     log.error("failed", {{"why", "pid_file: " + written.message()}});
     return kExitFailed;
   }
-  return supervise(machine_config, log, [](Config config) { return run(std::move(config), {}); });
+  return supervise(machine_config, log,
+                   [](Config config) { return run_node(std::move(config), {}); });
 }
 
 StartupFiles startup_files_of(const Config& config) {
   StartupFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key};
   files.node = NodeId(config.node);
   if (config.access_control) {
-    files.root_token = config.access_root_token_file;
+    files.root_token_file = config.access_root_token_file;
   }
   return files;
 }
@@ -217,7 +219,8 @@ StartupFiles startup_files_of(const Config& config) {
 // variables that have no effect.
 std::vector<std::string> collect_warnings(const Config& config, const ConfigSources& sources) {
   std::vector<std::string> warnings = config_warnings(config);
-  const std::vector<std::string> variable_warnings = environment_warnings(sources.variables);
+  const std::vector<std::string> variable_warnings =
+      environment_warnings(sources.env_variable_names);
   warnings.insert(warnings.end(), variable_warnings.begin(), variable_warnings.end());
   constexpr int64_t kCertExpiryWarningDays = 30;
   const Result<int64_t> days = days_left(config.tls_certificate);
@@ -227,7 +230,7 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
                                   : " expires in " + std::to_string(*days) + " days: create") +
                        " a new one with 'quorate certs', and copy it to the node");
   }
-  if (const Status status = check_acceptance(startup_files_of(config));
+  if (const Status status = check_peers_accept_certificate(startup_files_of(config));
       !status.ok() && days.ok() && *days >= 0) {
     warnings.push_back(status.message());
   }
@@ -254,7 +257,7 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
 
 }  // namespace
 
-Result<ConfigSources> read_config_sources(Words words) {
+Result<ConfigSources> read_config_sources(Args args) {
   ConfigSources sources;
   sources.environment = [](const std::string& name) -> std::optional<std::string> {
     const char* value = std::getenv(name.c_str());
@@ -265,20 +268,20 @@ Result<ConfigSources> read_config_sources(Words words) {
   };
   for (char** variable = environ; *variable != nullptr; ++variable) {
     const std::string_view entry(*variable);
-    sources.variables.emplace_back(entry.substr(0, entry.find('=')));
+    sources.env_variable_names.emplace_back(entry.substr(0, entry.find('=')));
   }
-  for (size_t i = 0; i < words.size();) {
-    if (words[i].starts_with("--config=")) {
-      sources.file_name = words[i].substr(9);
-      words.erase(words.begin() + static_cast<long>(i));
-    } else if (words[i] == "--config" && i + 1 < words.size()) {
-      sources.file_name = words[i + 1];
-      words.erase(words.begin() + static_cast<long>(i), words.begin() + static_cast<long>(i) + 2);
+  for (size_t i = 0; i < args.size();) {
+    if (args[i].starts_with("--config=")) {
+      sources.file_name = args[i].substr(9);
+      args.erase(args.begin() + static_cast<long>(i));
+    } else if (args[i] == "--config" && i + 1 < args.size()) {
+      sources.file_name = args[i + 1];
+      args.erase(args.begin() + static_cast<long>(i), args.begin() + static_cast<long>(i) + 2);
     } else {
       ++i;
     }
   }
-  sources.arguments = std::move(words);
+  sources.arguments = std::move(args);
   std::array<char, 256> host_name{};
   if (::gethostname(host_name.data(), host_name.size() - 1) == 0) {
     sources.host_name = host_name.data();
@@ -291,12 +294,12 @@ Result<ConfigSources> read_config_sources(Words words) {
   return sources;
 }
 
-int server_main(const Words& words) {
-  if (asks_for_help(words)) {
+int server_main(const Args& args) {
+  if (asks_for_help(args)) {
     std::cout << kServerHelp << keys_help();
     return 0;
   }
-  const Result<ConfigSources> sources = read_config_sources(words);
+  const Result<ConfigSources> sources = read_config_sources(args);
   if (!sources.ok()) {
     return report_config_error(sources.status().message());
   }
@@ -318,23 +321,23 @@ int server_main(const Words& words) {
   if (config->processes > 1) {
     return run_processes(*config, warnings);
   }
-  return run(*config, warnings);
+  return run_node(*config, warnings);
 }
 
-int config_main(const Words& words) {
-  if (words.empty() || asks_for_help(words)) {
-    (words.empty() ? std::cerr : std::cout) << kConfigHelp;
-    return words.empty() ? 2 : 0;
+int config_main(const Args& args) {
+  if (args.empty() || asks_for_help(args)) {
+    (args.empty() ? std::cerr : std::cout) << kConfigHelp;
+    return args.empty() ? 2 : 0;
   }
-  if (words[0] == "keys") {
+  if (args[0] == "keys") {
     std::cout << config_table();
     return 0;
   }
-  if (words[0] != "check" && words[0] != "show") {
-    return report_config_error("no such command: config " + words[0] + "\n" +
+  if (args[0] != "check" && args[0] != "show") {
+    return report_config_error("no such command: config " + args[0] + "\n" +
                                std::string(kConfigHelp));
   }
-  Words rest(words.begin() + 1, words.end());
+  Args rest(args.begin() + 1, args.end());
   if (!rest.empty() && !rest[0].starts_with("--")) {
     rest.insert(rest.begin(), "--config");
   }
@@ -346,7 +349,7 @@ int config_main(const Words& words) {
   if (!config.ok()) {
     return report_config_error(config.status().message());
   }
-  if (words[0] == "check") {
+  if (args[0] == "check") {
     if (const Status status = check_files(startup_files_of(*config)); !status.ok()) {
       return report_config_error(status.message());
     }
@@ -357,7 +360,7 @@ int config_main(const Words& words) {
       std::cerr << "quorate: warning: " << warning << "\n";
     }
   }
-  std::cout << (words[0] == "show" ? show_config(*sources) : "ok\n");
+  std::cout << (args[0] == "show" ? show_config(*sources) : "ok\n");
   return 0;
 }
 

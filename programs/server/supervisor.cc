@@ -69,7 +69,7 @@ class MachineSupervisor {
     // signal would make it exit without transferring its leaderships. SIGHUP would kill it until
     // the node has installed its handler.
     return system::Subprocess::fork([this, process] { return serve_(config_of(process)); },
-                                    {.has_own_group = true, .ignored_signals = {SIGHUP}});
+                                    {.has_own_process_group = true, .ignored_signals = {SIGHUP}});
   }
 
   void log_removed(size_t process) const {
@@ -94,9 +94,9 @@ class MachineSupervisor {
       return;
     }
     const uint32_t node = config_of(process).node;
-    const bool never_ran =
+    const bool failed_at_startup =
         process == 0 && !was_killed && clock_.now() - started_at_ < kStartupPeriod;
-    if (code != kExitFailed || never_ran) {
+    if (code != kExitFailed || failed_at_startup) {
       log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
       exit_code_ = code;
       return children_.stop(SIGTERM);

@@ -29,7 +29,7 @@ class clocks : public ::testing::Test {
   void put(NodeId at, const std::string& key, Duration ttl) {
     bool done = false;
     all.frontend<KvFrontend>(at)->api().write(
-        kv::Put{.key = key, .value = "v", .lifetime = kv::Expiration::with_ttl(ttl)}, {},
+        kv::Put{.key = key, .value = "v", .expiration = kv::Expiration::with_ttl(ttl)}, {},
         [&done](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
           EXPECT_TRUE(written.ok()) << written.status().to_string();
           done = true;
@@ -124,7 +124,7 @@ class StaleDiskCopyTest : public ::testing::Test {
       EXPECT_EQ(all.node(id)->group(kOnly)->machine().digest(),
                 all.node(NodeId(1))->group(kOnly)->machine().digest())
           << id.value();
-      EXPECT_TRUE(all.node(id)->replicas().replaced().empty());
+      EXPECT_TRUE(all.node(id)->replicas().recently_replaced().empty());
     }
   }
 
@@ -159,7 +159,7 @@ TEST_P(StaleCopyLossTest, a_node_with_writes_that_the_majority_lost_detects_it_a
   start(2);
   run(Duration::seconds(4));
   EXPECT_GT(diverged(2), 0u);
-  EXPECT_FALSE(all.node(NodeId(2))->replicas().replaced().empty());
+  EXPECT_FALSE(all.node(NodeId(2))->replicas().recently_replaced().empty());
   expect_equal_states();
   EXPECT_EQ(diverged(1) + diverged(3), 0u);
 }

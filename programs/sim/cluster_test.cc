@@ -54,8 +54,8 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
   const Status failure = all.node(late)->failure();
   ASSERT_FALSE(failure.ok());
   EXPECT_NE(failure.message().find("being installed"), std::string::npos) << failure.to_string();
-  const state::LocalReadView read =
-      all.node(late)->read_here(GroupId(1), kRegisters, {state::Consistency::kEventual, {}});
+  const state::LocalReadView read = all.node(late)->read_local(GroupId(1), kRegisterServiceId,
+                                                               {state::Consistency::kEventual, {}});
   EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
 
   all.disk(late).set_parameters(plan.disk);
@@ -104,7 +104,7 @@ TEST(nemesis, no_disk_loss_is_injected_after_fault_injection_has_stopped) {
     ASSERT_EQ(all.find_placement_problem(), "");
     nemesis.start();
     world.run_until(world.now() + Duration::millis(250));
-    ASSERT_GT(nemesis.injected(), 0u);
+    ASSERT_GT(nemesis.injected_faults(), 0u);
     nemesis.stop();
     const auto lost = [&] { return world.counts().contains("directory_lost"); };
     const bool lost_before = lost();

@@ -9,7 +9,7 @@
 namespace quorate::sim {
 namespace {
 
-constexpr MutantSpec kTable[] = {
+constexpr MutantSpec kMutants[] = {
     // Bugs in durability: a message is sent before its state is on disk, or a restart forgets
     // state.
     {"ack_before_persist", "torn_writes", 20, "an append is acknowledged before it is durable"},
@@ -240,20 +240,21 @@ struct MutantResult {
 // seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
 // bug in the plan or in the code.
 MutantResult try_to_catch_mutant(const std::vector<SimulationPlan>& plans,
-                                 const SimulationPlan& plan, const MutantSpec& row, size_t jobs) {
+                                 const SimulationPlan& plan, const MutantSpec& mutant,
+                                 size_t jobs) {
   RunnerOptions options;
-  options.plan = row.plan;
-  options.mutant = row.name;
+  options.plan = mutant.plan;
+  options.mutant = mutant.name;
   options.jobs = jobs;
   options.stop_at_failure = true;
   options.quiet = true;
   MutantResult verdict;
-  while (verdict.seeds < row.seeds_max) {
-    options.first = verdict.seeds + 1;
-    options.seeds = row.seeds_max - verdict.seeds;
+  while (verdict.seeds < mutant.seeds_max) {
+    options.first_seed = verdict.seeds + 1;
+    options.seeds = mutant.seeds_max - verdict.seeds;
     const Totals totals = run_seeds(plans, options);
     if (totals.failures == 0) {
-      verdict.seeds = row.seeds_max;
+      verdict.seeds = mutant.seeds_max;
       break;
     }
     verdict.seeds = totals.first_failure_seed;
@@ -264,8 +265,9 @@ MutantResult try_to_catch_mutant(const std::vector<SimulationPlan>& plans,
       break;
     }
     std::printf("ALSO FAILS WITHOUT MUTANT %s: seed %llu plan %s: %s\n",
-                std::string(row.name).c_str(), static_cast<unsigned long long>(control_report.seed),
-                plan.name.c_str(), control_report.failure.c_str());
+                std::string(mutant.name).c_str(),
+                static_cast<unsigned long long>(control_report.seed), plan.name.c_str(),
+                control_report.failure.c_str());
   }
   return verdict;
 }
@@ -277,22 +279,22 @@ size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view on
   size_t tested = 0;
   size_t survivors = 0;
   std::printf("%-34s %-14s %6s %6s  %s\n", "mutant", "plan", "seeds", "bound", "caught as");
-  for (const MutantSpec& row : kTable) {
-    if (!only_mutant.empty() && only_mutant != row.name) {
+  for (const MutantSpec& mutant : kMutants) {
+    if (!only_mutant.empty() && only_mutant != mutant.name) {
       continue;
     }
     const auto plan = std::find_if(
         plans.begin(), plans.end(),
-        [&row](const SimulationPlan& candidate) { return candidate.name == row.plan; });
+        [&mutant](const SimulationPlan& candidate) { return candidate.name == mutant.plan; });
     ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
-    const MutantResult verdict = try_to_catch_mutant(plans, *plan, row, jobs);
+    const MutantResult verdict = try_to_catch_mutant(plans, *plan, mutant, jobs);
     ++tested;
     if (!verdict.is_caught) {
       ++survivors;
     }
-    std::printf("%-34s %-14s %6llu %6llu  %s\n", std::string(row.name).c_str(),
-                std::string(row.plan).c_str(), static_cast<unsigned long long>(verdict.seeds),
-                static_cast<unsigned long long>(row.seeds_max),
+    std::printf("%-34s %-14s %6llu %6llu  %s\n", std::string(mutant.name).c_str(),
+                std::string(mutant.plan).c_str(), static_cast<unsigned long long>(verdict.seeds),
+                static_cast<unsigned long long>(mutant.seeds_max),
                 verdict.is_caught ? verdict.failure.substr(0, 120).c_str() : "SURVIVED");
     std::fflush(stdout);
   }

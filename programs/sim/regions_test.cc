@@ -34,8 +34,9 @@ TEST(regions, delayed_packets_cause_no_election_and_do_not_block_reads) {
   const Term term = far.leader().raft().term();
   far.run(60);
   EXPECT_EQ(far.leader().raft().term(), term);
-  EXPECT_GT(far.registers.answered(), 500u);
-  EXPECT_LE(far.registers.operations() - far.registers.answered(), 2 * far.plan.clients);
+  EXPECT_GT(far.registers.completed_operations(), 500u);
+  EXPECT_LE(far.registers.operations() - far.registers.completed_operations(),
+            2 * far.plan.clients);
 }
 
 // The link is fast enough for the writes, but sending a snapshot takes longer than the writers need

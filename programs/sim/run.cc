@@ -48,7 +48,7 @@ class Simulation {
         task_workload_(cluster_),
         index_workload_(cluster_),
         kv_workload_(cluster_),
-        unlogged_(cluster_),
+        unlogged_workload_(cluster_),
         write_back_workload_(cluster_),
         redis_workload_(cluster_),
         blocking_pop_workload_(cluster_),
@@ -80,7 +80,7 @@ class Simulation {
         active.workload.stop();
       }
       nemesis_.stop();
-      cluster_.upgrade();
+      cluster_.upgrade_all_nodes();
       heal();
     }
     if (first_failure().empty()) {
@@ -98,14 +98,15 @@ class Simulation {
   }
 
   void fill_report(SimulationReport& report) const {
-    report.hash = world_.hash();
+    report.event_trace_hash = world_.hash();
     report.events = world_.events();
     report.operations = register_workload_.operations() + kv_workload_.operations();
-    report.answered = register_workload_.answered() + kv_workload_.answered();
+    report.completed_operations =
+        register_workload_.completed_operations() + kv_workload_.completed_operations();
     report.unknown_outcomes = register_workload_.unknown_outcomes();
     report.undecided_histories = register_workload_.undecided_histories();
-    report.faults = nemesis_.injected();
-    report.committed = safety_checker_.committed_entries();
+    report.faults = nemesis_.injected_faults();
+    report.committed_entries = safety_checker_.committed_entries();
     report.simulated_time = world_.now() - Instant();
     report.counts = {world_.counts().begin(), world_.counts().end()};
   }
@@ -150,9 +151,9 @@ class Simulation {
   }
 
   void heal() {
-    const Instant limit = world_.now() + plan_.heal_timeout;
+    const Instant deadline = world_.now() + plan_.heal_timeout;
     std::string difference = "?";
-    while (world_.now() < limit && first_failure().empty() && !difference.empty()) {
+    while (world_.now() < deadline && first_failure().empty() && !difference.empty()) {
       world_.run_until(world_.now() + kHealPollInterval);
       difference = safety_checker_.find_divergence();
     }
@@ -164,8 +165,8 @@ class Simulation {
 
   void run_final_reads() {
     register_workload_.start_final_reads();
-    const Instant limit = world_.now() + kWorkloadDrainTimeout;
-    while (world_.now() < limit && first_failure().empty() && !idle()) {
+    const Instant deadline = world_.now() + kWorkloadDrainTimeout;
+    while (world_.now() < deadline && first_failure().empty() && !idle()) {
       world_.run_until(world_.now() + kHealPollInterval);
     }
     for (const ActiveWorkload& active : workloads_) {
@@ -176,9 +177,9 @@ class Simulation {
     }
     // It is enough that the replicas are equal at one instant. A group's background work may keep
     // appending entries, so they need not stay equal.
-    const Instant last = world_.now() + Duration::seconds(2);
+    const Instant sync_deadline = world_.now() + Duration::seconds(2);
     std::string difference = safety_checker_.find_divergence();
-    while (world_.now() < last && first_failure().empty() && !difference.empty()) {
+    while (world_.now() < sync_deadline && first_failure().empty() && !difference.empty()) {
       world_.run_until(world_.now() + kHealPollInterval);
       difference = safety_checker_.find_divergence();
     }
@@ -220,7 +221,7 @@ class Simulation {
   TaskWorkload task_workload_;
   IndexWorkload index_workload_;
   KvWorkload kv_workload_;
-  UnloggedCacheWorkload unlogged_;
+  UnloggedCacheWorkload unlogged_workload_;
   WriteBackWorkload write_back_workload_;
   RedisWorkload redis_workload_;
   BlockingPopWorkload blocking_pop_workload_;
@@ -235,7 +236,7 @@ class Simulation {
       {task_workload_, "does not finish its task runs"},
       {index_workload_, "does not serve its index reads and watches"},
       {kv_workload_, "does not respond to its key-value clients"},
-      {unlogged_, "leaves cached values unwritten"},
+      {unlogged_workload_, "leaves cached values unwritten"},
       {write_back_workload_, "leaves cached values unsaved"},
       {redis_workload_, "does not respond to its Redis clients"},
       {blocking_pop_workload_, "does not deliver every pushed job to a blocking pop"},
@@ -270,12 +271,13 @@ SimulationReport run_simulation(const SimulationPlan& plan, uint64_t seed,
 // prefix.
 std::string encode(const SimulationReport& report) {
   std::ostringstream out;
-  out << report.plan << ' ' << report.seed << ' ' << report.hash << ' ' << report.events << ' '
-      << report.operations << ' ' << report.answered << ' ' << report.unknown_outcomes << ' '
-      << report.undecided_histories << ' ' << report.faults << ' ' << report.committed << ' '
-      << report.simulated_time.nanos() << ' ' << report.counts.size();
-  for (const auto& [path, occurrences] : report.counts) {
-    out << ' ' << path << ' ' << occurrences;
+  out << report.plan << ' ' << report.seed << ' ' << report.event_trace_hash << ' ' << report.events
+      << ' ' << report.operations << ' ' << report.completed_operations << ' '
+      << report.unknown_outcomes << ' ' << report.undecided_histories << ' ' << report.faults << ' '
+      << report.committed_entries << ' ' << report.simulated_time.nanos() << ' '
+      << report.counts.size();
+  for (const auto& [counter_name, occurrences] : report.counts) {
+    out << ' ' << counter_name << ' ' << occurrences;
   }
   out << ' ' << report.failure.size() << ' ' << report.failure;
   return out.str();
@@ -284,16 +286,17 @@ std::string encode(const SimulationReport& report) {
 bool decode(const std::string& line, SimulationReport& report) {
   std::istringstream in(line);
   int64_t nanos = 0;
-  size_t counts = 0;
-  in >> report.plan >> report.seed >> report.hash >> report.events >> report.operations >>
-      report.answered >> report.unknown_outcomes >> report.undecided_histories >> report.faults >>
-      report.committed >> nanos >> counts;
+  size_t counter_count = 0;
+  in >> report.plan >> report.seed >> report.event_trace_hash >> report.events >>
+      report.operations >> report.completed_operations >> report.unknown_outcomes >>
+      report.undecided_histories >> report.faults >> report.committed_entries >> nanos >>
+      counter_count;
   report.simulated_time = Duration::nanos(nanos);
-  for (size_t i = 0; i < counts && in; ++i) {
-    std::string path;
+  for (size_t i = 0; i < counter_count && in; ++i) {
+    std::string counter_name;
     uint64_t occurrences = 0;
-    in >> path >> occurrences;
-    report.counts[path] = occurrences;
+    in >> counter_name >> occurrences;
+    report.counts[counter_name] = occurrences;
   }
   size_t size = 0;
   in >> size;

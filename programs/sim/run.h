@@ -22,14 +22,14 @@ struct SimulationReport {
   std::string plan;
   uint64_t seed = 0;
   std::string failure;  // empty if the run has passed
-  uint64_t hash = 0;
+  uint64_t event_trace_hash = 0;
   uint64_t events = 0;
   uint64_t operations = 0;
-  uint64_t answered = 0;
+  uint64_t completed_operations = 0;
   uint64_t unknown_outcomes = 0;
   uint64_t undecided_histories = 0;
   uint64_t faults = 0;
-  uint64_t committed = 0;
+  uint64_t committed_entries = 0;
   Duration simulated_time;
   std::map<std::string, uint64_t> counts;
 };

@@ -34,7 +34,7 @@ TEST_P(EveryPlan, each_simulation_scenario_passes_the_linearizability_check) {
   const SimulationReport report = run_simulation(plan_of(GetParam()), 1);
   EXPECT_EQ(report.failure, "");
   EXPECT_EQ(report.undecided_histories, 0u);
-  EXPECT_GT(report.answered, 0u);
+  EXPECT_GT(report.completed_operations, 0u);
 }
 
 INSTANTIATE_TEST_SUITE_P(run, EveryPlan, ::testing::ValuesIn(names_of_plans()),
@@ -72,7 +72,7 @@ class DeterminismTest : public ::testing::TestWithParam<std::string> {};
 
 TEST_P(DeterminismTest, the_same_seed_gives_the_same_run) {
   const SimulationPlan plan = plan_of(GetParam());
-  EXPECT_EQ(run_simulation(plan, 2).hash, run_simulation(plan, 2).hash);
+  EXPECT_EQ(run_simulation(plan, 2).event_trace_hash, run_simulation(plan, 2).event_trace_hash);
 }
 
 INSTANTIATE_TEST_SUITE_P(run, DeterminismTest, ::testing::Values("placement", "crashes", "redis"),

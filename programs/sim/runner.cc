@@ -60,15 +60,15 @@ class SimulationProcess {
     char buffer[65536];
     const ssize_t n = ::read(fd(), buffer, sizeof buffer);
     if (n > 0) {
-      text_.append(buffer, static_cast<size_t>(n));
+      captured_output_.append(buffer, static_cast<size_t>(n));
     }
     return n > 0;
   }
   SimulationReport finish() {
     const system::ExitStatus status = child_.join();
     SimulationReport report;
-    const size_t separator = text_.find('\0');
-    if (separator != std::string::npos && decode(text_.substr(separator + 1), report)) {
+    const size_t separator = captured_output_.find('\0');
+    if (separator != std::string::npos && decode(captured_output_.substr(separator + 1), report)) {
       return report;
     }
     report = SimulationReport{};
@@ -78,7 +78,7 @@ class SimulationProcess {
     if (hit_cpu_limit) {
       report.failure = "exceeded its CPU time limit";
     } else {
-      report.failure = "died: " + text_.substr(0, separator);
+      report.failure = "died: " + captured_output_.substr(0, separator);
     }
     return report;
   }
@@ -88,7 +88,7 @@ class SimulationProcess {
   uint64_t seed_;
   system::Subprocess child_;
   system::Descriptor output_;
-  std::string text_;
+  std::string captured_output_;
 };
 
 class TotalsAccumulator {
@@ -102,8 +102,8 @@ class TotalsAccumulator {
     totals.faults += report.faults;
     totals.simulated_hours += static_cast<double>(report.simulated_time.millis()) / 3.6e6;
     ++seeds_[report.plan];
-    for (const auto& [path, occurrences] : report.counts) {
-      counts_[report.plan][path] += occurrences;
+    for (const auto& [counter_name, occurrences] : report.counts) {
+      counts_[report.plan][counter_name] += occurrences;
     }
     if (report.undecided_histories != 0 && !options.quiet) {
       std::printf(
@@ -128,15 +128,15 @@ class TotalsAccumulator {
     }
   }
   // Returns the rare events that the plan requires (SimulationPlan::must_reach) but that have never
-  // occurred. The result is empty until the plan has run SimulationPlan::reach_seeds seeds.
+  // occurred. The result is empty until the plan has run SimulationPlan::must_reach_seeds seeds.
   std::vector<std::string> unreached_counters(const SimulationPlan& plan) {
-    std::vector<std::string> paths;
-    for (const std::string& path : plan.must_reach) {
-      if (seeds_[plan.name] >= plan.reach_seeds && counts_[plan.name][path] == 0) {
-        paths.push_back(path);
+    std::vector<std::string> counter_names;
+    for (const std::string& counter_name : plan.must_reach) {
+      if (seeds_[plan.name] >= plan.must_reach_seeds && counts_[plan.name][counter_name] == 0) {
+        counter_names.push_back(counter_name);
       }
     }
-    return paths;
+    return counter_names;
   }
 
   Totals totals;
@@ -168,10 +168,10 @@ SimulationReport wait_for_one(std::vector<std::unique_ptr<SimulationProcess>>& w
 class SimulationPool {
  public:
   SimulationPool(const RunnerOptions& options, TotalsAccumulator& accumulator)
-      : options_(options), totals_(accumulator) {}
+      : options_(options), accumulator_(accumulator) {}
 
   // Starts a simulation in a child process. If the pool is full, first waits for a child to exit.
-  void begin(const SimulationPlan& plan, uint64_t seed) {
+  void launch(const SimulationPlan& plan, uint64_t seed) {
     while (workers_.size() >= options_.jobs) {
       reap_one();
     }
@@ -192,14 +192,14 @@ class SimulationPool {
     workers_.clear();
   }
   [[nodiscard]] bool should_stop() const {
-    return options_.stop_at_failure && totals_.totals.failures > 0;
+    return options_.stop_at_failure && accumulator_.totals.failures > 0;
   }
 
  private:
-  void reap_one() { totals_.add(wait_for_one(workers_), options_); }
+  void reap_one() { accumulator_.add(wait_for_one(workers_), options_); }
 
   const RunnerOptions& options_;
-  TotalsAccumulator& totals_;
+  TotalsAccumulator& accumulator_;
   std::vector<std::unique_ptr<SimulationProcess>> workers_;
 };
 
@@ -213,49 +213,51 @@ SimulationReport run_isolated(const SimulationPlan& plan, uint64_t seed,
 }
 
 bool passed(const Totals& totals) {
-  const uint64_t undecided_max = (totals.seeds + kSeedsPerUndecided - 1) / kSeedsPerUndecided;
+  const uint64_t undecided_max =
+      (totals.seeds + kSeedsPerUndecidedHistory - 1) / kSeedsPerUndecidedHistory;
   return totals.seeds > 0 && totals.failures == 0 && totals.unreached_counters.empty() &&
          totals.undecided_histories <= undecided_max;
 }
 
 Totals run_seeds(const std::vector<SimulationPlan>& plans, const RunnerOptions& options) {
   const WallClock::time_point started_at = WallClock::now();
-  std::vector<const SimulationPlan*> chosen;
+  std::vector<const SimulationPlan*> selected_plans;
   for (const SimulationPlan& plan : plans) {
     if (options.plan.empty() || options.plan == plan.name) {
-      chosen.push_back(&plan);
+      selected_plans.push_back(&plan);
     }
   }
-  if (chosen.empty()) {
+  if (selected_plans.empty()) {
     return {};
   }
   TotalsAccumulator accumulator;
   SimulationPool pool(options, accumulator);
   const bool is_gate = options.seeds == 0;
   uint64_t seeds_per_plan = 0;
-  for (const SimulationPlan* const plan : chosen) {
-    seeds_per_plan = std::max(seeds_per_plan, plan->reach_seeds);
+  for (const SimulationPlan* const plan : selected_plans) {
+    seeds_per_plan = std::max(seeds_per_plan, plan->must_reach_seeds);
   }
-  const uint64_t end = options.first + (is_gate ? seeds_per_plan * chosen.size() : options.seeds);
-  uint64_t next = options.first;
-  for (; next < end && !pool.should_stop(); ++next) {
-    pool.begin(*chosen[next % chosen.size()], next);
+  const uint64_t end_seed =
+      options.first_seed + (is_gate ? seeds_per_plan * selected_plans.size() : options.seeds);
+  uint64_t next_seed = options.first_seed;
+  for (; next_seed < end_seed && !pool.should_stop(); ++next_seed) {
+    pool.launch(*selected_plans[next_seed % selected_plans.size()], next_seed);
   }
   pool.finish();
   for (uint64_t round = 0; is_gate && round < kExtraSeedRoundsMax; ++round) {
-    for (const SimulationPlan* const plan : chosen) {
-      for (uint64_t i = 0; i < plan->reach_seeds && !accumulator.unreached_counters(*plan).empty();
-           ++i) {
+    for (const SimulationPlan* const plan : selected_plans) {
+      for (uint64_t i = 0;
+           i < plan->must_reach_seeds && !accumulator.unreached_counters(*plan).empty(); ++i) {
         // Run one seed at a time. Otherwise the seeds that are used would depend on which process
         // finishes first, and would not be reproducible.
-        pool.begin(*plan, next++);
+        pool.launch(*plan, next_seed++);
         pool.finish();
       }
     }
   }
-  for (const SimulationPlan* const plan : chosen) {
-    for (const std::string& path : accumulator.unreached_counters(*plan)) {
-      accumulator.totals.unreached_counters.push_back(plan->name + ": " + path);
+  for (const SimulationPlan* const plan : selected_plans) {
+    for (const std::string& counter_name : accumulator.unreached_counters(*plan)) {
+      accumulator.totals.unreached_counters.push_back(plan->name + ": " + counter_name);
     }
   }
   accumulator.totals.wall_seconds = seconds_since(started_at);

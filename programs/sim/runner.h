@@ -20,7 +20,7 @@
 namespace quorate::sim {
 
 struct RunnerOptions {
-  uint64_t first = 1;
+  uint64_t first_seed = 1;
   // The number of seeds to run. With zero (--gate), each plan runs until all the rare events that
   // it requires (SimulationPlan::must_reach) have occurred.
   uint64_t seeds = 0;
@@ -51,8 +51,8 @@ struct Totals {
 };
 
 // The linearizability checker gives up if the operations on one value have too many possible
-// orders. A run still passes if that happens at most once per kSeedsPerUndecided seeds.
-inline constexpr uint64_t kSeedsPerUndecided = 100;
+// orders. A run still passes if that happens at most once per kSeedsPerUndecidedHistory seeds.
+inline constexpr uint64_t kSeedsPerUndecidedHistory = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);
 

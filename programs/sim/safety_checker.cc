@@ -41,8 +41,8 @@ std::string RaftPromises::record(NodeId from, NodeId to, std::string_view frame)
 
 std::string RaftPromises::record(NodeId from, GroupId group, const raft::Message& message) {
   const auto* const vote = message.as<raft::VoteAnswer>();
-  const auto* const answer = message.as<raft::AppendAnswer>();
-  if ((vote == nullptr || vote->refused) && (answer == nullptr || answer->refused)) {
+  const auto* const ack = message.as<raft::AppendAnswer>();
+  if ((vote == nullptr || vote->refused) && (ack == nullptr || ack->refused)) {
     return "";
   }
   VoteAndAck& promise = promises_[{from, group}];
@@ -60,9 +60,9 @@ std::string RaftPromises::record(NodeId from, GroupId group, const raft::Message
   }
   if (message.term > promise.ack_term) {
     promise.ack_term = message.term;
-    promise.acked_index = answer->matched;
+    promise.acked_index = ack->matched;
   } else if (message.term == promise.ack_term) {
-    promise.acked_index = std::max(promise.acked_index, answer->matched);
+    promise.acked_index = std::max(promise.acked_index, ack->matched);
   }
   return "";
 }
@@ -98,10 +98,10 @@ std::string text(Index index) { return std::to_string(index.value()); }
 std::string text(Term term) { return std::to_string(term.value()); }
 
 uint64_t hash_of(const raft::Entry& entry) {
-  const uint64_t head = mix64(entry.index.value() ^ mix64(entry.term.value())) ^
-                        static_cast<uint64_t>(entry.timestamp.micros()) ^
-                        static_cast<uint64_t>(entry.kind);
-  return hash64(entry.payload.view(), head) | 1;
+  const uint64_t header_hash = mix64(entry.index.value() ^ mix64(entry.term.value())) ^
+                               static_cast<uint64_t>(entry.timestamp.micros()) ^
+                               static_cast<uint64_t>(entry.kind);
+  return hash64(entry.payload.view(), header_hash) | 1;
 }
 
 const char* name_of(raft::Role role) {
@@ -123,7 +123,7 @@ SafetyChecker::SafetyChecker(Cluster& cluster) : cluster_(cluster), world_(clust
       broken_promise = promises_.record(from, to, frame);
     }
     if (!broken_promise.empty()) {
-      violation(from, broken_promise);
+      record_violation(from, broken_promise);
     }
   });
 }
@@ -171,7 +171,7 @@ void SafetyChecker::check_new_replica(NodeId id, const node::Group& group) {
   }
   const std::string broken_promise = promises_.check(id, group.id(), group.raft());
   if (!broken_promise.empty() && !cluster_.is_damaged(id)) {
-    violation(id, broken_promise);
+    record_violation(id, broken_promise);
   }
 }
 
@@ -192,8 +192,8 @@ void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica
     observed.is_quiescent = raft.is_quiet();
   }
   const Term last_term = raft.term_at(raft.last_index());
-  if (raft.last_index() != observed.last || last_term != observed.last_term) {
-    observed.last = raft.last_index();
+  if (raft.last_index() != observed.last_index || last_term != observed.last_term) {
+    observed.last_index = raft.last_index();
     observed.last_term = last_term;
     check_config(id, group, observed);
   }
@@ -229,7 +229,7 @@ void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedRepl
                      "leads in term " + text(raft.term()) + ", and so did node " +
                          std::to_string(it->second.value()));
   }
-  check_leader(id, group, history);
+  check_leader_completeness(id, group, history);
   check_leases(id, group);
 }
 
@@ -242,7 +242,7 @@ void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
       peer = cluster_.node(other)->group(group.id());
     }
     if (peer != nullptr && peer->raft().term() < group.raft().term() &&
-        peer->raft().lease_read_index(cluster_.clock(other).local()).has_value()) {
+        peer->raft().lease_read_index(cluster_.clock(other).monotonic_now()).has_value()) {
       report_violation(id, group,
                        "leads in term " + text(group.raft().term()) + " while the lease of node " +
                            std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
@@ -251,29 +251,31 @@ void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
   }
 }
 
-void SafetyChecker::check_leader(NodeId id, const node::Group& group,
-                                 const GroupObservations& history) {
+void SafetyChecker::check_leader_completeness(NodeId id, const node::Group& group,
+                                              const GroupObservations& history) {
   const raft::Node& raft = group.raft();
-  uint64_t newest = history.entries.empty() ? 0 : history.entries.size() - 1;
-  while (newest > 0 && history.entries[newest].commit_term >= raft.term()) {
-    --newest;
+  uint64_t last_committed_index = history.entries.empty() ? 0 : history.entries.size() - 1;
+  while (last_committed_index > 0 &&
+         history.entries[last_committed_index].commit_term >= raft.term()) {
+    --last_committed_index;
   }
-  if (raft.last_index().value() < newest) {
+  if (raft.last_index().value() < last_committed_index) {
     report_violation(id, group,
                      "was elected with a log that ends at index " + text(raft.last_index()) +
-                         ", but index " + std::to_string(newest) + " is committed");
+                         ", but index " + std::to_string(last_committed_index) + " is committed");
     return;
   }
-  const uint64_t first =
-      std::max<uint64_t>({1, raft.first_index().value(),
-                          newest > kLeaderCheckEntriesMax ? newest - kLeaderCheckEntriesMax : 1});
-  for (uint64_t i = first; i <= newest; ++i) {
-    const Term committed = history.entries[i].term;
-    if (!committed.none() && raft.term_at(Index(i)) != committed) {
+  const uint64_t first = std::max<uint64_t>({1, raft.first_index().value(),
+                                             last_committed_index > kLeaderCheckEntriesMax
+                                                 ? last_committed_index - kLeaderCheckEntriesMax
+                                                 : 1});
+  for (uint64_t i = first; i <= last_committed_index; ++i) {
+    const Term committed_term = history.entries[i].term;
+    if (!committed_term.none() && raft.term_at(Index(i)) != committed_term) {
       report_violation(id, group,
                        "was elected with entry " + std::to_string(i) + " of term " +
-                           text(raft.term_at(Index(i))) + ", but that of term " + text(committed) +
-                           " is committed");
+                           text(raft.term_at(Index(i))) + ", but that of term " +
+                           text(committed_term) + " is committed");
       return;
     }
   }
@@ -298,21 +300,21 @@ void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedRe
     if (!committed_entry.term.none() && committed_entry.term != term) {
       report_violation(id, group,
                        "committed entry " + std::to_string(i) + " of term " + text(term) +
-                           ", but node " + std::to_string(committed_entry.first_seen_at.value()) +
+                           ", but node " + std::to_string(committed_entry.first_seen_node.value()) +
                            " committed that of term " + text(committed_entry.term));
       return;
     }
     if (committed_entry.hash != 0 && hash != 0 && committed_entry.hash != hash) {
       report_violation(id, group,
                        "entry " + std::to_string(i) + " differs from that of node " +
-                           std::to_string(committed_entry.first_seen_at.value()) +
+                           std::to_string(committed_entry.first_seen_node.value()) +
                            " although their terms are equal");
       return;
     }
     if (committed_entry.term.none()) {
       committed_entry.term = term;
       committed_entry.commit_term = raft.term();
-      committed_entry.first_seen_at = id;
+      committed_entry.first_seen_node = id;
     }
     if (committed_entry.hash == 0) {
       committed_entry.hash = hash;
@@ -326,7 +328,7 @@ void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedRe
 // breaking it has visible effects only after a rare sequence of restarts and elections.
 void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
-  for (Index i = observed.last; i > observed.commit; i = Index(i.value() - 1)) {
+  for (Index i = observed.last_index; i > observed.commit; i = Index(i.value() - 1)) {
     const raft::Entry* const entry = raft.entry_at(i);
     if (entry == nullptr || entry->kind != raft::EntryKind::kConfig) {
       continue;
@@ -345,7 +347,7 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
     report_violation(id, group, "the applied index went back from " + text(observed.applied));
   }
   observed.applied = group.applied();
-  if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
+  if (group.state().is_halted() && !cluster_.has_run_newer_release(id)) {
     report_violation(id, group, "is halted, although this node never ran a newer release");
   }
   if (group.state().is_halted()) {
@@ -367,20 +369,20 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
   GroupObservations& history = histories_[group.id()];
   compare(history.digests, group.machine().digest(), "a state digest");
   if (const std::optional<uint64_t> steps = group.machine().steps_of(group.applied())) {
-    compare(history.steps, *steps, "a step count");
+    compare(history.work_steps_by_index, *steps, "a step count");
   }
 }
 
 std::string SafetyChecker::describe_replicas(GroupId id) const {
-  std::string all;
+  std::string description;
   for (const NodeId peer : cluster_.ids()) {
     const node::Node* const node = cluster_.node(peer);
     const node::Group* const group = node == nullptr ? nullptr : node->group(id);
     if (group != nullptr) {
-      all += "; " + group->raft().describe();
+      description += "; " + group->raft().describe();
     }
   }
-  return all;
+  return description;
 }
 
 std::string SafetyChecker::find_divergence() {
@@ -390,8 +392,8 @@ std::string SafetyChecker::find_divergence() {
     if (leader.none()) {
       return "group " + std::to_string(g) + " has no leader" + describe_replicas(id);
     }
-    const node::Group& first = *cluster_.node(leader)->group(id);
-    const raft::Config& config = first.raft().config();
+    const node::Group& leader_group = *cluster_.node(leader)->group(id);
+    const raft::Config& config = leader_group.raft().config();
     if (config.joint()) {
       return "group " + std::to_string(g) + " is still in joint consensus";
     }
@@ -407,22 +409,22 @@ std::string SafetyChecker::find_divergence() {
       }
       node::Node* const node = cluster_.node(peer);
       const node::Group* const group = node == nullptr ? nullptr : node->group(id);
-      const std::string who =
+      const std::string label =
           "node " + std::to_string(peer.value()) + " group " + std::to_string(g);
       if (group == nullptr) {
-        return who + " is not running";
+        return label + " is not running";
       }
-      if (group->applied() != first.raft().last_index() || group->raft().has_holes()) {
-        return who + " applied " + text(group->applied()) + " of " +
-               text(first.raft().last_index()) +
+      if (group->applied() != leader_group.raft().last_index() || group->raft().has_holes()) {
+        return label + " applied " + text(group->applied()) + " of " +
+               text(leader_group.raft().last_index()) +
                (group->raft().has_holes() ? ", with lost entries" : "") + describe_replicas(id);
       }
-      if (group->machine().digest() != first.machine().digest()) {
-        return who + " has a state digest that differs from its leader's";
+      if (group->machine().digest() != leader_group.machine().digest()) {
+        return label + " has a state digest that differs from its leader's";
       }
     }
   }
-  if (cluster_.plan().placement == 0) {
+  if (cluster_.plan().automatic_placement == 0) {
     return "";
   }
   return cluster_.find_placement_problem();
@@ -439,11 +441,11 @@ uint64_t SafetyChecker::committed_entries() const {
 }
 
 void SafetyChecker::report_violation(NodeId id, const node::Group& group, const std::string& what) {
-  violation(id, "node " + std::to_string(id.value()) + " group " +
-                    std::to_string(group.id().value()) + ": " + what);
+  record_violation(id, "node " + std::to_string(id.value()) + " group " +
+                           std::to_string(group.id().value()) + ": " + what);
 }
 
-void SafetyChecker::violation(NodeId id, const std::string& what) {
+void SafetyChecker::record_violation(NodeId id, const std::string& what) {
   if (violation_.empty()) {
     violation_ = what;
     world_.trace(id, "BREACH " + violation_);

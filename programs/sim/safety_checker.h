@@ -86,14 +86,14 @@ class SafetyChecker {
     Term term;
     Term commit_term;   // the term in which the entry was first seen committed
     uint64_t hash = 0;  // hash of the entry; zero until it is seen in a replica's memory
-    NodeId first_seen_at;
+    NodeId first_seen_node;
   };
   // All observations of one Raft group so far, from all nodes.
   struct GroupObservations {
     std::map<Term, NodeId> leaders;
     std::vector<CommittedEntry> entries;  // by index; slot 0 is unused
     std::map<Index, uint64_t> digests;
-    std::map<Index, uint64_t> steps;  // see GroupMachine::steps_of()
+    std::map<Index, uint64_t> work_steps_by_index;  // see GroupMachine::steps_of()
   };
   // The state of a replica when it was last observed. `incarnation` identifies the process that ran
   // it.
@@ -105,7 +105,7 @@ class SafetyChecker {
     Term term;
     Index commit;
     Index applied;
-    Index last;
+    Index last_index;
     Term last_term;
     bool has_holes = false;
     bool is_quiescent = false;
@@ -117,9 +117,10 @@ class SafetyChecker {
   void check_commit(NodeId id, const node::Group& group, ObservedReplica& observed);
   void check_config(NodeId id, const node::Group& group, ObservedReplica& observed);
   void check_digest(NodeId id, const node::Group& group, ObservedReplica& observed);
-  void check_leader(NodeId id, const node::Group& group, const GroupObservations& history);
+  void check_leader_completeness(NodeId id, const node::Group& group,
+                                 const GroupObservations& history);
   void check_leases(NodeId id, const node::Group& group);
-  void violation(NodeId id, const std::string& what);
+  void record_violation(NodeId id, const std::string& what);
   void report_violation(NodeId id, const node::Group& group, const std::string& what);
   // The state of each running replica of a group, as text.
   [[nodiscard]] std::string describe_replicas(GroupId id) const;

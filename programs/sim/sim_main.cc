@@ -31,44 +31,44 @@ struct Arguments {
   bool quiet = false;
 };
 
-bool* find_switch(std::string_view word, Arguments& out) {
-  if (word == "--mutants") {
+bool* find_switch(std::string_view arg, Arguments& out) {
+  if (arg == "--mutants") {
     return &out.mutants;
   }
-  if (word == "--list") {
+  if (arg == "--list") {
     return &out.list;
   }
-  if (word == "--quiet") {
+  if (arg == "--quiet") {
     return &out.quiet;
   }
-  if (word == "--gate") {
+  if (arg == "--gate") {
     return &out.gate;
   }
   return nullptr;
 }
 
-bool parse_arguments(const std::vector<std::string_view>& words, Arguments& out) {
-  for (size_t i = 0; i < words.size(); ++i) {
-    const std::string_view word = words[i];
-    if (bool* const on = find_switch(word, out)) {
-      *on = true;
+bool parse_arguments(const std::vector<std::string_view>& args, Arguments& out) {
+  for (size_t i = 0; i < args.size(); ++i) {
+    const std::string_view arg = args[i];
+    if (bool* const flag = find_switch(arg, out)) {
+      *flag = true;
       continue;
     }
-    if (++i == words.size()) {
+    if (++i == args.size()) {
       return false;
     }
-    const std::string_view value = words[i];
+    const std::string_view value = args[i];
     uint64_t jobs = 0;
-    if (word == "--plan") {
+    if (arg == "--plan") {
       out.runner.plan = value;
-    } else if (word == "--mutant") {
+    } else if (arg == "--mutant") {
       out.runner.mutant = value;
-    } else if (word == "--seed" && parse_whole_number(value, out.seed)) {
+    } else if (arg == "--seed" && parse_whole_number(value, out.seed)) {
       out.replay = true;
-    } else if (word == "--jobs" && parse_whole_number(value, jobs) && jobs > 0) {
+    } else if (arg == "--jobs" && parse_whole_number(value, jobs) && jobs > 0) {
       out.runner.jobs = jobs;
-    } else if (!(word == "--seeds" && parse_whole_number(value, out.runner.seeds)) &&
-               !(word == "--first" && parse_whole_number(value, out.runner.first))) {
+    } else if (!(arg == "--seeds" && parse_whole_number(value, out.runner.seeds)) &&
+               !(arg == "--first" && parse_whole_number(value, out.runner.first_seed))) {
       return false;
     }
   }
@@ -97,8 +97,9 @@ int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments)
   RunOptions options;
   options.print_timeline = !arguments.quiet;
   const SimulationReport report = run_simulation(*plan, arguments.seed, options);
-  for (const auto& [path, occurrences] : report.counts) {
-    std::printf("  %-24s %llu\n", path.c_str(), static_cast<unsigned long long>(occurrences));
+  for (const auto& [counter_name, occurrences] : report.counts) {
+    std::printf("  %-24s %llu\n", counter_name.c_str(),
+                static_cast<unsigned long long>(occurrences));
   }
   std::printf(
       "seed %llu plan %s: %s, %llu events, %llu operations (%llu unknown), %llu entries, "
@@ -108,16 +109,17 @@ int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments)
       static_cast<unsigned long long>(report.events),
       static_cast<unsigned long long>(report.operations),
       static_cast<unsigned long long>(report.unknown_outcomes),
-      static_cast<unsigned long long>(report.committed),
+      static_cast<unsigned long long>(report.committed_entries),
       static_cast<unsigned long long>(report.faults),
-      format_sim_time(report.simulated_time).c_str(), static_cast<unsigned long long>(report.hash));
+      format_sim_time(report.simulated_time).c_str(),
+      static_cast<unsigned long long>(report.event_trace_hash));
   return report.failure.empty() ? 0 : 1;
 }
 
 int run_batch(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
   const Totals totals = run_seeds(plans, arguments.runner);
-  for (const std::string& path : totals.unreached_counters) {
-    std::printf("NEVER REACHED %s\n", path.c_str());
+  for (const std::string& counter_name : totals.unreached_counters) {
+    std::printf("NEVER REACHED %s\n", counter_name.c_str());
   }
   std::printf(
       "%llu seeds over %zu plans: %.1f simulated hours, %llu events, %llu operations "
@@ -135,9 +137,9 @@ int run_batch(const std::vector<SimulationPlan>& plans, const Arguments& argumen
   return passed(totals) ? 0 : 1;
 }
 
-int run_main(const std::vector<std::string_view>& words) {
+int run_main(const std::vector<std::string_view>& args) {
   Arguments arguments;
-  if (words.empty() || !parse_arguments(words, arguments)) {
+  if (args.empty() || !parse_arguments(args, arguments)) {
     std::fputs(std::string(kUsage).c_str(), stdout);
     return 2;
   }
@@ -176,9 +178,9 @@ int main(int argc, char** argv) {
   }
   // Virtual disks are allocated and freed all the time. Returning their memory to the system, and
   // faulting it in again, would take longer than the simulation.
-  constexpr int kKeepBytes = 32 * 1024 * 1024;
-  mallopt(M_MMAP_THRESHOLD, kKeepBytes);
-  mallopt(M_TRIM_THRESHOLD, kKeepBytes);
-  mallopt(M_TOP_PAD, kKeepBytes);
+  constexpr int kMallocRetainBytes = 32 * 1024 * 1024;
+  mallopt(M_MMAP_THRESHOLD, kMallocRetainBytes);
+  mallopt(M_TRIM_THRESHOLD, kMallocRetainBytes);
+  mallopt(M_TOP_PAD, kMallocRetainBytes);
   return quorate::sim::run_main(std::vector<std::string_view>(argv + 1, argv + argc));
 }

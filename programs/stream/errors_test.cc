@@ -93,7 +93,7 @@ TEST_F(JobErrors, invalid_connector_options_are_refused_before_the_job_runs) {
     const auto job = Job::make(
         {{"job.sql",
           "\nCREATE TABLE t (n BIGINT, seen TIMESTAMP) WITH (connector = " + options + ");"}},
-        Job::OutputMode::kRefused);
+        Job::OutputMode::kReject);
     EXPECT_TRUE(job.status().message().starts_with("job.sql:2:1: table t: " + text))
         << options << "\n"
         << job.status().message();

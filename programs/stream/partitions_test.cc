@@ -59,7 +59,8 @@ TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in
     ASSERT_TRUE(copy.import({pieces.begin(), pieces.end()}).ok());
     expect_records(partitions, lists);
     expect_records(copy, lists);
-    EXPECT_EQ(copy.idle_since(time - 5, time).size(), partitions.idle_since(time - 5, time).size());
+    EXPECT_EQ(copy.find_idle_keys(time - 5, time).size(),
+              partitions.find_idle_keys(time - 5, time).size());
   }
 }
 

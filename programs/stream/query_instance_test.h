@@ -66,7 +66,7 @@ class QueryInstance {
       EXPECT_TRUE(status.ok()) << status.message();
     }
   }
-  void advance(Time time) { EXPECT_TRUE(graph_->source("bid")->advance(0, time).ok()); }
+  void advance(Time time) { EXPECT_TRUE(graph_->source("bid")->advance_watermark(0, time).ok()); }
 
   // Returns the output lines since the last call, sorted.
   std::vector<std::string> output() {

@@ -121,7 +121,7 @@ TEST(Scripts, a_query_that_reads_the_clock_is_marked_as_not_repeatable) {
     EXPECT_TRUE(engine.ok());
     const auto read = (*engine)->read("job.sql", std::string(kBid) + query);
     EXPECT_TRUE(read.ok()) << read.status().message();
-    return read.ok() ? read->back().plan.nondeterministic.size() : 0;
+    return read.ok() ? read->back().plan.nondeterministic_expressions.size() : 0;
   };
   for (const std::string clock :
        {"now()", "current_timestamp", "current_date", "today()", "current_time", "localtimestamp",

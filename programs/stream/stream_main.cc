@@ -29,8 +29,8 @@ namespace {
 
 using quorate::stream::Job;
 
-constexpr int kFailed = 1;
-constexpr int kUsage = 2;
+constexpr int kExitFailed = 1;
+constexpr int kExitUsage = 2;
 constexpr uint64_t kMemoryBytesMin = 1 << 20;  // less is probably a number without its unit
 
 constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this machine.
@@ -84,12 +84,12 @@ Guide: docs/guide/streams.md
 
 int fail(const quorate::Status& status) {
   std::cerr << status.message() << "\n";
-  return kFailed;
+  return kExitFailed;
 }
 
 void warn_of_no_output(const Job& job) {
-  for (const std::string& query : job.no_output_warnings()) {
-    std::cerr << "quorate stream: " << query << "\n";
+  for (const std::string& warning : job.no_output_warnings()) {
+    std::cerr << "quorate stream: " << warning << "\n";
   }
 }
 
@@ -125,7 +125,7 @@ int validate(Job& job) {
   for (const std::string& problem : problems) {
     std::cerr << problem << "\n";
   }
-  return problems.empty() ? 0 : kFailed;
+  return problems.empty() ? 0 : kExitFailed;
 }
 
 int bench(Job& job) {
@@ -170,22 +170,22 @@ int bench(Job& job) {
 
 struct Options {
   uint64_t interval_ms = 1000;
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   quorate::stream::WorkerOptions worker = {.nodes = ""};
   quorate::stream::ExportOptions export_options = {};
   std::vector<std::string> scripts;
 };
 
 // Parses the arguments. Returns an error message, or "" on success.
-std::string parse_options(const std::vector<std::string>& words, Options& options) {
+std::string parse_options(const std::vector<std::string>& args, Options& options) {
   std::string memory;
-  for (size_t i = 0; i < words.size(); ++i) {
-    if (!words[i].starts_with("--")) {
-      options.scripts.push_back(words[i]);
+  for (size_t i = 0; i < args.size(); ++i) {
+    if (!args[i].starts_with("--")) {
+      options.scripts.push_back(args[i]);
       continue;
     }
     const std::pair<std::string_view, std::string*> string_options[] = {
-        {"--checkpoints", &options.worker.checkpoints},
+        {"--checkpoints", &options.worker.checkpoint_location},
         {"--cluster", &options.worker.nodes},
         {"--python", &options.worker.python},
         {"--memory", &memory},
@@ -198,23 +198,25 @@ std::string parse_options(const std::vector<std::string>& words, Options& option
         {"--tls-key", &options.worker.tls_key}};
     const std::pair<std::string_view, uint64_t*> number_options[] = {
         {"--interval", &options.interval_ms},
-        {"--parallel", &options.parallel},
+        {"--parallel", &options.parallelism},
         {"--slots", &options.worker.slots}};
-    const auto has_name = [&](const auto& option) { return option.first == words[i]; };
-    const auto text = std::find_if(std::begin(string_options), std::end(string_options), has_name);
-    const auto number =
+    const auto has_name = [&](const auto& option) { return option.first == args[i]; };
+    const auto string_option =
+        std::find_if(std::begin(string_options), std::end(string_options), has_name);
+    const auto number_option =
         std::find_if(std::begin(number_options), std::end(number_options), has_name);
-    if (text == std::end(string_options) && number == std::end(number_options)) {
-      return "there is no option " + words[i];
+    if (string_option == std::end(string_options) && number_option == std::end(number_options)) {
+      return "there is no option " + args[i];
     }
-    if (i + 1 == words.size()) {
-      return words[i] + " needs a value";
+    if (i + 1 == args.size()) {
+      return args[i] + " needs a value";
     }
-    const std::string& value = words[++i];
-    if (text != std::end(string_options)) {
-      *text->second = value;
-    } else if (!quorate::parse_whole_number(value, *number->second) || *number->second == 0) {
-      return words[i - 1] + " must be a number above 0, not " + value;
+    const std::string& value = args[++i];
+    if (string_option != std::end(string_options)) {
+      *string_option->second = value;
+    } else if (!quorate::parse_whole_number(value, *number_option->second) ||
+               *number_option->second == 0) {
+      return args[i - 1] + " must be a number above 0, not " + value;
     }
   }
   options.worker.memory_bytes = quorate::parse_size(memory).value_or(0);
@@ -224,7 +226,7 @@ std::string parse_options(const std::vector<std::string>& words, Options& option
   return "--memory must be a size of at least 1MB, such as 512MB or 4GB, not " + memory;
 }
 
-std::string variable(const char* name) {
+std::string getenv_or_empty(const char* name) {
   const char* const value = std::getenv(name);
   return value == nullptr ? "" : value;
 }
@@ -232,7 +234,7 @@ std::string variable(const char* name) {
 // If QUORATE_TOKEN is @FILE, replaces it by the first line of that file. The processes of jobs
 // inherit the result.
 quorate::Status load_token_file() {
-  const std::string text = variable("QUORATE_TOKEN");
+  const std::string text = getenv_or_empty("QUORATE_TOKEN");
   if (!text.starts_with('@')) {
     return quorate::Status::success();
   }
@@ -256,10 +258,10 @@ quorate::Status resolve_cluster(quorate::stream::WorkerOptions& worker) {
                                 .tls_authority = worker.tls_authority,
                                 .tls_certificate = worker.tls_certificate,
                                 .tls_key = worker.tls_key,
-                                .token = variable("QUORATE_TOKEN"),
-                                .user = variable("QUORATE_USER"),
-                                .password = variable("QUORATE_PASSWORD")};
-  std::istringstream list(variable("QUORATE_NODES"));
+                                .token = getenv_or_empty("QUORATE_TOKEN"),
+                                .user = getenv_or_empty("QUORATE_USER"),
+                                .password = getenv_or_empty("QUORATE_PASSWORD")};
+  std::istringstream list(getenv_or_empty("QUORATE_NODES"));
   for (std::string node; std::getline(list, node, ',');) {
     if (!node.empty()) {
       http.nodes.push_back(node);
@@ -317,7 +319,7 @@ struct SubcommandEntry {
 constexpr SubcommandEntry kCommands[] = {
     {"run", run}, {"explain", explain}, {"validate", validate}, {"bench", bench}};
 
-int start(const SubcommandEntry& command, const Options& options) {
+int run_command(const SubcommandEntry& command, const Options& options) {
   std::vector<quorate::stream::SqlScript> scripts;
   for (const std::string& path : options.scripts) {
     std::ifstream file(path);
@@ -325,34 +327,35 @@ int start(const SubcommandEntry& command, const Options& options) {
     text << file.rdbuf();
     if (!file) {
       std::cerr << "quorate stream: cannot read " << path << "\n";
-      return kUsage;
+      return kExitUsage;
     }
     scripts.push_back({path, text.str()});
   }
-  const bool is_terminal =
-      ::isatty(STDOUT_FILENO) == 1 && options.worker.checkpoints.empty() && options.parallel == 1;
+  const bool is_terminal = ::isatty(STDOUT_FILENO) == 1 &&
+                           options.worker.checkpoint_location.empty() && options.parallelism == 1;
   std::unique_ptr<quorate::Client> client;
-  std::unique_ptr<quorate::stream::ClusterTableConnector> tables;
+  std::unique_ptr<quorate::stream::ClusterTableConnector> table_connector;
   if (!options.worker.nodes.empty()) {
     auto connected = quorate::stream::connect(options.worker);
     if (!connected.ok()) {
       return fail(connected.status());
     }
     client = std::move(*connected);
-    tables = std::make_unique<quorate::stream::ClusterTableConnector>(*client, options.worker);
+    table_connector =
+        std::make_unique<quorate::stream::ClusterTableConnector>(*client, options.worker);
   }
   const quorate::stream::ResourceLimits resources{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
   Job::OutputMode output = Job::OutputMode::kLines;
   if (command.name == "bench") {
-    output = Job::OutputMode::kNowhere;
+    output = Job::OutputMode::kDiscard;
   } else if (command.name == "validate") {
-    output = Job::OutputMode::kValidated;
+    output = Job::OutputMode::kValidateOnly;
   } else if (is_terminal) {
     output = Job::OutputMode::kTable;
   }
-  const auto job = Job::make(scripts, output, tables.get(), nullptr, resources);
+  const auto job = Job::make(scripts, output, table_connector.get(), nullptr, resources);
   if (!job.ok()) {
     return fail(job.status());
   }
@@ -362,9 +365,9 @@ int start(const SubcommandEntry& command, const Options& options) {
   if (command.name == "run" && !is_terminal) {
     warn_of_no_output(**job);
   }
-  (*job)->set_reader_count(options.parallel);
-  if (!options.worker.checkpoints.empty()) {
-    auto checkpoints = quorate::stream::open_checkpoints(options.worker.checkpoints);
+  (*job)->set_reader_count(options.parallelism);
+  if (!options.worker.checkpoint_location.empty()) {
+    auto checkpoints = quorate::stream::open_checkpoints(options.worker.checkpoint_location);
     if (!checkpoints.ok()) {
       return fail(checkpoints.status());
     }
@@ -374,21 +377,21 @@ int start(const SubcommandEntry& command, const Options& options) {
   return command.run(**job);
 }
 
-// Validates scripts for `quorate stream submit`. `words` has the name and the size in bytes of each
+// Validates scripts for `quorate stream submit`. `args` has the name and the size in bytes of each
 // script, optionally followed by the runner. The scripts are read from standard input.
-int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
+int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
   std::vector<quorate::stream::SqlScript> scripts;
-  for (size_t i = 0; i + 1 < words.size(); i += 2) {
+  for (size_t i = 0; i + 1 < args.size(); i += 2) {
     uint64_t size = 0;
-    if (!quorate::parse_whole_number(words[i + 1], size)) {
-      return kUsage;
+    if (!quorate::parse_whole_number(args[i + 1], size)) {
+      return kExitUsage;
     }
     std::string text(size, '\0');
     std::cin.read(text.data(), static_cast<std::streamsize>(size));
-    scripts.push_back({words[i], std::move(text)});
+    scripts.push_back({args[i], std::move(text)});
   }
-  if (words.size() % 2 == 1) {
-    if (const auto runner = quorate::stream::flink::RunnerOptions::parse(words.back());
+  if (args.size() % 2 == 1) {
+    if (const auto runner = quorate::stream::flink::RunnerOptions::parse(args.back());
         !runner.ok()) {
       return fail(runner.status());
     }
@@ -402,10 +405,10 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   }
   auto engine = quorate::stream::kernel::Engine::open();
   if (!std::cin || !engine.ok()) {
-    return kUsage;
+    return kExitUsage;
   }
   (*engine)->enable_validation_mode();
-  const auto job = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
+  const auto job = Job::make(scripts, Job::OutputMode::kReject, nullptr, std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }
@@ -415,13 +418,13 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
 
 }  // namespace
 
-int main(int count, char** words) {
+int main(int count, char** args) {
   quorate::client::hide_environment_secrets();
-  if (count == 1 && std::string_view(words[0]) == "run-assigned-job") {
+  if (count == 1 && std::string_view(args[0]) == "run-assigned-job") {
     // A worker starts the process for a job with this word as argv[0].
     return quorate::stream::run_assigned_job();
   }
-  const std::vector<std::string> arguments(words + 1, words + count);
+  const std::vector<std::string> arguments(args + 1, args + count);
   if (!arguments.empty() && (arguments[0] == "check-scripts" || arguments[0] == "check-flink")) {
     return check_scripts({arguments.begin() + 1, arguments.end()}, arguments[0] == "check-flink");
   }
@@ -435,14 +438,14 @@ int main(int count, char** words) {
     return 0;
   }
   Options options;
-  options.worker.tls_authority = variable("QUORATE_TLS_AUTHORITY");
+  options.worker.tls_authority = getenv_or_empty("QUORATE_TLS_AUTHORITY");
   std::string error;
   if (!arguments.empty()) {
     error = parse_options({arguments.begin() + 1, arguments.end()}, options);
   }
   if (!error.empty()) {
     std::cerr << "quorate stream: " << error << "\n";
-    return kUsage;
+    return kExitUsage;
   }
   const bool is_worker = !arguments.empty() && arguments[0] == "worker" && options.scripts.empty();
   const bool is_export =
@@ -460,9 +463,9 @@ int main(int count, char** words) {
   }
   for (const SubcommandEntry& command : kCommands) {
     if (!options.scripts.empty() && arguments[0] == command.name) {
-      return start(command, options);
+      return run_command(command, options);
     }
   }
   std::cerr << kHelp;
-  return kUsage;
+  return kExitUsage;
 }

@@ -98,7 +98,7 @@ TEST(Windows, a_sliding_window_with_many_keys_accepts_input_while_it_computes_it
   query.push({bid(7, 3, 8)});
   while (query.graph().has_pending_output()) {
     EXPECT_EQ(query.output().size(), 0u);
-    ASSERT_TRUE(query.graph().catch_up().ok());
+    ASSERT_TRUE(query.graph().emit_pending_output().ok());
   }
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
 }
@@ -118,7 +118,7 @@ TEST(Windows, a_large_tumbling_window_accepts_input_while_it_computes_its_result
   query.push({bid(7, 3, 12), bid(7, 4, 9)});
   while (query.graph().has_pending_output()) {
     EXPECT_EQ(query.output().size(), 0u);
-    ASSERT_TRUE(query.graph().catch_up().ok());
+    ASSERT_TRUE(query.graph().emit_pending_output().ok());
   }
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("20", "1,2", 2)});
   EXPECT_EQ(query.graph().late_rows(), 1u);
@@ -158,7 +158,7 @@ TEST(Windows, a_row_is_excluded_from_a_closing_window_but_included_in_later_open
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
   query.advance(second(10));
   while (query.graph().has_pending_output()) {
-    ASSERT_TRUE(query.graph().catch_up().ok());
+    ASSERT_TRUE(query.graph().emit_pending_output().ok());
   }
   EXPECT_EQ(lines_of_seven(query.output(), 1),
             std::vector<std::string>{prices("20", "1,3,2", 2 + 1)});
@@ -212,8 +212,9 @@ TEST(Windows, a_join_on_the_maximum_count_of_a_window_filters_out_other_rows_ear
   const auto run = [](const std::string& text, bool is_greatest) {
     QueryInstance query(text);
     const auto& nodes = query.nodes();
-    EXPECT_EQ(std::any_of(nodes.begin(), nodes.end(),
-                          [](const kernel::PlanNode& node) { return node.max_column.has_value(); }),
+    EXPECT_EQ(std::any_of(
+                  nodes.begin(), nodes.end(),
+                  [](const kernel::PlanNode& node) { return node.max_filter_column.has_value(); }),
               is_greatest)
         << text;
     for (int i = 0; i < 400; ++i) {
@@ -319,7 +320,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   query.push(many_bids(2, 7));
   query.advance(second(8));
   ASSERT_TRUE(query.graph().has_pending_output());
-  ASSERT_TRUE(query.graph().catch_up().ok());
+  ASSERT_TRUE(query.graph().emit_pending_output().ok());
   const auto changes = query.graph().save(SnapshotScope::kChanges);
   ASSERT_TRUE(first.ok() && changes.ok());
   QueryInstance other(kListPrices);
@@ -328,7 +329,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
   other.advance(second(10));
   while (other.graph().has_pending_output()) {
-    ASSERT_TRUE(other.graph().catch_up().ok());
+    ASSERT_TRUE(other.graph().emit_pending_output().ok());
   }
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("20", "1,3,2", 3)});
 }
@@ -398,7 +399,7 @@ std::vector<std::string> updated_rows(const std::string& text,
   QueryInstance before(text, true);
   before.push({lines.begin(), lines.begin() + 1000});
   const auto whole = before.graph().save(SnapshotScope::kAll);
-  EXPECT_TRUE(before.graph().update().ok());
+  EXPECT_TRUE(before.graph().flush_mini_batch().ok());
   before.push({lines.begin() + 1000, lines.begin() + 2000});
   const auto changes = before.graph().save(SnapshotScope::kChanges);
   const auto joined = before.graph().compact_states({*whole, *changes});

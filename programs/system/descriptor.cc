@@ -15,8 +15,8 @@
 namespace quorate::system {
 
 void Descriptor::close() {
-  if (number_ >= 0) {
-    ::close(std::exchange(number_, -1));
+  if (fd_ >= 0) {
+    ::close(std::exchange(fd_, -1));
   }
 }
 

@@ -15,7 +15,7 @@
 namespace quorate::system {
 namespace {
 
-constexpr size_t kPieceBytes = 64 * 1024;
+constexpr size_t kReadChunkBytes = 64 * 1024;
 
 bool is_environment_error(int error) {
   return error == ENOSPC || error == EDQUOT || error == EIO || error == EMFILE || error == ENFILE;
@@ -41,10 +41,10 @@ Result<std::string> read_file(const std::string& path) {
   }
   std::FILE* const file = opened == nullptr ? stdin : opened.get();
   std::string bytes;
-  for (size_t read = kPieceBytes; read == kPieceBytes;) {
+  for (size_t read = kReadChunkBytes; read == kReadChunkBytes;) {
     const size_t before = bytes.size();
-    bytes.resize(before + kPieceBytes);
-    read = std::fread(bytes.data() + before, 1, kPieceBytes, file);
+    bytes.resize(before + kReadChunkBytes);
+    read = std::fread(bytes.data() + before, 1, kReadChunkBytes, file);
     bytes.resize(before + read);
   }
   if (std::ferror(file) != 0) {
@@ -74,7 +74,7 @@ Result<bool> LineReader::next(std::string& line) {
   char* text = nullptr;
   size_t capacity = 0;
   const ssize_t length = ::getline(&text, &capacity, file);
-  const std::unique_ptr<char, decltype(&std::free)> owned(text, &std::free);
+  const std::unique_ptr<char, decltype(&std::free)> line_buffer(text, &std::free);
   if (length < 0) {
     if (std::ferror(file) != 0) {
       return read_error(path_);
@@ -114,8 +114,8 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path,
     (void)::unlink(writer.temp_path_.c_str());  // a leftover would keep its own permissions
   }
   const std::string& name = writer.temp_path_.empty() ? path : writer.temp_path_;
-  const int opened = ::open(name.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, options.mode);
-  writer.file_.reset(opened < 0 ? nullptr : ::fdopen(opened, "wb"));
+  const int fd = ::open(name.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, options.mode);
+  writer.file_.reset(fd < 0 ? nullptr : ::fdopen(fd, "wb"));
   if (writer.file_ == nullptr) {
     return write_error(name);
   }

@@ -24,7 +24,7 @@ sigset_t to_signal_set(const std::vector<int>& numbers) {
   return set;
 }
 
-Descriptor block_and_open(const std::vector<int>& numbers) {
+Descriptor block_and_open_signalfd(const std::vector<int>& numbers) {
   const sigset_t set = to_signal_set(numbers);
   ::pthread_sigmask(SIG_BLOCK, &set, nullptr);
   Descriptor descriptor(::signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK));
@@ -44,9 +44,9 @@ std::optional<ReceivedSignal> read_signal(const Descriptor& descriptor) {
 
 StopSignal::StopSignal(const std::vector<int>& numbers) {
   ::pthread_sigmask(SIG_BLOCK, nullptr, &previous_mask_);
-  signal_fd_ = block_and_open(numbers);
+  signal_fd_ = block_and_open_signalfd(numbers);
   // SIGPIPE is blocked so that a write to the pipe of a dead child does not kill this process.
-  child_exit_fd_ = block_and_open({SIGCHLD, SIGPIPE});
+  child_exit_fd_ = block_and_open_signalfd({SIGCHLD, SIGPIPE});
 }
 
 StopSignal::~StopSignal() {
@@ -109,7 +109,7 @@ GracefulStop::GracefulStop()
         }
       }) {}
 
-std::vector<int> usual_stop_signals() {
+std::vector<int> default_stop_signals() {
   if (is_signal_ignored(SIGHUP)) {
     return {SIGINT, SIGTERM};
   }
@@ -133,24 +133,24 @@ void ignore_broken_pipes() { std::signal(SIGPIPE, SIG_IGN); }
 
 void on_fatal_signal(void (*handler)()) {
   static void (*installed_handler)() = nullptr;
-  static std::array<struct sigaction, NSIG> previous;
+  static std::array<struct sigaction, NSIG> previous_actions;
   installed_handler = handler;
   // After a stack overflow, the handler needs an alternate stack. Install one, unless a sanitizer
   // has already done so.
-  static std::array<char, 64 * 1024> memory;
+  static std::array<char, 64 * 1024> alternate_stack;
   if (stack_t stack{}; ::sigaltstack(nullptr, &stack) == 0 && stack.ss_flags == SS_DISABLE) {
-    stack = {.ss_sp = memory.data(), .ss_flags = 0, .ss_size = memory.size()};
+    stack = {.ss_sp = alternate_stack.data(), .ss_flags = 0, .ss_size = alternate_stack.size()};
     (void)::sigaltstack(&stack, nullptr);
   }
   struct sigaction action = {};
   action.sa_flags = SA_ONSTACK;
   action.sa_handler = [](int number) {
     installed_handler();
-    (void)::sigaction(number, &previous[number], nullptr);
+    (void)::sigaction(number, &previous_actions[number], nullptr);
     (void)::raise(number);
   };
   for (const int number : {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL}) {
-    (void)::sigaction(number, &action, &previous[number]);
+    (void)::sigaction(number, &action, &previous_actions[number]);
   }
 }
 

@@ -19,7 +19,7 @@
 namespace quorate::system {
 
 // Returns SIGINT and SIGTERM, and also SIGHUP unless the program runs under nohup.
-[[nodiscard]] std::vector<int> usual_stop_signals();
+[[nodiscard]] std::vector<int> default_stop_signals();
 [[nodiscard]] bool is_signal_ignored(int number);
 // Ends this process by the signal, so that the shell sees that it was interrupted.
 [[noreturn]] void exit_by_signal(int number);
@@ -38,7 +38,7 @@ class StopSignal {
  public:
   // Also blocks SIGCHLD and SIGPIPE. REQUIRES: there is no other thread yet. Later threads inherit
   // the mask, but an earlier one would let a signal kill the process.
-  explicit StopSignal(const std::vector<int>& numbers = usual_stop_signals());
+  explicit StopSignal(const std::vector<int>& numbers = default_stop_signals());
   // Discards the pending signals, and restores the mask.
   ~StopSignal();
   StopSignal(const StopSignal&) = delete;

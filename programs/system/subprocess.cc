@@ -31,9 +31,9 @@ std::vector<char*> to_c_strings(const std::vector<std::string>& texts) {
 
 // execvpe() searches the parent's PATH, so the child's PATH is searched here if it has its own.
 // Returns "" if the program is not found, which makes execvpe() fail with ENOENT.
-std::string find_executable(const Program& program, const std::string& folder) {
+std::string find_executable(const Program& program, const std::string& working_directory) {
   namespace fs = std::filesystem;
-  const std::string& name = program.path.empty() ? program.words.front() : program.path;
+  const std::string& name = program.path.empty() ? program.argv.front() : program.path;
   if (name.find('/') != std::string::npos || !program.environment.has_value()) {
     return name;
   }
@@ -41,7 +41,7 @@ std::string find_executable(const Program& program, const std::string& folder) {
   std::string_view remaining = path == program.environment->end() ? kDefaultPath : path->second;
   while (!remaining.empty()) {
     const size_t end = std::min(remaining.find(':'), remaining.size());
-    const fs::path found = fs::path(folder) / remaining.substr(0, end) / name;
+    const fs::path found = fs::path(working_directory) / remaining.substr(0, end) / name;
     remaining.remove_prefix(std::min(end + 1, remaining.size()));
     std::error_code error;
     if (::access(found.c_str(), X_OK) == 0 && fs::is_regular_file(found, error)) {
@@ -65,7 +65,7 @@ bool redirect(int source, int target) {
 
 // Runs in the child. After vfork() it shares the parent's memory, so it must not allocate.
 bool set_up_child(const ProcessOptions& options, pid_t parent) {
-  if (options.has_own_group) {
+  if (options.has_own_process_group) {
     ::setpgid(0, 0);
   }
   // If the parent has died before this call, no signal comes, so getppid() is checked as well.
@@ -73,8 +73,8 @@ bool set_up_child(const ProcessOptions& options, pid_t parent) {
   if ((options.parent_death_signal != 0 && ::getppid() != parent) ||
       !redirect(options.input, STDIN_FILENO) || !redirect(options.output, STDOUT_FILENO) ||
       !redirect(options.error_output, STDERR_FILENO) ||
-      (options.channel >= 0 && !redirect(options.channel, kChannelFd)) ||
-      (!options.folder.empty() && ::chdir(options.folder.c_str()) != 0)) {
+      (options.channel_fd >= 0 && !redirect(options.channel_fd, kChannelFd)) ||
+      (!options.working_directory.empty() && ::chdir(options.working_directory.c_str()) != 0)) {
     return false;
   }
   for (const int descriptor : options.inherited_fds) {
@@ -96,21 +96,21 @@ bool set_up_child(const ProcessOptions& options, pid_t parent) {
 struct ExecContext {
   const ProcessOptions& options;
   const char* path;
-  char* const* words;
+  char* const* argv;
   char* const* environment;
   int error_fd;  // receives errno if exec fails; above kChannelFd
   pid_t parent;
 
   [[noreturn]] void run() const {
     if (set_up_child(options, parent)) {
-      if (options.channel >= 0) {
+      if (options.channel_fd >= 0) {
         // error_fd is close-on-exec, so only the descriptors around it are closed here.
         for (int descriptor = kChannelFd + 1; descriptor < error_fd; ++descriptor) {
           ::close(descriptor);
         }
         ::closefrom(error_fd + 1);
       }
-      ::execvpe(path, words, environment);
+      ::execvpe(path, argv, environment);
     }
     const int error = errno;
     (void)!::write(error_fd, &error, sizeof(error));
@@ -157,28 +157,29 @@ Result<Subprocess> Subprocess::start(const Program& program, const ProcessOption
 }
 
 Result<Subprocess> Subprocess::spawn(const Program& program, const ProcessOptions& options) {
-  if (program.words.empty()) {
+  if (program.argv.empty()) {
     return Status(Code::kInvalidArgument, "there is no program to run");
   }
-  Result<Pipe> errors = make_pipe();
-  RETURN_IF_ERROR(errors);
-  const std::string path = find_executable(program, options.folder);
+  Result<Pipe> error_pipe = make_pipe();
+  RETURN_IF_ERROR(error_pipe);
+  const std::string path = find_executable(program, options.working_directory);
   std::vector<std::string> variables;
   if (program.environment.has_value()) {
     for (const auto& [name, value] : *program.environment) {
       variables.push_back(name + "=" + value);
     }
   }
-  const std::vector<char*> words = to_c_strings(program.words);
+  const std::vector<char*> argv = to_c_strings(program.argv);
   const std::vector<char*> environment = to_c_strings(variables);
   keep_exit_statuses();
-  const pid_t pid = vfork_and_exec({options, path.c_str(), words.data(),
+  const pid_t pid = vfork_and_exec({options, path.c_str(), argv.data(),
                                     program.environment ? environment.data() : environ,
-                                    errors->write.get(), ::getpid()});
+                                    error_pipe->write.get(), ::getpid()});
   Result<Subprocess> child = adopt(pid, options);
   RETURN_IF_ERROR(child);
-  errors->write.close();  // a successful exec closes the child's copy, and read() returns nothing
-  while (::read(errors->read.get(), &child->exec_error_, sizeof(int)) < 0 && errno == EINTR) {
+  error_pipe->write
+      .close();  // a successful exec closes the child's copy, and read() returns nothing
+  while (::read(error_pipe->read.get(), &child->exec_error_, sizeof(int)) < 0 && errno == EINTR) {
   }
   return child;
 }
@@ -193,7 +194,7 @@ Result<Subprocess> Subprocess::fork(const std::function<int()>& body,
     if (!set_up_child(options, parent)) {
       ::_exit(kExitNotExecutable);
     }
-    if (options.channel >= 0) {
+    if (options.channel_fd >= 0) {
       ::closefrom(kChannelFd + 1);
     }
     ::_exit(body());
@@ -205,13 +206,13 @@ Result<Subprocess> Subprocess::adopt(pid_t pid, const ProcessOptions& options) {
   if (pid < 0) {
     return errno_status("cannot start a process");
   }
-  if (options.has_own_group) {
+  if (options.has_own_process_group) {
     // The child does this too. Whichever process runs first, the group exists before a signal().
     ::setpgid(pid, pid);
   }
   Subprocess child;
   child.pid_ = pid;
-  child.has_own_group_ = options.has_own_group;
+  child.has_own_process_group_ = options.has_own_process_group;
   return child;
 }
 
@@ -224,7 +225,7 @@ Subprocess::~Subprocess() {
 
 void Subprocess::swap(Subprocess& other) noexcept {
   std::swap(pid_, other.pid_);
-  std::swap(has_own_group_, other.has_own_group_);
+  std::swap(has_own_process_group_, other.has_own_process_group_);
   std::swap(exec_error_, other.exec_error_);
 }
 
@@ -232,8 +233,8 @@ void Subprocess::signal(int number) const {
   if (pid_ == 0) {
     return;
   }
-  ::kill(has_own_group_ ? -pid_ : pid_, number);
-  if (has_own_group_ && number == SIGKILL) {
+  ::kill(has_own_process_group_ ? -pid_ : pid_, number);
+  if (has_own_process_group_ && number == SIGKILL) {
     ::kill(pid_, number);  // in case the child has left its process group
   }
 }
@@ -250,8 +251,8 @@ ExitStatus Subprocess::wait() const { return *query_exit(pid_, 0); }
 
 Environment inherited_environment() {
   Environment environment;
-  for (char** each = environ; *each != nullptr; ++each) {
-    const std::string_view line = *each;
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    const std::string_view line = *entry;
     const size_t equals = line.find('=');
     if (equals != std::string_view::npos) {
       environment.emplace(line.substr(0, equals), line.substr(equals + 1));
@@ -265,8 +266,8 @@ std::string sibling_program(std::string_view name) {
   return std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename(name);
 }
 
-void exec(const std::string& program, const std::vector<std::string>& words) {
-  ::execvp(program.c_str(), to_c_strings(words).data());
+void exec(const std::string& program, const std::vector<std::string>& argv) {
+  ::execvp(program.c_str(), to_c_strings(argv).data());
 }
 
 }  // namespace quorate::system

@@ -29,7 +29,7 @@ using Environment = std::map<std::string, std::string, std::less<>>;
 [[nodiscard]] std::string sibling_program(std::string_view name);
 // Replaces this process by `program`, which is looked up in PATH unless it contains a slash.
 // Returns only if that fails.
-void exec(const std::string& program, const std::vector<std::string>& words);
+void exec(const std::string& program, const std::vector<std::string>& argv);
 
 // The exit codes of a shell.
 inline constexpr int kExitNotExecutable = 126;
@@ -54,18 +54,18 @@ struct ProcessOptions {
   int error_output = STDERR_FILENO;
   std::vector<int> inherited_fds = {};  // stay open across exec, under the same numbers
   // Unless this is -1, it becomes the child's kChannelFd, and all higher descriptors are closed.
-  int channel = -1;
-  std::string folder = {};  // the working directory; empty: that of the parent
+  int channel_fd = -1;
+  std::string working_directory = {};  // the working directory; empty: that of the parent
   // A child with its own process group does not receive Ctrl-C from the terminal, and signal()
   // reaches its descendants too.
-  bool has_own_group = false;
+  bool has_own_process_group = false;
   // The child receives this signal when the thread that has started it exits. 0: none.
   int parent_death_signal = SIGKILL;
   std::vector<int> ignored_signals = {};
 };
 
 struct Program {
-  std::vector<std::string> words;               // argv
+  std::vector<std::string> argv;                // argv
   std::optional<Environment> environment = {};  // by default that of the parent
   // The executable, by default words[0]. Without a slash, it is looked up in the child's PATH.
   std::string path = {};
@@ -116,7 +116,7 @@ class Subprocess {
   void swap(Subprocess& other) noexcept;
 
   pid_t pid_ = 0;
-  bool has_own_group_ = false;
+  bool has_own_process_group_ = false;
   int exec_error_ = 0;
 };
 

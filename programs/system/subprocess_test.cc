@@ -33,7 +33,7 @@ TEST(subprocess, a_child_gets_its_input_environment_and_folder) {
   const Result<Descriptor> input = make_input_file("in\n");
   const Environment environment = {{"PATH", "/bin:/usr/bin"}, {"WORD", "hello"}};
   EXPECT_EQ(output_of({{"sh", "-c", "cat; echo $WORD $HOME; pwd"}, environment},
-                      {.input = input->get(), .folder = "/proc"}),
+                      {.input = input->get(), .working_directory = "/proc"}),
             "in\nhello\n/proc\n");
 }
 
@@ -66,13 +66,13 @@ TEST(subprocess, a_child_with_a_channel_has_no_other_descriptor_of_its_parent) {
   const Result<SocketPair> sockets = make_socket_pair();
   const Program list = {{"sh", "-c", "ls /proc/$$/fd; true"}};
   EXPECT_NE(output_of(list).find(std::to_string(leaked.get())), std::string::npos);
-  EXPECT_EQ(output_of(list, {.channel = sockets->child.get()}), "0\n1\n2\n3\n");
+  EXPECT_EQ(output_of(list, {.channel_fd = sockets->child.get()}), "0\n1\n2\n3\n");
 }
 
 TEST(subprocess, the_destructor_kills_the_whole_process_group) {
   Result<Pipe> pipe = make_pipe();
   Result<Subprocess> child = Subprocess::start(
-      {{"sh", "-c", "sleep 1000 &"}}, {.output = pipe->write.get(), .has_own_group = true});
+      {{"sh", "-c", "sleep 1000 &"}}, {.output = pipe->write.get(), .has_own_process_group = true});
   pipe->write.close();
   child->wait();
   *child = {};

@@ -40,18 +40,18 @@ std::vector<Supervisor::Exit> Supervisor::poll() {
   return exits;
 }
 
-void Supervisor::signal_all(int number) const {
+void Supervisor::signal_all(int signal_number) const {
   for (const Slot& slot : slots_) {
-    slot.process.signal(number);
+    slot.process.signal(signal_number);
   }
 }
 
-void Supervisor::stop(int number) {
+void Supervisor::stop(int signal_number) {
   is_stopping_ = true;
   for (Slot& slot : slots_) {
     slot.start_at.reset();
   }
-  signal_all(number);
+  signal_all(signal_number);
 }
 
 void Supervisor::kill(size_t slot) { slots_[slot] = {}; }

@@ -33,9 +33,9 @@ class Supervisor {
   void schedule_start(size_t slot, Duration delay = {});
   // Starts the processes that are due, and returns those that have exited. Does not block.
   [[nodiscard]] std::vector<Exit> poll();
-  void signal_all(int number) const;
+  void signal_all(int signal_number) const;
   // Signals all processes, and starts none from now on.
-  void stop(int number);
+  void stop(int signal_number);
   // Kills the slot's process and waits for it. poll() does not report this exit.
   void kill(size_t slot);
 

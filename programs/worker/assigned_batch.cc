@@ -26,7 +26,7 @@ AssignedBatch::AssignedBatch(const RunPayload& run_payload, std::vector<Lease> l
     Result<TaskPayload> payload = parse_task_payload(lease.payload);
     if (!payload.ok()) {
       task.error = payload.status().message();
-    } else if (!payload->file.empty() && run_payload_.pytest_command.empty()) {
+    } else if (!payload->pytest_file.empty() && run_payload_.pytest_command.empty()) {
       task.error =
           "this task runs a pytest file, so the run's shared settings must have a \"pytest\" field "
           "with the command that starts pytest";
@@ -35,31 +35,31 @@ AssignedBatch::AssignedBatch(const RunPayload& run_payload, std::vector<Lease> l
     }
     task.lease = std::move(lease);
   }
-  if (is_one_command()) {
+  if (is_single_command()) {
     command_.emplace();
     command_->id = 1;
     command_->command = command_of(tasks_.front());
     command_->names = {tasks_.front().payload.case_name};
     return;
   }
-  run_ = std::make_unique<runner::LocalRun>(run_options(), runner::ResourcePool());
+  local_run_ = std::make_unique<runner::LocalRun>(run_options(), runner::ResourcePool());
   add_all_tasks();
-  const Status status = run_->begin();
+  const Status status = local_run_->begin();
   if (!status.ok()) {  // the tests of a group have a dependency cycle
     fail_all(status.message());
   }
 }
 
-bool AssignedBatch::is_one_command() const {
+bool AssignedBatch::is_single_command() const {
   const TaskPayload& payload = tasks_.front().payload;
-  return tasks_.size() == 1 && !payload.command.words.empty() && payload.file.empty() &&
+  return tasks_.size() == 1 && !payload.command.argv.empty() && payload.pytest_file.empty() &&
          !payload.has_many_results() && payload.retries == 0;
 }
 
 std::optional<runner::TestProcessSpec> AssignedBatch::next_process() {
   is_running_ = is_running_ || command_.has_value();
   std::optional<runner::TestProcessSpec> process =
-      run_ ? run_->next_process() : std::exchange(command_, {});
+      local_run_ ? local_run_->next_process() : std::exchange(command_, {});
   if (process) {
     process->separates_stderr = separates_stderr();
   }
@@ -72,7 +72,7 @@ void AssignedBatch::handle_command(const runner::ProcessEvent& event) {
   if (event.type == runner::ProcessEvent::Type::kResult && !report_) {
     report_ = event.report;
   }
-  if (event.type != runner::ProcessEvent::Type::kEnded) {
+  if (event.type != runner::ProcessEvent::Type::kProcessExited) {
     return;
   }
   is_running_ = false;
@@ -87,7 +87,7 @@ void AssignedBatch::handle_command(const runner::ProcessEvent& event) {
 }
 
 void AssignedBatch::handle(const runner::ProcessEvent& event) {
-  if (!run_) {
+  if (!local_run_) {
     handle_command(event);
     return;
   }
@@ -98,7 +98,7 @@ void AssignedBatch::handle(const runner::ProcessEvent& event) {
   // machine_error_ instead of failing the test.
   const bool is_in_collected_file =
       std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
-        return task.payload.was_collected && task.payload.file == event.name;
+        return task.payload.was_collected && task.payload.pytest_file == event.name;
       });
   if (!machine_error_ && (event.is_machine_error || (is_error && is_in_collected_file))) {
     machine_error_ = event.report;
@@ -111,21 +111,21 @@ void AssignedBatch::handle(const runner::ProcessEvent& event) {
       machine_error_->message =
           "the tool cannot start: it ended with " + describe(event.process_exit);
     }
-    run_->interrupt();
+    local_run_->interrupt();
   }
-  run_->handle(event);
+  local_run_->handle(event);
 }
 
 std::vector<uint32_t> AssignedBatch::drain_released_processes() {
-  if (!run_) {
+  if (!local_run_) {
     return {};
   }
-  return run_->drain_released_processes();
+  return local_run_->drain_released_processes();
 }
 
 void AssignedBatch::interrupt() {
-  if (run_) {
-    run_->interrupt();
+  if (local_run_) {
+    local_run_->interrupt();
   } else {
     command_.reset();
   }
@@ -147,8 +147,8 @@ void AssignedBatch::fail_all(const std::string& reason) {
       task.error = reason;
     }
   }
-  if (run_) {
-    run_->stop();
+  if (local_run_) {
+    local_run_->stop();
   } else {
     command_.reset();
   }
@@ -159,9 +159,9 @@ runner::RunOptions AssignedBatch::run_options() const {
   options.keeps_output = !run_payload_.drops_output_of_successes;
   const Task& first = tasks_.front();
   options.slots = std::max(1U, first.payload.slots);
-  options.family_splitting = runner::FamilySplitting::kWhole;
+  options.family_splitting = runner::FamilySplitting::kSingleProcess;
   options.retries = first.payload.retries;
-  options.pytest_command.words = run_payload_.pytest_command;
+  options.pytest_command.argv = run_payload_.pytest_command;
   options.pytest_command.time_limit =
       std::max(first.lease.time_limit, run_payload_.pytest_time_limit);
   options.pytest_command = with_run_settings(std::move(options.pytest_command));
@@ -170,19 +170,20 @@ runner::RunOptions AssignedBatch::run_options() const {
 
 // Adds the environment and working directory that all tasks of the run share.
 runner::LaunchSpec AssignedBatch::with_run_settings(runner::LaunchSpec command) const {
-  std::vector<std::string> lines = run_payload_.environment;
-  lines.insert(lines.end(), environment_.begin(), environment_.end());
-  lines.insert(lines.end(), command.environment.begin(), command.environment.end());
+  std::vector<std::string> variables = run_payload_.environment;
+  variables.insert(variables.end(), environment_.begin(), environment_.end());
+  variables.insert(variables.end(), command.environment.begin(), command.environment.end());
   // pytest must see only the variables that were set for the run, so unset the worker's own. A
   // variable that only this worker has could make pytest skip tests that fail on the client.
   const bool is_pytest = !run_payload_.pytest_command.empty() || command.adapter == "pytest";
   for (const std::string& variable : environment_to_send(is_pytest ? "all" : "none")) {
     const std::string name = variable.substr(0, variable.find('=') + 1);
-    if (std::ranges::none_of(lines, [&name](const auto& line) { return line.starts_with(name); })) {
+    if (std::ranges::none_of(variables,
+                             [&name](const auto& line) { return line.starts_with(name); })) {
       command.environment_modifications.push_back(name + "unset:");
     }
   }
-  command.environment = std::move(lines);
+  command.environment = std::move(variables);
   if (!command.folder.starts_with("/")) {
     command.folder = run_payload_.folder + (command.folder.empty() ? "" : "/" + command.folder);
   }
@@ -196,7 +197,7 @@ runner::LaunchSpec AssignedBatch::command_of(const Task& task) const {
   if (command.adapter.empty()) {
     command.time_limit = task.lease.time_limit;
   }
-  if (command.words.empty()) {
+  if (command.argv.empty()) {
     return command;
   }
   return with_run_settings(std::move(command));
@@ -208,21 +209,21 @@ void AssignedBatch::add_all_tasks() {
     if (!task.error.empty()) {
       continue;
     }
-    if (!task.payload.file.empty()) {
-      runner::FileShard& file = files[task.payload.file];
-      file.file = task.payload.file;
+    if (!task.payload.pytest_file.empty()) {
+      runner::FileShard& file = files[task.payload.pytest_file];
+      file.file = task.payload.pytest_file;
       file.test_count = 1;
-      if (!task.payload.test.empty()) {
-        file.names.push_back(task.payload.test);
+      if (!task.payload.pytest_test_name.empty()) {
+        file.names.push_back(task.payload.pytest_test_name);
       }
-    } else if (!task.payload.group.empty()) {
+    } else if (!task.payload.grouped_tests.empty()) {
       add_group(task);
     } else {
       add_test(task);
     }
   }
   for (auto& [name, file] : files) {
-    run_->add_file(std::move(file));
+    local_run_->add_file(std::move(file));
   }
 }
 
@@ -232,24 +233,25 @@ void AssignedBatch::add_test(Task& task) {
   test.name = task.lease.name;
   test.command = command_of(task);
   test.case_name = payload.case_name;
-  if (!payload.program.words.empty()) {
-    const auto known = std::find(programs_.begin(), programs_.end(), payload.program);
-    test.family = std::to_string(known - programs_.begin());
-    if (known == programs_.end()) {
-      programs_.push_back(payload.program);
-      runner::LaunchSpec program = with_run_settings(payload.program);
+  if (!payload.gtest_program.argv.empty()) {
+    const auto known_program =
+        std::find(gtest_programs_.begin(), gtest_programs_.end(), payload.gtest_program);
+    test.family = std::to_string(known_program - gtest_programs_.begin());
+    if (known_program == gtest_programs_.end()) {
+      gtest_programs_.push_back(payload.gtest_program);
+      runner::LaunchSpec program = with_run_settings(payload.gtest_program);
       program.time_limit = task.lease.time_limit;
-      run_->add_program(test.family, std::move(program));
+      local_run_->add_program(test.family, std::move(program));
     }
   }
-  task.record = static_cast<runner::RecordId>(run_->ledger().records().size());
-  run_->add_test(std::move(test));
+  task.record = static_cast<runner::RecordId>(local_run_->ledger().records().size());
+  local_run_->add_test(std::move(test));
 }
 
 void AssignedBatch::add_group(const Task& task) {
-  for (TestSpec test : task.payload.group) {
+  for (TestSpec test : task.payload.grouped_tests) {
     test.command = with_run_settings(std::move(test.command));
-    run_->add_test(std::move(test));
+    local_run_->add_test(std::move(test));
   }
 }
 
@@ -298,13 +300,14 @@ std::vector<TaskResult> AssignedBatch::drain_results(Instant now, uint64_t outpu
 }
 
 const TestResultRecord* AssignedBatch::record_of(const Task& task) const {
-  const std::vector<TestResultRecord>& records = run_->ledger().records();
+  const std::vector<TestResultRecord>& records = local_run_->ledger().records();
   if (task.record) {
     return &records[*task.record];
   }
-  const auto found = std::find_if(
-      records.begin(), records.end(),
-      [&task](const TestResultRecord& record) { return record.name == task.payload.test; });
+  const auto found =
+      std::find_if(records.begin(), records.end(), [&task](const TestResultRecord& record) {
+        return record.name == task.payload.pytest_test_name;
+      });
   if (found == records.end()) {
     return nullptr;
   }
@@ -315,7 +318,7 @@ std::optional<TaskResult> AssignedBatch::result_of(const Task& task, Instant now
   if (!task.error.empty()) {
     return single_result(task, runner::failure_report(task.error));
   }
-  if (!run_) {
+  if (!local_run_) {
     if (!is_finished()) {
       return std::nullopt;
     }
@@ -337,8 +340,8 @@ std::optional<TaskResult> AssignedBatch::result_of(const Task& task, Instant now
   }
   // The test has no result. If pytest could not start or import the file, report that error.
   AttemptReport report = runner::failure_report("pytest did not find this test on the worker");
-  for (const TestResultRecord& other : run_->ledger().records()) {
-    if (other.name == task.payload.file && other.has_failed()) {
+  for (const TestResultRecord& other : local_run_->ledger().records()) {
+    if (other.name == task.payload.pytest_file && other.has_failed()) {
       report.message += ": " + other.report().message;
       report.output = other.report().output;
     }
@@ -351,7 +354,7 @@ TaskResult AssignedBatch::single_result(const Task& task, const AttemptReport& r
   result.attempt = task.lease.attempt;
   result.outcome = report.outcome;
   result.duration = report.duration;
-  result.code = report.code;
+  result.exit_code = report.exit_code;
   result.message = format_message(report);
   result.output = pack(report.output);
   return result;
@@ -360,7 +363,7 @@ TaskResult AssignedBatch::single_result(const Task& task, const AttemptReport& r
 // Builds the result of a task with several tests. It passes only if all of them pass; the
 // individual records are encoded in the output.
 TaskResult AssignedBatch::combined_result(const Task& task, Instant now) const {
-  std::vector<TestResultRecord> records = run_->ledger().records();
+  std::vector<TestResultRecord> records = local_run_->ledger().records();
   size_t failed = 0;
   AttemptReport report;
   for (TestResultRecord& record : records) {
@@ -379,9 +382,9 @@ TaskResult AssignedBatch::combined_result(const Task& task, Instant now) const {
   }
   // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
   // client checks separately that the run as a whole has at least one test.
-  const runner::RunVerdict run_verdict = runner::compute_run_verdict(*run_);
+  const runner::RunVerdict run_verdict = runner::compute_run_verdict(*local_run_);
   const bool has_passed = run_verdict == runner::RunVerdict::kPassed ||
-                          (run_verdict == runner::RunVerdict::kEmpty && run_->has_suites());
+                          (run_verdict == runner::RunVerdict::kEmpty && local_run_->has_suites());
   if (!has_passed && failed == 0) {
     report.message = "the worker did not find all of this task's tests";
   }

@@ -56,7 +56,7 @@ class AssignedBatch {
   // Fails all tasks of the job with the message `reason`.
   void fail_all(const std::string& reason);
   [[nodiscard]] bool is_finished() const {
-    return run_ ? run_->is_finished() : !command_ && !is_running_;
+    return local_run_ ? local_run_->is_finished() : !command_ && !is_running_;
   }
   // Returns the final results that were not returned before. `output_size` is the number of bytes
   // that the job's processes have written.
@@ -74,13 +74,13 @@ class AssignedBatch {
     Lease lease;
     TaskPayload payload;
     std::string error;  // why the task cannot run, if not empty
-    // The index of the test's record in run_. Unset for pytest tasks and for groups of tests.
+    // The index of the test's record in local_run_. Unset for pytest tasks and for groups of tests.
     std::optional<runner::RecordId> record;
     bool is_reported = false;
     bool is_cancelled = false;
   };
 
-  [[nodiscard]] bool is_one_command() const;
+  [[nodiscard]] bool is_single_command() const;
   [[nodiscard]] runner::LaunchSpec command_of(const Task& task) const;
   void handle_command(const runner::ProcessEvent& event);
   [[nodiscard]] runner::RunOptions run_options() const;
@@ -106,10 +106,10 @@ class AssignedBatch {
   bool is_running_ = false;
   std::optional<runner::AttemptReport> report_;  // final once the process has exited
 
-  // A job that is a single command does not use the next two fields. `programs_` lists the job's
-  // GoogleTest programs.
-  std::unique_ptr<runner::LocalRun> run_;
-  std::vector<runner::LaunchSpec> programs_;
+  // A job that is a single command does not use the next two fields. `gtest_programs_` lists the
+  // job's GoogleTest programs.
+  std::unique_ptr<runner::LocalRun> local_run_;
+  std::vector<runner::LaunchSpec> gtest_programs_;
 };
 
 }  // namespace quorate::worker

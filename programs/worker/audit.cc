@@ -17,7 +17,7 @@ namespace {
 using runner::humanize;
 using runner::PastResult;
 
-constexpr size_t kListedMax = 20;
+constexpr size_t kListedViolationsMax = 20;
 
 // Parses an attempt ID of the form RUN-TASK-TOKEN, such as "3-17-4711". For invalid text, the task
 // number is 0. Real tasks are numbered from 1, so that result matches none of them.
@@ -52,18 +52,18 @@ void check_results(const std::map<uint64_t, const verbs::AuditEntry*>& audit_ent
 void print_audit_summary(const std::string& name, const verbs::AuditPage& audit,
                          const std::vector<PastResult>& results) {
   uint64_t attempts = 0;
-  uint64_t late = 0;
+  uint64_t late_results = 0;
   for (const verbs::AuditEntry& entry : audit.tasks) {
     attempts += entry.tries;
-    late += entry.superseded;
+    late_results += entry.superseded;
   }
-  const uint64_t repeated = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
+  const uint64_t retries = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
   std::cout << name << ": no test was lost, and none was counted twice\n  "
             << humanize(audit.submitted, "task") << " submitted; each has one accepted result\n  "
-            << humanize(attempts, "attempt") << "; " << humanize(repeated)
+            << humanize(attempts, "attempt") << "; " << humanize(retries)
             << " were retries after a failure or the loss of a worker\n";
-  if (late > 0) {
-    std::cout << "  " << humanize(late, "result") << " came too late and did not count\n";
+  if (late_results > 0) {
+    std::cout << "  " << humanize(late_results, "result") << " came too late and did not count\n";
   }
   if (!results.empty()) {
     std::cout << "  " << humanize(results.size(), "test")
@@ -85,12 +85,12 @@ std::vector<std::string> check_audit(const verbs::AuditPage& audit,
     if (!audit_entries.emplace(entry.task.value(), &entry).second) {
       violations.push_back(task + " has two accepted results");
     }
-    if (entry.verdict == verbs::Verdict::kNone || entry.counted.none()) {
+    if (entry.verdict == verbs::Verdict::kNone || entry.verdict_index.none()) {
       violations.push_back(task + " has no result");
     }
     // Both fields are sequence numbers of the cluster: `token` was assigned when the attempt began,
-    // and `counted` when its result was accepted. So `counted` must be the larger one.
-    if (!entry.token.none() && entry.token >= entry.counted) {
+    // and `verdict_index` when its result was accepted. So `verdict_index` must be the larger one.
+    if (!entry.token.none() && entry.token >= entry.verdict_index) {
       violations.push_back(task + " has a result that was accepted before its attempt began");
     }
   }
@@ -109,37 +109,38 @@ std::vector<std::string> check_audit(const verbs::AuditPage& audit,
 }
 
 Result<TestExitCode> show_output(const runner::HistoryStore& store, const TestOptions& options) {
-  if (options.words.empty() || options.words.size() > 2) {
+  if (options.tool_args.empty() || options.tool_args.size() > 2) {
     return Status(Code::kInvalidArgument, "'quorate test output' requires the name of a test");
   }
-  const Result<runner::PastRun> past =
-      store.load_run(options.words.size() == 2 ? options.words[1] : std::string());
-  RETURN_IF_ERROR(past);
+  const Result<runner::PastRun> past_run =
+      store.load_run(options.tool_args.size() == 2 ? options.tool_args[1] : std::string());
+  RETURN_IF_ERROR(past_run);
   const auto found = std::find_if(
-      past->results.begin(), past->results.end(),
-      [&options](const PastResult& result) { return result.test == options.words[0]; });
-  if (found == past->results.end() || found->attempt_id.empty()) {
+      past_run->results.begin(), past_run->results.end(),
+      [&options](const PastResult& result) { return result.test == options.tool_args[0]; });
+  if (found == past_run->results.end() || found->attempt_id.empty()) {
     return Status(Code::kNotFound,
-                  "no worker has run " + options.words[0] + " in the run " + past->id);
+                  "no worker has run " + options.tool_args[0] + " in the run " + past_run->id);
   }
-  if (!past->words.empty() && past->words.front() == "pytest") {
+  if (!past_run->args.empty() && past_run->args.front() == "pytest") {
     // pytest captures the output of its tests itself, so there is nothing more to fetch from the
     // worker. Print the output from the saved report.
     std::cout << found->output;
     return TestExitCode::kPassed;
   }
-  const Result<client::Options> client_options = cluster_options_for_run(options, *past);
+  const Result<client::Options> client_options = cluster_options_for_run(options, *past_run);
   RETURN_IF_ERROR(client_options);
   const runner::TaskPosition task = parse_attempt(found->attempt_id).task.value();
   const Result<std::string> address =
       TaskClient(*client_options)
-          .address_of_output({.name = past->cluster_run, .pool = past->pool}, task);
+          .address_of_output({.name = past_run->cluster_run, .pool = past_run->pool}, task);
   RETURN_IF_ERROR(address);
-  LiveOutputReader output(past->key, false, [](runner::StdStreamKind, std::string_view bytes) {
-    std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
-  });
+  LiveOutputReader output(
+      past_run->output_secret_key, false, [](runner::StdStreamKind, std::string_view bytes) {
+        std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
+      });
   if (address->empty() ||
-      output.read(*address, found->attempt_id) != LiveOutputReader::ReadStatus::kWhole) {
+      output.read(*address, found->attempt_id) != LiveOutputReader::ReadStatus::kComplete) {
     return Status(Code::kUnavailable,
                   "the worker is gone, or has removed the output; 'quorate test results --failed' "
                   "shows the beginning and the end of the output");
@@ -149,40 +150,40 @@ Result<TestExitCode> show_output(const runner::HistoryStore& store, const TestOp
 
 Result<TestExitCode> show_audit(const runner::HistoryStore& store, const TestOptions& options) {
   std::string argument;
-  if (!options.words.empty()) {
-    argument = options.words.front();
+  if (!options.tool_args.empty()) {
+    argument = options.tool_args.front();
   }
   uint32_t number = 0;
   // The user gives either a number, which refers to this machine's history of test runs, or the
   // name that a run has in the cluster.
   const bool is_name = !argument.empty() && !parse_whole_number(argument, number);
   NewRun run = {.name = argument, .pool = options.pool};
-  runner::PastRun past;
+  runner::PastRun past_run;
   if (!is_name) {
     Result<runner::PastRun> found = store.load_run(argument);
     RETURN_IF_ERROR(found);
-    past = std::move(*found);
-    if (past.cluster_run.empty()) {
+    past_run = std::move(*found);
+    if (past_run.cluster_run.empty()) {
       return Status(Code::kInvalidArgument,
-                    "run " + past.id + " ran locally; only runs on a cluster can be audited");
+                    "run " + past_run.id + " ran locally; only runs on a cluster can be audited");
     }
-    run = {.name = past.cluster_run, .pool = past.pool};
+    run = {.name = past_run.cluster_run, .pool = past_run.pool};
   }
-  const Result<client::Options> client_options = cluster_options_for_run(options, past);
+  const Result<client::Options> client_options = cluster_options_for_run(options, past_run);
   RETURN_IF_ERROR(client_options);
   const Result<verbs::AuditPage> audit = TaskClient(*client_options).audit(run);
   RETURN_IF_ERROR(audit);
-  const std::vector<std::string> violations = check_audit(*audit, past.results);
+  const std::vector<std::string> violations = check_audit(*audit, past_run.results);
   if (violations.empty()) {
-    print_audit_summary(run.name, *audit, past.results);
+    print_audit_summary(run.name, *audit, past_run.results);
     return TestExitCode::kPassed;
   }
   std::cout << run.name << ": the audit found errors\n";
-  for (size_t at = 0; at < std::min(violations.size(), kListedMax); ++at) {
+  for (size_t at = 0; at < std::min(violations.size(), kListedViolationsMax); ++at) {
     std::cout << "  " << violations[at] << "\n";
   }
-  if (violations.size() > kListedMax) {
-    std::cout << "  and " << humanize(violations.size() - kListedMax) << " more\n";
+  if (violations.size() > kListedViolationsMax) {
+    std::cout << "  and " << humanize(violations.size() - kListedViolationsMax) << " more\n";
   }
   return TestExitCode::kFailed;
 }

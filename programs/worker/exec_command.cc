@@ -83,8 +83,8 @@ namespace {
 using runner::ProcessPool;
 using runner::TaskUpdate;
 
-constexpr int kTimedOut = 124;  // as in timeout(1)
-constexpr int kNotRun = 125;    // the command did not run, or its outcome is unknown
+constexpr int kExitTimedOut = 124;  // as in timeout(1)
+constexpr int kExitNotRun = 125;    // the command did not run, or its outcome is unknown
 // The cluster keeps the record of a finished command for this long.
 constexpr Duration kCommandRetention = Duration::seconds(600);
 constexpr Duration kCommandPollTimeout = Duration::seconds(5);
@@ -94,7 +94,7 @@ constexpr Duration kWaitMessageDelay = Duration::seconds(1);
 constexpr Duration kShortPollTimeout = Duration::millis(10);
 // After submitting the command, the client first waits this long for it to end, ignoring other
 // state changes. A short command then needs only one poll.
-constexpr Duration kShort = Duration::millis(30);
+constexpr Duration kFirstPollTimeout = Duration::millis(30);
 // This process sends a keep-alive every kCommandKeepAliveInterval. If none arrives for this long,
 // for example because the process was killed, the cluster cancels the command.
 constexpr Duration kCommandKeepAliveTimeout = Duration::seconds(300);
@@ -128,7 +128,7 @@ Examples:
 struct RemoteTask {
   NewRun run;
   NewTask task;
-  std::string key;
+  std::string secret_key;
   std::optional<Duration> wait_timeout;  // maximum time to wait for a worker
 };
 
@@ -158,9 +158,9 @@ class KeepAliveThread {
     options.timeout = kCancelCommandTimeout;
     const Status status = TaskClient(options).cancel(run_, "interrupted");
     if (!status.ok() && status.code() != Code::kNotFound) {
-      constexpr std::string_view kWhy =
+      constexpr std::string_view kCancelFailedMessage =
           "quorate: the cluster does not respond; it will cancel the command itself\n";
-      (void)system::write_all(STDERR_FILENO, kWhy);
+      (void)system::write_all(STDERR_FILENO, kCancelFailedMessage);
       _exit(system::kExitBySignal + signal_);
     }
   }
@@ -208,13 +208,14 @@ class RemoteExecution {
         remote_(remote),
         client_(context.client_options()),
         keep_alive_(context.client_options(), remote.run),
-        live_(remote.key, true, [this](runner::StdStreamKind stream, std::string_view bytes) {
-          if (!system::write_all(
-                  stream == runner::StdStreamKind::kOutput ? STDOUT_FILENO : STDERR_FILENO,
-                  bytes)) {
-            keep_alive_.stop_for_broken_pipe();
-          }
-        }) {}
+        live_output_(
+            remote.secret_key, true, [this](runner::StdStreamKind stream, std::string_view bytes) {
+              if (!system::write_all(
+                      stream == runner::StdStreamKind::kStdout ? STDOUT_FILENO : STDERR_FILENO,
+                      bytes)) {
+                keep_alive_.stop_for_broken_pipe();
+              }
+            }) {}
 
   int run() {
     const Status submitted = submit();
@@ -233,13 +234,13 @@ class RemoteExecution {
     if (keep_alive_.signal() != 0) {
       (void)client_.cancel(remote_.run, "interrupted").ok();
     }
-    return follow();
+    return poll_until_ended();
   }
 
  private:
   using ReadStatus = LiveOutputReader::ReadStatus;
 
-  int follow() {
+  int poll_until_ended() {
     Instant last_response_at = started_at_;
     for (uint64_t cursor = 0;;) {
       // This thread alternates between polling the cluster for the command's state and reading
@@ -247,14 +248,15 @@ class RemoteExecution {
       // may arrive.
       const bool is_running = latest_update_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != latest_update_.attempt_id || can_read());
-      const bool is_first = !std::exchange(has_polled_, true);
-      const Duration pause =
+      const bool is_first_poll = !std::exchange(has_polled_, true);
+      const Duration poll_timeout =
           is_running ? kCommandPollTimeout
                      : std::min(has_explained_wait_ ? kCommandPollTimeout : kWaitMessageDelay,
                                 remaining_wait());
       const Result<RunEvents> events =
-          is_first ? client_.end_events(remote_.run, cursor, kShort)
-                   : client_.events(remote_.run, cursor, is_reading ? kShortPollTimeout : pause);
+          is_first_poll
+              ? client_.ended_task_events(remote_.run, cursor, kFirstPollTimeout)
+              : client_.events(remote_.run, cursor, is_reading ? kShortPollTimeout : poll_timeout);
       if (!events.ok()) {
         const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
         if (keep_alive_.signal() != 0) {
@@ -269,23 +271,24 @@ class RemoteExecution {
       cursor = events->cursor;
       for (size_t at = 0; at < events->tasks.size(); ++at) {
         latest_update_ = events->tasks[at];
-        address_ = events->addresses[at];
+        worker_address_ = events->addresses[at];
       }
       if (latest_update_.state == TaskUpdate::State::kEnded || events->has_ended) {
-        return end();
+        return finish();
       }
       if (latest_update_.state == TaskUpdate::State::kRunning) {
         // Connect to the worker for live output only after a poll has returned no state change. A
-        // short command has usually finished by then, and end() fetches any output that it wrote.
+        // short command has usually finished by then, and finish() fetches any output that it
+        // wrote.
         if (events->tasks.empty()) {
           copy_output();
         }
       } else if (remaining_wait() == Duration()) {
         (void)client_.cancel(remote_.run, "timed out waiting for a worker").ok();
-        const Result<runner::TaskUpdate> last = client_.details(remote_.run, 1);
+        const Result<runner::TaskUpdate> task_details = client_.task_details(remote_.run, 1);
         return fail(
-            last.ok() && !last->worker.empty()
-                ? last->worker +
+            task_details.ok() && !task_details->worker.empty()
+                ? task_details->worker +
                       " started the command too late. It was cancelled, but may have partly run"
                 : "no worker became available in time; see 'quorate workers ls'");
       } else if (ProcessPool::now() - started_at_ >= kWaitMessageDelay &&
@@ -311,7 +314,7 @@ class RemoteExecution {
 
   int fail(const std::string& text) {
     print_message(text);
-    return kNotRun;
+    return kExitNotRun;
   }
 
   // Returns how much of the --wait timeout remains. Without --wait, or once a worker has started
@@ -335,7 +338,7 @@ class RemoteExecution {
   }
 
   [[nodiscard]] bool can_read() const {
-    return read_ != ReadStatus::kWhole && read_ != ReadStatus::kUnreachable;
+    return read_status_ != ReadStatus::kComplete && read_status_ != ReadStatus::kUnreachable;
   }
 
   void copy_output() {
@@ -344,21 +347,21 @@ class RemoteExecution {
         print_message("the worker was lost; the command runs again on " + latest_update_.worker);
       }
       attempt_ = latest_update_.attempt_id;
-      read_ = address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNoOutput;
+      read_status_ = worker_address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNoOutput;
     }
     if (can_read()) {
-      read_ = live_.read(address_, attempt_);
+      read_status_ = live_output_.read(worker_address_, attempt_);
     }
   }
 
   // Prints the output that the worker did not deliver, using the cluster's copy. That copy lacks
   // the middle of a long output and does not distinguish stdout from stderr.
   void print_remaining_output() {
-    const uint64_t printed_bytes = live_.size(latest_update_.attempt_id);
+    const uint64_t printed_bytes = live_output_.delivered_bytes(latest_update_.attempt_id);
     if (printed_bytes >= latest_update_.output_size) {
       return;
     }
-    const Result<runner::TaskUpdate> details = client_.details(remote_.run, 1);
+    const Result<runner::TaskUpdate> details = client_.task_details(remote_.run, 1);
     const RemainingOutput rest =
         remaining_output(details.ok() && details->report ? details->report->output : std::string(),
                          latest_update_.output_size, printed_bytes);
@@ -371,17 +374,17 @@ class RemoteExecution {
     }
   }
 
-  int end() {
+  int finish() {
     // Fetch any output that was not streamed yet: the command may have ended before we saw it run.
     if (latest_update_.output_size > 0) {
       uint64_t printed_bytes = 0;
       // The worker disconnects us if we read too slowly, for example because our stdout is a pager.
       // The worker still has the output, so keep reconnecting as long as we receive more of it.
       do {
-        printed_bytes = live_.size(latest_update_.attempt_id);
+        printed_bytes = live_output_.delivered_bytes(latest_update_.attempt_id);
         copy_output();
-      } while (read_ == ReadStatus::kSilent &&
-               live_.size(latest_update_.attempt_id) > printed_bytes);
+      } while (read_status_ == ReadStatus::kTimedOut &&
+               live_output_.delivered_bytes(latest_update_.attempt_id) > printed_bytes);
       print_remaining_output();
     }
     if (!latest_update_.report) {
@@ -394,26 +397,28 @@ class RemoteExecution {
       print_message("standard input was not forwarded to the command; use --stdin to forward it");
     }
     const runner::AttemptReport& report = *latest_update_.report;
-    std::string where;
+    std::string worker_suffix;
     if (!latest_update_.worker.empty()) {
-      where = " (on " + latest_update_.worker + ")";
+      worker_suffix = " (on " + latest_update_.worker + ")";
     }
     switch (report.outcome) {
-      case runner::Outcome::kTimedOut: print_message(report.message + where); return kTimedOut;
-      case runner::Outcome::kLost: return fail(report.message + where);
+      case runner::Outcome::kTimedOut:
+        print_message(report.message + worker_suffix);
+        return kExitTimedOut;
+      case runner::Outcome::kLost: return fail(report.message + worker_suffix);
       default: break;
     }
-    if (report.message.starts_with(runner::kCannotRunPrefix) || report.code == 0) {
+    if (report.message.starts_with(runner::kCannotRunPrefix) || report.exit_code == 0) {
       const bool has_failed = is_failure(report.outcome);
       if (has_failed) {
-        print_message(report.message + where);
+        print_message(report.message + worker_suffix);
       }
-      if (has_failed && report.code == 0) {
-        return kNotRun;
+      if (has_failed && report.exit_code == 0) {
+        return kExitNotRun;
       }
-      return static_cast<int>(report.code);
+      return static_cast<int>(report.exit_code);
     }
-    return static_cast<int>(report.code);
+    return static_cast<int>(report.exit_code);
   }
 
   cli::CommandContext& context_;
@@ -421,11 +426,11 @@ class RemoteExecution {
   TaskClient client_;
   const Instant started_at_ = ProcessPool::now();
   KeepAliveThread keep_alive_;
-  LiveOutputReader live_;
+  LiveOutputReader live_output_;
   TaskUpdate latest_update_;
-  std::string address_;                      // address of the task's worker
-  std::string attempt_;                      // the attempt whose output is being read
-  ReadStatus read_ = ReadStatus::kNoOutput;  // result of the last read
+  std::string worker_address_;                      // address of the task's worker
+  std::string attempt_;                             // the attempt whose output is being read
+  ReadStatus read_status_ = ReadStatus::kNoOutput;  // result of the last read
   bool has_polled_ = false;
   bool has_explained_wait_ = false;
 };
@@ -435,8 +440,8 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
   const Result<ResourceAmounts> needs =
       parse_resource_amounts(arguments.value("--needs").value_or(""), "--needs");
   RETURN_IF_ERROR(needs);
-  remote.key = client::new_idempotency_key();
-  remote.run.name = "exec-" + remote.key.substr(0, 16);
+  remote.secret_key = client::new_idempotency_key();
+  remote.run.name = "exec-" + remote.secret_key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
   remote.run.retention = kCommandRetention;
   remote.run.time_limit = kCommandKeepAliveTimeout;
@@ -447,11 +452,11 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
       std::filesystem::weakly_canonical(arguments.value("--dir").value_or(current_dir), error)
           .string();
   run_payload.environment = environment_to_send(arguments.value("--env").value_or("all"));
-  run_payload.key = remote.key;
+  run_payload.secret_key = remote.secret_key;
   TaskPayload payload;
-  payload.command.words = arguments.words;
+  payload.command.argv = arguments.words;
   payload.separates_stderr = true;
-  for (const std::string& word : payload.command.words) {
+  for (const std::string& word : payload.command.argv) {
     if (!is_utf8(word)) {
       return Status(Code::kInvalidArgument, "the command must be valid UTF-8");
     }
@@ -462,7 +467,7 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
     payload.command.input = std::move(*input);
   }
   remote.run.run_payload = to_json(run_payload);
-  remote.task.name = payload.command.words.front();
+  remote.task.name = payload.command.argv.front();
   remote.task.payload = to_json(payload);
   remote.task.cpu = needs->cpu;
   remote.task.memory = needs->memory;
@@ -486,7 +491,7 @@ cli::ExitCode run_exec(cli::CommandContext& context) {
   const Result<RemoteTask> remote = parse_remote_task(context.arguments());
   if (!remote.ok()) {
     (void)context.usage_error(remote.status().message());
-    return static_cast<cli::ExitCode>(kNotRun);
+    return static_cast<cli::ExitCode>(kExitNotRun);
   }
   return static_cast<cli::ExitCode>(RemoteExecution(context, *remote).run());
 }
@@ -508,7 +513,7 @@ ExitCode exec_main(const std::vector<std::string>& words, ConsoleIo& io) {
                                        1,
                                        SIZE_MAX,
                                        worker::run_exec};
-  const ExitCode exit = run_single(kCommand, words, io);
+  const ExitCode exit = run_standalone_command(kCommand, words, io);
   return exit;
 }
 

@@ -31,7 +31,7 @@ constexpr size_t kDigestHexLength = 64;
 // The highest value of the file list's field "format" that this worker accepts; a missing field
 // means 1. A release that changes the meaning of the list must write a higher value, so that older
 // workers reject the list instead of misreading it.
-constexpr uint32_t kBundleFormat = 1;
+constexpr uint32_t kManifestFormat = 1;
 
 bool is_below(std::string_view path, std::string_view root) {
   return path.size() > root.size() + 1 && path.starts_with(root) && path[root.size()] == '/';
@@ -77,10 +77,10 @@ Result<FileManifest> parse_manifest(std::string_view text) {
     return Status(Code::kInvalidArgument, "the list of files must be a JSON object");
   }
   const uint64_t format = cli::get_number(value.get_object(), "format");
-  if (format > kBundleFormat) {
+  if (format > kManifestFormat) {
     return Status(Code::kInvalidArgument, "the file list has format " + std::to_string(format) +
                                               ", and this worker reads format " +
-                                              std::to_string(kBundleFormat) +
+                                              std::to_string(kManifestFormat) +
                                               ": upgrade the worker");
   }
   FileManifest manifest;
@@ -90,8 +90,8 @@ Result<FileManifest> parse_manifest(std::string_view text) {
       return Status(Code::kInvalidArgument, "a root directory must be absolute, not " + root);
     }
   }
-  for (const json::value& each : runner::array_of(value.get_object(), "files")) {
-    const json::object object = each.is_object() ? each.get_object() : json::object();
+  for (const json::value& entry : runner::array_of(value.get_object(), "files")) {
+    const json::object object = entry.is_object() ? entry.get_object() : json::object();
     const ManifestFile file = {get_bytes(object, "path"), runner::text_of(object, "digest"),
                                cli::get_number(object, "size"),
                                runner::bool_of(object, "executable"), get_bytes(object, "link")};
@@ -141,15 +141,17 @@ void append_chunk(const FileChunk& chunk, std::string& out) {
 bool consume_chunk(std::string_view& bytes, FileChunk& chunk) {
   const size_t end = bytes.find('\n');
   const std::string_view head = bytes.substr(0, end);
-  const size_t first = head.find(' ');
-  const size_t second = head.rfind(' ');
+  const size_t first_space = head.find(' ');
+  const size_t second_space = head.rfind(' ');
   size_t size = 0;
-  if (end == std::string_view::npos || first == second || !is_digest(head.substr(0, first)) ||
-      !parse_whole_number(head.substr(first + 1, second - first - 1), chunk.offset) ||
-      !parse_whole_number(head.substr(second + 1), size) || size > bytes.size() - end - 1) {
+  if (end == std::string_view::npos || first_space == second_space ||
+      !is_digest(head.substr(0, first_space)) ||
+      !parse_whole_number(head.substr(first_space + 1, second_space - first_space - 1),
+                          chunk.offset) ||
+      !parse_whole_number(head.substr(second_space + 1), size) || size > bytes.size() - end - 1) {
     return false;
   }
-  chunk.digest = head.substr(0, first);
+  chunk.digest = head.substr(0, first_space);
   chunk.bytes = bytes.substr(end + 1, size);
   bytes.remove_prefix(end + 1 + size);
   return true;

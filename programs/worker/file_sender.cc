@@ -81,16 +81,16 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
 namespace {
 
 constexpr std::string_view kContentsPrefix = "contents ";
-constexpr std::string_view kEnded = "ended ";
+constexpr std::string_view kEndedPrefix = "ended ";
 // At the end of a run, the client asks each worker to end its pytest sessions, with this socket
 // timeout. It is short so that a dead worker is detected quickly. Tearing down fixtures can take
 // much longer, so the client waits up to kEndSessionsWaitsMax timeouts for the response.
 constexpr Duration kEndSessionsTimeout = Duration::seconds(5);
 constexpr int kEndSessionsWaitsMax = 8;
 constexpr Duration kArtifactFetchTimeout = Duration::seconds(30);
-constexpr size_t kMessageBytes = 4 * 1024 * 1024;
-constexpr int kTriesMax = 20;
-constexpr Duration kSenderPause = Duration::millis(300);
+constexpr size_t kUploadMessageBytesMax = 4 * 1024 * 1024;
+constexpr int kUploadTriesMax = 20;
+constexpr Duration kUploadRetryDelay = Duration::millis(300);
 constexpr Duration kResendInterval = Duration::seconds(5);
 // Timeout for upload requests. It is long because the worker copies the whole project before it
 // responds to the last request.
@@ -112,7 +112,7 @@ FileSender::~FileSender() {
 
 void FileSender::start_upload(const std::string& address, const std::string& attempt) {
   const std::lock_guard lock(mutex_);
-  run_ = run_number_of(attempt);
+  run_number_ = run_number_of(attempt);
   if (!address.empty() && known_workers_.insert(address).second) {
     threads_.emplace_back(
         [this, address, run = run_number_of(attempt)] { upload_loop(address, run); });
@@ -130,7 +130,7 @@ PytestSessionResults FileSender::end_sessions() {
   std::vector<PskStream> workers;
   for (const std::string& address : addresses) {
     Result<PskStream> worker =
-        PskStream::connect(address, run_, key_, kEndSessionsTimeout, &canceller_);
+        PskStream::connect(address, run_number_, secret_key_, kEndSessionsTimeout, &canceller_);
     if (worker.ok() && worker->send("end")) {
       workers.push_back(std::move(*worker));
     }
@@ -142,11 +142,11 @@ PytestSessionResults FileSender::end_sessions() {
          ++waits) {
       response = worker.receive();
     }
-    if (!response.ok() || !response->starts_with(kEnded)) {
+    if (!response.ok() || !response->starts_with(kEndedPrefix)) {
       continue;
     }
     const size_t end = std::min(response->find('\n'), response->size());
-    std::istringstream logs(response->substr(kEnded.size(), end - kEnded.size()));
+    std::istringstream logs(response->substr(kEndedPrefix.size(), end - kEndedPrefix.size()));
     for (std::string log; logs >> log;) {
       session_results.logs.push_back(log);
     }
@@ -160,11 +160,11 @@ PytestSessionResults FileSender::end_sessions() {
 void FileSender::collect(ArtifactCollector& collector) {
   std::unique_lock lock(mutex_);
   const std::set<std::string> addresses = workers_with_files_;
-  const std::string run = run_;
+  const std::string run = run_number_;
   for (const std::string& address : addresses) {
     lock.unlock();
     const Result<PskStream> worker =
-        PskStream::connect(address, run, key_, kArtifactFetchTimeout, &canceller_);
+        PskStream::connect(address, run, secret_key_, kArtifactFetchTimeout, &canceller_);
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
@@ -193,7 +193,8 @@ void FileSender::upload_loop(const std::string& address, const std::string& run)
   Status status = send(address, run);
   // The first attempts may fail. The worker needs the run's secret key to accept our TLS
   // connection, and it learns that key only when its first task arrives from the cluster.
-  for (int tries = 1; !status.ok() && tries < kTriesMax && !sleep_unless_stopping(kSenderPause);
+  for (int tries = 1;
+       !status.ok() && tries < kUploadTriesMax && !sleep_unless_stopping(kUploadRetryDelay);
        ++tries) {
     status = send(address, run);
   }
@@ -207,7 +208,7 @@ void FileSender::upload_loop(const std::string& address, const std::string& run)
   }
 }
 
-FileSender::Files FileSender::manifest() {
+FileSender::SharedManifest FileSender::manifest() {
   const std::lock_guard lock(listing_mutex_);
   if (!manifest_) {
     manifest_ = std::make_shared<const Result<FileManifest>>(list_files_());
@@ -215,7 +216,7 @@ FileSender::Files FileSender::manifest() {
   return manifest_;
 }
 
-void FileSender::invalidate_manifest(const Files& files) {
+void FileSender::invalidate_manifest(const SharedManifest& files) {
   const std::lock_guard lock(listing_mutex_);
   if (manifest_ == files) {
     manifest_.reset();
@@ -224,13 +225,13 @@ void FileSender::invalidate_manifest(const Files& files) {
 
 Status FileSender::send(const std::string& address, const std::string& run) {
   const Result<PskStream> worker =
-      PskStream::connect(address, run, key_, kWorkerTimeout, &canceller_);
+      PskStream::connect(address, run, secret_key_, kWorkerTimeout, &canceller_);
   RETURN_IF_ERROR(worker);
   const Result<std::string> wanted_response = worker->call("wanted");
   if (!wanted_response.ok() || *wanted_response != "yes") {
     return wanted_response.status();
   }
-  const Files files = this->manifest();
+  const SharedManifest files = this->manifest();
   if (files->status().code() == Code::kInvalidArgument) {
     const std::lock_guard lock(mutex_);
     listing_error_ = files->status();
@@ -247,17 +248,17 @@ Status FileSender::send(const std::string& address, const std::string& run) {
   for (std::string word; words >> word;) {
     missing.insert(word);
   }
-  Status sent = send_contents(*worker, files, std::move(missing));
-  if (!sent.ok()) {
+  Status send_status = send_contents(*worker, files, std::move(missing));
+  if (!send_status.ok()) {
     invalidate_manifest(files);  // a file may have changed, so the next attempt lists them again
   } else {
     const std::lock_guard lock(mutex_);
     workers_with_files_.insert(address);
   }
-  return sent;
+  return send_status;
 }
 
-Status FileSender::send_contents(const PskStream& worker, const Files& files,
+Status FileSender::send_contents(const PskStream& worker, const SharedManifest& files,
                                  std::set<std::string> missing) {
   std::string message(kContentsPrefix);
   for (const ManifestFile& file : (*files)->files) {
@@ -265,7 +266,7 @@ Status FileSender::send_contents(const PskStream& worker, const Files& files,
       continue;
     }
     const system::Descriptor content(open(file.path.c_str(), O_RDONLY | O_CLOEXEC));
-    std::string bytes(std::min<uint64_t>(file.size, kMessageBytes), '\0');
+    std::string bytes(std::min<uint64_t>(file.size, kUploadMessageBytesMax), '\0');
     // An empty file is sent as one empty piece.
     for (uint64_t offset = 0; offset == 0 || offset < file.size;) {
       const uint64_t max = std::min<uint64_t>(bytes.size(), file.size - offset);
@@ -275,7 +276,7 @@ Status FileSender::send_contents(const PskStream& worker, const Files& files,
       }
       append_chunk({file.digest, offset, {bytes.data(), static_cast<size_t>(count)}}, message);
       offset += static_cast<uint64_t>(std::max<ssize_t>(count, 1));
-      if (message.size() >= kMessageBytes) {
+      if (message.size() >= kUploadMessageBytesMax) {
         const Result<std::string> response = worker.call(std::exchange(message, kContentsPrefix));
         RETURN_IF_ERROR(response);
       }

@@ -51,11 +51,11 @@ struct PytestSessionResults {
 // an unresponsive worker does not delay the others.
 class FileSender {
  public:
-  // `list` builds the file list. It is called when the first worker needs the files, and again
-  // after a failed transfer. `key` is the secret key of the test run, with which the TLS
+  // `list_files` builds the file list. It is called when the first worker needs the files, and
+  // again after a failed transfer. `key` is the secret key of the test run, with which the TLS
   // connections to the workers are authenticated.
-  FileSender(std::string key, std::function<Result<FileManifest>()> list)
-      : key_(std::move(key)), list_files_(std::move(list)) {}
+  FileSender(std::string key, std::function<Result<FileManifest>()> list_files)
+      : secret_key_(std::move(key)), list_files_(std::move(list_files)) {}
   // Aborts all transfers in progress, so an unresponsive worker does not block the destructor.
   ~FileSender();
   FileSender(const FileSender&) = delete;
@@ -72,34 +72,35 @@ class FileSender {
   void collect(ArtifactCollector& collector);
   // Returns the errors that occurred since the last call.
   [[nodiscard]] std::vector<std::string> drain_errors();
-  // Returns the error if the `list` callback has refused to list the project's files. For example,
-  // the user may first have to say whether git-ignored files are sent. A retry would not help.
+  // Returns the error if the `list_files` callback has refused to list the project's files. For
+  // example, the user may first have to say whether git-ignored files are sent. A retry would not
+  // help.
   [[nodiscard]] Status listing_error();
 
  private:
-  using Files = std::shared_ptr<const Result<FileManifest>>;
+  using SharedManifest = std::shared_ptr<const Result<FileManifest>>;
 
   void upload_loop(const std::string& address, const std::string& run);
   [[nodiscard]] Status send(const std::string& address, const std::string& run);
-  [[nodiscard]] Status send_contents(const PskStream& worker, const Files& files,
+  [[nodiscard]] Status send_contents(const PskStream& worker, const SharedManifest& files,
                                      std::set<std::string> missing);
-  [[nodiscard]] Files manifest();
+  [[nodiscard]] SharedManifest manifest();
   // Discards the cached file list `files`, so that the next transfer lists the files again. Does
   // nothing if another thread has already replaced that list.
-  void invalidate_manifest(const Files& files);
+  void invalidate_manifest(const SharedManifest& files);
   // Sleeps for `time`. Returns true, possibly early, if the sender is being destroyed.
   [[nodiscard]] bool sleep_unless_stopping(Duration time);
 
-  const std::string key_;
+  const std::string secret_key_;
   const std::function<Result<FileManifest>()> list_files_;
   SocketCanceller canceller_;
   std::mutex listing_mutex_;  // guards manifest_; held while the files are listed
-  Files manifest_;
+  SharedManifest manifest_;
   std::mutex mutex_;  // guards everything below
   std::condition_variable stop_requested_;
   std::set<std::string> known_workers_;       // addresses of all workers
   std::set<std::string> workers_with_files_;  // addresses of workers that have the files
-  std::string run_;                           // the number of the run
+  std::string run_number_;                    // the number of the run
   std::vector<std::string> errors_;
   Status listing_error_;
   bool is_stopping_ = false;

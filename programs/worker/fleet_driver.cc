@@ -61,7 +61,7 @@ class RunProgressPoller {
                     FileSender& file_sender)
       : options_(options),
         run_(std::move(run)),
-        key_(std::move(key)),
+        secret_key_(std::move(key)),
         wake_fd_(wake_fd),
         file_sender_(file_sender) {}
   ~RunProgressPoller();
@@ -80,16 +80,16 @@ class RunProgressPoller {
   [[nodiscard]] FleetUpdates drain_updates();
 
  private:
-  [[nodiscard]] bool has_ended();
+  [[nodiscard]] bool is_stopping();
   void task_poll_loop();
   void worker_poll_loop();
   void fetch_details(TaskClient& client, runner::TaskUpdate& update, const std::string& address);
-  void add(std::vector<runner::TaskUpdate> tasks, bool has_ended);
+  void publish_updates(std::vector<runner::TaskUpdate> tasks, bool run_has_ended);
   void fail(const Status& status);
 
   const client::Options options_;
   const NewRun run_;
-  const std::string key_;
+  const std::string secret_key_;
   const int wake_fd_;
   FileSender& file_sender_;
   std::mutex poll_mutex_;  // guards reported_worker_errors_; acquired before mutex_
@@ -111,7 +111,7 @@ using runner::TaskUpdate;
 
 namespace {
 
-constexpr Duration kWait = Duration::seconds(10);
+constexpr Duration kEventPollTimeout = Duration::seconds(10);
 constexpr auto kWorkerPollInterval = std::chrono::seconds(1);
 constexpr Duration kRunRenewInterval = Duration::seconds(60);
 constexpr Duration kTextFetchTimeout = Duration::seconds(5);
@@ -160,10 +160,10 @@ FleetUpdates RunProgressPoller::drain_updates() {
   return std::exchange(updates_, {});
 }
 
-void RunProgressPoller::add(std::vector<TaskUpdate> tasks, bool has_ended) {
+void RunProgressPoller::publish_updates(std::vector<TaskUpdate> tasks, bool run_has_ended) {
   const std::lock_guard lock(mutex_);
   std::move(tasks.begin(), tasks.end(), std::back_inserter(updates_.tasks));
-  updates_.has_ended = updates_.has_ended || has_ended;
+  updates_.has_ended = updates_.has_ended || run_has_ended;
   const uint64_t one = 1;
   (void)!write(wake_fd_, &one, sizeof(one));
 }
@@ -173,20 +173,20 @@ void RunProgressPoller::fail(const Status& status) {
     const std::lock_guard lock(mutex_);
     updates_.failure = status;
   }
-  add({}, false);
+  publish_updates({}, false);
 }
 
-bool RunProgressPoller::has_ended() {
+bool RunProgressPoller::is_stopping() {
   const std::lock_guard lock(mutex_);
   return is_stopping_;
 }
 
 void RunProgressPoller::task_poll_loop() {
-  TaskClient client(options_, [this] { return has_ended(); });
+  TaskClient client(options_, [this] { return is_stopping(); });
   const Instant started_at = ProcessPool::now();
   Instant last_response_at = started_at;
-  for (uint64_t cursor = 0; !has_ended();) {
-    Result<RunEvents> events = client.events(run_, cursor, kWait);
+  for (uint64_t cursor = 0; !is_stopping();) {
+    Result<RunEvents> events = client.events(run_, cursor, kEventPollTimeout);
     if (!events.ok()) {
       const bool is_transient = info_of(events.status().code()).retry != RetrySafety::kNo;
       if (!is_transient || ProcessPool::now() - last_response_at > options_.timeout) {
@@ -198,13 +198,13 @@ void RunProgressPoller::task_poll_loop() {
     last_response_at = ProcessPool::now();
     cursor = events->cursor;
     for (size_t at = 0; at < events->tasks.size(); ++at) {
-      TaskUpdate& each = events->tasks[at];
-      if (each.state != TaskUpdate::State::kWaiting && !each.attempt_id.empty()) {
-        file_sender_.start_upload(events->addresses[at], each.attempt_id);
+      TaskUpdate& update = events->tasks[at];
+      if (update.state != TaskUpdate::State::kWaiting && !update.attempt_id.empty()) {
+        file_sender_.start_upload(events->addresses[at], update.attempt_id);
       }
-      fetch_details(client, each, events->addresses[at]);
+      fetch_details(client, update, events->addresses[at]);
     }
-    add(std::move(events->tasks), events->has_ended);
+    publish_updates(std::move(events->tasks), events->has_ended);
     if (events->has_ended) {
       return;
     }
@@ -226,7 +226,7 @@ void RunProgressPoller::fetch_details(TaskClient& client, TaskUpdate& update,
   if (!has_many_results && !update.is_flaky && !is_failure(update.report->outcome)) {
     return;
   }
-  Result<TaskUpdate> details = client.details(run_, update.task);
+  Result<TaskUpdate> details = client.task_details(run_, update.task);
   if (!details.ok() || !details->report) {
     return;  // `update` still has the correct outcome, only without the output
   }
@@ -235,8 +235,9 @@ void RunProgressPoller::fetch_details(TaskClient& client, TaskUpdate& update,
     // The cluster limits the size of a result. If the worker had to shorten the list of test
     // results for that reason, fetch the complete list directly from the worker.
     std::string full_text;
-    if (is_partial(update.report->output)) {
-      full_text = fetch_text(address, run_number_of(update.attempt_id), key_, update.attempt_id);
+    if (has_truncated_records(update.report->output)) {
+      full_text =
+          fetch_text(address, run_number_of(update.attempt_id), secret_key_, update.attempt_id);
     }
     update.records = unpack_records(full_text.empty() ? update.report->output : full_text);
     update.has_records = !update.records.empty() || update.report->output.empty();
@@ -251,41 +252,41 @@ void RunProgressPoller::poll_workers(TaskClient& client) {
     return;
   }
   std::string text;
-  size_t left = 0;
+  size_t excluded_count = 0;
   for (const std::string_view worker_error :
-       run.ok() ? run->unfit : std::vector<std::string_view>()) {
+       run.ok() ? run->worker_refusals : std::vector<std::string_view>()) {
     const std::string line(worker_error);
-    const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& each) {
-      return line.starts_with(each.name + ": ");
+    const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& entry) {
+      return line.starts_with(entry.name + ": ");
     });
     if (worker != workers->end()) {
-      ++left;
+      ++excluded_count;
     }
     if (reported_worker_errors_.insert(line).second) {
       text += "Excluding worker " + runner::strip_control_codes(line) + "\n";
       std::string output;
       if (worker != workers->end()) {
-        output =
-            fetch_text(worker->address, std::to_string(run->number.value()), key_, kDefectTextName);
+        output = fetch_text(worker->address, std::to_string(run->number.value()), secret_key_,
+                            kMachineErrorTextName);
       }
-      for (const std::string& each : runner::split_lines(output)) {
-        text += "    " + runner::strip_control_codes(each) + "\n";
+      for (const std::string& entry : runner::split_lines(output)) {
+        text += "    " + runner::strip_control_codes(entry) + "\n";
       }
     }
   }
   {
     const std::lock_guard lock(mutex_);
     updates_.worker_errors += text;
-    updates_.has_no_capable_worker = left > 0 && left == workers->size();
+    updates_.has_no_capable_worker = excluded_count > 0 && excluded_count == workers->size();
     updates_.workers = std::move(*workers);
   }
-  add({}, false);
+  publish_updates({}, false);
 }
 
 void RunProgressPoller::worker_poll_loop() {
   client::Options options = options_;
   options.timeout = Duration::seconds(5);
-  TaskClient client(options, [this] { return has_ended(); });
+  TaskClient client(options, [this] { return is_stopping(); });
   const Instant started_at = ProcessPool::now();
   Instant renewed_at = started_at;
   std::unique_lock lock(mutex_);
@@ -312,7 +313,7 @@ using runner::ProcessPool;
 
 constexpr size_t kTasksPerCall = 1'000;
 constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
-constexpr Duration kKeep = Duration::seconds(24 * 3'600);
+constexpr Duration kRunRetention = Duration::seconds(24 * 3'600);
 // The minimum timeout for calls to the cluster. It is long enough to outlast a leader election.
 constexpr Duration kClusterTimeout = Duration::seconds(60);
 constexpr Duration kRetryWarningDelay = Duration::seconds(1);
@@ -330,10 +331,10 @@ client::Options with_fleet_timeouts(client::Options options) {
 
 // Prints one warning if a call has been retrying for longer than kRetryWarningDelay.
 client::Options with_retry_warning(client::Options options) {
-  options.on_retry = [has_warned = false](const Status& last, Duration since) mutable {
-    if (since > kRetryWarningDelay && !std::exchange(has_warned, true)) {
+  options.on_retry = [has_warned = false](const Status& last_error, Duration elapsed) mutable {
+    if (elapsed > kRetryWarningDelay && !std::exchange(has_warned, true)) {
       std::cerr << "quorate: waiting for up to " << kClusterTimeout.millis() / 1'000
-                << " s for the cluster: " << last.message() << "\n";
+                << " s for the cluster: " << last_error.message() << "\n";
     }
   };
   return options;
@@ -345,32 +346,33 @@ class FleetDriver {
       : tracker_(tracker),
         options_(options),
         client_options_(with_fleet_timeouts(options.client)),
-        key_(client::new_idempotency_key()),
+        secret_key_(client::new_idempotency_key()),
         started_at_(ProcessPool::now()),
         display_(tracker, terminal, started_at_),
         wake_fd_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
         pool_(pool_options(),
               [this](const ProcessEvent& event) {
-                if (lister_) {
-                  lister_->handle_event(event);
+                if (pytest_lister_) {
+                  pytest_lister_->handle_event(event);
                 }
               }),
         client_(with_retry_warning(client_options_), system::StopSignal::is_pending) {}
 
   FleetRunResult run() {
-    if (options_.pytest) {
-      controller_.emplace(PytestController::Options{*options_.pytest, pool_options().pytest, true,
-                                                    options_.test.splits_files, deadline_,
-                                                    options_.test.is_single_process},
-                          signals_, display_);
-      if (const std::optional<TestExitCode> exit = controller_->open()) {
-        return {{*exit, started_at_, ProcessPool::now() - started_at_}, "", key_};
+    if (options_.pytest_command) {
+      pytest_controller_.emplace(
+          PytestController::Options{*options_.pytest_command, pool_options().pytest, true,
+                                    options_.test_options.splits_files, deadline_,
+                                    options_.test_options.is_single_process},
+          signals_, display_);
+      if (const std::optional<TestExitCode> exit = pytest_controller_->open()) {
+        return {{*exit, started_at_, ProcessPool::now() - started_at_}, "", secret_key_};
       }
     }
-    describe_run();
+    configure_run();
     if (wait_for_workers()) {
-      prepare();
-      if (options_.pytest) {
+      plan_and_submit();
+      if (options_.pytest_command) {
         run_pytest();
       }
       while (!is_finished()) {
@@ -379,17 +381,17 @@ class FleetDriver {
     }
     record_not_run();
     close_pytest();
-    finish_with_workers();
-    end_lister();
+    collect_errors_and_artifacts();
+    stop_lister();
     const Instant end = ProcessPool::now();
-    if (exit_ != TestExitCode::kUsage && exit_ != TestExitCode::kInfrastructure) {
+    if (exit_code_ != TestExitCode::kUsage && exit_code_ != TestExitCode::kInfrastructure) {
       display_.close(end);
     }
-    const bool has_ended = exit_ == TestExitCode::kPassed;
-    return {
-        {has_ended ? exit_code_for(tracker_) : exit_, started_at_, end - started_at_, has_ended},
-        next_position_ == 1 ? "" : run_.name,
-        key_};
+    const bool ran_to_completion = exit_code_ == TestExitCode::kPassed;
+    return {{ran_to_completion ? exit_code_for(tracker_) : exit_code_, started_at_,
+             end - started_at_, ran_to_completion},
+            next_task_position_ == 1 ? "" : run_.name,
+            secret_key_};
   }
 
  private:
@@ -400,65 +402,66 @@ class FleetDriver {
     pool_options.signals = &signals_;
     pool_options.wake_fd = wake_fd_.get();
     pool_options.pytest.folder = options_.folder;
-    pool_options.pytest.run_id = key_;
-    pool_options.pytest.imports_all_files = !options_.test.lazy;
+    pool_options.pytest.run_id = secret_key_;
+    pool_options.pytest.imports_all_files = !options_.test_options.imports_lazily;
     return pool_options;
   }
 
-  void describe_run() {
+  void configure_run() {
     std::error_code error;
     RunPayload run_payload;
     run_payload.folder = fs::current_path(error).string();
     run_payload.environment = environment_to_send("all");
     run_payload.shared_folder_marker = shared_folder_probe_.path();
-    run_payload.key = key_;
+    run_payload.secret_key = secret_key_;
     run_payload.drops_output_of_successes = true;
     run_payload.setup = options_.project.setup;
-    if (options_.pytest) {
-      run_payload.pytest_imports_all_files = !options_.test.lazy;
-      run_payload.pytest_time_limit = options_.test.time_limit;
-      run_payload.environment.push_back(controller_->env_variable());
-      run_payload.pytest_command = options_.pytest->words;
+    if (options_.pytest_command) {
+      run_payload.pytest_imports_all_files = !options_.test_options.imports_lazily;
+      run_payload.pytest_time_limit = options_.test_options.time_limit;
+      run_payload.environment.push_back(pytest_controller_->env_variable());
+      run_payload.pytest_command = options_.pytest_command->argv;
     }
     const std::string project = fs::path(run_payload.folder).filename().string();
-    run_.name = project + "-" + options_.test.tool + "-" + key_.substr(0, 8);
-    run_.pool = options_.test.pool;
-    run_.suite = cluster_suite_name(suite_name_of(options_.test));
+    run_.name = project + "-" + options_.test_options.tool + "-" + secret_key_.substr(0, 8);
+    run_.pool = options_.test_options.pool;
+    run_.suite = cluster_suite_name(suite_name_of(options_.test_options));
     run_.run_payload = to_json(run_payload);
-    run_.retries = options_.test.retries;
-    run_.failures_max = options_.test.failures_max;
+    run_.retries = options_.test_options.retries;
+    run_.failures_max = options_.test_options.failures_max;
     run_.time_limit = kRunKeepAliveTimeout;
-    run_.retention = kKeep;
-    poller_ = std::make_unique<RunProgressPoller>(client_options_, run_, key_, wake_fd_.get(),
-                                                  file_sender_);
+    run_.retention = kRunRetention;
+    poller_ = std::make_unique<RunProgressPoller>(client_options_, run_, secret_key_,
+                                                  wake_fd_.get(), file_sender_);
   }
 
   [[nodiscard]] Result<FileManifest> list_files() const {
-    const TestOptions& test = options_.test;
+    const TestOptions& test = options_.test_options;
     const Project& project = options_.project;
     std::vector<std::string> extra_paths =
-        test.tool == "gtest" ? test.words : std::vector<std::string>();
+        test.tool == "gtest" ? test.tool_args : std::vector<std::string>();
     // Send dependency lock files, such as package-lock.json, even if git ignores them.
     for (const std::string& lock : project.setup.lock_files) {
       extra_paths.push_back(project.setup.folder + "/" + lock);
     }
     // If pytest's root directory (rootdir) contains the project root, send that larger tree.
-    const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
+    const std::string& root =
+        pytest_controller_ ? pytest_controller_->root() : options_.pytest_root;
     const bool root_is_ancestor = !root.empty() && project.root.starts_with(root + "/");
-    ProjectListOptions parts;
-    parts.build_tree = build_tree_of(test);
-    parts.required_files = std::move(extra_paths);
-    parts.root = root_is_ancestor ? root : project.root;
-    parts.generated_folders = project.setup.outputs;
-    parts.setup_folder = project.setup.folder;
-    parts.ignored = project.ignored;
+    ProjectListOptions list_options;
+    list_options.build_tree = build_tree_of(test);
+    list_options.required_files = std::move(extra_paths);
+    list_options.root = root_is_ancestor ? root : project.root;
+    list_options.generated_folders = project.setup.outputs;
+    list_options.setup_folder = project.setup.folder;
+    list_options.ignored = project.ignored;
     if (const runner::ToolAdapter* const adapter = runner::find_adapter(test.tool)) {
       if (options_.discovered != nullptr) {
-        parts.test_files = options_.discovered->files;
+        list_options.test_files = options_.discovered->files;
       }
-      parts.test_path_fragments = adapter->test_path_fragments;
+      list_options.test_path_fragments = adapter->test_path_fragments;
     }
-    return list_project(parts);
+    return list_project(list_options);
   }
 
   // ---- start ------------------------------------------------------------------------------------
@@ -466,7 +469,7 @@ class FleetDriver {
   // Waits until the pool has a worker, because the plan depends on the workers' CPU counts. Returns
   // false if the run cannot start.
   bool wait_for_workers() {
-    for (bool has_warned = false; exit_ == TestExitCode::kPassed;) {
+    for (bool has_warned = false; exit_code_ == TestExitCode::kPassed;) {
       Result<std::vector<runner::WorkerState>> workers = client_.workers(run_.pool);
       if (!workers.ok()) {
         fail(workers.status());
@@ -493,20 +496,21 @@ class FleetDriver {
     return false;
   }
 
-  void prepare() {
+  void plan_and_submit() {
     load_durations();
-    if (options_.pytest) {
-      if (options_.test.only_tests) {
+    if (options_.pytest_command) {
+      if (options_.test_options.only_tests) {
         submit(selected_tests());
         has_submitted_all_ = true;
       } else {
-        runner::LaunchSpec command = *options_.pytest;
-        command.environment.push_back(controller_->env_variable());
-        lister_ = std::make_unique<PytestLister>(pool_, command, options_.test, options_.store);
+        runner::LaunchSpec command = *options_.pytest_command;
+        command.environment.push_back(pytest_controller_->env_variable());
+        pytest_lister_ =
+            std::make_unique<PytestLister>(pool_, command, options_.test_options, options_.store);
         return;
       }
     } else {
-      FleetPlan plan = plan_tasks(*options_.discovered, options_.test, cpu_max_);
+      FleetPlan plan = plan_tasks(*options_.discovered, options_.test_options, cpu_max_);
       for (auto& [name, report] : plan.unrunnable) {
         tracker_.add_result(name, std::move(report));
       }
@@ -519,7 +523,7 @@ class FleetDriver {
   // expected duration of tests for which this machine has no history.
   void load_durations() {
     const auto record_duration = [this](const auto& test) {
-      durations_[std::string(test.name)] = test.expected;
+      durations_[std::string(test.name)] = test.expected_duration;
     };
     (void)client_.history(run_.pool, run_.suite, false, record_duration).ok();
   }
@@ -527,16 +531,16 @@ class FleetDriver {
   // Returns the pytest tasks for a rerun of selected tests. Their names are known from the earlier
   // run, so pytest does not have to collect them.
   [[nodiscard]] std::vector<FleetTask> selected_tests() const {
-    std::vector<FleetTask> all;
-    for (const std::string& name : *options_.test.only_tests) {
+    std::vector<FleetTask> tasks;
+    for (const std::string& name : *options_.test_options.only_tests) {
       const std::string file = name.substr(0, name.find("::"));
       if (name == file) {
-        all.push_back(plan_pytest_file(file, options_.test, false));
+        tasks.push_back(plan_pytest_file(file, options_.test_options, false));
       } else {
-        all.push_back(plan_pytest(file, {name}, {}, options_.test).front());
+        tasks.push_back(plan_pytest(file, {name}, {}, options_.test_options).front());
       }
     }
-    return all;
+    return tasks;
   }
 
   // ---- submission -------------------------------------------------------------------------------
@@ -545,25 +549,26 @@ class FleetDriver {
   // With pytest, tests may have to be resubmitted, so run_pytest() says that later, with an empty
   // batch.
   void submit(std::vector<FleetTask> tasks, bool is_rerun = false) {
-    const bool is_last = !options_.pytest;
+    const bool is_last = !options_.pytest_command;
     std::vector<NewTask> batch;
     size_t bytes = 0;
-    for (FleetTask& each : tasks) {
-      if (each.task.expected_duration == Duration()) {
-        const auto known = durations_.find(each.task.name);
-        each.task.expected_duration = known == durations_.end() ? Duration() : known->second;
+    for (FleetTask& fleet_task : tasks) {
+      if (fleet_task.task.expected_duration == Duration()) {
+        const auto known = durations_.find(fleet_task.task.name);
+        fleet_task.task.expected_duration = known == durations_.end() ? Duration() : known->second;
       }
       const runner::TaskPosition position =
           is_rerun ? tracker_.add_rerun()
-                   : tracker_.add_task(each.tests, each.task.expected_duration, each.task.name);
-      if (options_.pytest && !is_rerun) {
-        pytest_tasks_.push_back(each);
+                   : tracker_.add_task(fleet_task.tests, fleet_task.task.expected_duration,
+                                       fleet_task.task.name);
+      if (options_.pytest_command && !is_rerun) {
+        pytest_tasks_.push_back(fleet_task);
       }
-      if (each.has_many_results) {
+      if (fleet_task.has_many_results) {
         poller_->expect_many_results(position);
       }
-      bytes += each.task.payload.size() + each.task.name.size();
-      batch.push_back(std::move(each.task));
+      bytes += fleet_task.task.payload.size() + fleet_task.task.name.size();
+      batch.push_back(std::move(fleet_task.task));
       if (batch.size() == kTasksPerCall || bytes > kBytesPerCall) {
         send(std::exchange(batch, {}), false);
         bytes = 0;
@@ -575,75 +580,75 @@ class FleetDriver {
   }
 
   void send(std::vector<NewTask> batch, bool is_last) {
-    if (exit_ != TestExitCode::kPassed) {
+    if (exit_code_ != TestExitCode::kPassed) {
       return;  // an earlier batch failed, or the run was cancelled
     }
-    if (batch.empty() && next_position_ == 1) {
+    if (batch.empty() && next_task_position_ == 1) {
       has_ended_ = is_last;  // there is nothing to run
       return;
     }
     // Set the flag first, because the cluster may create the run even if submit() returns an error.
     run_may_exist_ = true;
-    const Status status = client_.submit(run_, next_position_, batch, is_last);
+    const Status status = client_.submit(run_, next_task_position_, batch, is_last);
     if (!status.ok()) {
       fail(status);
       return;
     }
-    next_position_ += batch.size();
+    next_task_position_ += batch.size();
     poller_->begin();
   }
 
   void submit_collected(Instant now) {
-    if (!lister_ || has_submitted_all_) {
+    if (!pytest_lister_ || has_submitted_all_) {
       return;
     }
-    if (lister_->failure()) {
-      fail_lister(*lister_->failure());
+    if (pytest_lister_->failure()) {
+      fail_lister(*pytest_lister_->failure());
       return;
     }
-    if (lister_->has_files() && !std::exchange(has_files_, true)) {
-      tracker_.set_files(lister_->file_count(), 0);
+    if (pytest_lister_->has_files() && !std::exchange(has_found_test_files_, true)) {
+      tracker_.set_files(pytest_lister_->file_count(), 0);
       display_.open();
     }
-    tracker_.set_files(lister_->file_count(), lister_->files_done());
-    for (auto& [name, report] : lister_->drain_results()) {
+    tracker_.set_files(pytest_lister_->file_count(), pytest_lister_->files_done());
+    for (auto& [name, report] : pytest_lister_->drain_results()) {
       tracker_.add_result(name, std::move(report));
     }
-    if (lister_->is_finished() || now - submitted_at_ > kSubmitBatchInterval) {
+    if (pytest_lister_->is_finished() || now - submitted_at_ > kSubmitBatchInterval) {
       submitted_at_ = now;
-      has_submitted_all_ = lister_->is_finished();
-      submit(lister_->drain_tasks());
+      has_submitted_all_ = pytest_lister_->is_finished();
+      submit(pytest_lister_->drain_tasks());
     }
   }
 
   // ---- the loop ---------------------------------------------------------------------------------
 
   [[nodiscard]] bool is_finished() const {
-    return has_ended_ || exit_ == TestExitCode::kUsage || exit_ == TestExitCode::kInfrastructure ||
-           ProcessPool::now() >= give_up_at_;
+    return has_ended_ || exit_code_ == TestExitCode::kUsage ||
+           exit_code_ == TestExitCode::kInfrastructure || ProcessPool::now() >= give_up_at_;
   }
 
   // Runs the pytest tasks. Fixture teardown can still fail after a test has passed, so a result is
   // only confirmed when its pytest process has finished its session. Tests whose results remain
-  // unconfirmed are submitted again, at most kRepetitionsMax times.
+  // unconfirmed are submitted again, at most kLostSessionRerunsMax times.
   void run_pytest() {
     for (int reruns = 0;; ++reruns) {
       while (!is_finished() && (!has_submitted_all_ || tracker_.has_unfinished_tasks())) {
         step();
       }
-      if (exit_ != TestExitCode::kPassed) {
+      if (exit_code_ != TestExitCode::kPassed) {
         return;
       }
       end_sessions();
       std::vector<std::string> tests;
       if (exit_code_for(tracker_) == TestExitCode::kPassed) {
-        tests = controller_->find_unconfirmed(tracker_.ledger());
+        tests = pytest_controller_->find_unconfirmed_tests(tracker_.ledger());
       }
-      if (!tests.empty() && reruns == runner::kRepetitionsMax) {
+      if (!tests.empty() && reruns == runner::kLostSessionRerunsMax) {
         tracker_.add_result(std::string(runner::kPytestSession),
                             runner::lost_session_report(tests.size()));
       }
-      if (tests.empty() || reruns == runner::kRepetitionsMax) {
+      if (tests.empty() || reruns == runner::kLostSessionRerunsMax) {
         send({}, true);
         return;
       }
@@ -654,9 +659,10 @@ class FleetDriver {
   }
 
   void step() {
-    const Instant next = lister_ && !has_submitted_all_ ? ProcessPool::now() + kSubmitBatchInterval
-                                                        : display_.next();
-    pool_.run_once(std::min({next, display_.next(), deadline_, give_up_at_}));
+    const Instant next = pytest_lister_ && !has_submitted_all_
+                             ? ProcessPool::now() + kSubmitBatchInterval
+                             : display_.next_redraw_at();
+    pool_.run_once(std::min({next, display_.next_redraw_at(), deadline_, give_up_at_}));
     const Instant now = ProcessPool::now();
     submit_collected(now);
     std::string text;
@@ -670,12 +676,12 @@ class FleetDriver {
     }
     text += updates.worker_errors;
     if (const Status listing_error = file_sender_.listing_error();
-        !listing_error.ok() && exit_ == TestExitCode::kPassed) {
+        !listing_error.ok() && exit_code_ == TestExitCode::kPassed) {
       cancel("the files cannot be sent", TestExitCode::kInfrastructure);
       text += "Cannot send all files, so the workers might miss tests: " + listing_error.message() +
               ". To run the tests here: --local\n";
     }
-    if (updates.has_no_capable_worker && !has_ended_ && exit_ == TestExitCode::kPassed) {
+    if (updates.has_no_capable_worker && !has_ended_ && exit_code_ == TestExitCode::kPassed) {
       cancel("no worker can run the tests", TestExitCode::kInfrastructure);
       text += "No worker in the pool can run these tests. To run them here: --local\n";
     }
@@ -703,7 +709,7 @@ class FleetDriver {
 
   void handle_signals() {
     for (const int number : signals_.drain()) {
-      if (exit_ == TestExitCode::kInterrupted) {
+      if (exit_code_ == TestExitCode::kInterrupted) {
         give_up_at_ = ProcessPool::now();  // a second signal exits without waiting
         continue;
       }
@@ -715,11 +721,11 @@ class FleetDriver {
   }
 
   void cancel(const std::string& reason, TestExitCode exit_code) {
-    exit_ = exit_code;
+    exit_code_ = exit_code;
     const bool is_cancelled = run_may_exist_ && cancel_in_cluster(reason);
     // Do not wait for results if the cluster is unreachable or has not accepted any task.
     give_up_at_ = ProcessPool::now() +
-                  (is_cancelled && next_position_ > 1 ? kCancelResultTimeout : Duration());
+                  (is_cancelled && next_task_position_ > 1 ? kCancelResultTimeout : Duration());
   }
 
   bool cancel_in_cluster(const std::string& reason) {
@@ -740,7 +746,7 @@ class FleetDriver {
       return;
     }
     display_.print("quorate: " + status.message() + "\n");
-    exit_ = TestExitCode::kInfrastructure;
+    exit_code_ = TestExitCode::kInfrastructure;
     if (run_may_exist_) {
       (void)cancel_in_cluster("the client has failed");
     }
@@ -752,9 +758,10 @@ class FleetDriver {
       display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
                      describe(event.process_exit) + " while it collected the tests\n");
     }
-    exit_ = event.process_exit.exit_code == kPytestUsageExitCode ? TestExitCode::kUsage
-                                                                 : TestExitCode::kInfrastructure;
-    if (next_position_ > 1) {
+    exit_code_ = event.process_exit.exit_code == kPytestUsageExitCode
+                     ? TestExitCode::kUsage
+                     : TestExitCode::kInfrastructure;
+    if (next_task_position_ > 1) {
       (void)cancel_in_cluster("the tests could not be listed");
     }
   }
@@ -762,11 +769,11 @@ class FleetDriver {
   // Records the tests that have no result, so that `quorate test rerun` finds them in the report.
   void record_not_run() {
     std::vector<std::string> unlisted;
-    if (lister_ && !has_submitted_all_) {
-      for (const FleetTask& found : lister_->drain_tasks()) {
+    if (pytest_lister_ && !has_submitted_all_) {
+      for (const FleetTask& found : pytest_lister_->drain_tasks()) {
         tracker_.add_task(found.tests, found.task.expected_duration, found.task.name);
       }
-      unlisted = lister_->remaining_files();
+      unlisted = pytest_lister_->remaining_files();
     }
     tracker_.record_not_run(unlisted);
   }
@@ -784,21 +791,21 @@ class FleetDriver {
       tracker_.add_result("fixtures of session " + std::to_string(++number), std::move(report));
     }
     for (const std::string& log : session_results.logs) {
-      controller_->add_log(log);
+      pytest_controller_->add_log(log);
     }
   }
 
   // Performs the last steps that involve the workers: prints any new errors from workers that could
   // not run the tests, and downloads the files requested with --collect.
-  void finish_with_workers() {
-    if (exit_ != TestExitCode::kPassed || next_position_ == 1) {
+  void collect_errors_and_artifacts() {
+    if (exit_code_ != TestExitCode::kPassed || next_task_position_ == 1) {
       return;
     }
     poller_->poll_workers(client_);
     std::string text = poller_->drain_updates().worker_errors;
-    if (!options_.test.collect_globs.empty()) {
+    if (!options_.test_options.collect_globs.empty()) {
       std::error_code error;
-      ArtifactCollector collector(fs::current_path(error), options_.test.collect_globs);
+      ArtifactCollector collector(fs::current_path(error), options_.test_options.collect_globs);
       file_sender_.collect(collector);
       for (const std::string& problem : file_sender_.drain_errors()) {
         text += problem + "\n";
@@ -809,19 +816,19 @@ class FleetDriver {
   }
 
   void close_pytest() {
-    if (!options_.pytest || exit_ != TestExitCode::kPassed) {
+    if (!options_.pytest_command || exit_code_ != TestExitCode::kPassed) {
       return;
     }
-    exit_ = controller_->close(tracker_.ledger()).value_or(exit_);
-    if (controller_->failure()) {
-      tracker_.add_result(std::string(runner::kPytestSession), *controller_->failure());
+    exit_code_ = pytest_controller_->close(tracker_.ledger()).value_or(exit_code_);
+    if (pytest_controller_->failure()) {
+      tracker_.add_result(std::string(runner::kPytestSession), *pytest_controller_->failure());
     }
     display_.show(ProcessPool::now(), tracker_.drain_updates(), "");
   }
 
-  void end_lister() {
+  void stop_lister() {
     pool_.quit_pytest();
-    const bool is_finished = exit_ == TestExitCode::kPassed;
+    const bool is_finished = exit_code_ == TestExitCode::kPassed;
     for (const Instant until =
              ProcessPool::now() + (is_finished ? kCancelResultTimeout : Duration());
          !pool_.is_idle();) {
@@ -835,32 +842,33 @@ class FleetDriver {
   runner::RemoteRunTracker& tracker_;
   const FleetOptions& options_;
   const client::Options client_options_;
-  const std::string key_;
+  const std::string secret_key_;
   const SharedFolderProbe shared_folder_probe_;
   const Instant started_at_;
   ProgressDisplay display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
   system::StopSignal signals_;
   const system::Descriptor wake_fd_;
-  std::optional<PytestController> controller_;
-  std::unique_ptr<PytestLister> lister_;
+  std::optional<PytestController> pytest_controller_;
+  std::unique_ptr<PytestLister> pytest_lister_;
   ProcessPool pool_;
   TaskClient client_;
   NewRun run_;
   std::map<std::string, Duration> durations_;
   // The submitted pytest tasks, kept in case their tests must be repeated.
   std::vector<FleetTask> pytest_tasks_;
-  FileSender file_sender_{key_, [this] { return list_files(); }};
+  FileSender file_sender_{secret_key_, [this] { return list_files(); }};
   std::unique_ptr<RunProgressPoller> poller_;
-  uint64_t next_position_ = 1;
+  uint64_t next_task_position_ = 1;
   bool run_may_exist_ = false;  // the run may exist in the cluster
   uint32_t cpu_max_ = 1;
   Instant submitted_at_;
-  Instant deadline_ = options_.test.deadline == Duration() ? Instant::never()
-                                                           : started_at_ + options_.test.deadline;
+  Instant deadline_ = options_.test_options.deadline == Duration()
+                          ? Instant::never()
+                          : started_at_ + options_.test_options.deadline;
   Instant give_up_at_ = Instant::never();
-  TestExitCode exit_ = TestExitCode::kPassed;
-  bool has_files_ = false;
+  TestExitCode exit_code_ = TestExitCode::kPassed;
+  bool has_found_test_files_ = false;
   bool has_submitted_all_ = false;
   bool has_ended_ = false;
 };

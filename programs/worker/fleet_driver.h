@@ -22,13 +22,13 @@ namespace quorate::worker {
 
 struct FleetOptions {
   client::Options client;
-  const TestOptions& test;
+  const TestOptions& test_options;
   const runner::HistoryStore& store;
   std::string folder;  // for temporary files of the run
   // Exactly one of the next two fields is set: `discovered` is the list of tests to run, and
-  // `pytest` is the command with which pytest discovers the tests itself.
+  // `pytest_command` is the command with which pytest discovers the tests itself.
   const runner::DiscoveredTests* discovered = nullptr;
-  std::optional<runner::LaunchSpec> pytest = {};
+  std::optional<runner::LaunchSpec> pytest_command = {};
   Project project = {};
   // The directory of pytest's configuration, if all tests run in a single pytest process.
   std::string pytest_root = {};

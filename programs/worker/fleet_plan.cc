@@ -19,7 +19,7 @@ using runner::TestSpec;
 // of tasks that can share a process, such as the tests of one GoogleTest program.
 constexpr size_t kNameBytesMax = 255;
 
-std::string short_name(const std::string& name) {
+std::string truncate_name(const std::string& name) {
   if (name.size() <= kNameBytesMax) {
     return name;
   }
@@ -34,21 +34,21 @@ std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<TestSpec>& 
   for (TestId id = 0; id < tests.size(); ++id) {
     groups[representatives[id]].push_back(id);
   }
-  std::vector<std::vector<TestId>> all;
+  std::vector<std::vector<TestId>> result;
   for (auto& [first, group] : groups) {
-    all.push_back(std::move(group));
+    result.push_back(std::move(group));
   }
-  return all;
+  return result;
 }
 
 class FleetPlanner {
  public:
-  FleetPlanner(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max)
-      : found_(found),
+  FleetPlanner(const DiscoveredTests& discovered, const TestOptions& options, uint32_t cpu_max)
+      : discovered_(discovered),
         options_(options),
         cpu_max_(std::max(cpu_max, 1U)),
-        groups_(group_by_fixtures(found.tests)),
-        group_of_(found.tests.size()) {
+        groups_(group_by_fixtures(discovered.tests)),
+        group_of_(discovered.tests.size()) {
     for (size_t group = 0; group < groups_.size(); ++group) {
       for (const TestId id : groups_[group]) {
         group_of_[id] = group;
@@ -62,7 +62,7 @@ class FleetPlanner {
     // that task in the plan, or zero if the group has no task (yet).
     std::vector<runner::TaskPosition> positions(groups_.size());
     for (const size_t group : topological_order()) {
-      const TestSpec& first = found_.tests[groups_[group].front()];
+      const TestSpec& first = discovered_.tests[groups_[group].front()];
       const bool is_single = groups_[group].size() == 1;
       if (is_single && !first.unrunnable_reason.empty()) {
         runner::AttemptReport report;
@@ -72,12 +72,12 @@ class FleetPlanner {
         continue;
       }
       FleetTask task = is_single ? single_test_task(first) : fixture_group_task(groups_[group]);
-      std::set<runner::TaskPosition> after;
+      std::set<runner::TaskPosition> dependencies;
       for (const size_t other : prerequisite_groups(group)) {
-        after.insert(positions[other]);
+        dependencies.insert(positions[other]);
       }
-      after.erase(0);
-      task.task.dependencies.assign(after.begin(), after.end());
+      dependencies.erase(0);
+      task.task.dependencies.assign(dependencies.begin(), dependencies.end());
       plan.tasks.push_back(std::move(task));
       positions[group] = static_cast<runner::TaskPosition>(plan.tasks.size());
     }
@@ -89,7 +89,7 @@ class FleetPlanner {
   [[nodiscard]] std::set<size_t> prerequisite_groups(size_t group) const {
     std::set<size_t> others;
     for (const TestId id : groups_[group]) {
-      for (const TestId other : found_.tests[id].run_after) {
+      for (const TestId other : discovered_.tests[id].run_after) {
         others.insert(group_of_[other]);
       }
     }
@@ -135,15 +135,15 @@ class FleetPlanner {
     task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_max_));
     task.is_exclusive = task.is_exclusive || test.is_serial;
     for (const std::string& lock : test.locks) {
-      const std::string name = short_name(lock);
+      const std::string name = truncate_name(lock);
       if (std::find(task.locks.begin(), task.locks.end(), name) == task.locks.end()) {
         task.locks.push_back(name);
       }
     }
     NamedResourceCounts slots;
     for (const runner::RequirementGroup& group : resources_of(test)) {
-      for (const runner::ResourceRequirement& each : group) {
-        slots[each.type] += each.slots;
+      for (const runner::ResourceRequirement& requirement : group) {
+        slots[requirement.type] += requirement.slots;
       }
     }
     for (const auto& [name, count] : slots) {
@@ -153,7 +153,7 @@ class FleetPlanner {
 
   // Without a resource file, RESOURCE_GROUPS is ignored, as in CTest.
   [[nodiscard]] std::vector<runner::RequirementGroup> resources_of(const TestSpec& test) const {
-    if (found_.resources.is_configured()) {
+    if (discovered_.resources.is_configured()) {
       return test.resource_groups;
     }
     return {};
@@ -187,13 +187,14 @@ class FleetPlanner {
     task.task.name = test.name;
     task.task.expected_duration = test.expected_duration;
     task.task.time_limit = test.command.time_limit;
-    if (const auto program = found_.programs.find(test.family); program != found_.programs.end()) {
-      payload.program = program->second;
+    if (const auto program = discovered_.programs.find(test.family);
+        program != discovered_.programs.end()) {
+      payload.gtest_program = program->second;
       payload.case_name = test.case_name;
-      task.task.family = short_name(test.family);
+      task.task.family = truncate_name(test.family);
       task.task.time_limit =
-          test.command.words.empty() ? program->second.time_limit : test.command.time_limit;
-      payload.program.time_limit = {};
+          test.command.argv.empty() ? program->second.time_limit : test.command.time_limit;
+      payload.gtest_program.time_limit = {};
     }
     add_requirements(test, task.task);
     task.task.payload = to_json(payload);
@@ -213,7 +214,7 @@ class FleetPlanner {
     Duration expected;
     task.task.cpu = std::min<uint64_t>((cpu_max_ + 1) / 2, ids.size());
     for (const TestId id : ids) {
-      TestSpec test = found_.tests[id];
+      TestSpec test = discovered_.tests[id];
       add_requirements(test, task.task);
       expected = expected + test.expected_duration;
       const std::vector<runner::RequirementGroup> resources = resources_of(test);
@@ -229,7 +230,7 @@ class FleetPlanner {
         }
       }
       task.tests.push_back(test.name);
-      payload.group.push_back(std::move(test));
+      payload.grouped_tests.push_back(std::move(test));
     }
     payload.slots = static_cast<uint32_t>(task.task.cpu);
     payload.retries = options_.retries;
@@ -243,7 +244,7 @@ class FleetPlanner {
     return task;
   }
 
-  const DiscoveredTests& found_;
+  const DiscoveredTests& discovered_;
   const TestOptions& options_;
   const uint32_t cpu_max_;
   const std::vector<std::vector<TestId>> groups_;
@@ -252,37 +253,38 @@ class FleetPlanner {
 
 }  // namespace
 
-FleetPlan plan_tasks(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max) {
-  return FleetPlanner(found, options, cpu_max).plan();
+FleetPlan plan_tasks(const DiscoveredTests& discovered, const TestOptions& options,
+                     uint32_t cpu_max) {
+  return FleetPlanner(discovered, options, cpu_max).plan();
 }
 
 std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<std::string>& tests,
                                    const std::vector<std::string>& groups,
                                    const TestOptions& options) {
-  std::vector<FleetTask> all;
+  std::vector<FleetTask> tasks;
   for (size_t at = 0; at < tests.size(); ++at) {
-    FleetTask& task = all.emplace_back(plan_pytest_file(file, options, false));
+    FleetTask& task = tasks.emplace_back(plan_pytest_file(file, options, false));
     TaskPayload payload;
-    payload.file = file;
-    payload.test = tests[at];
+    payload.pytest_file = file;
+    payload.pytest_test_name = tests[at];
     payload.was_collected = !options.only_tests;
     task.task.name = tests[at];
     task.task.payload = to_json(payload);
     if (at < groups.size() && !groups[at].empty()) {
-      task.task.locks = {short_name(groups[at])};
+      task.task.locks = {truncate_name(groups[at])};
     }
     task.task.time_limit = options.time_limit;
     task.task.retries = std::nullopt;
     task.tests = {tests[at]};
     task.has_many_results = false;
   }
-  return all;
+  return tasks;
 }
 
 FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
                            bool was_collected) {
   TaskPayload payload;
-  payload.file = file;
+  payload.pytest_file = file;
   payload.was_collected = was_collected;
   payload.retries = options.retries;
   FleetTask task;
@@ -290,7 +292,7 @@ FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
   task.task.retries = 0;
   task.task.name = file;
   task.task.payload = to_json(payload);
-  task.task.family = short_name(file);
+  task.task.family = truncate_name(file);
   task.has_many_results = true;
   return task;
 }

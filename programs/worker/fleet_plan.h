@@ -29,10 +29,10 @@ struct FleetPlan {
   std::vector<std::pair<std::string, runner::AttemptReport>> unrunnable;
 };
 
-// Returns the tasks for the tests in `found`. `cpu_max` is the CPU count of the largest worker. No
-// task requests more CPUs than that, because no worker could run it.
-[[nodiscard]] FleetPlan plan_tasks(const runner::DiscoveredTests& found, const TestOptions& options,
-                                   uint32_t cpu_max);
+// Returns the tasks for the tests in `discovered`. `cpu_max` is the CPU count of the largest
+// worker. No task requests more CPUs than that, because no worker could run it.
+[[nodiscard]] FleetPlan plan_tasks(const runner::DiscoveredTests& discovered,
+                                   const TestOptions& options, uint32_t cpu_max);
 
 // Returns one task per test of a pytest file. groups[i] is the xdist_group marker of tests[i], or
 // empty. Each task takes a lock named after its group, so that tests of the same group never run

@@ -12,7 +12,7 @@ namespace {
 runner::TestSpec test_of(const std::string& name) {
   runner::TestSpec test;
   test.name = name;
-  test.command.words = {name};
+  test.command.argv = {name};
   return test;
 }
 
@@ -58,7 +58,7 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   const Result<TaskPayload> payload = parse_task_payload(group.task.payload);
   ASSERT_TRUE(payload.ok());
   EXPECT_EQ(payload->retries, 2U);
-  EXPECT_EQ(payload->group[2].run_after, std::vector<runner::TestId>{1});
+  EXPECT_EQ(payload->grouped_tests[2].run_after, std::vector<runner::TestId>{1});
 }
 
 TEST(fleet_plan, the_cpu_request_of_a_test_is_capped_at_the_size_of_the_largest_worker) {

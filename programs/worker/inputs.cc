@@ -113,8 +113,8 @@ Status mount_error(int error) {
 // the namespaces through /proc, so it waits to be killed.
 Result<std::vector<system::Descriptor>> create_mount_namespace(
     const std::vector<MountPoint>& mounts, const std::string& scratch) {
-  Result<system::Pipe> result = system::make_pipe();
-  RETURN_IF_ERROR(result);
+  Result<system::Pipe> error_pipe = system::make_pipe();
+  RETURN_IF_ERROR(error_pipe);
   const Result<system::Subprocess> process = system::Subprocess::fork([&] {
     int error = 0;
     if (!enter_new_namespace()) {
@@ -129,13 +129,13 @@ Result<std::vector<system::Descriptor>> create_mount_namespace(
         error = errno;
       }
     }
-    (void)!write(result->write.get(), &error, sizeof(error));
+    (void)!write(error_pipe->write.get(), &error, sizeof(error));
     return pause();
   });
   RETURN_IF_ERROR(process);
-  result->write.close();  // so that read() returns if the child dies
+  error_pipe->write.close();  // so that read() returns if the child dies
   int error = EIO;
-  (void)!read(result->read.get(), &error, sizeof(error));
+  (void)!read(error_pipe->read.get(), &error, sizeof(error));
   std::vector<system::Descriptor> namespaces;
   for (const char* const name : {"user", "mnt"}) {
     const std::string path = "/proc/" + std::to_string(process->pid()) + "/ns/" + name;
@@ -157,10 +157,11 @@ Result<std::vector<system::Descriptor>> create_mount_namespace(
 }
 
 std::string to_host_path(const std::vector<MountPoint>& mounts, const std::string& path) {
-  const std::string normal = fs::path(path).lexically_normal();
+  const std::string normalized_path = fs::path(path).lexically_normal();
   for (const MountPoint& mount_point : mounts) {
-    if (normal == mount_point.path || normal.starts_with(mount_point.path + "/")) {
-      return mount_point.source + normal.substr(mount_point.path.size());
+    if (normalized_path == mount_point.path ||
+        normalized_path.starts_with(mount_point.path + "/")) {
+      return mount_point.source + normalized_path.substr(mount_point.path.size());
     }
   }
   return path;
@@ -184,11 +185,11 @@ namespace fs = std::filesystem;
 using runner::ProcessPool;
 
 constexpr Duration kUnusedTimeMax = Duration::seconds(600);
-constexpr int kChangesMax = 20;
+constexpr int kDigestMismatchesMax = 20;
 constexpr int kContentMode = 0600;
-constexpr size_t kReadPieceBytes = 1024 * 1024;
-// verified_ remembers which cached files have been checked against their digests. At this size the
-// set is cleared, so the files are checked again on their next use.
+constexpr size_t kHashChunkBytes = 1024 * 1024;
+// verified_digests_ remembers which cached files have been checked against their digests. At this
+// size the set is cleared, so the files are checked again on their next use.
 constexpr size_t kVerifiedFilesMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.
@@ -216,29 +217,29 @@ Status no_waiting_task_error() {
 }  // namespace
 
 UploadedInputs::UploadedInputs(std::string folder, uint64_t bytes_max)
-    : cache_folder_(folder + "/contents"), trees_folder_(folder + "/runs"), bytes_max_(bytes_max) {
+    : cache_folder_(folder + "/contents"), runs_folder_(folder + "/runs"), bytes_max_(bytes_max) {
   std::error_code error;
   // Remove the copies that an earlier worker process left behind; its tasks no longer run.
-  fs::remove_all(trees_folder_, error);
+  fs::remove_all(runs_folder_, error);
   fs::create_directories(cache_folder_, error);
-  fs::create_directories(trees_folder_, error);
-  remove_oldest(cache_folder_, bytes_max_);
+  fs::create_directories(runs_folder_, error);
+  remove_oldest_files(cache_folder_, bytes_max_);
 }
 
-std::string UploadedInputs::path_of(std::string_view digest) const {
+std::string UploadedInputs::cache_path_of(std::string_view digest) const {
   return cache_folder_ + "/" + std::string(digest);
 }
 
 UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const std::string& key) {
   const std::lock_guard lock(mutex_);
   const Instant now = ProcessPool::now();
-  const auto [place, is_new] = runs_.try_emplace(run);
-  RunInputs& found = place->second;
+  const auto [entry, is_new] = runs_.try_emplace(run);
+  RunInputs& found = entry->second;
   // Run numbers are unique only within a cluster. If the secret key differs, the stored files
   // belong to another cluster's run with the same number, so discard them.
   if (!is_new && found.key != key) {
     std::error_code error;
-    fs::remove_all(tree_of(run), error);
+    fs::remove_all(run_folder(run), error);
     found = RunInputs();
   }
   if (found.key != key) {
@@ -273,7 +274,7 @@ void UploadedInputs::remove_unused(const std::set<std::string>& busy_runs) {
       continue;
     }
     std::error_code error;
-    fs::remove_all(tree_of(at->first), error);
+    fs::remove_all(run_folder(at->first), error);
     at = runs_.erase(at);
   }
 }
@@ -291,21 +292,21 @@ std::string UploadedInputs::key_of(const std::string& run) const {
 // power failure may truncate them. Each file is therefore hashed again when it is first used after
 // a restart.
 bool UploadedInputs::has_contents(const std::string& digest) {
-  if (verified_.contains(digest)) {
+  if (verified_digests_.contains(digest)) {
     std::error_code error;
-    return fs::exists(path_of(digest), error);
+    return fs::exists(cache_path_of(digest), error);
   }
-  if (digest_of_file(path_of(digest)) != digest) {
+  if (digest_of_file(cache_path_of(digest)) != digest) {
     return false;
   }
-  if (verified_.size() >= kVerifiedFilesMax) {
-    verified_.clear();
+  if (verified_digests_.size() >= kVerifiedFilesMax) {
+    verified_digests_.clear();
   }
-  verified_.insert(digest);
+  verified_digests_.insert(digest);
   return true;
 }
 
-bool UploadedInputs::is_wanted(const std::string& run) {
+bool UploadedInputs::poll_needs_upload(const std::string& run) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end()) {
@@ -323,7 +324,7 @@ Result<FileManifest> UploadedInputs::find_artifacts(const std::string& run,
   if (found == runs_.end() || !found->second.manifest) {
     return invalid_upload("the worker no longer has the files of the run");
   }
-  const std::string fd_folder = to_host_path(found->second.mounts, folder);
+  const std::string host_folder = to_host_path(found->second.mounts, folder);
   const std::shared_ptr<const FileManifest> manifest = found->second.manifest;
   lock.unlock();
   std::map<std::string, std::string> uploaded_digests;
@@ -332,8 +333,8 @@ Result<FileManifest> UploadedInputs::find_artifacts(const std::string& run,
   }
   FileManifest artifacts = {{folder}, {}};
   for (const std::string& glob : globs) {
-    for (const std::string& name : runner::expand_glob(fd_folder, glob)) {
-      ManifestFile file = make_manifest_file(fd_folder + "/" + name);
+    for (const std::string& name : runner::expand_glob(host_folder, glob)) {
+      ManifestFile file = make_manifest_file(host_folder + "/" + name);
       file.path = folder + "/" + name;
       if (!file.digest.empty() &&
           std::exchange(uploaded_digests[file.path], file.digest) != file.digest) {
@@ -348,16 +349,16 @@ std::string UploadedInputs::read(const std::string& run, const std::string& path
                                  uint64_t offset) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
-  std::string fd_folder;
+  std::string host_path;
   if (found != runs_.end()) {
-    fd_folder = to_host_path(found->second.mounts, path);
+    host_path = to_host_path(found->second.mounts, path);
   }
   lock.unlock();
-  if (!fd_folder.starts_with(tree_of(run) + "/")) {
+  if (!host_path.starts_with(run_folder(run) + "/")) {
     return "";
   }
-  const system::Descriptor file(::open(fd_folder.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
-  std::string bytes(kReadPieceBytes, '\0');
+  const system::Descriptor file(::open(host_path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
+  std::string bytes(kHashChunkBytes, '\0');
   const ssize_t count = pread(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
   bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
   return bytes;
@@ -365,9 +366,9 @@ std::string UploadedInputs::read(const std::string& run, const std::string& path
 
 // Records that the run's client has just sent something, which restarts the upload timeout. Returns
 // false if the run is unknown or is not waiting for files.
-bool UploadedInputs::note_upload_activity(const std::string& name) {
+bool UploadedInputs::record_upload_activity(const std::string& run_number) {
   const std::lock_guard lock(mutex_);
-  const auto found = runs_.find(name);
+  const auto found = runs_.find(run_number);
   if (found == runs_.end() || found->second.state != State::kMissing) {
     return false;
   }
@@ -375,16 +376,16 @@ bool UploadedInputs::note_upload_activity(const std::string& name) {
   return true;
 }
 
-Result<std::vector<std::string>> UploadedInputs::accept_manifest(const std::string& name,
+Result<std::vector<std::string>> UploadedInputs::accept_manifest(const std::string& run_number,
                                                                  std::string_view text) {
   Result<FileManifest> manifest = parse_manifest(text);
   RETURN_IF_ERROR(manifest);
   const std::lock_guard lock(upload_mutex_);
-  std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
-  if (!note_upload_activity(name)) {
+  std::erase_if(uploads_, [this](const auto& entry) { return key_of(entry.first).empty(); });
+  if (!record_upload_activity(run_number)) {
     return no_waiting_task_error();
   }
-  Upload& upload = uploads_[name];
+  Upload& upload = uploads_[run_number];
   upload = {std::move(*manifest), {}};
   for (const ManifestFile& file : upload.manifest.files) {
     if (!file.link_target.empty()) {
@@ -393,7 +394,7 @@ Result<std::vector<std::string>> UploadedInputs::accept_manifest(const std::stri
     if (has_contents(file.digest)) {
       std::error_code error;
       // Touch the file: the cache evicts by modification time.
-      fs::last_write_time(path_of(file.digest), fs::file_time_type::clock::now(), error);
+      fs::last_write_time(cache_path_of(file.digest), fs::file_time_type::clock::now(), error);
     } else {
       upload.missing[file.digest] = file.size;
     }
@@ -403,46 +404,46 @@ Result<std::vector<std::string>> UploadedInputs::accept_manifest(const std::stri
     missing.push_back(digest);
   }
   if (missing.empty()) {
-    finish(name, upload.manifest);
+    finish_upload(run_number, upload.manifest);
   }
   return missing;
 }
 
-Status UploadedInputs::accept_contents(const std::string& name, std::string_view chunks) {
+Status UploadedInputs::accept_contents(const std::string& run_number, std::string_view chunks) {
   const std::lock_guard lock(upload_mutex_);
   while (!chunks.empty()) {
     FileChunk chunk;
-    if (!note_upload_activity(name) || !uploads_.contains(name)) {
+    if (!record_upload_activity(run_number) || !uploads_.contains(run_number)) {
       return no_waiting_task_error();
     }
     if (!consume_chunk(chunks, chunk)) {
       return invalid_upload(
           "a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
     }
-    RETURN_IF_ERROR(store_chunk(name, chunk));
+    RETURN_IF_ERROR(store_chunk(run_number, chunk));
   }
-  const auto upload = uploads_.find(name);
+  const auto upload = uploads_.find(run_number);
   if (upload != uploads_.end() && upload->second.missing.empty()) {
-    finish(name, upload->second.manifest);
+    finish_upload(run_number, upload->second.manifest);
   }
   return Status::success();
 }
 
-Status UploadedInputs::store_chunk(const std::string& name, const FileChunk& chunk) {
-  std::map<std::string, uint64_t>& all = uploads_[name].missing;
-  const auto missing = all.find(std::string(chunk.digest));
-  if (missing == all.end()) {
+Status UploadedInputs::store_chunk(const std::string& run_number, const FileChunk& chunk) {
+  std::map<std::string, uint64_t>& missing_sizes = uploads_[run_number].missing;
+  const auto missing = missing_sizes.find(std::string(chunk.digest));
+  if (missing == missing_sizes.end()) {
     return Status::success();  // this file is already complete, or was never requested
   }
-  const std::string temp_path = path_of(chunk.digest) + "." + name;
+  const std::string temp_path = cache_path_of(chunk.digest) + "." + run_number;
   std::error_code error;
   if (!write_at(temp_path, chunk.offset, chunk.bytes)) {
     const std::string reason = std::strerror(errno);
     fs::remove(temp_path, error);
-    uploads_.erase(name);
+    uploads_.erase(run_number);
     const Status storage_error(Code::kUnavailable, "cannot store the files of the run: " + reason);
     // Mark the run's files as failed, so that its tasks stop waiting for the upload.
-    set_namespaces(name, storage_error);
+    set_namespaces(run_number, storage_error);
     return storage_error;
   }
   if (chunk.offset + chunk.bytes.size() < missing->second) {
@@ -450,30 +451,31 @@ Status UploadedInputs::store_chunk(const std::string& name, const FileChunk& chu
   }
   if (digest_of_file(temp_path) != chunk.digest) {
     fs::remove(temp_path, error);
-    return reject_digest_mismatch(name, chunk.digest);
+    return reject_digest_mismatch(run_number, chunk.digest);
   }
-  RETURN_IF_ERROR(system::publish_file(temp_path, path_of(chunk.digest)));
-  all.erase(missing);
+  RETURN_IF_ERROR(system::publish_file(temp_path, cache_path_of(chunk.digest)));
+  missing_sizes.erase(missing);
   return Status::success();
 }
 
 // Rejects an uploaded file that does not match its digest because it changed on the client. The
-// client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
-// tasks do not wait forever for a file that keeps changing.
-Status UploadedInputs::reject_digest_mismatch(const std::string& name, std::string_view digest) {
-  const std::vector<ManifestFile>& files = uploads_[name].manifest.files;
+// client then uploads it again. After kDigestMismatchesMax mismatches the upload fails for good, so
+// that tasks do not wait forever for a file that keeps changing.
+Status UploadedInputs::reject_digest_mismatch(const std::string& run_number,
+                                              std::string_view digest) {
+  const std::vector<ManifestFile>& files = uploads_[run_number].manifest.files;
   const auto file = std::find_if(files.begin(), files.end(),
-                                 [&](const auto& each) { return each.digest == digest; });
+                                 [&](const auto& candidate) { return candidate.digest == digest; });
   const Status mismatch_error = invalid_upload((file == files.end() ? "a file" : file->path) +
                                                " has changed while it was sent");
   bool is_fatal = false;
   {
     const std::lock_guard lock(mutex_);
-    const auto run = runs_.find(name);
-    is_fatal = run != runs_.end() && ++run->second.digest_mismatches >= kChangesMax;
+    const auto run = runs_.find(run_number);
+    is_fatal = run != runs_.end() && ++run->second.digest_mismatches >= kDigestMismatchesMax;
   }
   if (is_fatal) {
-    set_namespaces(name, mismatch_error);
+    set_namespaces(run_number, mismatch_error);
   }
   return mismatch_error;
 }
@@ -481,38 +483,38 @@ Status UploadedInputs::reject_digest_mismatch(const std::string& name, std::stri
 // Copies the run's files from the cache into its own directory tree, and creates the mount
 // namespace in which they appear at the client's paths.
 // REQUIRES: upload_mutex_ is held, and all contents are in the cache.
-void UploadedInputs::finish(const std::string& name, const FileManifest& manifest) {
-  const Status copied = copy_files(name, manifest);
+void UploadedInputs::finish_upload(const std::string& run_number, const FileManifest& manifest) {
+  const Status copied = copy_files(run_number, manifest);
   std::vector<MountPoint> mounts;
   for (size_t at = 0; at < manifest.roots.size(); ++at) {
-    mounts.push_back({manifest.roots[at], tree_of(name) + "/" + std::to_string(at)});
+    mounts.push_back({manifest.roots[at], run_folder(run_number) + "/" + std::to_string(at)});
   }
   Result<std::vector<system::Descriptor>> namespaces =
-      copied.ok() ? create_mount_namespace(mounts, tree_of(name) + "/view")
+      copied.ok() ? create_mount_namespace(mounts, run_folder(run_number) + "/view")
                   : Result<std::vector<system::Descriptor>>(copied);
   {
     const std::lock_guard lock(mutex_);
-    if (const auto run = runs_.find(name); run != runs_.end()) {
+    if (const auto run = runs_.find(run_number); run != runs_.end()) {
       run->second.mounts = std::move(mounts);
       run->second.manifest = std::make_shared<const FileManifest>(manifest);
     }
   }
-  uploads_.erase(name);
+  uploads_.erase(run_number);
   // Trim the cache, but keep the contents that unfinished uploads of other runs rely on.
-  std::set<std::string> used;
+  std::set<std::string> pinned_digests;
   for (const auto& [run, upload] : uploads_) {
     for (const ManifestFile& file : upload.manifest.files) {
-      used.insert(file.digest);
+      pinned_digests.insert(file.digest);
     }
   }
-  remove_oldest(cache_folder_, bytes_max_, used);
-  set_namespaces(name, std::move(namespaces));
+  remove_oldest_files(cache_folder_, bytes_max_, pinned_digests);
+  set_namespaces(run_number, std::move(namespaces));
 }
 
-void UploadedInputs::set_namespaces(const std::string& name,
+void UploadedInputs::set_namespaces(const std::string& run_number,
                                     Result<std::vector<system::Descriptor>> namespaces) {
   const std::lock_guard lock(mutex_);
-  const auto run = runs_.find(name);
+  const auto run = runs_.find(run_number);
   if (run != runs_.end()) {
     run->second.state = namespaces.ok() ? State::kReady : State::kFailed;
     run->second.error = namespaces.status().message();
@@ -524,10 +526,11 @@ void UploadedInputs::set_namespaces(const std::string& name,
   }
 }
 
-Status UploadedInputs::copy_files(const std::string& name, const FileManifest& manifest) const {
+Status UploadedInputs::copy_files(const std::string& run_number,
+                                  const FileManifest& manifest) const {
   std::error_code error;
   for (size_t at = 0; at < manifest.roots.size() && !error; ++at) {
-    fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);
+    fs::create_directories(run_folder(run_number) + "/" + std::to_string(at), error);
   }
   // Symbolic links are created last. Otherwise a file could be written through a link that points
   // outside this directory tree.
@@ -535,13 +538,14 @@ Status UploadedInputs::copy_files(const std::string& name, const FileManifest& m
   for (auto file = manifest.files.begin(); file != manifest.files.end() && !error; ++file) {
     const auto root = std::find_if(
         manifest.roots.begin(), manifest.roots.end(),
-        [&file](const std::string& each) { return file->path.starts_with(each + "/"); });
-    const std::string target = tree_of(name) + "/" + std::to_string(root - manifest.roots.begin()) +
+        [&file](const std::string& candidate) { return file->path.starts_with(candidate + "/"); });
+    const std::string target = run_folder(run_number) + "/" +
+                               std::to_string(root - manifest.roots.begin()) +
                                file->path.substr(root->size());
     fs::create_directories(fs::path(target).parent_path(), error);
     if (!file->link_target.empty()) {
       links.emplace_back(file->link_target, target);
-    } else if (!error && fs::copy_file(path_of(file->digest), target, error)) {
+    } else if (!error && fs::copy_file(cache_path_of(file->digest), target, error)) {
       fs::permissions(target, fs::perms(file->is_executable ? 0755 : 0644), error);
     }
   }

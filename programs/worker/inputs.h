@@ -80,7 +80,7 @@ class UploadedInputs {
   [[nodiscard]] std::string key_of(const std::string& run) const;
   // Returns true if a task is waiting for the run's files. The call also resets the run's idle
   // timer, so the files are not removed while the client keeps polling.
-  [[nodiscard]] bool is_wanted(const std::string& run);
+  [[nodiscard]] bool poll_needs_upload(const std::string& run);
   // The first step of an upload: accepts the client's list of files, and returns the digests of the
   // contents that this worker still needs.
   [[nodiscard]] Result<std::vector<std::string>> accept_manifest(const std::string& run,
@@ -114,28 +114,31 @@ class UploadedInputs {
     std::map<std::string, uint64_t> missing = {};
   };
 
-  [[nodiscard]] std::string path_of(std::string_view digest) const;
+  [[nodiscard]] std::string cache_path_of(std::string_view digest) const;
   [[nodiscard]] bool has_contents(const std::string& digest);
-  [[nodiscard]] std::string tree_of(const std::string& run) const {
-    return trees_folder_ + "/" + run;
+  [[nodiscard]] std::string run_folder(const std::string& run) const {
+    return runs_folder_ + "/" + run;
   }
-  [[nodiscard]] bool note_upload_activity(const std::string& run);
+  [[nodiscard]] bool record_upload_activity(const std::string& run);
   [[nodiscard]] Status store_chunk(const std::string& run, const FileChunk& chunk);
-  [[nodiscard]] Status reject_digest_mismatch(const std::string& name, std::string_view digest);
-  void finish(const std::string& name, const FileManifest& manifest);
+  [[nodiscard]] Status reject_digest_mismatch(const std::string& run_number,
+                                              std::string_view digest);
+  void finish_upload(const std::string& run_number, const FileManifest& manifest);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
   // `namespaces` is an error, marks them as failed instead.
-  void set_namespaces(const std::string& name, Result<std::vector<system::Descriptor>> namespaces);
-  [[nodiscard]] Status copy_files(const std::string& name, const FileManifest& manifest) const;
+  void set_namespaces(const std::string& run_number,
+                      Result<std::vector<system::Descriptor>> namespaces);
+  [[nodiscard]] Status copy_files(const std::string& run_number,
+                                  const FileManifest& manifest) const;
 
   const std::string cache_folder_;
-  const std::string trees_folder_;
+  const std::string runs_folder_;
   const uint64_t bytes_max_;
-  // Held during an upload step; guards uploads_ and verified_. Acquired before mutex_.
+  // Held during an upload step; guards uploads_ and verified_digests_. Acquired before mutex_.
   std::mutex upload_mutex_;
   std::map<std::string, Upload> uploads_;
-  std::set<std::string> verified_;  // digests of cached files verified by this process
-  mutable std::mutex mutex_;        // guards everything below; held only briefly
+  std::set<std::string> verified_digests_;  // digests of cached files verified by this process
+  mutable std::mutex mutex_;                // guards everything below; held only briefly
   std::map<std::string, RunInputs> runs_;
 };
 

@@ -29,8 +29,8 @@ constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
 constexpr std::string_view kFormatPrefix = "format ";
 constexpr std::string_view kBeganPrefix = "began ";
-constexpr std::string_view kResult = "result ";
-constexpr std::string_view kDone = "done ";
+constexpr std::string_view kResultPrefix = "result ";
+constexpr std::string_view kDonePrefix = "done ";
 
 std::string journal_header() {
   return std::string(kFormatPrefix) + std::to_string(kJournalFormat) + "\n";
@@ -67,10 +67,10 @@ Result<AttemptJournal> AttemptJournal::open(const std::string& path) {
 void AttemptJournal::replay_line(std::string_view line) {
   if (line.starts_with(kBeganPrefix)) {
     unacknowledged_.emplace(line.substr(kBeganPrefix.size()), "");
-  } else if (line.starts_with(kDone)) {
-    unacknowledged_.erase(std::string(line.substr(kDone.size())));
-  } else if (line.starts_with(kResult)) {
-    const std::string text(line.substr(kResult.size()));
+  } else if (line.starts_with(kDonePrefix)) {
+    unacknowledged_.erase(std::string(line.substr(kDonePrefix.size())));
+  } else if (line.starts_with(kResultPrefix)) {
+    const std::string text(line.substr(kResultPrefix.size()));
     if (const Result<TaskResult> result = parse_result(text); result.ok()) {
       unacknowledged_[result->attempt] = text;
     }
@@ -93,7 +93,7 @@ std::vector<TaskResult> AttemptJournal::unreported() const {
   return results;
 }
 
-void AttemptJournal::begin(const std::vector<std::string>& attempts) {
+void AttemptJournal::record_started(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
     unacknowledged_.emplace(attempt, "");
@@ -107,16 +107,16 @@ void AttemptJournal::record_results(const std::vector<TaskResult>& results) {
   for (const TaskResult& result : results) {
     std::string& text = unacknowledged_[result.attempt];
     text = client::json_of(client::RequestFields(to_api_result(result)));
-    lines.append(kResult).append(text).append("\n");
+    lines.append(kResultPrefix).append(text).append("\n");
   }
   append(lines);
 }
 
-void AttemptJournal::finish(const std::vector<std::string>& attempts) {
+void AttemptJournal::record_acknowledged(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
     unacknowledged_.erase(attempt);
-    lines.append(kDone).append(attempt).append("\n");
+    lines.append(kDonePrefix).append(attempt).append("\n");
   }
   append(lines);
   if (size_ > kJournalBytesMax) {
@@ -139,8 +139,8 @@ void AttemptJournal::append(const std::string& lines) {
 Status AttemptJournal::rewrite() {
   std::string lines = journal_header();
   for (const auto& [attempt, text] : unacknowledged_) {
-    lines.append(text.empty() ? kBeganPrefix : kResult).append(text.empty() ? attempt : text) +=
-        '\n';
+    lines.append(text.empty() ? kBeganPrefix : kResultPrefix)
+        .append(text.empty() ? attempt : text) += '\n';
   }
   Result<system::AtomicFileWriter> writer =
       system::AtomicFileWriter::open(path_, {.mode = kJournalMode});
@@ -163,7 +163,7 @@ constexpr Duration kLeasePollTimeout = Duration::seconds(20);
 // bounds their delay.
 constexpr Duration kBusyHeartbeatInterval = Duration::millis(500);
 constexpr int kHeartbeatsPerLease = 3;
-constexpr Duration kPause = Duration::millis(200);  // after a call that failed
+constexpr Duration kRetryDelay = Duration::millis(200);  // after a call that failed
 constexpr size_t kResultsPerReportMax = 1'000;
 constexpr size_t kReportBytesMax = 4 * 1024 * 1024;
 constexpr int kReplacementsMax = 3;
@@ -213,11 +213,11 @@ ClusterLink::~ClusterLink() {
 
 Status ClusterLink::start() {
   TaskClient client(options_, system::StopSignal::is_pending);
-  Status status = register_again(client, 0);
+  Status status = ensure_registered(client, 0);
   while (!status.ok() && is_transient(status) && !system::StopSignal::is_pending()) {
     log_("waiting for the cluster: " + status.message());
-    sleep_for(kPause * 5);
-    status = register_again(client, 0);
+    sleep_for(kRetryDelay * 5);
+    status = ensure_registered(client, 0);
   }
   RETURN_IF_ERROR(status);
   threads_.emplace_back([this] { lease_loop(); });
@@ -226,7 +226,7 @@ Status ClusterLink::start() {
   return Status::success();
 }
 
-void ClusterLink::wake_up() const {
+void ClusterLink::wake_main_thread() const {
   const uint64_t one = 1;
   (void)!write(wake_fd_, &one, sizeof(one));
 }
@@ -241,9 +241,9 @@ std::vector<std::string> ClusterLink::held_attempts() const {
   return {held_attempts_.begin(), held_attempts_.end()};
 }
 
-void ClusterLink::begin(const std::vector<std::string>& attempts) {
+void ClusterLink::record_started(const std::vector<std::string>& attempts) {
   const std::lock_guard lock(mutex_);
-  journal_.begin(attempts);
+  journal_.record_started(attempts);
 }
 
 void ClusterLink::report(std::vector<TaskResult> results) {
@@ -263,9 +263,9 @@ void ClusterLink::confirm_stop(const std::vector<std::string>& attempts) {
   }
 }
 
-void ClusterLink::forget(const std::vector<std::string>& attempts) {
+void ClusterLink::mark_acknowledged(const std::vector<std::string>& attempts) {
   const std::lock_guard lock(mutex_);
-  journal_.finish(attempts);
+  journal_.record_acknowledged(attempts);
   for (const std::string& attempt : attempts) {
     held_attempts_.erase(attempt);
   }
@@ -310,22 +310,23 @@ void ClusterLink::sleep_for(Duration duration) {
   changed_.wait_for(lock, to_chrono(duration), [this] { return is_stopping_; });
 }
 
-// Registers the worker and stores the new registration number in instance_. `rejected_instance` is
-// the number that the cluster has rejected. If instance_ != known, another thread has already
-// registered again, and this call does nothing. Only one thread registers at a time, because the
-// cluster would treat two concurrent registrations as rival workers with the same name.
-Status ClusterLink::register_again(TaskClient& client, uint64_t rejected_instance) {
+// Registers the worker and stores the new registration number in registration_id_.
+// `rejected_registration_id` is the number that the cluster has rejected. If registration_id_ !=
+// known, another thread has already registered again, and this call does nothing. Only one thread
+// registers at a time, because the cluster would treat two concurrent registrations as rival
+// workers with the same name.
+Status ClusterLink::ensure_registered(TaskClient& client, uint64_t rejected_registration_id) {
   const std::lock_guard register_lock(register_mutex_);
   {
     const std::lock_guard lock(mutex_);
-    if (instance_ != rejected_instance || has_left_) {
+    if (registration_id_ != rejected_registration_id || has_left_) {
       return Status::success();
     }
   }
-  const Result<uint64_t> instance = client.register_worker(offer_);
-  RETURN_IF_ERROR(instance);
+  const Result<uint64_t> registration_id = client.register_worker(offer_);
+  RETURN_IF_ERROR(registration_id);
   std::unique_lock lock(mutex_);
-  instance_ = *instance;
+  registration_id_ = *registration_id;
   if (has_left_) {  // the registration may have arrived after the request to leave
     lock.unlock();
     leave();
@@ -339,7 +340,7 @@ Status ClusterLink::register_again(TaskClient& client, uint64_t rejected_instanc
 // the lease cannot have expired, so another registration must have replaced ours. One such
 // registration may come from an earlier process of this worker, so we give up only after
 // kReplacementsMax of them in quick succession.
-bool ClusterLink::record_replacement() {
+bool ClusterLink::check_name_conflict() {
   const std::lock_guard lock(mutex_);
   const Instant now = runner::ProcessPool::now();
   if (now - last_heartbeat_at_ > offer_.lease / 2) {
@@ -353,13 +354,14 @@ bool ClusterLink::record_replacement() {
   failure_ =
       Status(Code::kAlreadyExists, "another worker of the pool " + offer_.pool + " is called " +
                                        offer_.name + "; choose another name with --name");
-  wake_up();
+  wake_main_thread();
   return true;
 }
 
 // Handles the status of a call, and registers again if the cluster no longer knows the worker.
 // Returns true if the caller can continue without a pause.
-bool ClusterLink::handle_failure(TaskClient& client, uint64_t instance, const Status& status) {
+bool ClusterLink::handle_call_status(TaskClient& client, uint64_t registration_id,
+                                     const Status& status) {
   if (status.ok()) {
     const std::lock_guard lock(mutex_);
     if (std::exchange(is_cluster_unreachable_, false)) {
@@ -367,15 +369,16 @@ bool ClusterLink::handle_failure(TaskClient& client, uint64_t instance, const St
     }
     return true;
   }
-  const bool is_forgotten = status.code() == Code::kNotFound || status.code() == Code::kLeaseLost;
-  if (is_forgotten && !(status.code() == Code::kLeaseLost && record_replacement()) &&
-      register_again(client, instance).ok()) {
+  const bool is_unregistered =
+      status.code() == Code::kNotFound || status.code() == Code::kLeaseLost;
+  if (is_unregistered && !(status.code() == Code::kLeaseLost && check_name_conflict()) &&
+      ensure_registered(client, registration_id).ok()) {
     return true;
   }
   const std::lock_guard lock(mutex_);
-  if (!is_transient(status) && !is_forgotten) {
+  if (!is_transient(status) && !is_unregistered) {
     failure_ = status;
-    wake_up();
+    wake_main_thread();
   } else if (!std::exchange(is_cluster_unreachable_, true)) {
     log_("the cluster does not respond; tasks keep running: " + status.message());
   }
@@ -387,49 +390,50 @@ void ClusterLink::lease_loop() {
     const std::lock_guard lock(mutex_);
     return is_stopping_ || is_draining_;
   });
-  uint64_t number = 0;
-  uint64_t instance = 0;
+  uint64_t request_number = 0;
+  uint64_t registration_id = 0;
   // The number of the last task lease received; calls.fetch_assigned() long-polls for later ones.
   // If unset, the loop resynchronizes with lease_tasks(), which tells the cluster what this worker
   // holds.
-  std::optional<uint64_t> last;
+  std::optional<uint64_t> lease_cursor;
   while (true) {
     {
       const std::lock_guard lock(mutex_);
       if (is_stopping_ || is_draining_) {
         break;
       }
-      if (instance_ != instance) {
-        last = std::nullopt;
+      if (registration_id_ != registration_id) {
+        lease_cursor = std::nullopt;
       }
-      instance = instance_;
+      registration_id = registration_id_;
     }
     Result<LeasedTasks> leased =
-        last ? client.fetch_assigned(offer_, instance, *last, kLeasePollTimeout)
-             : client.lease_tasks(offer_, instance, ++number, held_attempts(),
-                                  TaskClient::LeaseMode::kAll);
+        lease_cursor
+            ? client.fetch_assigned(offer_, registration_id, *lease_cursor, kLeasePollTimeout)
+            : client.lease_tasks(offer_, registration_id, ++request_number, held_attempts(),
+                                 TaskClient::LeaseMode::kAll);
     if (!leased.ok()) {
-      last.reset();
+      lease_cursor.reset();
       // If the outcome is unknown, the cluster may have leased tasks that never arrived here. Retry
       // at once: lease_tasks() sends the list of attempts that we hold, and the cluster takes back
       // any of our leases that are not on that list.
       if (leased.status().code() != Code::kUnknownOutcome &&
-          !handle_failure(client, instance, leased.status())) {
-        sleep_for(kPause);
+          !handle_call_status(client, registration_id, leased.status())) {
+        sleep_for(kRetryDelay);
       }
       continue;
     }
-    (void)handle_failure(client, instance, Status());
-    // After a long poll that returned no tasks, clear `last` to resynchronize: the next iteration
-    // then tells the cluster again which attempts this worker holds.
-    if (last && leased->leases.empty()) {
-      last = std::nullopt;
+    (void)handle_call_status(client, registration_id, Status());
+    // After a long poll that returned no tasks, clear `lease_cursor` to resynchronize: the next
+    // iteration then tells the cluster again which attempts this worker holds.
+    if (lease_cursor && leased->leases.empty()) {
+      lease_cursor = std::nullopt;
     } else {
-      last = leased->cursor;
+      lease_cursor = leased->cursor;
     }
     accept_leases(std::move(*leased));
   }
-  stop_leasing(++number);
+  stop_leasing(++request_number);
 }
 
 void ClusterLink::accept_leases(LeasedTasks leased) {
@@ -440,26 +444,26 @@ void ClusterLink::accept_leases(LeasedTasks leased) {
   cancelled_early_.clear();  // later responses no longer contain these attempts
   if (!leased.leases.empty()) {
     updates_.leased.push_back(std::move(leased));
-    wake_up();
+    wake_main_thread();
     changed_.notify_all();
   }
 }
 
 // Tells the cluster to assign no more tasks, and to take back those that have not arrived here.
-void ClusterLink::stop_leasing(uint64_t number) {
+void ClusterLink::stop_leasing(uint64_t request_number) {
   TaskClient client(options_, [this] { return is_stopping(); });
   while (!is_stopping()) {
-    uint64_t instance = 0;
+    uint64_t registration_id = 0;
     {
       const std::lock_guard lock(mutex_);
-      instance = instance_;
+      registration_id = registration_id_;
     }
     const Result<LeasedTasks> leased = client.lease_tasks(
-        offer_, instance, number++, held_attempts(), TaskClient::LeaseMode::kNone);
+        offer_, registration_id, request_number++, held_attempts(), TaskClient::LeaseMode::kNone);
     if (leased.ok() || !is_transient(leased.status())) {
       return;
     }
-    sleep_for(kPause);
+    sleep_for(kRetryDelay);
   }
 }
 
@@ -470,7 +474,7 @@ void ClusterLink::stop_leasing(uint64_t number) {
 void ClusterLink::apply_stop_requests(const verbs::HeartbeatResult& heartbeat_result,
                                       const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const verbs::AttemptId& cancelled : heartbeat_result.stop) {
+  for (const verbs::AttemptId& cancelled : heartbeat_result.attempts_to_stop) {
     const std::string attempt = text_of(cancelled);
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_attempts_.contains(attempt);
@@ -483,9 +487,9 @@ void ClusterLink::apply_stop_requests(const verbs::HeartbeatResult& heartbeat_re
   for (const std::string& attempt : unknown) {
     results_.push_back({.attempt = attempt, .outcome = runner::Outcome::kLost});
   }
-  if (!heartbeat_result.stop.empty()) {
+  if (!heartbeat_result.attempts_to_stop.empty()) {
     has_results_.notify_all();
-    wake_up();
+    wake_main_thread();
   }
 }
 
@@ -494,13 +498,13 @@ void ClusterLink::heartbeat_loop() {
   const Duration heartbeat_interval = offer_.lease / kHeartbeatsPerLease;
   std::unique_lock lock(mutex_);
   while (!is_stopping_) {
-    const uint64_t instance = instance_;
+    const uint64_t registration_id = registration_id_;
     const std::vector<std::string> held(held_attempts_.begin(), held_attempts_.end());
     lock.unlock();
     const Result<verbs::HeartbeatResult> heartbeat_result =
-        client.send_heartbeat(offer_, instance, held);
-    (void)handle_failure(client, instance,
-                         heartbeat_result.ok() ? Status() : heartbeat_result.status());
+        client.send_heartbeat(offer_, registration_id, held);
+    (void)handle_call_status(client, registration_id,
+                             heartbeat_result.ok() ? Status() : heartbeat_result.status());
     lock.lock();
     if (heartbeat_result.ok()) {
       last_heartbeat_at_ = runner::ProcessPool::now();
@@ -549,7 +553,7 @@ void ClusterLink::report_loop() {
     lock.unlock();
     send(client, batch);
     lock.lock();
-    wake_up();
+    wake_main_thread();
   }
 }
 
@@ -557,10 +561,10 @@ void ClusterLink::return_attempts(TaskClient& client, const RejectedAttempts& re
   log_("returning tasks to the cluster: " + rejection.reason);
   Status status = client.return_attempts(offer_.pool, rejection.attempts, rejection.reason);
   while (!status.ok() && is_transient(status) && !is_stopping()) {
-    sleep_for(kPause);
+    sleep_for(kRetryDelay);
     status = client.return_attempts(offer_.pool, rejection.attempts, rejection.reason);
   }
-  forget(rejection.attempts);
+  mark_acknowledged(rejection.attempts);
 }
 
 bool ClusterLink::is_stopping() const {
@@ -572,8 +576,8 @@ bool ClusterLink::is_stopping() const {
 void ClusterLink::send(TaskClient& client, const std::vector<TaskResult>& results) {
   Status status = client.report(offer_.pool, results);
   while (!status.ok() && is_transient(status)) {
-    (void)handle_failure(client, 0, status);
-    sleep_for(kPause);
+    (void)handle_call_status(client, 0, status);
+    sleep_for(kRetryDelay);
     if (is_stopping()) {
       return;
     }
@@ -589,7 +593,7 @@ void ClusterLink::send(TaskClient& client, const std::vector<TaskResult>& result
   if (!status.ok()) {
     log_("the cluster rejected the result of " + results.front().attempt + ": " + status.message());
   }
-  forget(attempts_of(results));
+  mark_acknowledged(attempts_of(results));
 }
 
 }  // namespace quorate::worker

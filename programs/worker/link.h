@@ -48,9 +48,9 @@ class AttemptJournal {
   // attempt that was started but has no result is reported as lost.
   [[nodiscard]] std::vector<TaskResult> unreported() const;
 
-  void begin(const std::vector<std::string>& attempts);
+  void record_started(const std::vector<std::string>& attempts);
   void record_results(const std::vector<TaskResult>& results);
-  void finish(const std::vector<std::string>& attempts);
+  void record_acknowledged(const std::vector<std::string>& attempts);
 
  private:
   AttemptJournal() = default;
@@ -83,7 +83,7 @@ class ClusterLink {
   [[nodiscard]] Status start();
   [[nodiscard]] AssignmentUpdates drain_updates();
   // Records in the journal that these attempts have started.
-  void begin(const std::vector<std::string>& attempts);
+  void record_started(const std::vector<std::string>& attempts);
   void report(std::vector<TaskResult> results);
   // Confirms that the processes of cancelled attempts have exited. A task can hold locks that
   // exclude other tasks, and the cluster releases them only after this confirmation.
@@ -109,20 +109,21 @@ class ClusterLink {
 
   void lease_loop();
   void accept_leases(LeasedTasks leased);
-  void stop_leasing(uint64_t number);
+  void stop_leasing(uint64_t request_number);
   void apply_stop_requests(const verbs::HeartbeatResult& heartbeat_result,
                            const std::vector<std::string>& held);
   void heartbeat_loop();
   void report_loop();
-  [[nodiscard]] Status register_again(TaskClient& client, uint64_t rejected_instance);
-  [[nodiscard]] bool handle_failure(TaskClient& client, uint64_t instance, const Status& status);
-  [[nodiscard]] bool record_replacement();
+  [[nodiscard]] Status ensure_registered(TaskClient& client, uint64_t rejected_registration_id);
+  [[nodiscard]] bool handle_call_status(TaskClient& client, uint64_t registration_id,
+                                        const Status& status);
+  [[nodiscard]] bool check_name_conflict();
   void sleep_for(Duration duration);
   [[nodiscard]] bool is_stopping() const;
   void send(TaskClient& client, const std::vector<TaskResult>& results);
   void return_attempts(TaskClient& client, const RejectedAttempts& rejection);
-  void forget(const std::vector<std::string>& attempts);
-  void wake_up() const;
+  void mark_acknowledged(const std::vector<std::string>& attempts);
+  void wake_main_thread() const;
   [[nodiscard]] std::vector<std::string> held_attempts() const;
 
   const client::Options options_;
@@ -142,7 +143,7 @@ class ClusterLink {
   std::set<std::string> cancelled_early_;
   std::deque<TaskResult> results_;
   std::deque<RejectedAttempts> rejections_;
-  uint64_t instance_ = 0;
+  uint64_t registration_id_ = 0;
   Instant last_heartbeat_at_;  // time of the last successful heartbeat
   Instant replaced_at_;        // when another process last took this worker's name
   int replacement_count_ = 0;  // how often another process has recently taken this worker's name

@@ -250,7 +250,7 @@ TEST_F(ClusterLinkTest, tasks_that_cannot_run_here_are_given_back_with_the_reaso
 
 TEST_F(ClusterLinkTest, the_results_of_an_earlier_process_are_reported) {
   AttemptJournal::open(path_)->record_results(
-      {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .code = 2}});
+      {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .exit_code = 2}});
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("report"),
             R"({"results":[{"attempt":"3-1-7","verdict":"failed","code":2}]})");

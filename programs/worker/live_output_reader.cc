@@ -9,7 +9,7 @@
 namespace quorate::worker {
 namespace {
 
-constexpr size_t kHeadBytes = 5;
+constexpr size_t kFrameHeaderBytes = 5;
 constexpr Duration kOutputIdleTimeout = Duration::seconds(3);
 constexpr std::string_view kTruncationPrefix = "\n[... ";
 constexpr std::string_view kTruncationSuffix = " bytes left out ...]\n";
@@ -22,11 +22,11 @@ std::string_view find_truncation_marker(std::string_view stored_output, uint64_t
   std::string_view first;
   for (size_t at = stored_output.find(kTruncationPrefix); at < stored_output.size();
        at = stored_output.find(kTruncationPrefix, at + 1)) {
-    const size_t number = at + kTruncationPrefix.size();
-    const size_t end = stored_output.find(kTruncationSuffix, number);
+    const size_t number_offset = at + kTruncationPrefix.size();
+    const size_t end = stored_output.find(kTruncationSuffix, number_offset);
     uint64_t missing = 0;
     if (end < stored_output.size() &&
-        parse_whole_number(stored_output.substr(number, end - number), missing)) {
+        parse_whole_number(stored_output.substr(number_offset, end - number_offset), missing)) {
       const std::string_view line = stored_output.substr(at, end + kTruncationSuffix.size() - at);
       if (stored_output.size() - line.size() + missing == size) {
         return line;
@@ -77,13 +77,13 @@ void OutputDemuxer::feed(std::string_view bytes, const runner::OnOutput& on_outp
       bytes.remove_prefix(part.size());
       continue;
     }
-    const size_t missing = std::min(kHeadBytes - header_.size(), bytes.size());
+    const size_t missing = std::min(kFrameHeaderBytes - header_.size(), bytes.size());
     header_.append(bytes.substr(0, missing));
     bytes.remove_prefix(missing);
-    if (header_.size() == kHeadBytes) {
+    if (header_.size() == kFrameHeaderBytes) {
       stream_ =
-          header_[0] == '\2' ? runner::StdStreamKind::kErrors : runner::StdStreamKind::kOutput;
-      for (size_t at = kHeadBytes; at > 1; --at) {
+          header_[0] == '\2' ? runner::StdStreamKind::kStderr : runner::StdStreamKind::kStdout;
+      for (size_t at = kFrameHeaderBytes; at > 1; --at) {
         frame_bytes_left_ = (frame_bytes_left_ << 8U) | static_cast<uint8_t>(header_[at - 1]);
       }
       header_.clear();
@@ -95,11 +95,11 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
                                                     const std::string& attempt) {
   if (attempt != attempt_) {
     attempt_ = attempt;
-    position_ = size_ = 0;
+    position_ = delivered_bytes_ = 0;
     demuxer_ = {};
   }
   const Result<PskStream> worker =
-      PskStream::connect(address, run_number_of(attempt), key_, kOutputIdleTimeout);
+      PskStream::connect(address, run_number_of(attempt), secret_key_, kOutputIdleTimeout);
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
@@ -109,28 +109,28 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
     return ReadStatus::kUnreachable;
   }
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
-    return ReadStatus::kSilent;
+    return ReadStatus::kTimedOut;
   }
   const Result<std::string> response = worker->receive();
   if (!response.ok() || *response != "ok") {
     if (!response.ok()) {
-      return ReadStatus::kSilent;
+      return ReadStatus::kTimedOut;
     }
     return ReadStatus::kNoOutput;
   }
   while (true) {
     const Result<std::string> chunk = worker->receive();
     if (!chunk.ok()) {
-      return ReadStatus::kSilent;
+      return ReadStatus::kTimedOut;
     }
     if (chunk->empty()) {
-      return ReadStatus::kWhole;
+      return ReadStatus::kComplete;
     }
     position_ += chunk->size();
     if (has_frames_) {
       demuxer_.feed(*chunk, on_output_);
     } else {
-      on_output_(runner::StdStreamKind::kOutput, *chunk);
+      on_output_(runner::StdStreamKind::kStdout, *chunk);
     }
   }
 }

@@ -22,44 +22,44 @@ class OutputDemuxer {
  private:
   std::string header_;             // the part of a header received so far
   uint64_t frame_bytes_left_ = 0;  // bytes remaining in the current frame
-  runner::StdStreamKind stream_ = runner::StdStreamKind::kOutput;
+  runner::StdStreamKind stream_ = runner::StdStreamKind::kStdout;
 };
 
 class LiveOutputReader {
  public:
-  // `key` is the run's secret (RunPayload::key), which authenticates the connection to the worker.
-  // `has_frames` says that the output is split into stdout and stderr frames, and must equal
-  // TaskPayload::separates_stderr of the task.
+  // `key` is the run's secret (RunPayload::secret_key), which authenticates the connection to the
+  // worker. `has_frames` says that the output is split into stdout and stderr frames, and must
+  // equal TaskPayload::separates_stderr of the task.
   LiveOutputReader(std::string key, bool has_frames, runner::OnOutput on_output)
-      : key_(std::move(key)),
+      : secret_key_(std::move(key)),
         has_frames_(has_frames),
         on_output_([this, on_output = std::move(on_output)](auto stream, std::string_view bytes) {
-          size_ += bytes.size();
+          delivered_bytes_ += bytes.size();
           on_output(stream, bytes);
         }) {}
   LiveOutputReader(const LiveOutputReader&) = delete;
   LiveOutputReader& operator=(const LiveOutputReader&) = delete;
 
   enum class ReadStatus : uint8_t {
-    kWhole,        // the task has ended, and all of its output was read
-    kSilent,       // timed out; the caller should check whether the task still runs
+    kComplete,     // the task has ended, and all of its output was read
+    kTimedOut,     // timed out; the caller should check whether the task still runs
     kNoOutput,     // the task has not written anything yet, or its output was removed
     kUnreachable,  // the worker does not respond
   };
   // Continues reading where the last call for the same attempt stopped.
   [[nodiscard]] ReadStatus read(const std::string& address, const std::string& attempt);
   // Returns how many bytes of the attempt's output have been passed to `on_output`.
-  [[nodiscard]] uint64_t size(const std::string& attempt) const {
-    return attempt == attempt_ ? size_ : 0;
+  [[nodiscard]] uint64_t delivered_bytes(const std::string& attempt) const {
+    return attempt == attempt_ ? delivered_bytes_ : 0;
   }
 
  private:
-  const std::string key_;
+  const std::string secret_key_;
   const bool has_frames_;
   const runner::OnOutput on_output_;
   std::string attempt_;
   uint64_t position_ = 0;  // offset in the worker's file, including frame headers
-  uint64_t size_ = 0;
+  uint64_t delivered_bytes_ = 0;
   OutputDemuxer demuxer_;
 };
 

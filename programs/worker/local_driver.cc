@@ -23,7 +23,7 @@ using runner::ProcessPool;
 
 // Time between asking tests to stop and killing them.
 constexpr Duration kKillDelay = Duration::seconds(3);
-constexpr int kPytestUsage = 4;  // pytest's exit code for a usage error
+constexpr int kPytestUsageExitCode = 4;  // pytest's exit code for a usage error
 
 class LocalDriver {
  public:
@@ -56,25 +56,26 @@ class LocalDriver {
     run_.record_not_run();
     close_pytest();
     const Instant end = ProcessPool::now();
-    if (exit_ != TestExitCode::kUsage && exit_ != TestExitCode::kInfrastructure) {
+    if (exit_code_ != TestExitCode::kUsage && exit_code_ != TestExitCode::kInfrastructure) {
       display_.close(end);
     }
-    const bool has_ended = exit_ == TestExitCode::kPassed;
-    return {has_ended ? exit_code_for(run_) : exit_, started_at_, end - started_at_, has_ended};
+    const bool ran_to_completion = exit_code_ == TestExitCode::kPassed;
+    return {ran_to_completion ? exit_code_for(run_) : exit_code_, started_at_, end - started_at_,
+            ran_to_completion};
   }
 
  private:
   // Starts the pytest processes. Returns an exit code if the run must end without running tests.
   std::optional<TestExitCode> start_pytest() {
-    controller_.emplace(
+    pytest_controller_.emplace(
         PytestController::Options{*options_.pytest_command, pool_options().pytest, false,
                                   options_.splits_files, deadline_, options_.is_single_process},
         signals_, display_);
-    if (const std::optional<TestExitCode> exit = controller_->open()) {
+    if (const std::optional<TestExitCode> exit = pytest_controller_->open()) {
       return exit;
     }
     runner::LaunchSpec command = *options_.pytest_command;
-    command.environment.push_back(controller_->env_variable());
+    command.environment.push_back(pytest_controller_->env_variable());
     run_.expect_files(true);
     for (uint32_t slot = 0; slot < run_.slots(); ++slot) {
       pool_.start_pytest(slot, command);
@@ -86,15 +87,16 @@ class LocalDriver {
   // teardown of their fixtures might still have failed. This function schedules those tests again,
   // and returns true if it scheduled any.
   bool rerun_unconfirmed() {
-    if (!controller_ || exit_ != TestExitCode::kPassed ||
+    if (!pytest_controller_ || exit_code_ != TestExitCode::kPassed ||
         exit_code_for(run_) != TestExitCode::kPassed) {
       return false;
     }
-    const std::vector<std::string> tests = controller_->find_unconfirmed(run_.ledger());
+    const std::vector<std::string> tests =
+        pytest_controller_->find_unconfirmed_tests(run_.ledger());
     if (tests.empty()) {
       return false;
     }
-    if (++reruns_ > runner::kRepetitionsMax) {
+    if (++reruns_ > runner::kLostSessionRerunsMax) {
       run_.add_result(std::string(runner::kPytestSession),
                       runner::lost_session_report(tests.size()));
       return false;
@@ -105,12 +107,12 @@ class LocalDriver {
   }
 
   void close_pytest() {
-    if (!controller_ || exit_ != TestExitCode::kPassed) {
+    if (!pytest_controller_ || exit_code_ != TestExitCode::kPassed) {
       return;
     }
-    exit_ = controller_->close(run_.ledger()).value_or(exit_);
-    if (controller_->failure()) {
-      run_.add_result(std::string(runner::kPytestSession), *controller_->failure());
+    exit_code_ = pytest_controller_->close(run_.ledger()).value_or(exit_code_);
+    if (pytest_controller_->failure()) {
+      run_.add_result(std::string(runner::kPytestSession), *pytest_controller_->failure());
       update_display(ProcessPool::now());
     }
   }
@@ -133,8 +135,8 @@ class LocalDriver {
 
   void start_all() {
     while (auto process = run_.next_process()) {
-      if (controller_) {
-        process->command.environment.push_back(controller_->env_variable());
+      if (pytest_controller_) {
+        process->command.environment.push_back(pytest_controller_->env_variable());
       }
       pool_.start(*process);
     }
@@ -143,7 +145,7 @@ class LocalDriver {
 
   void step() {
     update_display(ProcessPool::now());
-    pool_.run_once(std::min({display_.next(), deadline_, kill_at_}));
+    pool_.run_once(std::min({display_.next_redraw_at(), deadline_, kill_at_}));
     for (const uint32_t process : run_.drain_released_processes()) {
       pool_.kill_descendants(process);
     }
@@ -161,30 +163,31 @@ class LocalDriver {
     // found.
     if (event.process_id != 0) {
       run_.handle(event);
-    } else if (event.type == ProcessEvent::Type::kFiles && !has_files_) {
-      has_files_ = true;
+    } else if (event.type == ProcessEvent::Type::kFilesFound && !has_found_test_files_) {
+      has_found_test_files_ = true;
       options_.on_files(event.names);
       run_.expect_files(false);
       display_.open();
     } else if (event.type == ProcessEvent::Type::kResult) {
       run_.add_result(event.name, event.report);
-    } else if (event.type == ProcessEvent::Type::kLog) {
-      controller_->add_log(event.name);
-    } else if (event.type == ProcessEvent::Type::kEnded) {
+    } else if (event.type == ProcessEvent::Type::kSessionLog) {
+      pytest_controller_->add_log(event.name);
+    } else if (event.type == ProcessEvent::Type::kProcessExited) {
       handle_pytest_exit(event);
     }
   }
 
   // Handles a pytest process that exited while it was not running a test file.
   void handle_pytest_exit(const ProcessEvent& event) {
-    if (!has_files_ && exit_ == TestExitCode::kPassed) {
+    if (!has_found_test_files_ && exit_code_ == TestExitCode::kPassed) {
       if (!runner::find_single_process_fallback(options_.folder)) {
         display_.print(event.report.message + event.report.output +
                        "\nquorate: pytest ended with " + describe(event.process_exit) +
                        " while it collected the tests\n");
       }
-      exit_ = event.process_exit.exit_code == kPytestUsage ? TestExitCode::kUsage
-                                                           : TestExitCode::kInfrastructure;
+      exit_code_ = event.process_exit.exit_code == kPytestUsageExitCode
+                       ? TestExitCode::kUsage
+                       : TestExitCode::kInfrastructure;
       run_.interrupt();
       pool_.signal(SIGTERM);
       kill_at_ = ProcessPool::now() + kKillDelay;
@@ -223,7 +226,7 @@ class LocalDriver {
   }
 
   void stop(int signal, TestExitCode exit_code) {
-    exit_ = exit_code;
+    exit_code_ = exit_code;
     run_.interrupt();
     pool_.signal(signal);
     kill_at_ = ProcessPool::now() + kKillDelay;
@@ -235,12 +238,12 @@ class LocalDriver {
   ProgressDisplay display_;
   system::StopSignal signals_;
   ProcessPool pool_;
-  std::optional<PytestController> controller_;
+  std::optional<PytestController> pytest_controller_;
   Instant deadline_;
   Instant kill_at_ = Instant::never();  // when the grace period of stopped tests ends
-  TestExitCode exit_ = TestExitCode::kPassed;
+  TestExitCode exit_code_ = TestExitCode::kPassed;
   int reruns_ = 0;
-  bool has_files_ = false;
+  bool has_found_test_files_ = false;
   bool has_stopped_ = false;
 };
 

@@ -37,11 +37,11 @@ struct DriverOptions {
 };
 
 struct DriverResult {
-  TestExitCode exit = TestExitCode::kPassed;
+  TestExitCode exit_code = TestExitCode::kPassed;
   Instant started_at;
   Duration duration;
-  // True if the run was not cut short by a signal, the deadline or an error. `exit` then reflects
-  // the results of the tests (see exit_code_for()).
+  // True if the run was not cut short by a signal, the deadline or an error. `exit_code` then
+  // reflects the results of the tests (see exit_code_for()).
   bool ran_to_completion = false;
 };
 

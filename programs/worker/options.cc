@@ -81,8 +81,8 @@ Status read_shard(const std::string& text, TestOptions& options) {
       index > count) {
     return usage_error("--shard", "I/N with I from 1 to N, for example 2/5");
   }
-  options.shard = index - 1;
-  options.shards = count;
+  options.shard_index = index - 1;
+  options.shard_count = count;
   return Status::success();
 }
 
@@ -103,8 +103,8 @@ Status apply_flag(std::string_view flag, const std::string& value, TestOptions& 
   }
   const std::pair<std::string_view, bool*> switches[] = {{"--last-failed", &options.last_failed},
                                                          {"--alone", &options.isolates_tests},
-                                                         {"--local", &options.local},
-                                                         {"--lazy", &options.lazy},
+                                                         {"--local", &options.forces_local_run},
+                                                         {"--lazy", &options.imports_lazily},
                                                          {"--divide", &options.splits_files}};
   for (const auto& [name, is_on] : switches) {
     if (name == flag) {
@@ -188,7 +188,8 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       if (tool != "cargo") {
         ++at;
       }
-      options.words.insert(options.words.end(), words.begin() + static_cast<long>(at), words.end());
+      options.tool_args.insert(options.tool_args.end(), words.begin() + static_cast<long>(at),
+                               words.end());
       break;
     }
     const size_t equals = word.starts_with("--") ? word.find('=') : std::string::npos;
@@ -202,16 +203,16 @@ Result<TestOptions> parse_test_options(const std::string& tool,
     }
     const cli::FlagSpec* flag = find_flag(name);
     if (flag == nullptr) {
-      options.words.push_back(word);
+      options.tool_args.push_back(word);
       continue;
     }
-    const bool needs_value = !flag->value.empty() && !flag->value.starts_with("[");
+    const bool needs_value = !flag->value_name.empty() && !flag->value_name.starts_with("[");
     if (needs_value && !value) {
       if (at + 1 == words.size()) {
         return Status(Code::kInvalidArgument, word + " needs a value");
       }
       value = words[++at];
-    } else if (flag->value.empty() && value) {
+    } else if (flag->value_name.empty() && value) {
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
     RETURN_IF_ERROR(apply_flag(flag->name, value.value_or(""), options));
@@ -228,7 +229,7 @@ namespace fs = std::filesystem;
 
 std::string nodes_of(const TestOptions& options) {
   const char* const nodes = std::getenv("QUORATE_NODES");
-  if (options.local) {
+  if (options.forces_local_run) {
     return "";
   }
   if (!options.nodes.empty() || nodes == nullptr) {

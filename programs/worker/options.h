@@ -18,24 +18,24 @@ namespace quorate::worker {
 
 struct TestOptions {
   std::string tool;                        // "ctest", "gtest", "pytest", "list", or an adapter
-  std::vector<std::string> words;          // arguments for the tool
+  std::vector<std::string> tool_args;      // arguments for the tool
   std::vector<std::string> original_args;  // tool and arguments as typed, without --last-failed
   uint32_t slots = 1;
   bool has_slots = false;          // `slots` was set on the command line
   bool is_single_process = false;  // run all tests in a single, ordinary pytest process
   uint32_t retries = 0;
-  size_t failures_max = 0;  // zero: run everything
-  Duration time_limit;      // default limit per test; zero: none
-  Duration deadline;        // limit for the whole run; zero: none
-  uint32_t shard = 0;       // zero-based
-  uint32_t shards = 1;
+  size_t failures_max = 0;   // zero: run everything
+  Duration time_limit;       // default limit per test; zero: none
+  Duration deadline;         // limit for the whole run; zero: none
+  uint32_t shard_index = 0;  // zero-based
+  uint32_t shard_count = 1;
   bool last_failed = false;
   // If set, only these tests run. Used for reruns; there is no flag for it.
   std::optional<std::vector<std::string>> only_tests;
   // When `quorate test rerun` resumes an interrupted run, these are the results of that run so far.
   std::vector<runner::PastResult> earlier_results;
   bool isolates_tests = false;
-  bool lazy = false;
+  bool imports_lazily = false;
   bool splits_files = false;
   std::string python;
   std::string resource_file;
@@ -45,7 +45,7 @@ struct TestOptions {
   std::vector<std::string> collect_globs;  // --collect: globs of the files to download from workers
   std::string nodes;                       // --node: addresses of the cluster that runs the tests
   std::string pool = "default";
-  bool local = false;  // run on this machine even if QUORATE_NODES is set
+  bool forces_local_run = false;  // run on this machine even if QUORATE_NODES is set
 };
 
 [[nodiscard]] Result<TestOptions> parse_test_options(const std::string& tool,

@@ -11,7 +11,7 @@ TEST(test_options, known_flags_are_consumed_and_the_rest_is_passed_on) {
       "pytest", {"-k", "a or b", "-j4", "--retries=2", "tests", "-x", "--junitxml", "r.xml",
                  "--timeout", "1500ms", "--cov=src", "--", "--html"});
   ASSERT_TRUE(options.ok()) << options.status().message();
-  EXPECT_EQ(options->words,
+  EXPECT_EQ(options->tool_args,
             (std::vector<std::string>{"-k", "a or b", "tests", "--cov=src", "--html"}));
   EXPECT_EQ(options->slots, 4U);
   EXPECT_EQ(options->retries, 2U);

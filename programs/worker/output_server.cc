@@ -38,9 +38,10 @@ constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 void PytestSessions::begin(const std::string& run, const std::string& key, int wake_fd) {
   const std::lock_guard lock(mutex_);
   if (sessions_.size() >= kSessionsMax && !sessions_.contains(run)) {
-    sessions_.erase(std::min_element(
-        sessions_.begin(), sessions_.end(),
-        [](const auto& a, const auto& b) { return a.second.number < b.second.number; }));
+    sessions_.erase(
+        std::min_element(sessions_.begin(), sessions_.end(), [](const auto& a, const auto& b) {
+          return a.second.last_used_sequence < b.second.last_used_sequence;
+        }));
   }
   Session& session = sessions_[run];
   // Run numbers are unique only within a cluster. If the secret key differs, the stored session
@@ -49,7 +50,7 @@ void PytestSessions::begin(const std::string& run, const std::string& key, int w
     session = {};
   }
   session.key = key;
-  session.number = ++last_sequence_;
+  session.last_used_sequence = ++last_sequence_;
   session.wake_fd = wake_fd;
 }
 
@@ -68,7 +69,7 @@ void PytestSessions::add_log(const std::string& run, const std::string& log) {
     return;
   }
   found->second.logs += log + " ";
-  evict_oldest();
+  evict_oldest_results();
 }
 
 void PytestSessions::store_text(const std::string& run, const std::string& name, std::string text) {
@@ -76,7 +77,7 @@ void PytestSessions::store_text(const std::string& run, const std::string& name,
   const auto found = sessions_.find(run);
   if (found != sessions_.end() && text.size() <= kSessionLogBytesMax) {
     found->second.texts[name] = std::move(text);
-    evict_oldest();
+    evict_oldest_results();
   }
 }
 
@@ -95,10 +96,10 @@ std::string PytestSessions::extract_text(const std::string& run, const std::stri
 
 // Drops the results (`logs` and `texts`) of the oldest sessions, until the remaining results fit
 // into kAllLogBytesMax. The limit is needed because a killed client never fetches its results.
-void PytestSessions::evict_oldest() {
+void PytestSessions::evict_oldest_results() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
-    newest_first[session.number] = &session;
+    newest_first[session.last_used_sequence] = &session;
   }
   size_t bytes = 0;
   for (const auto& [number, session] : newest_first) {
@@ -168,16 +169,16 @@ std::string PytestSessions::end(const std::string& run) {
 
 namespace {
 
-constexpr int kReadersMax = 64;
+constexpr int kAuthenticatedClientsMax = 64;
 constexpr size_t kUnauthenticatedClientsMax = 64;
 constexpr timeval kSocketTimeout = {10, 0};  // for clients that neither send nor receive
 constexpr int kPollTimeoutMillis = 200;
 constexpr Duration kConnectionDrainTimeout = Duration::seconds(30);
-constexpr std::string_view kOutput = "output ";
-constexpr std::string_view kList = "list ";
+constexpr std::string_view kOutputRequest = "output ";
+constexpr std::string_view kManifestRequest = "list ";
 constexpr std::string_view kArtifactsRequest = "made ";
-constexpr std::string_view kRead = "read ";
-constexpr std::string_view kText = "text ";
+constexpr std::string_view kReadRequest = "read ";
+constexpr std::string_view kTextRequest = "text ";
 constexpr std::string_view kContentsRequest = "contents ";
 
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
@@ -249,7 +250,7 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
     const int on = 1;
     (void)setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
     if (bind(listener.get(), each->ai_addr, each->ai_addrlen) == 0 &&
-        listen(listener.get(), kReadersMax) == 0) {
+        listen(listener.get(), kAuthenticatedClientsMax) == 0) {
       Address bound = *parse_address(address);
       bound.port = local_address_of(listener.get()).port;
       return std::unique_ptr<OutputServer>(
@@ -275,7 +276,7 @@ OutputServer::~OutputServer() {
   thread_.join();
   const Instant until = runner::ProcessPool::now() + kConnectionDrainTimeout;
   // The connection threads are detached and use this object, so wait for all of them.
-  while (threads_ > 0) {
+  while (thread_count_ > 0) {
     is_aborting_ = runner::ProcessPool::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
@@ -291,11 +292,11 @@ void OutputServer::accept_loop() {
     if (!connection.is_open()) {
       continue;
     }
-    const uint64_t number = add_unauthenticated(connection.get());
-    ++threads_;
-    std::thread([this, number, held = std::move(connection)]() mutable {
-      serve(std::move(held), number);
-      --threads_;
+    const uint64_t connection_id = add_unauthenticated(connection.get());
+    ++thread_count_;
+    std::thread([this, connection_id, owned_connection = std::move(connection)]() mutable {
+      serve(std::move(owned_connection), connection_id);
+      --thread_count_;
     }).detach();
   }
 }
@@ -328,22 +329,23 @@ std::string OutputServer::key_of(const std::string& run) const {
   return key;
 }
 
-void OutputServer::serve(system::Descriptor connection, uint64_t number) {
+void OutputServer::serve(system::Descriptor connection, uint64_t connection_id) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }
   const Result<PskStream> client = psk_server_.accept(std::move(connection));
   {
     const std::lock_guard lock(mutex_);
-    unauthenticated_.erase(number);
+    unauthenticated_.erase(connection_id);
   }
   if (!client.ok()) {
     return;
   }
-  if (++readers_ <= kReadersMax) {  // otherwise disconnect; the client will retry
+  if (++authenticated_count_ <=
+      kAuthenticatedClientsMax) {  // otherwise disconnect; the client will retry
     serve(*client);
   }
-  --readers_;
+  --authenticated_count_;
 }
 
 void OutputServer::serve(const PskStream& client) {
@@ -352,8 +354,8 @@ void OutputServer::serve(const PskStream& client) {
     if (!request.ok()) {
       return;
     }
-    if (request->starts_with(kOutput)) {
-      send_output(client, std::string_view(*request).substr(kOutput.size()));
+    if (request->starts_with(kOutputRequest)) {
+      send_output(client, std::string_view(*request).substr(kOutputRequest.size()));
       return;
     }
     const Result<std::string> response_text = respond(client.run(), *request);
@@ -365,9 +367,9 @@ void OutputServer::serve(const PskStream& client) {
 }
 
 Result<std::string> OutputServer::respond(const std::string& run, std::string_view request) {
-  if (request.starts_with(kList)) {
+  if (request.starts_with(kManifestRequest)) {
     const Result<std::vector<std::string>> missing =
-        inputs_.accept_manifest(run, request.substr(kList.size()));
+        inputs_.accept_manifest(run, request.substr(kManifestRequest.size()));
     RETURN_IF_ERROR(missing);
     std::string response = "ok";
     for (const std::string& digest : *missing) {
@@ -387,22 +389,23 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
     RETURN_IF_ERROR(artifacts);
     return to_json(*artifacts);
   }
-  const size_t path = request.find(' ', kRead.size());
+  const size_t path_separator = request.find(' ', kReadRequest.size());
   if (uint64_t offset = 0;
-      request.starts_with(kRead) && path != std::string_view::npos &&
-      parse_whole_number(request.substr(kRead.size(), path - kRead.size()), offset)) {
+      request.starts_with(kReadRequest) && path_separator != std::string_view::npos &&
+      parse_whole_number(request.substr(kReadRequest.size(), path_separator - kReadRequest.size()),
+                         offset)) {
     return std::string(kDataResponsePrefix) +
-           inputs_.read(run, std::string(request.substr(path + 1)), offset);
+           inputs_.read(run, std::string(request.substr(path_separator + 1)), offset);
   }
-  if (request.starts_with(kText)) {
+  if (request.starts_with(kTextRequest)) {
     return std::string(kDataResponsePrefix) +
-           sessions_.extract_text(run, std::string(request.substr(kText.size())));
+           sessions_.extract_text(run, std::string(request.substr(kTextRequest.size())));
   }
   if (request == "end") {
     return "ended " + sessions_.end(run);
   }
   // The only remaining request is "wanted", which asks if this worker needs the run's files.
-  return std::string(inputs_.is_wanted(run) ? "yes" : "no");
+  return std::string(inputs_.poll_needs_upload(run) ? "yes" : "no");
 }
 
 // Sends a task's output to the client. `request` is an attempt ID and a start offset, such as
@@ -410,23 +413,23 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
 void OutputServer::send_output(const PskStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_id_of(std::string(request.substr(0, space)));
-  uint64_t from = 0;
+  uint64_t offset = 0;
   const bool is_valid =
       batch.starts_with(client.run() + "-") &&
       is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
-      parse_whole_number(request.substr(std::min(space + 1, request.size())), from);
+      parse_whole_number(request.substr(std::min(space + 1, request.size())), offset);
   const std::string key = is_valid ? key_of(client.run()) : "";
   std::optional<OutputStore::OutputChunk> chunk;
   if (is_valid) {
-    chunk = outputs_.read(batch, key, from);
+    chunk = outputs_.read(batch, key, offset);
   }
   if (!client.send(chunk ? "ok" : "none") || !chunk) {
     return;
   }
-  const uint64_t begin = from;
+  const uint64_t start_offset = offset;
   bool is_complete = false;
-  for (; chunk && !is_complete && !is_aborting_; chunk = outputs_.read(batch, key, from)) {
-    from += chunk->bytes.size();
+  for (; chunk && !is_complete && !is_aborting_; chunk = outputs_.read(batch, key, offset)) {
+    offset += chunk->bytes.size();
     is_complete = chunk->is_last;
     if (chunk->bytes.empty() ? client.is_peer_closed() : !client.send(chunk->bytes)) {
       return;
@@ -434,7 +437,7 @@ void OutputServer::send_output(const PskStream& client, std::string_view request
   }
   // An empty message tells the client that the output is complete. It is also sent if the task
   // ended without writing anything, in which case there is no file and `chunk` is unset.
-  if (is_complete || (!chunk && from == begin)) {
+  if (is_complete || (!chunk && offset == start_offset)) {
     (void)client.send("");
   }
 }

@@ -68,12 +68,13 @@ class PytestSessions {
     std::string errors;
     std::string logs;
     std::map<std::string, std::string> texts;
-    uint64_t number = 0;  // sequence number of the last begin(); the lowest is evicted first
+    uint64_t last_used_sequence =
+        0;  // sequence number of the last begin(); the lowest is evicted first
     int wake_fd = -1;
     bool is_end_requested = false;
   };
 
-  void evict_oldest();
+  void evict_oldest_results();
 
   mutable std::mutex mutex_;  // guards everything below
   std::condition_variable changed_;
@@ -99,7 +100,7 @@ class OutputServer {
                UploadedInputs& inputs, PytestSessions& sessions);
   void accept_loop();
   [[nodiscard]] uint64_t add_unauthenticated(int socket);
-  void serve(system::Descriptor connection, uint64_t number);
+  void serve(system::Descriptor connection, uint64_t connection_id);
   void serve(const PskStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;
   void send_output(const PskStream& client, std::string_view request);
@@ -113,9 +114,9 @@ class OutputServer {
   const PskServer psk_server_;
   std::atomic<bool> is_stopping_ = false;
   std::atomic<bool> is_aborting_ = false;
-  std::atomic<int> threads_ = 0;
-  std::atomic<int> readers_ = 0;  // connections that are authenticated
-  std::mutex mutex_;              // guards the two fields below
+  std::atomic<int> thread_count_ = 0;
+  std::atomic<int> authenticated_count_ = 0;  // connections that are authenticated
+  std::mutex mutex_;                          // guards the two fields below
   // A dup() of each connection that has not completed the TLS handshake, oldest first. The copy
   // lets the accepting thread shut down the oldest connection when there are too many.
   std::map<uint64_t, system::Descriptor> unauthenticated_;

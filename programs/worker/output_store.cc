@@ -16,8 +16,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-constexpr size_t kPieceBytes = 256 * 1024;
-constexpr auto kWaitMax = std::chrono::milliseconds(200);
+constexpr size_t kReadChunkBytes = 256 * 1024;
+constexpr auto kReadWaitMax = std::chrono::milliseconds(200);
 // The output of one job may use at most 1/kJobQuotaDivisor of the disk space set with
 // --keep-output.
 constexpr uint64_t kJobQuotaDivisor = 4;
@@ -29,7 +29,7 @@ constexpr int kOwnerOnlyFileMode = 0600;
 }  // namespace
 
 std::string frame_header(runner::StdStreamKind stream, size_t size) {
-  std::string header(1, stream == runner::StdStreamKind::kOutput ? '\1' : '\2');
+  std::string header(1, stream == runner::StdStreamKind::kStdout ? '\1' : '\2');
   for (unsigned shift = 0; shift < 32; shift += 8) {
     header += static_cast<char>((size >> shift) & 0xFFU);
   }
@@ -60,7 +60,7 @@ void OutputStore::write(const std::string& batch, runner::StdStreamKind stream,
     return;
   }
   OpenOutput& output = found->second;
-  output.written += bytes.size();
+  output.payload_bytes += bytes.size();
   output.is_truncated =
       output.is_truncated || output.size + bytes.size() > bytes_max_ / kJobQuotaDivisor;
   if (output.is_truncated) {
@@ -105,18 +105,18 @@ void OutputStore::close(const std::string& batch) {
 // file here. The key is stored in the names of the output files (RUN-TOKEN.KEY), so that it
 // survives a restart of the worker.
 std::string OutputStore::key_of(const std::string& run) const {
-  const std::string begin = run + "-";
+  const std::string prefix = run + "-";
   {
     const std::lock_guard lock(mutex_);
-    const auto found = open_outputs_.lower_bound(begin);
-    if (found != open_outputs_.end() && found->first.starts_with(begin)) {
+    const auto found = open_outputs_.lower_bound(prefix);
+    if (found != open_outputs_.end() && found->first.starts_with(prefix)) {
       return found->second.path.substr(found->second.path.rfind('.') + 1);
     }
   }
   std::error_code error;
   for (const auto& entry : fs::directory_iterator(folder_, error)) {
     const std::string name = entry.path().filename().string();
-    if (name.starts_with(begin)) {
+    if (name.starts_with(prefix)) {
       return name.substr(name.rfind('.') + 1);
     }
   }
@@ -129,7 +129,7 @@ uint64_t OutputStore::size(const std::string& batch) const {
   if (found == open_outputs_.end()) {
     return 0;
   }
-  return found->second.written;
+  return found->second.payload_bytes;
 }
 
 std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& batch,
@@ -143,7 +143,7 @@ std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& bat
       return found != open_outputs_.end() && found->second.path == path &&
              found->second.size <= from;
     };
-    changed_.wait_for(lock, kWaitMax, [&] { return !is_waiting(); });
+    changed_.wait_for(lock, kReadWaitMax, [&] { return !is_waiting(); });
     const auto found = open_outputs_.find(batch);
     if (found != open_outputs_.end() && found->second.path != path) {
       return std::nullopt;  // wrong key
@@ -157,23 +157,23 @@ std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& bat
   if (!file.is_open()) {
     return std::nullopt;
   }
-  chunk.bytes.resize(kPieceBytes);
+  chunk.bytes.resize(kReadChunkBytes);
   const ssize_t count =
       pread(file.get(), chunk.bytes.data(), chunk.bytes.size(), static_cast<off_t>(from));
   chunk.bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
-  chunk.is_last = chunk.is_last && chunk.bytes.size() < kPieceBytes;
+  chunk.is_last = chunk.is_last && chunk.bytes.size() < kReadChunkBytes;
   return chunk;
 }
 
 void OutputStore::enforce_size_limit() {
   bytes_since_cleanup_ = 0;
-  remove_oldest(folder_, bytes_max_);
+  remove_oldest_files(folder_, bytes_max_);
 }
 
 namespace fs = std::filesystem;
 
-void remove_oldest(const std::string& folder, uint64_t bytes_max,
-                   const std::set<std::string>& in_use) {
+void remove_oldest_files(const std::string& folder, uint64_t bytes_max,
+                         const std::set<std::string>& in_use) {
   struct OutputFileInfo {
     fs::file_time_type modified_at;
     uint64_t size;

@@ -52,8 +52,8 @@ class OutputStore {
     std::string path;
     system::Descriptor file = {};
     bool has_frames = false;
-    uint64_t written = 0;  // bytes from the processes, without frame headers
-    uint64_t size = 0;     // size of the file
+    uint64_t payload_bytes = 0;  // bytes from the processes, without frame headers
+    uint64_t size = 0;           // size of the file
     // Set once a write was dropped (size limit or full disk). All later writes are then dropped
     // too, so that the file has no gap.
     bool is_truncated = false;
@@ -76,7 +76,7 @@ class OutputStore {
 
 // Removes the least recently modified files of `folder` until the rest total at most `bytes_max`.
 // `in_use` lists the files that must be kept, by name without the extension.
-void remove_oldest(const std::string& folder, uint64_t bytes_max,
-                   const std::set<std::string>& in_use = {});
+void remove_oldest_files(const std::string& folder, uint64_t bytes_max,
+                         const std::set<std::string>& in_use = {});
 
 }  // namespace quorate::worker

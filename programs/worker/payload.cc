@@ -96,7 +96,7 @@ json::object rules_object(const VerdictRules& rules) {
 }
 
 void put_command(json::object& object, const LaunchSpec& command) {
-  put(object, "command", command.words);
+  put(object, "command", command.argv);
   put(object, "folder", command.folder);
   put(object, "environment", environment_object(command.environment));
   put(object, "modify", command.environment_modifications);
@@ -155,30 +155,32 @@ uint32_t count_of(const json::object& object, std::string_view name, uint32_t de
 
 bool is_string(const json::value& value) { return value.is_string(); }
 // A NUL byte would silently truncate an argument, a path or an environment variable.
-bool is_text(const json::value& value) {
+bool is_nul_free_string(const json::value& value) {
   return value.is_string() && value.get_string().find('\0') == json::string::npos;
 }
 bool is_boolean(const json::value& value) { return value.is_bool(); }
 bool is_json_object(const json::value& value) { return value.is_object(); }
 bool is_count(const json::value& value) { return value.is_int64() && value.get_int64() >= 0; }
-bool is_small_count(const json::value& value) {
+bool is_int32_count(const json::value& value) {
   return is_count(value) && value.get_int64() <= INT32_MAX;
 }
-bool is_text_array(const json::value& value) {
-  return value.is_array() && std::ranges::all_of(value.get_array(), is_text);
+bool is_nul_free_string_array(const json::value& value) {
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_nul_free_string);
 }
-bool is_command(const json::value& value) { return is_text(value) || is_text_array(value); }
-bool is_bytes(const json::value& value) {
+bool is_command(const json::value& value) {
+  return is_nul_free_string(value) || is_nul_free_string_array(value);
+}
+bool is_base64_string(const json::value& value) {
   return value.is_string() && base64_decode(std::string_view(value.get_string())).has_value();
 }
 bool is_environment(const json::value& value) {
   return value.is_object() && std::ranges::all_of(value.get_object(), [](const auto& variable) {
-           return is_text(variable.value()) &&
+           return is_nul_free_string(variable.value()) &&
                   variable.key().find_first_of(json::string_view("=\0", 2)) == json::string::npos;
          });
 }
 bool is_count_array(const json::value& value) {
-  return value.is_array() && std::ranges::all_of(value.get_array(), is_small_count);
+  return value.is_array() && std::ranges::all_of(value.get_array(), is_int32_count);
 }
 bool is_object_array(const json::value& value) {
   return value.is_array() && std::ranges::all_of(value.get_array(), is_json_object);
@@ -205,57 +207,58 @@ struct JsonObjectSchema {
   const JsonObjectSchema* base = nullptr;
 };
 
-constexpr FieldTypeRule kEnvironment = {
+constexpr FieldTypeRule kEnvironmentField = {
     "environment", is_environment,
     "an object of strings; NUL bytes are not allowed, and names must not contain '='"};
-constexpr FieldTypeRule kRuleShapes[] = {
+constexpr FieldTypeRule kVerdictRuleFields[] = {
     {"will_fail", is_boolean, "true or false"},
-    {"skip_code", is_small_count, "a whole number"},
+    {"skip_code", is_int32_count, "a whole number"},
     {"limit_after_start_ms", is_count, "a whole number"},
-    {"pass fail skip limit_starts", is_text_array, "a list of strings"}};
-constexpr JsonObjectSchema kRuleSchema = {kRuleShapes};
-constexpr FieldTypeRule kCommandShapes[] = {
+    {"pass fail skip limit_starts", is_nul_free_string_array, "a list of strings"}};
+constexpr JsonObjectSchema kVerdictRuleSchema = {kVerdictRuleFields};
+constexpr FieldTypeRule kCommandFields[] = {
     {"command", is_command, "a string or a list of strings, without NUL"},
-    {"folder adapter reports", is_text, "a string without NUL"},
+    {"folder adapter reports", is_nul_free_string, "a string without NUL"},
     {"input", is_string, "a string"},
-    {"input_base64", is_bytes, "base64"},
-    kEnvironment,
-    {"modify required_files", is_text_array, "a list of strings"},
+    {"input_base64", is_base64_string, "base64"},
+    kEnvironmentField,
+    {"modify required_files", is_nul_free_string_array, "a list of strings"},
     {"time_limit_ms", is_count, "a whole number"},
-    {"rules", is_json_object, "an object", &kRuleSchema}};
-constexpr JsonObjectSchema kCommandSchema = {kCommandShapes};
-constexpr FieldTypeRule kTestShapes[] = {
+    {"rules", is_json_object, "an object", &kVerdictRuleSchema}};
+constexpr JsonObjectSchema kCommandSchema = {kCommandFields};
+constexpr FieldTypeRule kTestFields[] = {
     {"name refusal", is_string, "a string"},
-    {"slots", is_small_count, "a whole number"},
+    {"slots", is_int32_count, "a whole number"},
     {"expected_ms", is_count, "a whole number"},
     {"serial disabled", is_boolean, "true or false"},
-    {"locks", is_text_array, "a list of strings"},
+    {"locks", is_nul_free_string_array, "a list of strings"},
     {"after needs cleans_up", is_count_array, "a list of whole numbers"}};
-constexpr JsonObjectSchema kTestSchema = {kTestShapes, &kCommandSchema};
-constexpr FieldTypeRule kResourceShapes[] = {{"type", is_text, "a string without NUL"},
-                                             {"slots", is_small_count, "a whole number"}};
-constexpr JsonObjectSchema kResourceSchema = {kResourceShapes};
-constexpr FieldTypeRule kPayloadShapes[] = {
-    {"file", is_text, "a string without NUL"},
+constexpr JsonObjectSchema kTestSchema = {kTestFields, &kCommandSchema};
+constexpr FieldTypeRule kResourceFields[] = {{"type", is_nul_free_string, "a string without NUL"},
+                                             {"slots", is_int32_count, "a whole number"}};
+constexpr JsonObjectSchema kResourceSchema = {kResourceFields};
+constexpr FieldTypeRule kPayloadFields[] = {
+    {"file", is_nul_free_string, "a string without NUL"},
     {"case test", is_string, "a string"},
-    {"format slots retries", is_small_count, "a whole number"},
+    {"format slots retries", is_int32_count, "a whole number"},
     {"listed separate_errors", is_boolean, "true or false"},
     {"program", is_json_object, "an object", &kCommandSchema},
     {"group", is_object_array, "a list of objects", &kTestSchema},
     {"resources", is_array_of_object_arrays, "a list of lists of objects", &kResourceSchema}};
-constexpr JsonObjectSchema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
-constexpr FieldTypeRule kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
-                                          {"lock keep", is_text_array, "a list of strings"}};
-constexpr JsonObjectSchema kSetupSchema = {kSetupShapes};
-constexpr FieldTypeRule kSharedShapes[] = {
-    {"folder marker key", is_text, "a string without NUL"},
-    kEnvironment,
-    {"pytest", is_text_array, "a list of strings"},
-    {"format", is_small_count, "a whole number"},
+constexpr JsonObjectSchema kPayloadSchema = {kPayloadFields, &kCommandSchema};
+constexpr FieldTypeRule kSetupFields[] = {
+    {"command folder", is_nul_free_string, "a string without NUL"},
+    {"lock keep", is_nul_free_string_array, "a list of strings"}};
+constexpr JsonObjectSchema kSetupSchema = {kSetupFields};
+constexpr FieldTypeRule kRunPayloadFields[] = {
+    {"folder marker key", is_nul_free_string, "a string without NUL"},
+    kEnvironmentField,
+    {"pytest", is_nul_free_string_array, "a list of strings"},
+    {"format", is_int32_count, "a whole number"},
     {"pytest_time_limit_millis", is_count, "a whole number"},
     {"pytest_whole drop_output_of_successes", is_boolean, "true or false"},
     {"setup", is_json_object, "an object", &kSetupSchema}};
-constexpr JsonObjectSchema kSharedSchema = {kSharedShapes};
+constexpr JsonObjectSchema kRunPayloadSchema = {kRunPayloadFields};
 
 const FieldTypeRule* find_field_rule(const JsonObjectSchema& schema, const std::string& name) {
   const auto rule = std::ranges::find_if(schema.rules, [&name](const FieldTypeRule& each) {
@@ -363,9 +366,9 @@ LaunchSpec read_command(const json::object& object) {
   LaunchSpec command;
   const std::string script = text_of(object, "command");
   if (script.empty()) {
-    command.words = strings_of(array_of(object, "command"));
+    command.argv = strings_of(array_of(object, "command"));
   } else {
-    command.words = std::vector<std::string>{"sh", "-c", script};
+    command.argv = std::vector<std::string>{"sh", "-c", script};
   }
   command.folder = text_of(object, "folder");
   command.environment = environment_lines(object);
@@ -379,8 +382,8 @@ LaunchSpec read_command(const json::object& object) {
   return command;
 }
 
-// A task may run several tests (TaskPayload::group). Reads the dependencies of one such test, which
-// are indexes into that list.
+// A task may run several tests (TaskPayload::grouped_tests). Reads the dependencies of one such
+// test, which are indexes into that list.
 std::vector<uint32_t> read_indexes(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
@@ -393,12 +396,14 @@ Status check_test(const TestSpec& test, size_t group_size) {
   const auto make_error = [&test](const std::string& reason) {
     return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + reason);
   };
-  for (const auto* const others : {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
-    if (std::ranges::any_of(*others, [group_size](uint32_t at) { return at >= group_size; })) {
+  for (const auto* const dependencies :
+       {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
+    if (std::ranges::any_of(*dependencies,
+                            [group_size](uint32_t at) { return at >= group_size; })) {
       return make_error("refers to a test that is not in its group");
     }
   }
-  if (test.command.words.empty() && test.unrunnable_reason.empty()) {
+  if (test.command.argv.empty() && test.unrunnable_reason.empty()) {
     return make_error("has no \"command\"");
   }
   return Status::success();
@@ -438,15 +443,15 @@ std::string to_json(const TaskPayload& payload) {
   json::object object;
   put_command(object, payload.command);
   json::object program;
-  put_command(program, payload.program);
+  put_command(program, payload.gtest_program);
   put(object, "program", std::move(program));
   put(object, "case", payload.case_name);
-  put(object, "file", payload.file);
-  put(object, "test", payload.test);
+  put(object, "file", payload.pytest_file);
+  put(object, "test", payload.pytest_test_name);
   put(object, "listed", payload.was_collected);
-  if (!payload.group.empty()) {
+  if (!payload.grouped_tests.empty()) {
     json::array group;
-    for (const TestSpec& test : payload.group) {
+    for (const TestSpec& test : payload.grouped_tests) {
       group.push_back(test_object(test));
     }
     object["group"] = std::move(group);
@@ -467,23 +472,23 @@ Result<TaskPayload> parse_task_payload(std::string_view text) {
   payload.command = read_command(*object);
   if (const json::value* const program = object->if_contains("program");
       program != nullptr && program->is_object()) {
-    payload.program = read_command(program->get_object());
+    payload.gtest_program = read_command(program->get_object());
   }
   payload.case_name = text_of(*object, "case");
-  payload.file = text_of(*object, "file");
-  payload.test = text_of(*object, "test");
+  payload.pytest_file = text_of(*object, "file");
+  payload.pytest_test_name = text_of(*object, "test");
   payload.was_collected = bool_of(*object, "listed");
   const json::array& group = array_of(*object, "group");
   for (const json::value& each : group) {
-    payload.group.push_back(read_test(each.get_object()));
-    RETURN_IF_ERROR(check_test(payload.group.back(), group.size()));
+    payload.grouped_tests.push_back(read_test(each.get_object()));
+    RETURN_IF_ERROR(check_test(payload.grouped_tests.back(), group.size()));
   }
   payload.slots = count_of(*object, "slots", 1);
   payload.retries = count_of(*object, "retries", 0);
   payload.resources = read_resources(*object);
   payload.separates_stderr = bool_of(*object, "separate_errors");
-  if (payload.command.words.empty() && payload.program.words.empty() && payload.file.empty() &&
-      payload.group.empty()) {
+  if (payload.command.argv.empty() && payload.gtest_program.argv.empty() &&
+      payload.pytest_file.empty() && payload.grouped_tests.empty()) {
     return Status(Code::kInvalidArgument,
                   "the payload of the task has no \"command\" field; set it to a shell command or "
                   "a list of arguments");
@@ -501,7 +506,7 @@ std::string to_json(const RunPayload& run_payload) {
     object["pytest_time_limit_millis"] = run_payload.pytest_time_limit.millis();
   }
   put(object, "marker", run_payload.shared_folder_marker);
-  put(object, "key", run_payload.key);
+  put(object, "key", run_payload.secret_key);
   put(object, "drop_output_of_successes", run_payload.drops_output_of_successes);
   json::object setup;
   put(setup, "command", run_payload.setup.command);
@@ -518,7 +523,7 @@ Result<RunPayload> parse_run_payload(std::string_view text) {
     return run_payload;
   }
   const Result<json::object> object =
-      parse_object(text, "the shared part of the run", kSharedSchema);
+      parse_object(text, "the shared part of the run", kRunPayloadSchema);
   RETURN_IF_ERROR(object);
   run_payload.folder = text_of(*object, "folder");
   run_payload.environment = environment_lines(*object);
@@ -527,7 +532,7 @@ Result<RunPayload> parse_run_payload(std::string_view text) {
   run_payload.pytest_time_limit = Duration::millis(
       static_cast<int64_t>(runner::number_of(*object, "pytest_time_limit_millis")));
   run_payload.shared_folder_marker = text_of(*object, "marker");
-  run_payload.key = text_of(*object, "key");
+  run_payload.secret_key = text_of(*object, "key");
   run_payload.drops_output_of_successes = bool_of(*object, "drop_output_of_successes");
   const json::object& setup = runner::object_of(*object, "setup");
   run_payload.setup = {text_of(setup, "command"), text_of(setup, "folder"),
@@ -605,7 +610,7 @@ json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_ma
 runner::Attempt read_attempt(const json::object& object) {
   runner::Attempt attempt;
   const auto outcome = static_cast<size_t>(std::max(0.0, number_of(object, "outcome")));
-  if (outcome < runner::kOutcomes) {
+  if (outcome < runner::kOutcomeCount) {
     attempt.report.outcome = static_cast<runner::Outcome>(outcome);
   } else {
     attempt.report.outcome = runner::Outcome::kFailed;
@@ -697,7 +702,7 @@ std::string pack_records(std::vector<runner::TestResultRecord> records, std::str
   return *packed;
 }
 
-bool is_partial(std::string_view packed) {
+bool has_truncated_records(std::string_view packed) {
   return unpack(packed).starts_with(kPartialResultsPrefix);
 }
 

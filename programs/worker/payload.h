@@ -27,14 +27,14 @@ struct TaskPayload {
   runner::LaunchSpec command;  // runs the test in its own process
   // The GoogleTest program that contains the test. If a worker leases several tests of this program
   // at once, it runs them in a single process.
-  runner::LaunchSpec program;
-  std::string case_name;       // name of the test in that program
-  std::string file;            // a pytest file
-  std::string test;            // a test in that file; empty: all of them
-  bool was_collected = false;  // the client imported `file` without an error
+  runner::LaunchSpec gtest_program;
+  std::string case_name;         // name of the test in that program
+  std::string pytest_file;       // a pytest file
+  std::string pytest_test_name;  // a test in that file; empty: all of them
+  bool was_collected = false;    // the client imported `pytest_file` without an error
   // Tests that share fixtures and so must run on one machine. Their results are encoded in the
   // task's output.
-  std::vector<runner::TestSpec> group;
+  std::vector<runner::TestSpec> grouped_tests;
   uint32_t slots = 1;  // maximum number of concurrent tests of the group
   // The maximum number of retries that the worker makes itself, without the cluster. The limit
   // applies to each failed test of the task, and to a failed tool command such as `go test`.
@@ -44,7 +44,8 @@ struct TaskPayload {
 
   // Returns true if the task produces several results, or an unknown number of them.
   [[nodiscard]] bool has_many_results() const {
-    return !group.empty() || !command.adapter.empty() || (!file.empty() && test.empty());
+    return !grouped_tests.empty() || !command.adapter.empty() ||
+           (!pytest_file.empty() && pytest_test_name.empty());
   }
 };
 
@@ -69,7 +70,7 @@ struct RunPayload {
   // The path of a temporary file on the machine that submits the tests. If a worker finds this
   // file, both share a filesystem, so the project's files need not be uploaded to that worker.
   std::string shared_folder_marker;
-  std::string key;  // pre-shared key for PskStream connections
+  std::string secret_key;  // pre-shared key for PskStream connections
   bool drops_output_of_successes = false;
   SetupCommand setup = {};
 };
@@ -86,7 +87,7 @@ struct RunPayload {
 // lines.
 [[nodiscard]] std::string pack_records(std::vector<runner::TestResultRecord> records,
                                        std::string* full_records = nullptr);
-[[nodiscard]] bool is_partial(std::string_view packed);
+[[nodiscard]] bool has_truncated_records(std::string_view packed);
 [[nodiscard]] std::vector<runner::TestResultRecord> unpack_records(std::string_view packed);
 
 // Returns the client's environment variables to forward to its tasks, as "NAME=value". `selection`

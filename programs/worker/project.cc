@@ -22,8 +22,8 @@ namespace {
 
 namespace fs = std::filesystem;
 
-constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
-constexpr std::string_view kMarker =
+constexpr uint64_t kProjectBytesMax = uint64_t{8} << 30U;
+constexpr std::string_view kProbeFilePrefix =
     ".quorate-";  // the name of each SharedFolderProbe file starts with this
 
 bool is_needed_build_file(const fs::path& path) {
@@ -33,17 +33,17 @@ bool is_needed_build_file(const fs::path& path) {
 
 // Adds the files below `folder`. Entries that other programs remove concurrently are skipped. Any
 // other error is returned, because tests might need the missing files.
-Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& paths) {
+Status add_tree(const fs::path& folder, bool is_build_tree, std::set<std::string>& paths) {
   std::error_code error;
   fs::directory_iterator at(folder, fs::directory_options::skip_permission_denied, error);
   for (; !error && at != fs::directory_iterator(); at.increment(error)) {
     const std::string name = at->path().filename().string();
     std::error_code ignored_error;
     const bool is_folder = at->is_directory(ignored_error) && !at->is_symlink(ignored_error);
-    if (!is_folder && (!is_build || is_needed_build_file(at->path()))) {
+    if (!is_folder && (!is_build_tree || is_needed_build_file(at->path()))) {
       paths.insert(at->path().string());
-    } else if (is_folder && name != ".git" && !(is_build && name == "CMakeFiles")) {
-      RETURN_IF_ERROR(add_tree(at->path(), is_build, paths));
+    } else if (is_folder && name != ".git" && !(is_build_tree && name == "CMakeFiles")) {
+      RETURN_IF_ERROR(add_tree(at->path(), is_build_tree, paths));
     }
   }
   if (error && error != std::errc::no_such_file_or_directory) {
@@ -56,8 +56,8 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
 // Returns the files that git does not ignore, or nothing if `folder` is not in a work tree.
 std::set<std::string> list_git_files(const fs::path& folder, bool only_tracked = false) {
   runner::LaunchSpec command;
-  command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
-                   folder.string(), only_tracked ? "--cached" : "--cached --others"};
+  command.argv = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
+                  folder.string(), only_tracked ? "--cached" : "--cached --others"};
   const Result<runner::CapturedOutput> listed = runner::run_and_capture(command);
   std::set<std::string> paths;
   if (!listed.ok() || listed->process_exit.exit_code != 0) {
@@ -77,10 +77,10 @@ std::set<std::string> list_git_files(const fs::path& folder, bool only_tracked =
   return paths;
 }
 
-bool has_file_at(const std::set<std::string>& paths, const std::string& generated_folder) {
-  const auto first_child = paths.lower_bound(generated_folder + "/");
-  return paths.contains(generated_folder) ||
-         (first_child != paths.end() && first_child->starts_with(generated_folder + "/"));
+bool contains_path_or_descendant(const std::set<std::string>& paths, const std::string& path) {
+  const auto first_child = paths.lower_bound(path + "/");
+  return paths.contains(path) ||
+         (first_child != paths.end() && first_child->starts_with(path + "/"));
 }
 
 // Cuts `path` off after the first component below `root_dir` that is listed in `names`. Returns ""
@@ -103,14 +103,14 @@ std::string cut_after_component(const std::vector<std::string>& names, const std
 
 // Returns true for installed packages, caches, and the files of editors and test tools.
 bool is_tool_generated(const fs::directory_entry& entry) {
-  constexpr std::string_view kNames[] = {
+  constexpr std::string_view kGeneratedNames[] = {
       ".DS_Store", ".coverage", ".git",    ".gradle",     ".hypothesis", ".idea",       ".nox",
       ".tox",      ".venv",     ".vscode", "__pycache__", "htmlcov",     "node_modules"};
   constexpr std::string_view kMarkerFileNames[] = {"CACHEDIR.TAG", "conda-meta", "lcov.info",
                                                    "pyvenv.cfg"};
   const std::string name = entry.path().filename().string();
   std::error_code ignored_error;
-  return std::ranges::count(kNames, name) > 0 || name.starts_with(kMarker) ||
+  return std::ranges::count(kGeneratedNames, name) > 0 || name.starts_with(kProbeFilePrefix) ||
          name.starts_with(".coverage.") || name.ends_with(".swp") || name.ends_with("~") ||
          (entry.is_directory(ignored_error) &&
           std::ranges::any_of(kMarkerFileNames, [&](std::string_view marker) {
@@ -127,7 +127,7 @@ bool matches_any_glob(const std::vector<std::string>& globs, const std::string& 
 
 // Returns the files that tests could read on this machine, including those that git ignores.
 Result<std::vector<std::string>> list_local_files(const fs::path& root_dir,
-                                                  const ProjectListOptions& parts) {
+                                                  const ProjectListOptions& options) {
   std::vector<std::string> files;
   // Avoid recursive_directory_iterator, which stops if another program removes a directory.
   for (std::vector<fs::path> folders = {root_dir}; !folders.empty();) {
@@ -136,7 +136,8 @@ Result<std::vector<std::string>> list_local_files(const fs::path& root_dir,
     folders.pop_back();
     for (; !error && at != fs::end(at); at.increment(error)) {
       std::error_code ignored_error;
-      if (is_tool_generated(*at) || at->path() == parts.build_tree || !at->exists(ignored_error)) {
+      if (is_tool_generated(*at) || at->path() == options.build_tree ||
+          !at->exists(ignored_error)) {
         continue;
       }
       if (at->is_symlink(ignored_error) || at->is_regular_file(ignored_error)) {
@@ -163,14 +164,15 @@ Status undecided_files_error(const std::vector<std::string>& files) {
   }
   std::string names;
   size_t count = 0;
-  for (const auto& [folder, inner] : by_folder) {
+  for (const auto& [folder, folder_files] : by_folder) {
     if (++count <= kNamesMax) {
       if (!names.empty()) {
         names += ", ";
       }
-      names += inner.front() +
-               (inner.size() > 1 ? " and " + std::to_string(inner.size() - 1) + " more in " + folder
-                                 : "");
+      names += folder_files.front() +
+               (folder_files.size() > 1
+                    ? " and " + std::to_string(folder_files.size() - 1) + " more in " + folder
+                    : "");
     }
   }
   return Status(Code::kInvalidArgument,
@@ -186,26 +188,27 @@ Status undecided_files_error(const std::vector<std::string>& files) {
 // and outputs of the setup command are skipped. Any other file causes an error that asks the user
 // to decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& root_dir,
-                         const ProjectListOptions& parts, std::set<std::string>& paths) {
-  const IgnoredFilePolicy& ignored = parts.ignored;
+                         const ProjectListOptions& options, std::set<std::string>& paths) {
+  const IgnoredFilePolicy& ignored = options.ignored;
   std::vector<std::string> undecided;
   for (const std::string& file : files) {
     if (paths.contains(file)) {
       continue;
     }
     const std::string relative_path = file.substr(root_dir.size()) + "/";
-    const auto has = [&relative_path](std::string_view text) {
+    const auto path_contains = [&relative_path](std::string_view text) {
       return relative_path.find(text) != relative_path.npos;
     };
-    const bool is_set_up =
-        fs::path(cut_after_component(parts.generated_folders, root_dir, file)).parent_path() ==
-            parts.setup_folder &&
-        !parts.generated_folders.empty();
+    const bool is_setup_output =
+        fs::path(cut_after_component(options.generated_folders, root_dir, file)).parent_path() ==
+            options.setup_folder &&
+        !options.generated_folders.empty();
     std::error_code ignored_error;
     if (matches_any_glob(ignored.to_send, ignored.folder, file) ||
-        (!has("/.") && !is_set_up && std::ranges::any_of(parts.test_path_fragments, has))) {
+        (!path_contains("/.") && !is_setup_output &&
+         std::ranges::any_of(options.test_path_fragments, path_contains))) {
       paths.insert(file);
-    } else if (!is_set_up && !matches_any_glob(ignored.to_omit, ignored.folder, file) &&
+    } else if (!is_setup_output && !matches_any_glob(ignored.to_omit, ignored.folder, file) &&
                fs::exists(file, ignored_error)) {
       undecided.push_back(file.substr(root_dir.size() + 1));
     }
@@ -216,10 +219,10 @@ Status add_ignored_files(const std::vector<std::string>& files, const std::strin
   return undecided_files_error(undecided);
 }
 
-Status add_test_files(const fs::path& root_dir, const ProjectListOptions& parts,
+Status add_test_files(const fs::path& root_dir, const ProjectListOptions& options,
                       std::set<std::string>& paths) {
   std::error_code error;
-  for (const std::string& file : parts.test_files) {
+  for (const std::string& file : options.test_files) {
     const std::string path = fs::weakly_canonical(file, error).string();
     if (!path.starts_with(root_dir.string() + "/")) {
       return Status(Code::kInvalidArgument, "the test file " + file + " is outside of the project");
@@ -233,7 +236,7 @@ Status add_test_files(const fs::path& root_dir, const ProjectListOptions& parts,
 // broken there, and any tests behind it would be skipped silently. Links to installed packages,
 // programs and build outputs are allowed.
 Status check_links(const std::set<std::string>& paths, const std::string& root_dir,
-                   const ProjectListOptions& parts) {
+                   const ProjectListOptions& options) {
   for (const std::string& path : paths) {
     std::error_code error;
     if (!fs::is_symlink(path, error) ||
@@ -241,16 +244,18 @@ Status check_links(const std::set<std::string>& paths, const std::string& root_d
       continue;
     }
     const std::string target = fs::canonical(path, error).string();
-    if (error || (has_file_at(paths, target) && !root_dir.starts_with(target + "/"))) {
+    if (error ||
+        (contains_path_or_descendant(paths, target) && !root_dir.starts_with(target + "/"))) {
       continue;
     }
     const bool is_inside = target.starts_with(root_dir + "/");
     const bool is_generated =
-        is_inside && !cut_after_component(parts.generated_folders, root_dir, target).empty();
+        is_inside && !cut_after_component(options.generated_folders, root_dir, target).empty();
     const bool is_program =
         !is_inside && fs::is_regular_file(target, error) && access(target.c_str(), X_OK) == 0;
-    const bool is_built = !parts.build_tree.empty() && (path.starts_with(parts.build_tree + "/") ||
-                                                        target.starts_with(parts.build_tree + "/"));
+    const bool is_built =
+        !options.build_tree.empty() && (path.starts_with(options.build_tree + "/") ||
+                                        target.starts_with(options.build_tree + "/"));
     if (!is_generated && !is_program && !is_built && !fs::is_empty(target, error)) {
       return Status(Code::kInvalidArgument,
                     "the link " + path + " leads to " + target + ", which is not sent to workers");
@@ -264,7 +269,7 @@ Status check_links(const std::set<std::string>& paths, const std::string& root_d
 SharedFolderProbe::SharedFolderProbe() {
   std::error_code error;
   const fs::path path =
-      fs::current_path(error) / (std::string(kMarker) + client::new_idempotency_key());
+      fs::current_path(error) / (std::string(kProbeFilePrefix) + client::new_idempotency_key());
   if (std::ofstream(path)) {
     path_ = path.string();
   }
@@ -295,8 +300,8 @@ ManifestFile make_manifest_file(const std::string& path) {
   return file;
 }
 
-Result<FileManifest> list_project(const ProjectListOptions& parts) {
-  const std::string& root = parts.root;
+Result<FileManifest> list_project(const ProjectListOptions& options) {
+  const std::string& root = options.root;
   std::error_code error;
   const fs::path current_dir = fs::current_path(error);
   const bool root_is_ancestor = !root.empty() && current_dir.string().starts_with(root + "/") &&
@@ -304,49 +309,49 @@ Result<FileManifest> list_project(const ProjectListOptions& parts) {
   const fs::path root_dir = root_is_ancestor ? fs::path(root) : current_dir;
   // Scan the directory first, and get git's file list second. A file that git does not list counts
   // as ignored, so in the opposite order a file created in between would be misclassified.
-  const Result<std::vector<std::string>> local_files = list_local_files(root_dir, parts);
+  const Result<std::vector<std::string>> local_files = list_local_files(root_dir, options);
   RETURN_IF_ERROR(local_files);
   std::set<std::string> paths = list_git_files(root_dir);
   if (paths.empty()) {
     RETURN_IF_ERROR(add_tree(current_dir, false, paths));
   }
-  if (!parts.generated_folders.empty()) {
+  if (!options.generated_folders.empty()) {
     const std::set<std::string> tracked = list_git_files(root_dir, true);
     std::erase_if(paths, [&](const std::string& path) {
       const std::string generated_folder =
-          cut_after_component(parts.generated_folders, root_dir.string(), path);
-      return !generated_folder.empty() && !has_file_at(tracked, generated_folder);
+          cut_after_component(options.generated_folders, root_dir.string(), path);
+      return !generated_folder.empty() && !contains_path_or_descendant(tracked, generated_folder);
     });
   }
-  RETURN_IF_ERROR(add_test_files(root_dir, parts, paths));
-  for (const std::string& file : parts.required_files) {
+  RETURN_IF_ERROR(add_test_files(root_dir, options, paths));
+  for (const std::string& file : options.required_files) {
     paths.insert((current_dir / file).lexically_normal().string());
   }
   FileManifest manifest;
   manifest.roots = {root_dir.string()};
-  if (!parts.build_tree.empty()) {
-    const fs::path build = fs::weakly_canonical(parts.build_tree, error);
+  if (!options.build_tree.empty()) {
+    const fs::path build = fs::weakly_canonical(options.build_tree, error);
     RETURN_IF_ERROR(add_tree(build, true, paths));
     if (!build.string().starts_with(current_dir.string() + "/") && build != current_dir) {
       manifest.roots.push_back(build.string());
     }
   }
-  const Status status = add_ignored_files(*local_files, root_dir.string(), parts, paths);
-  RETURN_IF_ERROR(check_links(paths, root_dir.string(), parts));
+  const Status status = add_ignored_files(*local_files, root_dir.string(), options, paths);
+  RETURN_IF_ERROR(check_links(paths, root_dir.string(), options));
   RETURN_IF_ERROR(status);
   uint64_t bytes = 0;
   for (const std::string& path : paths) {
     const bool is_outside =
         std::none_of(manifest.roots.begin(), manifest.roots.end(),
                      [&path](const std::string& each) { return path.starts_with(each + "/"); });
-    const bool is_marker = fs::path(path).filename().string().starts_with(kMarker);
-    if (is_outside || is_marker ||
+    const bool is_probe_file = fs::path(path).filename().string().starts_with(kProbeFilePrefix);
+    if (is_outside || is_probe_file ||
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
       continue;  // git also lists deleted files and submodule directories
     }
     ManifestFile file = make_manifest_file(path);
     bytes += file.size;
-    if (bytes > kBytesMax) {
+    if (bytes > kProjectBytesMax) {
       return Status(Code::kTooLarge, "the project has more than 8 GiB of files");
     }
     if (!file.link_target.empty() || !file.digest.empty()) {
@@ -365,13 +370,13 @@ constexpr std::string_view kListSettingNames[] = {"test", "lock", "keep", "send"
 
 // A known package manager: its lock file, its install command and the directory that it creates.
 struct PackageManagerSpec {
-  std::string_view tools;
+  std::string_view test_tools;
   const char* lock_file;
   const char* manifest;
   const char* command;
-  const char* folder;
+  const char* install_folder;
 };
-constexpr PackageManagerSpec kInstallers[] = {
+constexpr PackageManagerSpec kPackageManagers[] = {
     {"pytest", "uv.lock", "pyproject.toml", "uv sync --frozen", ".venv"},
     {"jest vitest", "package-lock.json", "package.json", "npm ci", "node_modules"}};
 
@@ -418,9 +423,9 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   for (const auto& [name, value] : fields) {
     const std::vector<std::string> texts = runner::strings_of(value);
     const bool is_list = value.is_array() && texts.size() == value.get_array().size();
-    const auto is_wrong_file = [is_name = name == "keep"](const std::string& each) {
+    const auto is_invalid_entry = [must_be_plain_name = name == "keep"](const std::string& each) {
       return !runner::is_confined_glob(each) ||
-             each.find_first_of(is_name ? "\n/*?[" : "\n") != std::string::npos;
+             each.find_first_of(must_be_plain_name ? "\n/*?[" : "\n") != std::string::npos;
     };
     if (name == "setup" ? !value.is_string()
                         : !is_list || !runner::is_one_of(name, kListSettingNames)) {
@@ -429,7 +434,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
                                " is unknown or has an invalid value; setup must be a string, and "
                                "test, lock, keep, send and omit must be lists of strings");
     }
-    if (name != "test" && std::any_of(texts.begin(), texts.end(), is_wrong_file)) {
+    if (name != "test" && std::any_of(texts.begin(), texts.end(), is_invalid_entry)) {
       return project_error(folder,
                            "'lock', 'send' and 'omit' must list paths below this folder; 'keep' "
                            "must list names without slashes or wildcards");
@@ -459,13 +464,13 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
       return std::optional(setup);
     }
   }
-  for (const PackageManagerSpec& each : kInstallers) {
+  for (const PackageManagerSpec& each : kPackageManagers) {
     const bool matches_tool =
-        (" " + std::string(each.tools) + " ").find(" " + tool + " ") != std::string::npos;
+        (" " + std::string(each.test_tools) + " ").find(" " + tool + " ") != std::string::npos;
     if (matches_tool && has_file(folder, each.lock_file) && has_file(folder, each.manifest) &&
-        has_file(folder, each.folder)) {
-      return std::optional(
-          SetupCommand{each.command, folder, {each.lock_file, each.manifest}, {each.folder}});
+        has_file(folder, each.install_folder)) {
+      return std::optional(SetupCommand{
+          each.command, folder, {each.lock_file, each.manifest}, {each.install_folder}});
     }
   }
   return std::optional<SetupCommand>();
@@ -474,7 +479,7 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
 // Derives the arguments of `quorate test` from the "test" script in package.json. Fails if the
 // script does anything besides calling Jest or Vitest, such as running a linter, because
 // `quorate test` would skip that step.
-Result<std::vector<std::string>> recognise_script() {
+Result<std::vector<std::string>> detect_npm_test_command() {
   const Result<std::string> text = runner::read_text_file("package.json");
   const boost::json::object package = runner::parse_object_or_empty(text.ok() ? *text : "");
   const boost::json::object& scripts = runner::object_of(package, "scripts");
@@ -507,13 +512,15 @@ Result<Project> find_project(const std::string& tool) {
   Project project;
   bool has_setup = false;
   for (const fs::path& folder : folders_up_to_repo_root()) {
-    const auto is_here = [&folder](std::string_view name) { return has_file(folder, name); };
+    const auto exists_in_folder = [&folder](std::string_view name) {
+      return has_file(folder, name);
+    };
     if (project.root.empty() ||
-        (adapter != nullptr &&
-         std::any_of(adapter->root_markers.begin(), adapter->root_markers.end(), is_here))) {
+        (adapter != nullptr && std::any_of(adapter->root_markers.begin(),
+                                           adapter->root_markers.end(), exists_in_folder))) {
       project.root = folder;
     }
-    if (project.ignored.folder.empty() && is_here(kProjectFile)) {
+    if (project.ignored.folder.empty() && exists_in_folder(kProjectFile)) {
       const Result<boost::json::object> fields = read_project_file(folder);
       RETURN_IF_ERROR(fields);
       project.ignored = {folder, runner::strings_of(runner::array_of(*fields, "send")),
@@ -533,7 +540,7 @@ Result<Project> find_project(const std::string& tool) {
   return project;
 }
 
-Result<std::vector<std::string>> recognise_project() {
+Result<std::vector<std::string>> detect_test_command() {
   if (has_file(".", kProjectFile)) {
     const Result<boost::json::object> fields = read_project_file(".");
     RETURN_IF_ERROR(fields);
@@ -541,7 +548,7 @@ Result<std::vector<std::string>> recognise_project() {
       return runner::strings_of(runner::array_of(*fields, "test"));
     }
   }
-  Result<std::vector<std::string>> words = recognise_script();
+  Result<std::vector<std::string>> words = detect_npm_test_command();
   RETURN_IF_ERROR(words);
   for (const auto& [file, tool] : kMarkerFileNames) {
     if (!has_file(".", file)) {

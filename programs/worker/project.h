@@ -56,9 +56,9 @@ struct ProjectListOptions {
 };
 
 // Lists the files to send to workers: those below the current directory that git does not ignore
-// (all of them if there is no git repository), plus those that `parts` adds. Fails with
+// (all of them if there is no git repository), plus those that `options` adds. Fails with
 // kInvalidArgument if the tests may need a file that would not be sent.
-[[nodiscard]] Result<FileManifest> list_project(const ProjectListOptions& parts);
+[[nodiscard]] Result<FileManifest> list_project(const ProjectListOptions& options);
 
 // Describes one file for the list that is sent to workers (FileManifest). If the file no longer
 // exists, the fields `link_target` and `digest` are both empty.
@@ -77,6 +77,6 @@ struct Project {
 // Returns the arguments of `quorate test` that run all tests in the current directory, or an empty
 // list if no project is found. Fails if the project seems to use several test tools, such as pytest
 // and jest. Also fails if its `npm test` script does more than call jest or vitest.
-[[nodiscard]] Result<std::vector<std::string>> recognise_project();
+[[nodiscard]] Result<std::vector<std::string>> detect_test_command();
 
 }  // namespace quorate::worker

@@ -18,7 +18,7 @@
 namespace quorate::worker {
 namespace {
 
-constexpr size_t kSizeBytes = 4;
+constexpr size_t kLengthPrefixBytes = 4;
 // Large enough for the file list of a project with several hundred thousand files.
 constexpr size_t kFrameBytesMax = 64 * 1024 * 1024;
 // OpenSSL's PSK callbacks require a cipher suite with SHA-256.
@@ -196,10 +196,10 @@ bool PskStream::send(std::string_view message) const {
 }
 
 Result<std::string> PskStream::receive() const {
-  std::array<char, kSizeBytes> header = {};
+  std::array<char, kLengthPrefixBytes> header = {};
   RETURN_IF_ERROR(read(header.data(), header.size()));
   size_t size = 0;
-  for (size_t at = kSizeBytes; at > 0; --at) {
+  for (size_t at = kLengthPrefixBytes; at > 0; --at) {
     size = (size << 8U) | static_cast<uint8_t>(header[at - 1]);
   }
   if (size > kFrameBytesMax) {
@@ -211,13 +211,13 @@ Result<std::string> PskStream::receive() const {
 }
 
 Result<std::string> PskStream::call(std::string_view request) const {
-  constexpr std::string_view kRefused = "error ";
+  constexpr std::string_view kErrorResponsePrefix = "error ";
   if (!send(request)) {
     return Status(Code::kUnavailable, "the connection was lost");
   }
   Result<std::string> response = receive();
-  if (response.ok() && response->starts_with(kRefused)) {
-    return Status(Code::kInternal, response->substr(kRefused.size()));
+  if (response.ok() && response->starts_with(kErrorResponsePrefix)) {
+    return Status(Code::kInternal, response->substr(kErrorResponsePrefix.size()));
   }
   return response;
 }

@@ -14,8 +14,8 @@
 //   end                   ends the run's pytest processes; "ended", their logs, and the errors
 //                         of their sessions
 //   text NAME             "ok " and a text that is too long to store in the cluster. If NAME is an
-//                         attempt, the text has all its records. If NAME is kDefectTextName, the
-//                         text says why the worker cannot run the tasks.
+//                         attempt, the text has all its records. If NAME is kMachineErrorTextName,
+//                         the text says why the worker cannot run the tasks.
 //   made FOLDER GLOBS     (one per line) the list of matching files that tasks have changed
 //   read OFFSET PATH      "ok " and a chunk of such a file
 //
@@ -39,7 +39,7 @@ namespace quorate::worker {
 // The prefix of a successful response that carries raw data. Without it, data that happens to begin
 // with "error " would be mistaken for an error response.
 inline constexpr std::string_view kDataResponsePrefix = "ok ";
-inline constexpr std::string_view kDefectTextName = "defect";
+inline constexpr std::string_view kMachineErrorTextName = "defect";
 
 // Lets one thread abort the blocking socket calls of other threads.
 class SocketCanceller {

@@ -19,7 +19,7 @@ namespace quorate::worker {
 namespace {
 
 // Returns the exit code of `quorate test` for the case that pytest exited without running tests.
-TestExitCode exit_without_tests(const runner::ProcessExit& process_exit) {
+TestExitCode exit_code_without_tests(const runner::ProcessExit& process_exit) {
   constexpr TestExitCode kPytestExitCodes[] = {TestExitCode::kPassed, TestExitCode::kFailed,
                                                TestExitCode::kFailed, TestExitCode::kInfrastructure,
                                                TestExitCode::kUsage,  TestExitCode::kUsage};
@@ -56,15 +56,15 @@ runner::ProcessPoolOptions PytestController::pool_options() {
 
 void PytestController::handle_event(const runner::ProcessEvent& event) {
   // The controller is an extra pytest process that runs no tests (quorate_controller.py). It reuses
-  // the kFiles event to send two strings instead of file names: the configuration for the pytest
-  // workers, and the project's root directory.
-  if (event.type == runner::ProcessEvent::Type::kFiles && event.names.size() == 2) {
+  // the kFilesFound event to send two strings instead of file names: the configuration for the
+  // pytest workers, and the project's root directory.
+  if (event.type == runner::ProcessEvent::Type::kFilesFound && event.names.size() == 2) {
     env_variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
-  } else if (event.type == runner::ProcessEvent::Type::kFound) {
-    unconfirmed_ = event.names;
-  } else if (event.type == runner::ProcessEvent::Type::kEnded ||
-             event.type == runner::ProcessEvent::Type::kReturned) {
+  } else if (event.type == runner::ProcessEvent::Type::kTestsCollected) {
+    unconfirmed_tests_ = event.names;
+  } else if (event.type == runner::ProcessEvent::Type::kProcessExited ||
+             event.type == runner::ProcessEvent::Type::kFileNotStarted) {
     exit_event_ = event;
   }
 }
@@ -79,7 +79,7 @@ std::optional<TestExitCode> PytestController::open() {
   if (!runner::find_single_process_fallback(options_.pytest.folder)) {
     print_output();
   }
-  return exit_without_tests(exit_event_->process_exit);
+  return exit_code_without_tests(exit_event_->process_exit);
 }
 
 void PytestController::write_results(const runner::TestLedger& ledger) {
@@ -95,7 +95,8 @@ void PytestController::write_results(const runner::TestLedger& ledger) {
   }
 }
 
-std::vector<std::string> PytestController::find_unconfirmed(const runner::TestLedger& ledger) {
+std::vector<std::string> PytestController::find_unconfirmed_tests(
+    const runner::TestLedger& ledger) {
   write_results(ledger);
   if (stop_code_ || exit_event_) {
     return {};
@@ -105,8 +106,8 @@ std::vector<std::string> PytestController::find_unconfirmed(const runner::TestLe
   collect_request.kind = runner::ProcessKind::kPytest;
   collect_request.collect_only = true;
   pool_.start(collect_request);
-  wait([this] { return unconfirmed_.has_value(); });
-  return std::exchange(unconfirmed_, {}).value_or(std::vector<std::string>());
+  wait([this] { return unconfirmed_tests_.has_value(); });
+  return std::exchange(unconfirmed_tests_, {}).value_or(std::vector<std::string>());
 }
 
 std::optional<TestExitCode> PytestController::close(const runner::TestLedger& ledger) {
@@ -161,15 +162,15 @@ PytestLister::PytestLister(runner::ProcessPool& pool, const runner::LaunchSpec& 
 
 void PytestLister::handle_event(const ProcessEvent& event) {
   switch (event.type) {
-    case ProcessEvent::Type::kFiles: handle_files_found(event.names); break;
+    case ProcessEvent::Type::kFilesFound: handle_files_found(event.names); break;
     case ProcessEvent::Type::kResult:
       (event.process_id == 0 ? results_ : collection_reports_)
           .emplace_back(event.name, event.report);
       break;
-    case ProcessEvent::Type::kFound: handle_tests_found(event); break;
-    case ProcessEvent::Type::kComplete: collect_next_file(); break;
-    case ProcessEvent::Type::kEnded:
-    case ProcessEvent::Type::kReturned:
+    case ProcessEvent::Type::kTestsCollected: handle_tests_found(event); break;
+    case ProcessEvent::Type::kFileComplete: collect_next_file(); break;
+    case ProcessEvent::Type::kProcessExited:
+    case ProcessEvent::Type::kFileNotStarted:
       if (!is_finished()) {
         failure_ = event;
       }
@@ -183,8 +184,8 @@ void PytestLister::handle_event(const ProcessEvent& event) {
 void PytestLister::handle_files_found(const std::vector<std::string>& files) {
   std::map<std::string, Duration> durations;
   for (const auto& [name, history] : store_.tests_of(suite_name_of(options_))) {
-    Duration& length = durations[name.substr(0, name.find("::"))];
-    length = length + history.mean_duration;
+    Duration& file_duration = durations[name.substr(0, name.find("::"))];
+    file_duration = file_duration + history.mean_duration;
   }
   files_ = files_of_shard(files, options_);
   std::stable_sort(files_.begin(), files_.end(), [&](const std::string& a, const std::string& b) {
@@ -195,7 +196,7 @@ void PytestLister::handle_files_found(const std::vector<std::string>& files) {
 }
 
 void PytestLister::collect_next_file() {
-  if (next_ == files_.size()) {
+  if (next_file_index_ == files_.size()) {
     pool_.quit_pytest();
     return;
   }
@@ -203,8 +204,8 @@ void PytestLister::collect_next_file() {
   process.kind = runner::ProcessKind::kPytest;
   process.command = command_;
   process.command.time_limit = {};
-  process.file = files_[next_++];
-  process.id = static_cast<uint32_t>(next_);
+  process.file = files_[next_file_index_++];
+  process.id = static_cast<uint32_t>(next_file_index_);
   process.collect_only = true;
   is_listing_ = true;
   pool_.start(process);

@@ -46,7 +46,7 @@ class PytestController {
   // log. Their fixture teardown may have failed unnoticed, so they must run again. This function
   // waits for the controller's pytest process to list these tests. If the run is stopped during the
   // wait, the result is empty, and close() returns the exit code.
-  [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::TestLedger& ledger);
+  [[nodiscard]] std::vector<std::string> find_unconfirmed_tests(const runner::TestLedger& ledger);
   // Passes the results to pytest and waits until it has written its reports and run its final
   // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.
   [[nodiscard]] std::optional<TestExitCode> close(const runner::TestLedger& ledger);
@@ -74,7 +74,7 @@ class PytestController {
   std::string root_;
   std::string logs_;
   std::string output_;
-  std::optional<std::vector<std::string>> unconfirmed_;
+  std::optional<std::vector<std::string>> unconfirmed_tests_;
   std::optional<TestExitCode> stop_code_;  // set by a signal, the deadline or a full disk
   std::optional<runner::ProcessEvent> exit_event_;
   std::optional<runner::AttemptReport> failure_;
@@ -99,13 +99,13 @@ class PytestLister {
   }
   [[nodiscard]] bool has_files() const { return has_files_; }
   [[nodiscard]] size_t file_count() const { return files_.size(); }
-  [[nodiscard]] size_t files_done() const { return next_ - (is_listing_ ? 1 : 0); }
+  [[nodiscard]] size_t files_done() const { return next_file_index_ - (is_listing_ ? 1 : 0); }
   // Returns the files whose tests are not known yet.
   [[nodiscard]] std::vector<std::string> remaining_files() const {
     return {files_.begin() + static_cast<ptrdiff_t>(files_done()), files_.end()};
   }
   [[nodiscard]] bool is_finished() const {
-    return has_ended_ || (has_files_ && next_ == files_.size() && !is_listing_);
+    return has_ended_ || (has_files_ && next_file_index_ == files_.size() && !is_listing_);
   }
   // Says how the pytest process exited, if it did so before it had collected all tests.
   [[nodiscard]] const std::optional<runner::ProcessEvent>& failure() const { return failure_; }
@@ -120,7 +120,7 @@ class PytestLister {
   const TestOptions& options_;
   const runner::HistoryStore& store_;
   std::vector<std::string> files_;
-  size_t next_ = 0;  // index of the next file to collect
+  size_t next_file_index_ = 0;  // index of the next file to collect
   bool is_listing_ = false;
   bool has_files_ = false;
   bool has_ended_ = false;

@@ -8,9 +8,9 @@
 namespace quorate::worker {
 namespace {
 
-constexpr size_t kPlainBytesMax = 512;
+constexpr size_t kUncompressedBytesMax = 512;
 constexpr size_t kUnpackedBytesMax = 16 * 1024 * 1024;
-constexpr size_t kStepBytes = 64 * 1024;
+constexpr size_t kInflateChunkBytes = 64 * 1024;
 constexpr int kGzipWindowBits = 15 + 16;
 constexpr int kMemoryLevel = 8;  // zlib's default
 constexpr std::string_view kGzipMagic = "\x1f\x8b";
@@ -50,7 +50,7 @@ std::string truncate_middle(std::string_view text, size_t size) {
 }  // namespace
 
 std::optional<std::string> pack_untruncated(std::string_view text) {
-  if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMagic)) {
+  if (text.size() <= kUncompressedBytesMax && !text.starts_with(kGzipMagic)) {
     return std::string(text);
   }
   if (text.size() > kUnpackedBytesMax) {
@@ -84,9 +84,9 @@ std::string unpack(std::string_view packed) {
   int zlib_code = Z_OK;
   while (zlib_code == Z_OK && text.size() < kUnpackedBytesMax) {
     const size_t before = text.size();
-    text.resize(before + kStepBytes);
+    text.resize(before + kInflateChunkBytes);
     stream.next_out = bytes_of(text.data() + before);
-    stream.avail_out = kStepBytes;
+    stream.avail_out = kInflateChunkBytes;
     zlib_code = inflate(&stream, Z_NO_FLUSH);
     text.resize(text.size() - stream.avail_out);
   }
@@ -109,9 +109,9 @@ bool is_source_location(std::string_view text) {
 }  // namespace
 
 std::string format_message(const runner::AttemptReport& report) {
-  std::string first = report.message;
-  std::replace(first.begin(), first.end(), '\n', ' ');
-  std::string text = report.location + (report.location.empty() ? "" : ": ") + first;
+  std::string first_line = report.message;
+  std::replace(first_line.begin(), first_line.end(), '\n', ' ');
+  std::string text = report.location + (report.location.empty() ? "" : ": ") + first_line;
   if (!report.detail.empty()) {
     text += "\n" + report.detail;
   }
@@ -127,16 +127,16 @@ std::string format_message(const runner::AttemptReport& report) {
 
 void parse_message(std::string_view text, runner::AttemptReport& report) {
   const size_t end = std::min(text.find('\n'), text.size());
-  std::string_view first = text.substr(0, end);
+  std::string_view first_line = text.substr(0, end);
   report.detail = text.substr(std::min(end + 1, text.size()));
-  const size_t space = first.find(": ");
+  const size_t separator = first_line.find(": ");
   const std::string_view location =
-      space == std::string_view::npos ? first : first.substr(0, space);
+      separator == std::string_view::npos ? first_line : first_line.substr(0, separator);
   if (is_source_location(location)) {
     report.location = location;
-    first.remove_prefix(std::min(location.size() + 2, first.size()));
+    first_line.remove_prefix(std::min(location.size() + 2, first_line.size()));
   }
-  report.message = first;
+  report.message = first_line;
 }
 
 }  // namespace quorate::worker

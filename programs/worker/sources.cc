@@ -53,15 +53,15 @@ std::string resolve_build_tree(const std::string& argument) {
 
 Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
   runner::CtestOptions ctest;
-  for (size_t at = 0; at < options.words.size(); ++at) {
-    const std::string& word = options.words[at];
-    const auto known =
+  for (size_t at = 0; at < options.tool_args.size(); ++at) {
+    const std::string& word = options.tool_args[at];
+    const auto known_flag =
         std::find_if(std::begin(kCtestSelectionFlags), std::end(kCtestSelectionFlags),
                      [&word](const auto& each) { return each.first == word; });
-    if (known != std::end(kCtestSelectionFlags)) {
+    if (known_flag != std::end(kCtestSelectionFlags)) {
       ctest.arguments.push_back(word);
-      if (known->second && at + 1 < options.words.size()) {
-        ctest.arguments.push_back(options.words[++at]);
+      if (known_flag->second && at + 1 < options.tool_args.size()) {
+        ctest.arguments.push_back(options.tool_args[++at]);
       }
     } else if (word.starts_with("-") || !ctest.folder.empty()) {
       return Status(Code::kInvalidArgument, "'quorate test ctest' does not accept " + word);
@@ -82,7 +82,7 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
 
 Result<DiscoveredTests> find_programs(const TestOptions& options, const std::string& folder) {
   runner::TestProgramOptions programs;
-  for (const std::string& word : options.words) {
+  for (const std::string& word : options.tool_args) {
     (word.starts_with("-") ? programs.arguments : programs.programs).push_back(word);
   }
   if (programs.programs.empty()) {
@@ -95,17 +95,17 @@ Result<DiscoveredTests> find_programs(const TestOptions& options, const std::str
 }
 
 Result<DiscoveredTests> load_test_list(const TestOptions& options) {
-  if (options.words.size() != 1) {
+  if (options.tool_args.size() != 1) {
     return Status(Code::kInvalidArgument,
                   "'quorate test list' needs one file, with one command per line");
   }
-  const Result<std::string> text = runner::read_text_file(options.words[0]);
+  const Result<std::string> text = runner::read_text_file(options.tool_args[0]);
   if (!text.ok()) {
     return Status(Code::kInvalidArgument, text.status().message());
   }
   const Result<DiscoveredTests> found = runner::parse_test_list(*text, options.time_limit);
   if (!found.ok()) {
-    return found.status().with_message(options.words[0] + ", " + found.status().message());
+    return found.status().with_message(options.tool_args[0] + ", " + found.status().message());
   }
   return found;
 }
@@ -123,13 +123,13 @@ Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const Te
         "--pool selects a Quorate worker pool; to pass --pool to vitest, put it after --");
   }
   std::set<std::string> groups;
-  if (can_select_groups(options)) {
+  if (can_limit_rerun_to_packages(options)) {
     for (const std::string& name : *options.only_tests) {
       groups.insert(name.substr(0, name.find("::")));
     }
   }
   std::error_code error;
-  return adapter.plan({options.words,
+  return adapter.plan({options.tool_args,
                        fs::current_path(error),
                        options.has_slots ? options.slots : 0,
                        options.retries == 0 ? options.failures_max : 0,
@@ -153,16 +153,18 @@ std::vector<std::string> pytest_program(const TestOptions& options) {
 
 std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
 
-using Tests = std::vector<std::pair<std::string, const TestHistory*>>;
+using TestHistories = std::vector<std::pair<std::string, const TestHistory*>>;
 
 // Splits a file's tests, as known from earlier runs, into parts whose expected duration is at most
-// `max`. The last part is defined as all tests that are in no other part, so it includes new tests.
-std::vector<FileShard> split_file(const std::string& file, const Tests& tests, Duration max) {
+// `max_duration`. The last part is defined as all tests that are in no other part, so it includes
+// new tests.
+std::vector<FileShard> split_file(const std::string& file, const TestHistories& tests,
+                                  Duration max_duration) {
   std::vector<FileShard> shards = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
   for (const auto& [name, history] : tests) {
     if (shards.back().expected_duration > Duration() &&
-        shards.back().expected_duration + history->mean_duration > max) {
+        shards.back().expected_duration + history->mean_duration > max_duration) {
       shards.push_back({file, {}, false, {}, 0, {}});
     }
     FileShard& shard = shards.back();
@@ -235,7 +237,7 @@ Result<DiscoveredTests> find_tests(const TestOptions& options, const std::string
   return runner::discover_ctest_tests(*ctest);
 }
 
-bool can_select_groups(const TestOptions& options) {
+bool can_limit_rerun_to_packages(const TestOptions& options) {
   // When failures are rerun, `options.only` lists their names. A failure of the whole command is
   // recorded under a name such as "go test ...", which does not say which packages or files failed.
   // If the list has such a name, all packages or files must run again.
@@ -278,8 +280,8 @@ void select_and_estimate(DiscoveredTests& found, const TestOptions& options,
                         (!found.tests[at].command.adapter.empty() && child != names.end() &&
                          child->starts_with(name + "::"));
     }
-  } else if (options.shards > 1) {
-    is_selected = runner::shard_membership(found.tests, options.shard, options.shards);
+  } else if (options.shard_count > 1) {
+    is_selected = runner::shard_membership(found.tests, options.shard_index, options.shard_count);
   }
   found.tests = runner::select_tests(std::move(found.tests), std::move(is_selected));
   for (runner::TestSpec& test : found.tests) {
@@ -287,11 +289,11 @@ void select_and_estimate(DiscoveredTests& found, const TestOptions& options,
     if (history != nullptr) {
       test.expected_duration = history->mean_duration;
     }
-    const auto& known = store.tests_of(suite);
+    const auto& suite_history = store.tests_of(suite);
     // The history records the tests of a suite as "SUITE::TEST". The suite's expected duration
     // includes the durations of all those tests.
-    for (auto child = known.lower_bound(test.name + "::");
-         !test.command.adapter.empty() && child != known.end() &&
+    for (auto child = suite_history.lower_bound(test.name + "::");
+         !test.command.adapter.empty() && child != suite_history.end() &&
          child->first.starts_with(test.name + "::");
          ++child) {
       test.expected_duration = test.expected_duration + child->second.mean_duration;
@@ -310,8 +312,8 @@ Result<runner::LaunchSpec> pytest_command(const TestOptions& options, const std:
     }
   }
   runner::LaunchSpec command;
-  command.words =
-      runner::concat(runner::concat(pytest_program(options), {"-p", name}), options.words);
+  command.argv =
+      runner::concat(runner::concat(pytest_program(options), {"-p", name}), options.tool_args);
   command.time_limit = options.time_limit;
   return command;
 }
@@ -328,9 +330,10 @@ Result<DiscoveredTests> plan_single_process_pytest(const TestOptions& options,
     words.push_back("--maxfail=" + std::to_string(options.failures_max));
   }
   std::error_code error;
-  runner::TestSpec suite = runner::make_suite(
-      runner::kPytestAdapter, std::string(runner::kPytestSession),
-      {.words = {}, .folder = fs::current_path(error)}, runner::concat(words, options.words));
+  runner::TestSpec suite =
+      runner::make_suite(runner::kPytestAdapter, std::string(runner::kPytestSession),
+                         {.tool_args = {}, .folder = fs::current_path(error)},
+                         runner::concat(words, options.tool_args));
   suite.command.report_glob = runner::kReportFile;
   suite.command.environment = {fallback.env_variable};
   DiscoveredTests found;
@@ -340,11 +343,11 @@ Result<DiscoveredTests> plan_single_process_pytest(const TestOptions& options,
 
 std::vector<std::string> files_of_shard(std::vector<std::string> files,
                                         const TestOptions& options) {
-  if (options.shards > 1) {
+  if (options.shard_count > 1) {
     std::sort(files.begin(), files.end());
   }
   std::vector<std::string> chosen;
-  for (size_t at = options.shard; at < files.size(); at += options.shards) {
+  for (size_t at = options.shard_index; at < files.size(); at += options.shard_count) {
     chosen.push_back(files[at]);
   }
   return chosen;
@@ -355,16 +358,18 @@ std::vector<FileShard> plan_files(const std::vector<std::string>& files, const T
   if (options.only_tests) {
     return selected_shards(files, *options.only_tests);
   }
-  std::map<std::string, Tests> known;
+  std::map<std::string, TestHistories> history_by_file;
   Duration total;
   for (const auto& [name, history] : store.tests_of(suite_name_of(options))) {
-    known[file_of(name)].emplace_back(name, &history);
+    history_by_file[file_of(name)].emplace_back(name, &history);
     total = total + history.mean_duration;
   }
-  const Duration max = options.splits_files ? total / (kFileSplitDivisor * options.slots) : total;
+  const Duration max_duration =
+      options.splits_files ? total / (kFileSplitDivisor * options.slots) : total;
   std::vector<FileShard> shards;
   for (const std::string& file : files_of_shard(files, options)) {
-    const std::vector<FileShard> file_shards = split_file(file, known[file], max);
+    const std::vector<FileShard> file_shards =
+        split_file(file, history_by_file[file], max_duration);
     shards.insert(shards.end(), file_shards.begin(), file_shards.end());
   }
   return shards;

@@ -22,7 +22,7 @@ namespace quorate::worker {
 // Returns true if a rerun of selected tests (`options.only`) can be limited to the packages or
 // files that contain them. A test's name has its package or file before the "::". Used for tools
 // with an adapter, such as go or jest.
-[[nodiscard]] bool can_select_groups(const TestOptions& options);
+[[nodiscard]] bool can_limit_rerun_to_packages(const TestOptions& options);
 
 // Returns the name under which the durations and results of these tests are kept between runs.
 [[nodiscard]] std::string suite_name_of(const TestOptions& options);

@@ -18,15 +18,15 @@ using verbs::Verdict;
 namespace {
 
 // After this time without a response, the client tries the next node.
-constexpr Duration kTryTimeout = Duration::seconds(3);
+constexpr Duration kAttemptTimeout = Duration::seconds(3);
 // The timeout of a long poll is the time that the server may wait, plus this margin.
-constexpr Duration kTransitTimeMax = Duration::seconds(5);
+constexpr Duration kLongPollTimeoutMargin = Duration::seconds(5);
 constexpr uint64_t kPageItems = 10'000;
 constexpr size_t kReasonBytesMax = 200;
 
 // runner::Outcome lists the same cases in the same order as Verdict::kPassed to Verdict::kLost.
 // Verdict also has kNone at 0, so the two functions below convert by adding or subtracting one.
-static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
+static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomeCount);
 Verdict verdict_of(runner::Outcome outcome) {
   return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
 }
@@ -93,8 +93,8 @@ verbs::Submit::Task to_api_task(const NewTask& task) {
                                   .slots = to_api_slots(task.slots),
                                   .locks = {task.locks.begin(), task.locks.end()},
                                   .labels = {task.labels.begin(), task.labels.end()},
-                                  .alone = task.is_exclusive,
-                                  .expected = round_up_to_1ms(task.expected_duration),
+                                  .is_exclusive = task.is_exclusive,
+                                  .expected_duration = round_up_to_1ms(task.expected_duration),
                                   .time_limit = round_up_to_1ms(task.time_limit),
                                   .retries = task.retries};
   for (const runner::TaskPosition other : task.dependencies) {
@@ -105,13 +105,14 @@ verbs::Submit::Task to_api_task(const NewTask& task) {
 
 Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
   RETURN_IF_ERROR(response);
-  LeasedTasks leased = {.leases = {}, .run_payloads = {}, .cursor = response->last.value()};
+  LeasedTasks leased = {
+      .leases = {}, .run_payloads = {}, .cursor = response->last_lease_sequence.value()};
   for (const verbs::LeasedTask& lease : response->tasks) {
     leased.leases.push_back({text_of(lease.attempt), std::string(lease.name),
                              std::string(lease.payload), lease.tries, lease.time_limit});
   }
   for (const verbs::LeaseResult::Run& run : response->runs) {
-    leased.run_payloads[std::to_string(run.run.value())] = run.shared;
+    leased.run_payloads[std::to_string(run.run.value())] = run.shared_data;
   }
   return leased;
 }
@@ -125,7 +126,7 @@ std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result
   runner::AttemptReport report;
   report.outcome = outcome.value_or(runner::Outcome::kFailed);
   report.duration = result.duration;
-  report.code = static_cast<uint32_t>(result.code);
+  report.exit_code = static_cast<uint32_t>(result.exit_code);
   parse_message(result.message, report);
   if (result.verdict == Verdict::kNotRun && report.message.empty()) {
     report.message = "not run, because a task that it depends on has failed";
@@ -136,8 +137,8 @@ std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result
   return report;
 }
 
-client::Options with_timeouts(client::Options options, Duration try_timeout) {
-  options.attempt_timeout = try_timeout;
+client::Options with_timeouts(client::Options options, Duration attempt_timeout) {
+  options.attempt_timeout = attempt_timeout;
   return options;
 }
 
@@ -147,7 +148,7 @@ verbs::TaskResult to_api_result(const TaskResult& result) {
   return {.attempt = parse_attempt_id(result.attempt),
           .verdict = verdict_of(result.outcome),
           .duration = round_up_to_1ms(result.duration),
-          .code = std::min<uint32_t>(result.code, UINT8_MAX),
+          .exit_code = std::min<uint32_t>(result.exit_code, UINT8_MAX),
           .message = result.message,
           .output = result.output,
           .output_size = result.output_size};
@@ -157,7 +158,7 @@ TaskResult from_api_result(const verbs::TaskResult& result) {
   return {.attempt = format_attempt_id(result.attempt),
           .outcome = outcome_of(result.verdict).value_or(runner::Outcome::kLost),
           .duration = result.duration,
-          .code = static_cast<uint32_t>(result.code),
+          .exit_code = static_cast<uint32_t>(result.exit_code),
           .message = std::string(result.message),
           .output = std::string(result.output),
           .output_size = result.output_size};
@@ -181,7 +182,7 @@ TaskUpdate to_task_update(const verbs::TaskView& task) {
   if (update.state == TaskUpdate::State::kEnded) {
     update.report = report_from(task.result);
   }
-  for (const verbs::AttemptView& other : task.others) {
+  for (const verbs::AttemptView& other : task.other_attempts) {
     const std::optional<runner::AttemptReport> report = report_from(other.result);
     // Keep only the earlier attempts in which the test itself failed. The test is not to blame if
     // its worker was lost, or if the result arrived too late to count (`superseded`).
@@ -197,7 +198,7 @@ TaskUpdate to_task_update(const verbs::TaskView& task) {
 
 TaskClient::TaskClient(const client::Options& options, std::function<bool()> should_abort)
     : options_(options),
-      client_(with_timeouts(options, kTryTimeout)),
+      client_(with_timeouts(options, kAttemptTimeout)),
       should_abort_(std::move(should_abort)) {}
 
 // Sends a request to the task service. By default, the request may be retried, because the service
@@ -213,8 +214,8 @@ client::ResponseOrError<V> TaskClient::call(const V& verb, client::HttpRequest r
 template <class V>
 client::ResponseOrError<V> TaskClient::long_poll(const V& verb, Duration wait) {
   if (!long_poll_client_ || long_poll_wait_max_ < wait) {
-    client::Options options = with_timeouts(options_, wait + kTransitTimeMax);
-    options.timeout = wait + kTransitTimeMax * 2;
+    client::Options options = with_timeouts(options_, wait + kLongPollTimeoutMargin);
+    options.timeout = wait + kLongPollTimeoutMargin * 2;
     long_poll_client_ = std::make_unique<client::HttpClient>(std::move(options));
     long_poll_wait_max_ = wait;
   }
@@ -246,16 +247,17 @@ Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {
 }
 
 Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t instance,
-                                            uint64_t number, const std::vector<std::string>& held,
+                                            uint64_t request_number,
+                                            const std::vector<std::string>& held_attempts,
                                             LeaseMode mode) {
   // This many tasks fit into one response, even with the largest payloads.
   constexpr uint64_t kTasksMax = 256;
   return leases_of(call(verbs::LeaseTasks{.worker = offer.name,
                                           .pool = offer.pool,
                                           .instance = Sequence(instance),
-                                          .number = number,
+                                          .request_number = request_number,
                                           .limit = mode == LeaseMode::kNone ? 0 : kTasksMax,
-                                          .held = parse_attempt_ids(held),
+                                          .held_attempts = parse_attempt_ids(held_attempts),
                                           .push = mode == LeaseMode::kAll},
                         {.idempotent = false}));
 }
@@ -266,11 +268,10 @@ Result<LeasedTasks> TaskClient::fetch_assigned(const WorkerOffer& offer, uint64_
       verbs::FetchAssigned{offer.name, offer.pool, Sequence(instance), Sequence(cursor)}, wait));
 }
 
-Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(const WorkerOffer& offer,
-                                                          uint64_t instance,
-                                                          const std::vector<std::string>& held) {
-  const auto response =
-      call(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), parse_attempt_ids(held)});
+Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(
+    const WorkerOffer& offer, uint64_t instance, const std::vector<std::string>& held_attempts) {
+  const auto response = call(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance),
+                                              parse_attempt_ids(held_attempts)});
   RETURN_IF_ERROR(response);
   return verbs::HeartbeatResult(*response);
 }
@@ -291,7 +292,7 @@ Status TaskClient::return_attempts(const std::string& pool,
   return call(verbs::ReturnTasks{
       .pool = pool,
       .attempts = parse_attempt_ids(attempts),
-      .unfit = !unfit_reason.empty(),
+      .refuses_runs = !unfit_reason.empty(),
       .reason = is_utf8(reason) ? reason : "the worker's error message is not valid UTF-8"});
 }
 
@@ -299,18 +300,18 @@ Status TaskClient::leave(const WorkerOffer& offer) {
   return call(verbs::Leave{offer.name, offer.pool});
 }
 
-Status TaskClient::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
-                          bool is_last) {
+Status TaskClient::submit(const NewRun& run, uint64_t first_position,
+                          const std::vector<NewTask>& tasks, bool is_last) {
   verbs::Submit submit = {.run = run.name,
                           .pool = run.pool,
-                          .first = first,
-                          .last = is_last,
+                          .first_position = first_position,
+                          .seals_run = is_last,
                           .settings = {.failures_max = run.failures_max,
                                        .time_limit = nullopt_if_zero(run.time_limit),
                                        .retries = run.retries,
-                                       .keep = nullopt_if_zero(run.retention),
+                                       .retention = nullopt_if_zero(run.retention),
                                        .suite = run.suite,
-                                       .shared = run.run_payload}};
+                                       .shared_data = run.run_payload}};
   std::ranges::transform(tasks, std::back_inserter(submit.tasks), to_api_task);
   return call(submit);
 }
@@ -327,7 +328,7 @@ Result<RunEvents> TaskClient::events(const NewRun& run, uint64_t cursor, Duratio
   return poll_events(run, false, cursor, wait);
 }
 
-Result<RunEvents> TaskClient::end_events(const NewRun& run, uint64_t cursor, Duration wait) {
+Result<RunEvents> TaskClient::ended_task_events(const NewRun& run, uint64_t cursor, Duration wait) {
   return poll_events(run, true, cursor, wait);
 }
 
@@ -356,7 +357,7 @@ Result<client::DecodedResponse<verbs::TaskView>> TaskClient::get_task(const NewR
   return client::DecodedResponse<verbs::TaskView>{page->tasks.front(), page->body};
 }
 
-Result<TaskUpdate> TaskClient::details(const NewRun& run, runner::TaskPosition task) {
+Result<TaskUpdate> TaskClient::task_details(const NewRun& run, runner::TaskPosition task) {
   const auto found = get_task(run, task);
   RETURN_IF_ERROR(found);
   return to_task_update(*found);
@@ -399,13 +400,13 @@ Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
   return all;
 }
 
-Status TaskClient::history(const std::string& pool, const std::string& suite, bool flaky,
-                           const TestHistoryVisitor& see) {
+Status TaskClient::history(const std::string& pool, const std::string& suite, bool only_flaky,
+                           const TestHistoryVisitor& visitor) {
   std::string after;
   do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
-    const auto page = call(verbs::History{suite, pool, flaky, after, kPageItems});
+    const auto page = call(verbs::History{suite, pool, only_flaky, after, kPageItems});
     RETURN_IF_ERROR(page);
-    std::ranges::for_each(page->tests, see);
+    std::ranges::for_each(page->tests, visitor);
     after = page->next;
   } while (!after.empty());
   return Status::success();

@@ -61,7 +61,7 @@ struct TaskResult {
   std::string attempt;
   runner::Outcome outcome = runner::Outcome::kPassed;
   Duration duration = {};
-  uint32_t code = 0;
+  uint32_t exit_code = 0;
   std::string message = {};
   std::string output = {};  // possibly compressed and truncated; see pack() in result_text.h
   uint64_t output_size = 0;
@@ -124,8 +124,8 @@ class TaskClient {
   // later calls.
   [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);
   // LeaseMode says whether lease_tasks() asks for more tasks. In either case, the call lists the
-  // attempts that the worker has (`held`). The cluster uses this list to find tasks that it
-  // assigned in a response that never arrived, and reassigns those tasks. See
+  // attempts that the worker has (`held_attempts`). The cluster uses this list to find tasks that
+  // it assigned in a response that never arrived, and reassigns those tasks. See
   // service/task/worker_verbs.h.
   enum class LeaseMode : uint8_t {
     kNone,
@@ -134,16 +134,15 @@ class TaskClient {
     kAll,
   };
   [[nodiscard]] Result<LeasedTasks> lease_tasks(const WorkerOffer& offer, uint64_t instance,
-                                                uint64_t number,
-                                                const std::vector<std::string>& held,
+                                                uint64_t request_number,
+                                                const std::vector<std::string>& held_attempts,
                                                 LeaseMode mode);
   // Long-polls for newly assigned tasks for up to `wait`. `cursor` is the cursor LeasedTasks::last
   // from the previous call of lease_tasks() or next().
   [[nodiscard]] Result<LeasedTasks> fetch_assigned(const WorkerOffer& offer, uint64_t instance,
                                                    uint64_t cursor, Duration wait);
-  [[nodiscard]] Result<verbs::HeartbeatResult> send_heartbeat(const WorkerOffer& offer,
-                                                              uint64_t instance,
-                                                              const std::vector<std::string>& held);
+  [[nodiscard]] Result<verbs::HeartbeatResult> send_heartbeat(
+      const WorkerOffer& offer, uint64_t instance, const std::vector<std::string>& held_attempts);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
   // Hands attempts back to the cluster without a result, so that their tasks can be reassigned. If
   // the worker cannot run such tasks at all (for example, pytest does not start), `unfit_reason`
@@ -154,18 +153,20 @@ class TaskClient {
   [[nodiscard]] Status leave(const WorkerOffer& offer);
 
   // ---- clients ----
-  // Adds tasks to a run. `first` is the 1-based position of tasks[0] in the run, so the cluster can
-  // recognize a repeated call. `is_last` says that no more tasks will follow.
-  [[nodiscard]] Status submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
-                              bool is_last);
+  // Adds tasks to a run. `first_position` is the 1-based position of tasks[0] in the run, so the
+  // cluster can recognize a repeated call. `is_last` says that no more tasks will follow.
+  [[nodiscard]] Status submit(const NewRun& run, uint64_t first_position,
+                              const std::vector<NewTask>& tasks, bool is_last);
   // Sets the time limit after which the cluster cancels the run, measured from its creation.
   [[nodiscard]] Status set_time_limit(const NewRun& run, Duration time_limit);
   [[nodiscard]] Status cancel(const NewRun& run, const std::string& reason);
   [[nodiscard]] Result<RunEvents> events(const NewRun& run, uint64_t cursor, Duration wait);
   // Like events(), but only for tasks that have ended.
-  [[nodiscard]] Result<RunEvents> end_events(const NewRun& run, uint64_t cursor, Duration wait);
+  [[nodiscard]] Result<RunEvents> ended_task_events(const NewRun& run, uint64_t cursor,
+                                                    Duration wait);
   // Returns the task with its output and its other attempts, such as those that failed earlier.
-  [[nodiscard]] Result<runner::TaskUpdate> details(const NewRun& run, runner::TaskPosition task);
+  [[nodiscard]] Result<runner::TaskUpdate> task_details(const NewRun& run,
+                                                        runner::TaskPosition task);
   // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
@@ -174,8 +175,8 @@ class TaskClient {
   // client verify that each result was counted exactly once. Fetches as many pages as needed.
   [[nodiscard]] Result<verbs::AuditPage> audit(const NewRun& run);
   using TestHistoryVisitor = std::function<void(const verbs::TestHistoryView& test)>;
-  [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
-                               const TestHistoryVisitor& see);
+  [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool only_flaky,
+                               const TestHistoryVisitor& visitor);
 
  private:
   template <class V>

@@ -30,7 +30,7 @@ using runner::Outcome;
 
 runner::LaunchSpec full_command() {
   runner::LaunchSpec command;
-  command.words = {"./a b", "ü"};
+  command.argv = {"./a b", "ü"};
   command.folder = "/src";
   command.environment = {"A=1", "B=x=y"};
   command.environment_modifications = {"PATH=path_list_append:/x"};
@@ -43,7 +43,7 @@ runner::LaunchSpec full_command() {
 
 TEST(payload, round_trips_through_its_encoding) {
   TaskPayload payload;
-  payload.command = payload.program = full_command();
+  payload.command = payload.gtest_program = full_command();
   payload.case_name = "Suite.name";
   payload.resources = {{{"gpu", 2}, {"net", 1}}, {}};
   payload.separates_stderr = true;
@@ -56,23 +56,23 @@ TEST(payload, round_trips_through_its_encoding) {
   test.is_serial = true;
   test.locks = {"l"};
   test.prerequisites = {1};
-  payload.group = {test, test};
-  payload.group[1].prerequisites = {};
-  payload.group[1].cleaned_up_setups = {0};
+  payload.grouped_tests = {test, test};
+  payload.grouped_tests[1].prerequisites = {};
+  payload.grouped_tests[1].cleaned_up_setups = {0};
   const Result<TaskPayload> read = parse_task_payload(to_json(payload));
   ASSERT_TRUE(read.ok()) << read.status().message();
   EXPECT_EQ(read->command, payload.command);
-  EXPECT_EQ(read->program, payload.program);
-  EXPECT_EQ(read->group[0].command, test.command);
-  EXPECT_EQ(read->group[0].prerequisites, test.prerequisites);
-  EXPECT_EQ(read->group[1].cleaned_up_setups, payload.group[1].cleaned_up_setups);
+  EXPECT_EQ(read->gtest_program, payload.gtest_program);
+  EXPECT_EQ(read->grouped_tests[0].command, test.command);
+  EXPECT_EQ(read->grouped_tests[0].prerequisites, test.prerequisites);
+  EXPECT_EQ(read->grouped_tests[1].cleaned_up_setups, payload.grouped_tests[1].cleaned_up_setups);
   EXPECT_EQ(to_json(*read), to_json(payload));
 }
 
 TEST(payload, a_handwritten_payload_is_accepted) {
   const Result<TaskPayload> shell = parse_task_payload(R"({"command": "make check | tail"})");
   ASSERT_TRUE(shell.ok());
-  EXPECT_EQ(shell->command.words, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
+  EXPECT_EQ(shell->command.argv, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
   EXPECT_FALSE(shell->has_many_results());
   for (const char* text : {"", "make", "[]", "{}", R"({"command": 7})", R"({"program": {}})"}) {
     EXPECT_FALSE(parse_task_payload(text).ok()) << text;
@@ -156,7 +156,7 @@ TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit)
   records.back().attempts[0].report = {Outcome::kFailed, {}, "why", "", "", "", "", 0};
   std::string whole;
   const std::string packed = pack_records(records, &whole);
-  EXPECT_TRUE(is_partial(packed));
+  EXPECT_TRUE(has_truncated_records(packed));
   EXPECT_EQ(unpack_records(whole).size(), records.size());
   const std::vector<runner::TestResultRecord> read = unpack_records(packed);
   EXPECT_EQ(read.front().report().message, "why");
@@ -227,7 +227,7 @@ TEST(task_results, a_task_result_round_trips_through_json) {
   result.attempt = "3-17-4711";
   result.outcome = Outcome::kTimedOut;
   result.duration = Duration::micros(10);
-  result.code = 137;
+  result.exit_code = 137;
   result.message = "why";
   result.output = std::string("\x1f\x8b\0", 3);
   result.output_size = 1U << 31U;
@@ -236,7 +236,7 @@ TEST(task_results, a_task_result_round_trips_through_json) {
   EXPECT_EQ(read.attempt, result.attempt);
   EXPECT_EQ(read.outcome, result.outcome);
   EXPECT_EQ(read.duration, Duration::millis(1)) << "zero would mean that nothing is known";
-  EXPECT_EQ(read.code, result.code);
+  EXPECT_EQ(read.exit_code, result.exit_code);
   EXPECT_EQ(read.output, result.output);
   EXPECT_EQ(read.output_size, result.output_size);
 }
@@ -250,7 +250,7 @@ TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
     for (size_t at = 0; at < bytes.size(); at += piece) {
       frames.feed(std::string_view(bytes).substr(at, piece),
                   [&](runner::StdStreamKind stream, std::string_view part) {
-                    (stream == runner::StdStreamKind::kOutput ? out : errors) += part;
+                    (stream == runner::StdStreamKind::kStdout ? out : errors) += part;
                   });
     }
     EXPECT_EQ(out, "out!");

@@ -26,12 +26,12 @@ Terminal::Terminal(int descriptor) : descriptor_(descriptor) {}
 Terminal::~Terminal() { draw("", ""); }
 
 runner::TerminalInfo Terminal::info() const {
-  const char* const kind = std::getenv("TERM");
-  const char* const colours = std::getenv("NO_COLOR");
+  const char* const term_type = std::getenv("TERM");
+  const char* const no_color = std::getenv("NO_COLOR");
   runner::TerminalInfo info;
   info.is_terminal =
-      isatty(descriptor_) == 1 && kind != nullptr && std::string_view(kind) != "dumb";
-  info.has_colours = info.is_terminal && (colours == nullptr || *colours == '\0');
+      isatty(descriptor_) == 1 && term_type != nullptr && std::string_view(term_type) != "dumb";
+  info.has_colours = info.is_terminal && (no_color == nullptr || *no_color == '\0');
   winsize size = {};
   if (info.is_terminal && ioctl(descriptor_, TIOCGWINSZ, &size) == 0 && size.ws_col > 0) {
     info.width = size.ws_col;
@@ -41,7 +41,7 @@ runner::TerminalInfo Terminal::info() const {
 }
 
 void Terminal::draw(std::string_view text, const std::string& status_area) {
-  if (text.empty() && status_area == last_) {
+  if (text.empty() && status_area == last_status_area_) {
     return;
   }
   std::string frame;
@@ -56,7 +56,7 @@ void Terminal::draw(std::string_view text, const std::string& status_area) {
     frame.insert(0, kFrameBegin).append(kFrameEnd);
   }
   system::write_all(descriptor_, frame);
-  last_ = status_area;
+  last_status_area_ = status_area;
   if (status_area.empty()) {
     status_height_ = 0;
   } else {
@@ -67,7 +67,7 @@ void Terminal::draw(std::string_view text, const std::string& status_area) {
 
 namespace {
 
-constexpr Duration kFrame = Duration::millis(100);
+constexpr Duration kRedrawInterval = Duration::millis(100);
 // The interval between progress lines when the output is not a terminal, as in a CI log.
 constexpr Duration kProgressLineInterval = Duration::seconds(30);
 
@@ -78,7 +78,7 @@ ProgressDisplay::ProgressDisplay(const runner::RunProgressView& run, Terminal& t
     : terminal_(terminal),
       tty_(terminal.info()),
       screen_(run, tty_, now),
-      next_(now + (tty_.is_terminal ? kFrame : kProgressLineInterval)) {}
+      next_redraw_at_(now + (tty_.is_terminal ? kRedrawInterval : kProgressLineInterval)) {}
 
 void ProgressDisplay::open() {
   is_open_ = true;
@@ -91,18 +91,18 @@ void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tes
     text += screen_.update_text(test);
   }
   if (!tty_.is_terminal) {
-    if (now >= next_) {
+    if (now >= next_redraw_at_) {
       text += screen_.progress_line(now);
-      next_ = now + kProgressLineInterval;
+      next_redraw_at_ = now + kProgressLineInterval;
     }
     terminal_.draw(text, "");
     return;
   }
-  if (now >= next_ || !text.empty()) {
+  if (now >= next_redraw_at_ || !text.empty()) {
     const runner::TerminalInfo info = terminal_.info();
     screen_.resize(info.width, info.height);
     terminal_.draw(text, is_open_ ? screen_.status_area(now) : "");
-    next_ = now + kFrame;
+    next_redraw_at_ = now + kRedrawInterval;
   }
 }
 

@@ -29,7 +29,7 @@ class Terminal {
  private:
   const int descriptor_;
   size_t status_height_ = 0;  // height of the status area on the screen
-  std::string last_;
+  std::string last_status_area_;
 };
 
 // Keeps a terminal up to date while tests run, locally or on a cluster.
@@ -48,14 +48,14 @@ class ProgressDisplay {
   void close(Instant now);
 
   // Returns when show() should be called again.
-  [[nodiscard]] Instant next() const { return next_; }
+  [[nodiscard]] Instant next_redraw_at() const { return next_redraw_at_; }
   [[nodiscard]] const runner::ScreenFormatter& screen() const { return screen_; }
 
  private:
   Terminal& terminal_;
   const runner::TerminalInfo tty_;
   runner::ScreenFormatter screen_;
-  Instant next_;
+  Instant next_redraw_at_;
   bool is_open_ = false;
 };
 

@@ -58,13 +58,13 @@ void print(const PastResult& result, bool with_output) {
 Result<TestExitCode> show_results(const runner::HistoryStore& store,
                                   const std::vector<std::string>& words) {
   std::string id;
-  std::string view;
+  std::string view_flag;
   for (const std::string& word : words) {
     uint32_t number = 0;
     if (parse_whole_number(word, number)) {
       id = word;
     } else if (word == "--failed" || word == "--flaky" || word == "--slowest" || word == "--json") {
-      view = word;
+      view_flag = word;
     } else {
       return Status(Code::kInvalidArgument,
                     "'quorate test results' accepts only a run number, --failed, --flaky, "
@@ -74,28 +74,28 @@ Result<TestExitCode> show_results(const runner::HistoryStore& store,
   }
   const Result<runner::PastRun> run = store.load_run(id);
   RETURN_IF_ERROR(run);
-  if (view == "--json") {  // print the path; DuckDB and jq can read the file directly
+  if (view_flag == "--json") {  // print the path; DuckDB and jq can read the file directly
     std::cout << store.path_of_results(run->id) << "\n";
     return TestExitCode::kPassed;
   }
   std::vector<PastResult> results = run->results;
-  if (view == "--failed" || view == "--flaky") {
-    std::erase_if(results, [&view](const PastResult& result) {
-      return view == "--failed" ? !result.has_failed() : !result.is_flaky;
+  if (view_flag == "--failed" || view_flag == "--flaky") {
+    std::erase_if(results, [&view_flag](const PastResult& result) {
+      return view_flag == "--failed" ? !result.has_failed() : !result.is_flaky;
     });
-  } else if (view == "--slowest") {
+  } else if (view_flag == "--slowest") {
     std::stable_sort(results.begin(), results.end(), [](const PastResult& a, const PastResult& b) {
       return a.duration > b.duration;
     });
     results.resize(std::min(results.size(), kSlowestMax));
   }
   std::cout << "run " << run->id << ", " << run->date << ", quorate test";
-  for (const std::string& word : run->words) {
+  for (const std::string& word : run->args) {
     std::cout << " " << word;
   }
   std::cout << ": " << run->summary << "\n";
   for (const PastResult& result : results) {
-    print(result, view == "--failed");
+    print(result, view_flag == "--failed");
   }
   return TestExitCode::kPassed;
 }
@@ -183,7 +183,7 @@ Examples:
 Flags:
 )";
 
-constexpr std::string_view kCodes = R"(
+constexpr std::string_view kExitCodesHelp = R"(
 Exit codes: 0 passed; 1 tests failed; 2 wrong usage, or no test; 3 the tests
 could not be listed or started; 4 the deadline was reached; 130 interrupted.
 )";
@@ -191,7 +191,7 @@ could not be listed or started; 4 the deadline was reached; 130 interrupted.
 std::string test_help() {
   return std::string(kHelp) + cli::subcommands_help(kTestSubcommands, 33) +
          std::string(kHelpAfterSubcommands) + cli::describe_flags(cli::test_flags()) +
-         std::string(kCodes);
+         std::string(kExitCodesHelp);
 }
 
 int fail(TestExitCode exit, const std::string& text) {
@@ -218,9 +218,9 @@ int exit_code_of(const Result<TestExitCode>& result) {
 }
 
 int fail_without_tests(const TestOptions& options) {
-  return fail(TestExitCode::kUsage, options.shards > 1 && !options.only_tests
-                                        ? "shard " + std::to_string(options.shard + 1) + "/" +
-                                              std::to_string(options.shards) +
+  return fail(TestExitCode::kUsage, options.shard_count > 1 && !options.only_tests
+                                        ? "shard " + std::to_string(options.shard_index + 1) + "/" +
+                                              std::to_string(options.shard_count) +
                                               " has no test; use fewer shards"
                                         : options.tool + " found no tests");
 }
@@ -275,7 +275,7 @@ bool write_report(const std::string& path, const std::string& text) {
 runner::TestResultRecord record_of(const runner::PastResult& result) {
   runner::AttemptReport report;
   report.outcome = runner::Outcome::kFailed;
-  for (size_t number = 0; number < runner::kOutcomes; ++number) {
+  for (size_t number = 0; number < runner::kOutcomeCount; ++number) {
     const auto outcome = static_cast<runner::Outcome>(number);
     if (runner::name_of(outcome) == result.outcome) {
       report.outcome = outcome;
@@ -299,17 +299,19 @@ runner::TestResultRecord record_of(const runner::PastResult& result) {
 // there are no such failures.
 bool merge_earlier_results(const TestOptions& options,
                            std::vector<runner::TestResultRecord>& records) {
-  std::map<std::string, size_t> newer;
+  std::map<std::string, size_t> index_by_name;
   for (size_t at = 0; at < records.size(); ++at) {
-    newer[records[at].name] = at;
+    index_by_name[records[at].name] = at;
   }
   bool has_passed = true;
   for (const runner::PastResult& result : options.earlier_results) {
-    const auto same = newer.find(result.test);
-    if (!result.has_run() || (same != newer.end() && records[same->second].is_done)) {
+    const auto newer_result = index_by_name.find(result.test);
+    if (!result.has_run() ||
+        (newer_result != index_by_name.end() && records[newer_result->second].is_done)) {
       continue;
     }
-    (same == newer.end() ? records.emplace_back() : records[same->second]) = record_of(result);
+    (newer_result == index_by_name.end() ? records.emplace_back() : records[newer_result->second]) =
+        record_of(result);
     if (result.has_failed()) {
       std::cerr << "quorate: failed before the run was stopped: " << result.test << "\n";
       has_passed = false;
@@ -344,8 +346,9 @@ int write_reports(const TestOptions& options, const runner::RunMetadata& metadat
                                                                     : exit);
 }
 
-int finish(const runner::RunProgressView& run, const DriverResult& driver_result,
-           const TestOptions& options, HistoryStore& store, const FleetRunResult& fleet = {}) {
+int save_and_report_run(const runner::RunProgressView& run, const DriverResult& driver_result,
+                        const TestOptions& options, HistoryStore& store,
+                        const FleetRunResult& fleet = {}) {
   runner::RunMetadata metadata = run_metadata_of(options, store);
   if (!fleet.name.empty()) {
     metadata.machine = "the pool " + options.pool;
@@ -361,7 +364,7 @@ int finish(const runner::RunProgressView& run, const DriverResult& driver_result
   const bool all_records_passed = std::ranges::all_of(
       records,
       [](const runner::TestResultRecord& each) { return each.is_done && !each.has_failed(); });
-  if (options.tool == "pytest" && driver_result.exit != TestExitCode::kPassed &&
+  if (options.tool == "pytest" && driver_result.exit_code != TestExitCode::kPassed &&
       all_records_passed) {
     // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
     // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
@@ -383,9 +386,9 @@ int finish(const runner::RunProgressView& run, const DriverResult& driver_result
     }
   }
   const bool has_only_earlier_failures =
-      driver_result.exit == TestExitCode::kPassed && !earlier_results_passed;
+      driver_result.exit_code == TestExitCode::kPassed && !earlier_results_passed;
   return write_reports(options, metadata, records,
-                       has_only_earlier_failures ? TestExitCode::kFailed : driver_result.exit);
+                       has_only_earlier_failures ? TestExitCode::kFailed : driver_result.exit_code);
 }
 
 // Runs the tests on the workers of a cluster.
@@ -398,20 +401,20 @@ int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions f
   runner::RemoteRunTracker tracker;
   Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const FleetRunResult run = run_fleet_tests(tracker, terminal, fleet);
-  if (fleet.pytest && runner::find_single_process_fallback(fleet.folder)) {
-    return static_cast<int>(run.driver_result.exit);
+  if (fleet.pytest_command && runner::find_single_process_fallback(fleet.folder)) {
+    return static_cast<int>(run.driver_result.exit_code);
   }
   const bool has_tests = !tracker.ledger().records().empty();
-  const bool was_stopped = run.driver_result.exit == TestExitCode::kInterrupted && has_tests;
+  const bool was_stopped = run.driver_result.exit_code == TestExitCode::kInterrupted && has_tests;
   const bool has_begun =
-      run.driver_result.exit != TestExitCode::kUsage && (!run.name.empty() || was_stopped);
-  if (run.driver_result.ran_to_completion && run.driver_result.exit == TestExitCode::kUsage) {
+      run.driver_result.exit_code != TestExitCode::kUsage && (!run.name.empty() || was_stopped);
+  if (run.driver_result.ran_to_completion && run.driver_result.exit_code == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
   if (has_begun) {
-    return finish(tracker, run.driver_result, options, store, run);
+    return save_and_report_run(tracker, run.driver_result, options, store, run);
   }
-  return static_cast<int>(run.driver_result.exit);
+  return static_cast<int>(run.driver_result.exit_code);
 }
 
 int run_pytest(const TestOptions& options, HistoryStore& store, const std::string& folder,
@@ -426,7 +429,7 @@ int run_pytest(const TestOptions& options, HistoryStore& store, const std::strin
   }
   runner::LocalRun run({options.slots, options.retries, options.failures_max, *command}, {});
   DriverOptions driver_options = {
-      options.deadline,         folder, *command, !options.lazy, options.splits_files, {},
+      options.deadline,         folder, *command, !options.imports_lazily, options.splits_files, {},
       options.is_single_process};
   driver_options.on_files = [&](const std::vector<std::string>& files) {
     for (runner::FileShard& shard : plan_files(files, options, store)) {
@@ -436,19 +439,19 @@ int run_pytest(const TestOptions& options, HistoryStore& store, const std::strin
   Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const DriverResult driver_result = run_local_tests(run, terminal, driver_options);
   if (runner::find_single_process_fallback(folder)) {
-    return static_cast<int>(driver_result.exit);
+    return static_cast<int>(driver_result.exit_code);
   }
   const bool has_begun =
-      driver_result.ran_to_completion || (driver_result.exit != TestExitCode::kUsage &&
-                                          driver_result.exit != TestExitCode::kInfrastructure);
+      driver_result.ran_to_completion || (driver_result.exit_code != TestExitCode::kUsage &&
+                                          driver_result.exit_code != TestExitCode::kInfrastructure);
   const bool has_results = !run.ledger().records().empty();
   if (driver_result.ran_to_completion && !has_results) {
     return fail_without_tests(options);
   }
   if (has_begun && has_results) {
-    return finish(run, driver_result, options, store);
+    return save_and_report_run(run, driver_result, options, store);
   }
-  return static_cast<int>(driver_result.exit);
+  return static_cast<int>(driver_result.exit_code);
 }
 
 // Returns the number of commands ("suites") into which a tool such as go or jest should split its
@@ -456,8 +459,8 @@ int run_pytest(const TestOptions& options, HistoryStore& store, const std::strin
 uint32_t suite_shard_count(const TestOptions& options,
                            const std::optional<client::Options>& client_options) {
   constexpr uint32_t kShardsPerWorker = 2;
-  if (options.shards > 1 || !client_options || runner::find_adapter(options.tool) == nullptr) {
-    return options.only_tests ? 1 : options.shards;
+  if (options.shard_count > 1 || !client_options || runner::find_adapter(options.tool) == nullptr) {
+    return options.only_tests ? 1 : options.shard_count;
   }
   const Result<std::vector<runner::WorkerState>> workers =
       TaskClient(*client_options).workers(options.pool);
@@ -465,9 +468,10 @@ uint32_t suite_shard_count(const TestOptions& options,
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
 
-int run_discovered(const TestOptions& options, HistoryStore& store, const std::string& folder,
-                   const std::optional<client::Options>& client_options,
-                   const std::optional<runner::SingleProcessFallback>& fallback) {
+int discover_and_run_tests(const TestOptions& options, HistoryStore& store,
+                           const std::string& folder,
+                           const std::optional<client::Options>& client_options,
+                           const std::optional<runner::SingleProcessFallback>& fallback) {
   Result<DiscoveredTests> found =
       fallback ? plan_single_process_pytest(options, *fallback)
                : find_tests(options, folder, suite_shard_count(options, client_options));
@@ -501,10 +505,10 @@ int run_discovered(const TestOptions& options, HistoryStore& store, const std::s
   Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const DriverResult driver_result =
       run_local_tests(run, terminal, {options.deadline, folder, {}, false, false, {}});
-  if (driver_result.ran_to_completion && driver_result.exit == TestExitCode::kUsage) {
+  if (driver_result.ran_to_completion && driver_result.exit_code == TestExitCode::kUsage) {
     return fail_without_tests(options);
   }
-  return finish(run, driver_result, options, store);
+  return save_and_report_run(run, driver_result, options, store);
 }
 
 int run_tool(const TestOptions& options, HistoryStore& store) {
@@ -517,7 +521,7 @@ int run_tool(const TestOptions& options, HistoryStore& store) {
     return fail(client_options.status());
   }
   if (options.tool != "pytest") {
-    return run_discovered(options, store, scratch.path(), *client_options, std::nullopt);
+    return discover_and_run_tests(options, store, scratch.path(), *client_options, std::nullopt);
   }
   const int code = run_pytest(options, store, scratch.path(), *client_options);
   const std::optional<runner::SingleProcessFallback> fallback =
@@ -532,10 +536,11 @@ int run_tool(const TestOptions& options, HistoryStore& store) {
   }
   // Fall back to a single pytest process. Run all tests even if only some were selected, because a
   // session-level failure may show only then.
-  TestOptions all = options;
-  all.only_tests.reset();
-  all.earlier_results.clear();
-  return run_discovered(all, store, scratch.path(), *client_options, fallback);
+  TestOptions all_tests_options = options;
+  all_tests_options.only_tests.reset();
+  all_tests_options.earlier_results.clear();
+  return discover_and_run_tests(all_tests_options, store, scratch.path(), *client_options,
+                                fallback);
 }
 
 // ---- reruns -------------------------------------------------------------------------------------
@@ -570,7 +575,7 @@ Status select_failed(const HistoryStore& store, const std::string& id, TestOptio
       store, id, [](const runner::PastResult& result) { return result.has_failed(); }, options);
 }
 
-int run_selected(TestOptions options, HistoryStore& store) {
+int run_selected_tests(TestOptions options, HistoryStore& store) {
   if (options.last_failed && !options.only_tests) {
     const Status status = select_failed(store, "", options);
     if (!status.ok()) {
@@ -591,7 +596,8 @@ int run_selected(TestOptions options, HistoryStore& store) {
   }
   const int code = run_tool(options, store);
   const runner::ToolAdapter* const adapter = runner::find_adapter(options.tool);
-  if (code != 0 || adapter == nullptr || !adapter->hides_failures || !can_select_groups(options)) {
+  if (code != 0 || adapter == nullptr || !adapter->masks_tool_failures ||
+      !can_limit_rerun_to_packages(options)) {
     return code;
   }
   std::cerr << "quorate: the selected tests pass now. Running all tests, since " << options.tool
@@ -610,9 +616,9 @@ int rerun(HistoryStore& store, const Words& words, bool only_failed) {
   if (!run.ok()) {
     return fail(run.status());
   }
-  Words all = run->words;
-  all.insert(all.end(), words.begin() + (has_number ? 1 : 0), words.end());
-  Result<TestOptions> options = parse_test_options(all[0], {all.begin() + 1, all.end()});
+  Words args = run->args;
+  args.insert(args.end(), words.begin() + (has_number ? 1 : 0), words.end());
+  Result<TestOptions> options = parse_test_options(args[0], {args.begin() + 1, args.end()});
   if (!options.ok()) {
     return fail(options.status());
   }
@@ -622,7 +628,7 @@ int rerun(HistoryStore& store, const Words& words, bool only_failed) {
       !std::ranges::all_of(run->results, &runner::PastResult::has_run)) {
     std::cerr << "quorate: all tests run again, since pytest was stopped before it had finished "
                  "its end-of-session checks.\n";
-    return run_selected(*options, store);
+    return run_selected_tests(*options, store);
   }
   if (!only_failed) {
     options->earlier_results = run->results;
@@ -637,7 +643,7 @@ int rerun(HistoryStore& store, const Words& words, bool only_failed) {
   if (!status.ok()) {
     return fail(status);
   }
-  return run_selected(*options, store);
+  return run_selected_tests(*options, store);
 }
 
 // ---- choosing the tool --------------------------------------------------------------------------
@@ -660,11 +666,11 @@ int run_named_tool(HistoryStore& store, const std::string& tool, const Words& wo
   if (!options.ok()) {
     return fail(options.status());
   }
-  return run_selected(*options, store);
+  return run_selected_tests(*options, store);
 }
 
 int run_detected_tool(HistoryStore& store, Words flags) {
-  const Result<Words> found = recognise_project();
+  const Result<Words> found = detect_test_command();
   if (!found.ok()) {
     return fail(found.status());
   }
@@ -675,10 +681,10 @@ int run_detected_tool(HistoryStore& store, Words flags) {
     return static_cast<int>(TestExitCode::kUsage);
   }
   const Result<TestOptions> parsed_options = parse_test_options(found->front(), flags);
-  if (parsed_options.ok() && !parsed_options->words.empty()) {
+  if (parsed_options.ok() && !parsed_options->tool_args.empty()) {
     return fail(TestExitCode::kUsage,
                 "name the test tool, as in 'quorate test TOOL', before the argument " +
-                    parsed_options->words.front());
+                    parsed_options->tool_args.front());
   }
   std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {

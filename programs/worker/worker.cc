@@ -45,7 +45,7 @@ namespace {
 Result<system::Descriptor> start_orphan_killer(const std::string& env_marker) {
   Result<system::Pipe> liveness_pipe = system::make_pipe();
   RETURN_IF_ERROR(liveness_pipe);
-  const auto guard = [&env_marker] {
+  const auto orphan_killer_main = [&env_marker] {
     // In a session of its own, the guard receives no signal for the worker's process group.
     setsid();
     prctl(PR_SET_NAME, "quorate-guard");
@@ -56,13 +56,13 @@ Result<system::Descriptor> start_orphan_killer(const std::string& env_marker) {
     return 0;
   };
   // The guard must not keep the worker's output pipes open, or its file locks held.
-  Result<system::Subprocess> process =
-      system::Subprocess::fork(guard, {.input = system::kDevNull,
-                                       .output = system::kDevNull,
-                                       .error_output = system::kDevNull,
-                                       .channel = liveness_pipe->read.get(),
-                                       .parent_death_signal = 0,
-                                       .ignored_signals = {SIGINT, SIGTERM, SIGHUP, SIGPIPE}});
+  Result<system::Subprocess> process = system::Subprocess::fork(
+      orphan_killer_main, {.input = system::kDevNull,
+                           .output = system::kDevNull,
+                           .error_output = system::kDevNull,
+                           .channel_fd = liveness_pipe->read.get(),
+                           .parent_death_signal = 0,
+                           .ignored_signals = {SIGINT, SIGTERM, SIGHUP, SIGPIPE}});
   RETURN_IF_ERROR(process);
   process->release();
   return std::move(liveness_pipe->write);
@@ -75,7 +75,7 @@ runner::LaunchSpec setup_command(const RunPayload& run_payload,
                                  const UploadedInputs::LookupResult& files) {
   const SetupCommand& setup = run_payload.setup;
   runner::LaunchSpec command;
-  command.words = runner::concat(files.command_prefix, {setup.folder, "sh", "-c", setup.command});
+  command.argv = runner::concat(files.command_prefix, {setup.folder, "sh", "-c", setup.command});
   command.folder = to_host_path(files.mounts, setup.folder);
   command.environment = run_payload.environment;
   command.time_limit = kSetupTimeout;
@@ -100,7 +100,7 @@ constexpr Duration kUploadIdleTimeout = Duration::seconds(60);
 constexpr Duration kFilePollInterval = Duration::millis(50);
 // The prefix of the run ID that is passed to pytest processes: run 3 has the ID "quorate-3".
 constexpr std::string_view kPytestRunIdPrefix = "quorate-";
-constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
+constexpr std::string_view kEnvMarkerPrefix = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
 struct WaitingBatch {
@@ -110,7 +110,7 @@ struct WaitingBatch {
 
 struct ActiveBatch {
   std::unique_ptr<AssignedBatch> batch;
-  // The files that the client has uploaded. `files.words` is the command prefix that enters their
+  // The files that the client has uploaded. `files.argv` is the command prefix that enters their
   // mount namespace. The prefix is empty if the worker shares the client's filesystem.
   UploadedInputs::LookupResult files;
   std::vector<runner::GroupAllocation> resources;
@@ -119,16 +119,16 @@ struct ActiveBatch {
 
 // A setup command for which tasks are waiting.
 struct ActiveSetup {
-  uint32_t process = 0;
+  uint32_t process_id = 0;
   uint32_t slot = 0;
   std::optional<runner::AttemptReport> report = {};  // set when the command has ended
 };
 
 // Records which job a process belongs to. `batch_id` identifies the job. Each job numbers its own
-// processes, so `number` differs from the process's worker-wide ID.
+// processes, so `local_id` differs from the process's worker-wide ID.
 struct ProcessOwner {
   std::string batch_id;
-  uint32_t number = 0;
+  uint32_t local_id = 0;
   uint32_t slot = 0;
   // False once the process has exited. Do not signal `slot` then: another process may be using it.
   bool is_running = true;
@@ -176,7 +176,7 @@ class Worker {
       handle_updates();
       start_waiting_batches();
       for (auto& [batch, active] : batches_) {
-        advance(active);
+        advance_batch(active);
       }
       pool_.tear_down_fixtures(TeardownScope::kExceptSession);
       finish_batches();
@@ -223,7 +223,8 @@ class Worker {
   }
 
   [[nodiscard]] Instant next_wakeup() const {
-    Instant next = ProcessPool::now() + (waiting_.empty() ? kPollIntervalMax : kFilePollInterval);
+    Instant next =
+        ProcessPool::now() + (waiting_batches_.empty() ? kPollIntervalMax : kFilePollInterval);
     for (const auto& [batch, active] : batches_) {
       next = std::min(next, active.kill_at);
     }
@@ -246,7 +247,7 @@ class Worker {
       }
     }
     for (const std::string& attempt : updates.cancelled) {
-      stop(attempt);
+      cancel_attempt(attempt);
     }
   }
 
@@ -261,7 +262,7 @@ class Worker {
       // upload is needed. The same is assumed if the client created no marker.
       start_batch(*run_payload, std::move(leases), {});
     } else {
-      waiting_.push_back({*run_payload, std::move(leases)});
+      waiting_batches_.push_back({*run_payload, std::move(leases)});
     }
   }
 
@@ -279,9 +280,9 @@ class Worker {
 
   void start_waiting_batches() {
     std::vector<WaitingBatch> still_waiting;
-    for (WaitingBatch& each : std::exchange(waiting_, {})) {
+    for (WaitingBatch& each : std::exchange(waiting_batches_, {})) {
       const std::string run = run_number_of(each.leases.front().attempt);
-      UploadedInputs::LookupResult files = inputs_.find(run, each.run_payload.key);
+      UploadedInputs::LookupResult files = inputs_.find(run, each.run_payload.secret_key);
       const bool is_ready = files.state == UploadedInputs::State::kReady;
       if (is_ready && (files.is_set_up || each.run_payload.setup.command.empty())) {
         start_batch(each.run_payload, std::move(each.leases), std::move(files));
@@ -301,7 +302,7 @@ class Worker {
         still_waiting.push_back(std::move(each));
       }
     }
-    waiting_ = std::move(still_waiting);
+    waiting_batches_ = std::move(still_waiting);
     discard_unused_setups();
   }
 
@@ -335,9 +336,9 @@ class Worker {
   void discard_unused_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
-      const bool is_wanted = std::any_of(waiting_.begin(), waiting_.end(), [&](const auto& job) {
-        return run_number_of(job.leases.front().attempt) == each.first;
-      });
+      const bool is_wanted = std::any_of(
+          waiting_batches_.begin(), waiting_batches_.end(),
+          [&](const auto& job) { return run_number_of(job.leases.front().attempt) == each.first; });
       if (!is_wanted && !setup.report) {
         pool_.signal(setup.slot, SIGKILL);
       }
@@ -352,26 +353,27 @@ class Worker {
                          const runner::AttemptReport& machine_error) {
     if (!attempts.empty()) {
       const std::string run = run_number_of(attempts.front());
-      sessions_.begin(run, run_payload.key, wake_fd_.get());
-      sessions_.store_text(run, std::string(kDefectTextName), machine_error.output);
+      sessions_.begin(run, run_payload.secret_key, wake_fd_.get());
+      sessions_.store_text(run, std::string(kMachineErrorTextName), machine_error.output);
       link_.reject_attempts(attempts, machine_error.message);
     }
   }
 
   void start_batch(const RunPayload& run_payload, std::vector<Lease> leases,
                    UploadedInputs::LookupResult files) {
-    link_.begin(attempts_of(leases));
+    link_.record_started(attempts_of(leases));
     ActiveBatch active;
     active.files = std::move(files);
     active.batch = std::make_unique<AssignedBatch>(
         run_payload, std::move(leases),
         std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
-    outputs_.open(active.batch->batch_id(), run_payload.key, active.batch->separates_stderr());
+    outputs_.open(active.batch->batch_id(), run_payload.secret_key,
+                  active.batch->separates_stderr());
     const std::string batch = active.batch->batch_id();
     batches_.insert_or_assign(batch, std::move(active));
   }
 
-  void advance(ActiveBatch& active) {
+  void advance_batch(ActiveBatch& active) {
     AssignedBatch& job = *active.batch;
     if (job.machine_error()) {
       withdraw_from_run(job.run_payload(), job.abandon_unfinished(), *job.machine_error());
@@ -398,14 +400,14 @@ class Worker {
       }
       start(job, std::move(*process));
     }
-    for (const uint32_t number : job.drain_released_processes()) {
-      release(job.batch_id(), number);
+    for (const uint32_t local_id : job.drain_released_processes()) {
+      kill_descendants_of(job.batch_id(), local_id);
     }
     std::vector<TaskResult> results =
         job.drain_results(ProcessPool::now(), outputs_.size(job.batch_id()));
     for (TaskResult& result : results) {
       if (!result.full_records.empty()) {
-        sessions_.begin(job.run_number(), job.run_payload().key, wake_fd_.get());
+        sessions_.begin(job.run_number(), job.run_payload().secret_key, wake_fd_.get());
         sessions_.store_text(job.run_number(), result.attempt,
                              std::exchange(result.full_records, {}));
       }
@@ -422,22 +424,22 @@ class Worker {
                                 runner::LaunchSpec& command) {
     std::vector<std::string> words = nsenter_prefix;
     words.push_back(std::exchange(command.folder, ""));
-    words.insert(words.end(), command.words.begin(), command.words.end());
-    command.words = std::move(words);
+    words.insert(words.end(), command.argv.begin(), command.argv.end());
+    command.argv = std::move(words);
     command.required_files.clear();
   }
 
   void start(const AssignedBatch& job, TestProcessSpec process) {
-    const uint32_t number = std::exchange(process.id, ++last_process_id_);
+    const uint32_t local_id = std::exchange(process.id, ++last_process_id_);
     const bool is_pytest = process.kind == runner::ProcessKind::kPytest;
     if (is_pytest) {
-      process.slot = pytest_slot(job.run_number());
+      process.slot = acquire_pytest_slot(job.run_number());
     } else {
       process.slot = find_free_slot();
     }
     process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
     if (is_pytest && !pool_.has_process(process.slot)) {
-      sessions_.begin(job.run_number(), job.run_payload().key, wake_fd_.get());
+      sessions_.begin(job.run_number(), job.run_payload().secret_key, wake_fd_.get());
       runner::PytestOptions pytest;
       pytest.workers = static_cast<uint32_t>(options_.offer.cpu);
       pytest.run_id = std::string(kPytestRunIdPrefix) + job.run_number();
@@ -445,7 +447,7 @@ class Worker {
       pytest.imports_all_files = job.run_payload().pytest_imports_all_files;
       pool_.start_pytest(process.slot, process.command, pytest);
     }
-    processes_[process.id] = {job.batch_id(), number, process.slot, true};
+    processes_[process.id] = {job.batch_id(), local_id, process.slot, true};
     pool_.start(process);
   }
 
@@ -459,7 +461,7 @@ class Worker {
     return slot;
   }
 
-  [[nodiscard]] uint32_t pytest_slot(const std::string& run) {
+  [[nodiscard]] uint32_t acquire_pytest_slot(const std::string& run) {
     for (auto& [slot, pytest] : pytest_slots_) {
       if (!pytest.is_busy && !pytest.is_ending && pytest.run == run && pool_.has_process(slot)) {
         pytest.is_busy = true;
@@ -474,9 +476,9 @@ class Worker {
   void handle_event(ProcessEvent event) {
     // Store the report of a setup command that has ended. Only the first such report counts.
     for (auto& [run, setup] : setups_) {
-      const bool is_end =
-          event.type == ProcessEvent::Type::kResult || event.type == ProcessEvent::Type::kEnded;
-      if (setup.process == event.process_id && is_end && !setup.report) {
+      const bool is_end = event.type == ProcessEvent::Type::kResult ||
+                          event.type == ProcessEvent::Type::kProcessExited;
+      if (setup.process_id == event.process_id && is_end && !setup.report) {
         setup.report = event.report;
       }
     }
@@ -491,10 +493,10 @@ class Worker {
       return;
     }
     const uint32_t slot = found->second.slot;
-    event.process_id = found->second.number;
-    const bool has_ended = event.type == ProcessEvent::Type::kEnded ||
-                           event.type == ProcessEvent::Type::kComplete ||
-                           event.type == ProcessEvent::Type::kReturned;
+    event.process_id = found->second.local_id;
+    const bool has_ended = event.type == ProcessEvent::Type::kProcessExited ||
+                           event.type == ProcessEvent::Type::kFileComplete ||
+                           event.type == ProcessEvent::Type::kFileNotStarted;
     found->second.is_running = !has_ended;
     if (has_ended && pytest_slots_.contains(slot)) {
       pytest_slots_[slot].is_busy = false;
@@ -504,7 +506,7 @@ class Worker {
   }
 
   void handle_session_event(const std::string& run, const ProcessEvent& event) {
-    if (event.type == ProcessEvent::Type::kLog) {
+    if (event.type == ProcessEvent::Type::kSessionLog) {
       sessions_.add_log(run, event.name);
       return;
     }
@@ -517,9 +519,9 @@ class Worker {
     }
   }
 
-  void release(const std::string& batch, uint32_t number) {
+  void kill_descendants_of(const std::string& batch, uint32_t local_id) {
     for (const auto& [id, process] : processes_) {
-      if (process.batch_id == batch && process.number == number) {
+      if (process.batch_id == batch && process.local_id == local_id) {
         pool_.kill_descendants(id);
       }
     }
@@ -543,34 +545,34 @@ class Worker {
       link_.confirm_stop(at->second.batch->cancelled_attempts());
       at = batches_.erase(at);
     }
-    std::set<std::string> busy;
+    std::set<std::string> busy_runs;
     for (const auto& [batch, active] : batches_) {
-      busy.insert(active.batch->run_number());
+      busy_runs.insert(active.batch->run_number());
     }
-    inputs_.remove_unused(busy);
+    inputs_.remove_unused(busy_runs);
   }
 
   // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
   void end_idle_pytest() {
     const Instant now = ProcessPool::now();
-    const bool is_last = is_draining_ && link_.is_drained();
+    const bool is_shutting_down = is_draining_ && link_.is_drained();
     std::set<std::string> live_runs;
     for (auto at = pytest_slots_.begin(); at != pytest_slots_.end();) {
       PytestSlot& pytest = at->second;
-      const bool is_gone = !pool_.has_process(at->first);
-      if (!is_gone && !pytest.is_busy && !pytest.is_ending &&
-          (now - pytest.idle_since > kPytestIdleMax || is_last ||
+      const bool has_exited = !pool_.has_process(at->first);
+      if (!has_exited && !pytest.is_busy && !pytest.is_ending &&
+          (now - pytest.idle_since > kPytestIdleMax || is_shutting_down ||
            sessions_.is_end_requested(pytest.run))) {
         pool_.quit_pytest(at->first);
         pytest.is_ending = true;
         pytest.idle_since = now;
-      } else if (!is_gone && pytest.is_ending && now - pytest.idle_since > kPytestExitTimeout) {
+      } else if (!has_exited && pytest.is_ending && now - pytest.idle_since > kPytestExitTimeout) {
         pool_.signal(at->first, SIGKILL);
       }
-      if (!is_gone) {
+      if (!has_exited) {
         live_runs.insert(pytest.run);
       }
-      at = is_gone ? pytest_slots_.erase(at) : std::next(at);
+      at = has_exited ? pytest_slots_.erase(at) : std::next(at);
     }
     sessions_.finish_all_except(live_runs);
   }
@@ -579,14 +581,14 @@ class Worker {
 
   // Handles an attempt that the cluster has cancelled. A job may contain several attempts, so its
   // processes are stopped only once all of them are finished or cancelled.
-  void stop(const std::string& attempt) {
-    for (WaitingBatch& each : waiting_) {
+  void cancel_attempt(const std::string& attempt) {
+    for (WaitingBatch& each : waiting_batches_) {
       if (std::erase_if(each.leases,
                         [&attempt](const auto& lease) { return lease.attempt == attempt; }) > 0) {
         link_.confirm_stop({attempt});
       }
     }
-    std::erase_if(waiting_, [](const WaitingBatch& each) { return each.leases.empty(); });
+    std::erase_if(waiting_batches_, [](const WaitingBatch& each) { return each.leases.empty(); });
     const auto found = batches_.find(runner::batch_id_of(attempt));
     if (found == batches_.end() || !found->second.batch->cancel_attempt(attempt) ||
         found->second.kill_at != Instant::never()) {
@@ -597,10 +599,10 @@ class Worker {
     signal(found->first, SIGINT);
   }
 
-  void signal(const std::string& batch, int number) {
+  void signal(const std::string& batch, int signal_number) {
     for (const auto& [id, process] : processes_) {
       if (process.batch_id == batch && process.is_running) {
-        pool_.signal(process.slot, number);
+        pool_.signal(process.slot, signal_number);
       }
     }
   }
@@ -613,12 +615,12 @@ class Worker {
         active.kill_at = now + kKillGracePeriod;
       }
     }
-    for (const int number : signals_.drain()) {
+    for (const int signal_number : signals_.drain()) {
       if (std::exchange(is_draining_, true)) {
         pool_.signal(SIGKILL);
         link_.leave();
         options_.log("killed the running tasks; the cluster will reassign them");
-        _exit(system::kExitBySignal + number);
+        _exit(system::kExitBySignal + signal_number);
       }
       if (batches_.empty()) {
         options_.log("stopping");
@@ -637,7 +639,7 @@ class Worker {
   const system::StopSignal& signals_;
   runner::ResourcePool resources_;
   const system::Descriptor wake_fd_;
-  std::vector<WaitingBatch> waiting_;
+  std::vector<WaitingBatch> waiting_batches_;
   std::map<std::string, ActiveBatch> batches_;  // by AssignedBatch::batch_id()
   std::map<std::string, ActiveSetup> setups_;   // by run number
   std::map<uint32_t, ProcessOwner> processes_;
@@ -662,7 +664,7 @@ Status write_plugin(const std::string& folder) {
 }  // namespace
 
 Status run_worker(WorkerOptions options) {
-  const std::string env_marker = std::string(kMark) + client::new_idempotency_key();
+  const std::string env_marker = std::string(kEnvMarkerPrefix) + client::new_idempotency_key();
   const Result<system::Descriptor> orphan_killer = start_orphan_killer(env_marker);
   RETURN_IF_ERROR(orphan_killer);
   const system::StopSignal signals;  // must precede all threads

@@ -68,13 +68,15 @@ Result<system::Descriptor> lock_folder(const fs::path& folder) {
 
 // Chooses a worker name whose state directory is not locked by another worker. The default is the
 // host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
-Result<system::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
-  const fs::path all = arguments.value("--dir").value_or(system::state_folder() + "/workers");
+Result<system::Descriptor> choose_name_and_lock_folder(const cli::Arguments& arguments,
+                                                       WorkerOptions& options) {
+  const fs::path workers_dir =
+      arguments.value("--dir").value_or(system::state_folder() + "/workers");
   const std::optional<std::string> name_flag = arguments.value("--name");
-  const std::string first = name_flag.value_or(runner::host_name());
+  const std::string base_name = name_flag.value_or(runner::host_name());
   for (int number = 1;; ++number) {
-    options.offer.name = first + (number == 1 ? "" : "-" + std::to_string(number));
-    options.folder = fs::absolute(all / options.offer.name).string();
+    options.offer.name = base_name + (number == 1 ? "" : "-" + std::to_string(number));
+    options.folder = fs::absolute(workers_dir / options.offer.name).string();
     Result<system::Descriptor> lock = lock_folder(options.folder);
     if (lock.ok() || name_flag || lock.status().code() != Code::kAlreadyExists) {
       return lock;
@@ -160,7 +162,8 @@ cli::ExitCode run_worker_command(cli::CommandContext& context) {
   if (!options.ok()) {
     return context.usage_error(options.status().message());
   }
-  const Result<system::Descriptor> lock = choose_name(context.arguments(), *options);
+  const Result<system::Descriptor> lock =
+      choose_name_and_lock_folder(context.arguments(), *options);
   if (!lock.ok()) {
     return context.fail(lock.status());
   }
@@ -198,7 +201,7 @@ ExitCode worker_main(const std::vector<std::string>& words, ConsoleIo& io) {
                                        0,
                                        0,
                                        worker::run_worker_command};
-  return run_single(kCommand, words, io);
+  return run_standalone_command(kCommand, words, io);
 }
 
 }  // namespace quorate::cli

@@ -37,14 +37,14 @@ Lease gtest_case(int task) {
 void finish(AssignedBatch& job, const TestProcessSpec& process,
             const std::vector<std::string>& passed, const std::string& crashed = "") {
   const Instant now = Instant() + Duration::seconds(5);
-  job.handle({ProcessEvent::Type::kBegun, process.id, now});
+  job.handle({ProcessEvent::Type::kProcessStarted, process.id, now});
   for (const std::string& name : passed) {
-    job.handle({ProcessEvent::Type::kStarted, process.id, now, name});
+    job.handle({ProcessEvent::Type::kTestStarted, process.id, now, name});
     job.handle({ProcessEvent::Type::kResult, process.id, now, name});
   }
-  ProcessEvent end = {ProcessEvent::Type::kEnded, process.id, now};
+  ProcessEvent end = {ProcessEvent::Type::kProcessExited, process.id, now};
   if (!crashed.empty()) {
-    job.handle({ProcessEvent::Type::kStarted, process.id, now, crashed});
+    job.handle({ProcessEvent::Type::kTestStarted, process.id, now, crashed});
     end.process_exit.signal = 11;
   }
   job.handle(end);
@@ -90,7 +90,7 @@ TEST(job, a_malformed_payload_fails_only_its_own_task) {
 // One way in which a command's process can end.
 struct End {
   std::optional<Outcome> result;                // empty if the process reports no result
-  Outcome reported_outcome = Outcome::kPassed;  // the outcome in the kEnded event
+  Outcome reported_outcome = Outcome::kPassed;  // the outcome in the kProcessExited event
   runner::ProcessExit process_exit = {};
 };
 
@@ -102,12 +102,12 @@ TaskResult result_of_first(AssignedBatch job, const End& end) {
     result.report.outcome = *end.result;
     result.report.duration = Duration::seconds(2);
     result.report.output = "a.cc:3: error: no\n";
-    result.report.code = 3;
+    result.report.exit_code = 3;
     job.handle(result);
   }
   EXPECT_TRUE(job.drain_results(now, 0).empty()) << "the process has not ended";
   EXPECT_FALSE(job.next_process() || job.is_finished());
-  ProcessEvent ended = {ProcessEvent::Type::kEnded, id, now};
+  ProcessEvent ended = {ProcessEvent::Type::kProcessExited, id, now};
   ended.report.outcome = end.reported_outcome;
   ended.process_exit = end.process_exit;
   job.handle(ended);
@@ -118,7 +118,7 @@ TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
   std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
   ends.push_back({.result = {}, .process_exit = {.signal = 9}});
   ends.push_back({.result = {}, .process_exit = {.timed_out = true}});
-  for (size_t outcome = 0; outcome < runner::kOutcomes; ++outcome) {
+  for (size_t outcome = 0; outcome < runner::kOutcomeCount; ++outcome) {
     ends.push_back({static_cast<Outcome>(outcome)});
   }
   const std::string command = R"({"command": ["a"]})";
@@ -129,8 +129,8 @@ TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
       const TaskResult one = result_of_first(AssignedBatch(shared, {lease(1, command)}, {}), end);
       const TaskResult planned =
           result_of_first(AssignedBatch(shared, {lease(1, command), lease(2, command)}, {}), end);
-      EXPECT_EQ(std::tie(one.outcome, one.duration, one.code, one.message, one.output),
-                std::tie(planned.outcome, planned.duration, planned.code, planned.message,
+      EXPECT_EQ(std::tie(one.outcome, one.duration, one.exit_code, one.message, one.output),
+                std::tie(planned.outcome, planned.duration, planned.exit_code, planned.message,
                          planned.output));
       EXPECT_EQ(is_failure(one.outcome), !end.result || is_failure(*end.result));
     }
@@ -207,11 +207,11 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
   const std::optional<TestProcessSpec> process = job.next_process();
   ASSERT_TRUE(process && process->kind == ProcessKind::kPytest);
   EXPECT_EQ(process->names, (std::vector<std::string>{"t.py::a", "t.py::gone"}));
-  job.handle({ProcessEvent::Type::kBegun, process->id, {}});
-  job.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"t.py::a"}});
+  job.handle({ProcessEvent::Type::kProcessStarted, process->id, {}});
+  job.handle({ProcessEvent::Type::kTestsCollected, process->id, {}, {}, {"t.py::a"}});
   job.handle({ProcessEvent::Type::kResult, process->id, {}, "t.py::a"});
   EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-1-50 passed; ");
-  job.handle({ProcessEvent::Type::kComplete, process->id, {}});
+  job.handle({ProcessEvent::Type::kFileComplete, process->id, {}});
   EXPECT_EQ(outcomes(job.drain_results({}, 0)), "3-2-50 failed; ");
 }
 
@@ -249,10 +249,10 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
     Result<AttemptJournal> journal = AttemptJournal::open(path);
     ASSERT_TRUE(journal.ok());
     EXPECT_TRUE(journal->unreported().empty());
-    journal->begin({"3-1-50", "3-2-50", "3-3-50"});
+    journal->record_started({"3-1-50", "3-2-50", "3-3-50"});
     journal->record_results(
         {{.attempt = "3-1-50"}, {.attempt = "3-2-50", .outcome = Outcome::kFailed}});
-    journal->finish({"3-1-50"});
+    journal->record_acknowledged({"3-1-50"});
   }
   std::ofstream(path, std::ios::app) << "done 3-2-5";  // a torn line, as after a crash
   for (int restarts = 0; restarts < 2; ++restarts) {
@@ -268,8 +268,8 @@ TEST(outputs, reading_task_output_requires_its_secret_and_reports_the_end_of_the
   outputs.open("3-50", "secret", false);
   EXPECT_FALSE(outputs.read("3-50", "wrong", 0));
   EXPECT_FALSE(outputs.read("3-60", "secret", 0));
-  outputs.write("3-50", runner::StdStreamKind::kOutput, "hello ");
-  outputs.write("3-50", runner::StdStreamKind::kErrors, "world");
+  outputs.write("3-50", runner::StdStreamKind::kStdout, "hello ");
+  outputs.write("3-50", runner::StdStreamKind::kStderr, "world");
   const auto first = outputs.read("3-50", "secret", 0);
   ASSERT_TRUE(first);
   EXPECT_EQ(first->bytes, "hello world");
@@ -287,7 +287,7 @@ TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
   OutputStore outputs(folder / "output", 1'000);
   outputs.open("3-50", "k", false);
   for (const size_t size : {200U, 100U, 10U}) {  // the second write exceeds the output's share
-    outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(size, 'x'));
+    outputs.write("3-50", runner::StdStreamKind::kStdout, std::string(size, 'x'));
   }
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes.size(), 200U);
   EXPECT_EQ(outputs.size("3-50"), 310U);
@@ -297,15 +297,15 @@ TEST(outputs, task_output_is_not_appended_after_a_write_fails_on_a_full_disk) {
   const Folder folder;
   OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "k", false);
-  outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(1'000, 'a'));
+  outputs.write("3-50", runner::StdStreamKind::kStdout, std::string(1'000, 'a'));
   rlimit before = {};
   std::signal(SIGXFSZ, SIG_IGN);
   ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &before), 0);
   const rlimit full = {1'500, before.rlim_max};  // simulates a full disk
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &full), 0);
-  outputs.write("3-50", runner::StdStreamKind::kOutput, std::string(1'000, 'b'));
+  outputs.write("3-50", runner::StdStreamKind::kStdout, std::string(1'000, 'b'));
   ASSERT_EQ(setrlimit(RLIMIT_FSIZE, &before), 0);
-  outputs.write("3-50", runner::StdStreamKind::kOutput, "c");
+  outputs.write("3-50", runner::StdStreamKind::kStdout, "c");
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes, std::string(1'000, 'a'));
 }
 
@@ -315,8 +315,8 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   for (int batch = 0; batch < 20; ++batch) {
     const std::string name = "3-" + std::to_string(batch);
     outputs.open(name, "k", false);
-    outputs.write(name, runner::StdStreamKind::kOutput, std::string(200, 'x'));
-    outputs.write(name, runner::StdStreamKind::kOutput,
+    outputs.write(name, runner::StdStreamKind::kStdout, std::string(200, 'x'));
+    outputs.write(name, runner::StdStreamKind::kStdout,
                   std::string(200, 'x'));  // exceeds its share
     outputs.close(name);
   }
@@ -326,15 +326,15 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   }
   EXPECT_LE(total, 1'000U);
   EXPECT_GE(total, 800U);
-  EXPECT_EQ(frame_header(runner::StdStreamKind::kErrors, 0x0102), std::string("\2\2\1\0\0", 5));
+  EXPECT_EQ(frame_header(runner::StdStreamKind::kStderr, 0x0102), std::string("\2\2\1\0\0", 5));
 }
 
 TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   const std::string folder = ::testing::TempDir() + "inputs-full-" + std::to_string(getpid());
   UploadedInputs inputs(folder, 1'000'000);
-  EXPECT_FALSE(inputs.is_wanted("7"));
+  EXPECT_FALSE(inputs.poll_needs_upload("7"));
   (void)inputs.find("7", "key");
-  EXPECT_TRUE(inputs.is_wanted("7"));
+  EXPECT_TRUE(inputs.poll_needs_upload("7"));
   const std::string digest(64, 'a');
   const FileManifest manifest = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
   EXPECT_EQ(inputs.accept_manifest("7", to_json(manifest))->size(), 1U);
@@ -345,7 +345,7 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   const UploadedInputs::LookupResult found = inputs.find("7", "key");
   EXPECT_EQ(found.state, UploadedInputs::State::kFailed);
   EXPECT_EQ(found.error, "cannot store the files of the run: No such file or directory");
-  EXPECT_FALSE(inputs.is_wanted("7"));
+  EXPECT_FALSE(inputs.poll_needs_upload("7"));
 }
 
 TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
@@ -357,7 +357,7 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   std::string piece;
   append_chunk({digest, 0, "x"}, piece);
   int tries = 0;
-  for (; tries < 100 && inputs.is_wanted("7"); ++tries) {
+  for (; tries < 100 && inputs.poll_needs_upload("7"); ++tries) {
     EXPECT_EQ(inputs.accept_manifest("7", to_json(manifest))->size(), 1U);
     EXPECT_FALSE(inputs.accept_contents("7", piece).ok());
   }

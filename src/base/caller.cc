@@ -9,15 +9,16 @@
 namespace quorate {
 namespace {
 
-bool covers(const Caller::Grant& grant, Caller::AccessScope access_scope) {
+bool covers_scope(const Caller::Grant& grant, Caller::AccessScope access_scope) {
   // A grant on a keyspace also covers its Redis databases 1 to 15, which have their own ids. Map
   // such an id back to the keyspace, with the same formula as kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
   constexpr uint64_t kExtraDatabases = 15;
-  constexpr uint64_t kFirstDatabase = limits::kKeyspacesMax - kExtraDatabases + 1;
-  const uint64_t scope = access_scope.service == kKvService && access_scope.scope >= kFirstDatabase
-                             ? (access_scope.scope - kFirstDatabase) / kExtraDatabases
-                             : access_scope.scope;
+  constexpr uint64_t kFirstExtraDatabaseId = limits::kKeyspacesMax - kExtraDatabases + 1;
+  const uint64_t scope =
+      access_scope.service == kKvService && access_scope.scope >= kFirstExtraDatabaseId
+          ? (access_scope.scope - kFirstExtraDatabaseId) / kExtraDatabases
+          : access_scope.scope;
   return (grant.service == Caller::kEveryService || grant.service == access_scope.service) &&
          (grant.every_scope || grant.scope == scope);
 }
@@ -31,22 +32,23 @@ bool is_range_in_prefix(std::string_view begin, std::string_view end, std::strin
   if (!begin.starts_with(prefix)) {
     return false;
   }
-  std::string after(prefix);
-  while (!after.empty() && after.back() == '\xff') {
-    after.pop_back();
+  std::string prefix_successor(prefix);
+  while (!prefix_successor.empty() && prefix_successor.back() == '\xff') {
+    prefix_successor.pop_back();
   }
-  if (after.empty()) {
+  if (prefix_successor.empty()) {
     return true;
   }
-  after.back() = static_cast<char>(static_cast<unsigned char>(after.back()) + 1);
-  return !end.empty() && end <= after;
+  prefix_successor.back() =
+      static_cast<char>(static_cast<unsigned char>(prefix_successor.back()) + 1);
+  return !end.empty() && end <= prefix_successor;
 }
 
-bool includes(const Caller::Grant& outer, const Caller::Grant& inner) {
+bool grant_includes(const Caller::Grant& outer, const Caller::Grant& inner) {
   return (outer.service == Caller::kEveryService || outer.service == inner.service) &&
          (outer.every_scope || (!inner.every_scope && outer.scope == inner.scope)) &&
          inner.prefix.starts_with(outer.prefix) && (inner.rights & ~outer.rights) == 0 &&
-         (outer.denied & ~inner.denied) == 0;
+         (outer.denied_categories & ~inner.denied_categories) == 0;
 }
 
 }  // namespace
@@ -54,7 +56,7 @@ bool includes(const Caller::Grant& outer, const Caller::Grant& inner) {
 bool Caller::is_allowed(uint8_t required_rights, AccessScope scope, std::string_view name) const {
   uint8_t held_rights = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, scope) && name.starts_with(grant.prefix)) {
+    if (covers_scope(grant, scope) && name.starts_with(grant.prefix)) {
       held_rights |= grant.rights;
     }
   }
@@ -65,7 +67,7 @@ bool Caller::is_range_allowed(uint8_t required_rights, AccessScope scope, std::s
                               std::string_view end) const {
   uint8_t held_rights = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, scope) && is_range_in_prefix(begin, end, grant.prefix)) {
+    if (covers_scope(grant, scope) && is_range_in_prefix(begin, end, grant.prefix)) {
       held_rights |= grant.rights;
     }
   }
@@ -82,8 +84,8 @@ bool Caller::has_required_rights(uint8_t granted, uint8_t required_rights,
 uint8_t Caller::denied_categories(AccessScope scope) const {
   uint8_t denied = 0;
   for (const Grant& grant : grants_) {
-    if (covers(grant, scope)) {
-      denied |= grant.denied;
+    if (covers_scope(grant, scope)) {
+      denied |= grant.denied_categories;
     }
   }
   return denied;
@@ -92,7 +94,7 @@ uint8_t Caller::denied_categories(AccessScope scope) const {
 std::vector<const Caller::Grant*> Caller::grants_in(AccessScope scope) const {
   std::vector<const Grant*> found;
   for (const Grant& grant : grants_) {
-    if (covers(grant, scope)) {
+    if (covers_scope(grant, scope)) {
       found.push_back(&grant);
     }
   }
@@ -101,8 +103,9 @@ std::vector<const Caller::Grant*> Caller::grants_in(AccessScope scope) const {
 
 bool Caller::has_all_grants_of(const Caller& earlier) const {
   return this == &earlier || std::ranges::all_of(earlier.grants_, [this](const Grant& grant) {
-           return std::ranges::any_of(
-               grants_, [&grant](const Grant& own_grant) { return includes(own_grant, grant); });
+           return std::ranges::any_of(grants_, [&grant](const Grant& own_grant) {
+             return grant_includes(own_grant, grant);
+           });
          });
 }
 

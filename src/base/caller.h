@@ -46,7 +46,7 @@ class Caller {
     // The request categories, such as kDangerous, that the caller may not use in this service and
     // scope (such as a keyspace). A denial applies to all prefixes, and no other grant overrides
     // it.
-    uint8_t denied = 0;
+    uint8_t denied_categories = 0;
     bool operator==(const Grant&) const = default;
   };
   // The service and the scope, such as a keyspace, in which a permission is checked.

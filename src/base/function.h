@@ -27,13 +27,13 @@ class UniqueFunction<R(Args...)> {
            std::is_invocable_r_v<R, std::decay_t<F>&, Args...>)
       UniqueFunction(F&& callable) {  // NOLINT: implicit, like std::function
     using StoredCallable = std::decay_t<F>;
-    if constexpr (fits<StoredCallable>) {
+    if constexpr (kFitsInPlace<StoredCallable>) {
       new (&storage_) StoredCallable(std::forward<F>(callable));
-      table_ = &kInPlace<StoredCallable>;
+      vtable_ = &kInPlaceVtable<StoredCallable>;
     } else {
       *static_cast<StoredCallable**>(static_cast<void*>(&storage_)) =
           new StoredCallable(std::forward<F>(callable));
-      table_ = &kOnHeap<StoredCallable>;
+      vtable_ = &kOnHeapVtable<StoredCallable>;
     }
   }
 
@@ -47,16 +47,16 @@ class UniqueFunction<R(Args...)> {
   }
   ~UniqueFunction() { reset(); }
 
-  explicit operator bool() const { return table_ != nullptr; }
+  explicit operator bool() const { return vtable_ != nullptr; }
 
   R operator()(Args... args) {
-    ASSERT(table_ != nullptr, "called an empty function");
-    return table_->call(&storage_, std::forward<Args>(args)...);
+    ASSERT(vtable_ != nullptr, "called an empty function");
+    return vtable_->call(&storage_, std::forward<Args>(args)...);
   }
 
   void reset() {
-    if (table_ != nullptr) {
-      std::exchange(table_, nullptr)->destroy(&storage_);
+    if (vtable_ != nullptr) {
+      std::exchange(vtable_, nullptr)->destroy(&storage_);
     }
   }
 
@@ -68,39 +68,39 @@ class UniqueFunction<R(Args...)> {
     void (*destroy)(void*);
   };
 
-  template <class Held>
-  static constexpr bool fits =
-      sizeof(Held) <= kInPlaceBytes &&
-      alignof(Held) <= alignof(std::max_align_t) && std::is_nothrow_move_constructible_v<Held>;
+  template <class Callable>
+  static constexpr bool kFitsInPlace = sizeof(Callable) <= kInPlaceBytes &&
+                                       alignof(Callable) <= alignof(std::max_align_t) &&
+                                       std::is_nothrow_move_constructible_v<Callable>;
 
-  template <class Held>
-  static constexpr VirtualTable kInPlace = {
+  template <class Callable>
+  static constexpr VirtualTable kInPlaceVtable = {
       [](void* at, Args&&... args) -> R {
-        return (*static_cast<Held*>(at))(std::forward<Args>(args)...);
+        return (*static_cast<Callable*>(at))(std::forward<Args>(args)...);
       },
       [](void* from, void* to) {
-        new (to) Held(std::move(*static_cast<Held*>(from)));
-        static_cast<Held*>(from)->~Held();
+        new (to) Callable(std::move(*static_cast<Callable*>(from)));
+        static_cast<Callable*>(from)->~Callable();
       },
-      [](void* at) { static_cast<Held*>(at)->~Held(); }};
+      [](void* at) { static_cast<Callable*>(at)->~Callable(); }};
 
-  template <class Held>
-  static constexpr VirtualTable kOnHeap = {
+  template <class Callable>
+  static constexpr VirtualTable kOnHeapVtable = {
       [](void* at, Args&&... args) -> R {
-        return (**static_cast<Held**>(at))(std::forward<Args>(args)...);
+        return (**static_cast<Callable**>(at))(std::forward<Args>(args)...);
       },
-      [](void* from, void* to) { *static_cast<Held**>(to) = *static_cast<Held**>(from); },
-      [](void* at) { delete *static_cast<Held**>(at); }};
+      [](void* from, void* to) { *static_cast<Callable**>(to) = *static_cast<Callable**>(from); },
+      [](void* at) { delete *static_cast<Callable**>(at); }};
 
   void move_from(UniqueFunction& other) {
-    if (other.table_ != nullptr) {
-      other.table_->move(&other.storage_, &storage_);
-      table_ = std::exchange(other.table_, nullptr);
+    if (other.vtable_ != nullptr) {
+      other.vtable_->move(&other.storage_, &storage_);
+      vtable_ = std::exchange(other.vtable_, nullptr);
     }
   }
 
   alignas(std::max_align_t) std::byte storage_[kInPlaceBytes];
-  const VirtualTable* table_ = nullptr;
+  const VirtualTable* vtable_ = nullptr;
 };
 
 }  // namespace quorate

@@ -94,11 +94,13 @@ std::optional<Glob> Glob::compile(std::string_view pattern) {
 // more than a letter. An element therefore marks only the bytes at which its answer differs from
 // that for the previous byte. One pass at the end turns these differences into the table.
 Glob::Glob(std::string_view pattern)
-    : words_(pattern.size() / 64 + 1), stars_(words_), accepts_(256 * words_) {
+    : words_per_set_(pattern.size() / 64 + 1),
+      star_states_(words_per_set_),
+      states_by_byte_(256 * words_per_set_) {
   for (size_t at = 0; at < pattern.size();) {
-    const uint64_t state = uint64_t{1} << (end_ % 64);
+    const uint64_t state = uint64_t{1} << (final_state_ % 64);
     if (pattern[at] == '*') {
-      stars_[end_ / 64] |= state;
+      star_states_[final_state_ / 64] |= state;
       ++at;
       continue;
     }
@@ -109,57 +111,57 @@ Glob::Glob(std::string_view pattern)
       for (uint64_t range_boundaries = bits ^ (bits << 1 | carry); range_boundaries != 0;
            range_boundaries &= range_boundaries - 1) {
         const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(range_boundaries));
-        accepts_[byte * words_ + end_ / 64] |= state;
+        states_by_byte_[byte * words_per_set_ + final_state_ / 64] |= state;
       }
       carry = bits >> 63;
     }
-    ++end_;
+    ++final_state_;
   }
-  const size_t words = words_;
+  const size_t words = words_per_set_;
   for (size_t word = 0; word < words; ++word) {
     uint64_t states = 0;
     for (size_t byte = 0; byte < 256; ++byte) {
-      states ^= accepts_[byte * words + word];
-      accepts_[byte * words + word] = states;
+      states ^= states_by_byte_[byte * words + word];
+      states_by_byte_[byte * words + word] = states;
     }
   }
 }
 
 bool Glob::matches(std::string_view text) const {
-  if (end_ > text.size()) {
+  if (final_state_ > text.size()) {
     return false;  // each element consumes a byte
   }
-  if (words_ == 1) {
+  if (words_per_set_ == 1) {
     return matches_with_one_word(text);
   }
-  States states(words_);
+  States states(words_per_set_);
   states[0] = 1;
   for (const char byte : text) {
-    const uint64_t* const accepts = &accepts_[static_cast<uint8_t>(byte) * words_];
+    const uint64_t* const accepts = &states_by_byte_[static_cast<uint8_t>(byte) * words_per_set_];
     uint64_t carry = 0;
-    uint64_t any = 0;
-    for (size_t at = 0; at < words_; ++at) {
+    uint64_t any_active = 0;
+    for (size_t at = 0; at < words_per_set_; ++at) {
       const uint64_t advancing = states[at] & accepts[at];
-      states[at] = (states[at] & stars_[at]) | (advancing << 1) | carry;
+      states[at] = (states[at] & star_states_[at]) | (advancing << 1) | carry;
       carry = advancing >> 63;
-      any |= states[at];
+      any_active |= states[at];
     }
-    if (any == 0) {
+    if (any_active == 0) {
       return false;
     }
   }
-  return (states[end_ / 64] >> (end_ % 64) & 1) != 0;
+  return (states[final_state_ / 64] >> (final_state_ % 64) & 1) != 0;
 }
 
 // The fast path for the usual case of a pattern shorter than 64 bytes. The active states of the
 // matching automaton then fit into one 64-bit mask.
 bool Glob::matches_with_one_word(std::string_view text) const {
-  const uint64_t stars = stars_[0];
+  const uint64_t stars = star_states_[0];
   uint64_t states = 1;
   for (size_t at = 0; at < text.size() && states != 0; ++at) {
-    states = (states & stars) | (states & accepts_[byte_at(text, at)]) << 1;
+    states = (states & stars) | (states & states_by_byte_[byte_at(text, at)]) << 1;
   }
-  return (states >> end_ & 1) != 0;
+  return (states >> final_state_ & 1) != 0;
 }
 
 std::string literal_prefix(std::string_view pattern) {

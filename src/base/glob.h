@@ -22,7 +22,7 @@ class Glob {
 
   [[nodiscard]] bool matches(std::string_view text) const;
   // The work of matches() for each byte of the text, in operations on 64-bit words.
-  [[nodiscard]] size_t cost_per_byte() const { return words_; }
+  [[nodiscard]] size_t cost_per_byte() const { return words_per_set_; }
 
  private:
   // A set of states. Bit n means that the first n elements of the pattern have matched. An element
@@ -32,10 +32,10 @@ class Glob {
   explicit Glob(std::string_view pattern);
   [[nodiscard]] bool matches_with_one_word(std::string_view text) const;
 
-  size_t end_ = 0;    // the accepting state
-  size_t words_ = 0;  // the number of 64-bit words in a set of states
-  States stars_;
-  States accepts_;  // for each byte: the states whose next element accepts it
+  size_t final_state_ = 0;    // the accepting state
+  size_t words_per_set_ = 0;  // the number of 64-bit words in a set of states
+  States star_states_;
+  States states_by_byte_;  // for each byte: the states whose next element accepts it
 };
 
 // Returns the literal text before the pattern's first wildcard, with which every match begins:

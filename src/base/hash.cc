@@ -97,17 +97,18 @@ uint16_t slot_of(std::string_view key) {
 }
 
 uint64_t hash64(std::string_view bytes, uint64_t seed) {
-  constexpr uint64_t kFirst = 0x9fb21c651e98df25;
-  constexpr uint64_t kSecond = 0xa0761d6478bd642f;
-  uint64_t state = seed ^ multiply_fold(bytes.size() ^ kFirst, kSecond);
+  constexpr uint64_t kMixConstant1 = 0x9fb21c651e98df25;
+  constexpr uint64_t kMixConstant2 = 0xa0761d6478bd642f;
+  uint64_t state = seed ^ multiply_fold(bytes.size() ^ kMixConstant1, kMixConstant2);
   const char* at = bytes.data();
   size_t left = bytes.size();
   for (; left >= 16; at += 16, left -= 16) {
-    state = multiply_fold(load<uint64_t>(at) ^ kFirst ^ state, load<uint64_t>(at + 8) ^ kSecond);
+    state = multiply_fold(load<uint64_t>(at) ^ kMixConstant1 ^ state,
+                          load<uint64_t>(at + 8) ^ kMixConstant2);
   }
   const uint64_t first = left > 8 ? load<uint64_t>(at) : load_partial_word(at, left);
   const uint64_t second = left > 8 ? load_partial_word(at + 8, left - 8) : 0;
-  return mix64(multiply_fold(first ^ kFirst ^ state, second ^ kSecond) ^ state);
+  return mix64(multiply_fold(first ^ kMixConstant1 ^ state, second ^ kMixConstant2) ^ state);
 }
 
 KeyedHash::KeyedHash() {

@@ -18,31 +18,31 @@ void Histogram::merge(const Histogram& other) {
 }
 
 Histogram Histogram::since(const Histogram& earlier) const {
-  Histogram later;
+  Histogram delta;
   for (size_t bucket = 0; bucket < kBuckets; ++bucket) {
     const uint64_t times = buckets_[bucket] - earlier.buckets_[bucket];
     if (times != 0) {
-      later.min_ = std::min(later.min_, bucket_begin(bucket));
-      later.max_ = bucket_begin(bucket) + bucket_width(bucket) - 1;
+      delta.min_ = std::min(delta.min_, bucket_begin(bucket));
+      delta.max_ = bucket_begin(bucket) + bucket_width(bucket) - 1;
     }
-    later.buckets_[bucket] = times;
+    delta.buckets_[bucket] = times;
   }
-  later.count_ = count_ - earlier.count_;
-  later.sum_ = sum_ - earlier.sum_;
-  return later;
+  delta.count_ = count_ - earlier.count_;
+  delta.sum_ = sum_ - earlier.sum_;
+  return delta;
 }
 
 uint64_t Histogram::bucket_begin(size_t bucket) {
-  const size_t row = bucket >> kSubBits;
-  const uint64_t column = bucket & ((1u << kSubBits) - 1);
+  const size_t row = bucket >> kSubBucketBits;
+  const uint64_t column = bucket & ((1u << kSubBucketBits) - 1);
   if (row == 0) {
     return column;
   }
-  return ((uint64_t{1} << kSubBits) + column) << (row - 1);
+  return ((uint64_t{1} << kSubBucketBits) + column) << (row - 1);
 }
 
 uint64_t Histogram::bucket_width(size_t bucket) {
-  const size_t row = bucket >> kSubBits;
+  const size_t row = bucket >> kSubBucketBits;
   if (row == 0) {
     return 1;
   }
@@ -74,9 +74,9 @@ uint64_t Histogram::quantile(uint32_t parts_per_million) const {
   return max_;
 }
 
-uint64_t Histogram::count_below_power(int bits) const {
-  ASSERT(bits >= kSubBits && bits <= kValueBits);
-  const size_t end = static_cast<size_t>(bits - kSubBits + 1) << kSubBits;
+uint64_t Histogram::count_below_power_of_two(int bits) const {
+  ASSERT(bits >= kSubBucketBits && bits <= kValueBits);
+  const size_t end = static_cast<size_t>(bits - kSubBucketBits + 1) << kSubBucketBits;
   uint64_t count = 0;
   for (size_t bucket = 0; bucket < end; ++bucket) {
     count += buckets_[bucket];

@@ -22,9 +22,9 @@ namespace quorate {
 
 class Histogram {
  public:
-  static constexpr int kSubBits = 5;
+  static constexpr int kSubBucketBits = 5;
   static constexpr int kValueBits = 40;
-  static constexpr size_t kBuckets = size_t{kValueBits - kSubBits + 1} << kSubBits;
+  static constexpr size_t kBuckets = size_t{kValueBits - kSubBucketBits + 1} << kSubBucketBits;
 
   void record(uint64_t value) { record_many(value, 1); }
   void record(Duration elapsed) {
@@ -64,20 +64,21 @@ class Histogram {
   // Returns a quantile, such as the median for 500'000. The result is interpolated within its
   // bucket, and is 0 for an empty histogram. REQUIRES: parts_per_million <= 1'000'000.
   [[nodiscard]] uint64_t quantile(uint32_t parts_per_million) const;
-  // The exact number of values below 2^bits. REQUIRES: kSubBits <= bits <= kValueBits.
-  [[nodiscard]] uint64_t count_below_power(int bits) const;
+  // The exact number of values below 2^bits. REQUIRES: kSubBucketBits <= bits <= kValueBits.
+  [[nodiscard]] uint64_t count_below_power_of_two(int bits) const;
 
  private:
   static constexpr size_t bucket_of(uint64_t value) {
     if (value >> kValueBits != 0) {
       return kBuckets - 1;
     }
-    if (value < (uint64_t{1} << kSubBits)) {
+    if (value < (uint64_t{1} << kSubBucketBits)) {
       return static_cast<size_t>(value);
     }
-    const int shift = std::bit_width(value) - 1 - kSubBits;
+    const int shift = std::bit_width(value) - 1 - kSubBucketBits;
     const auto row = static_cast<size_t>(shift + 1);
-    return (row << kSubBits) + static_cast<size_t>((value >> shift) & ((1u << kSubBits) - 1));
+    return (row << kSubBucketBits) +
+           static_cast<size_t>((value >> shift) & ((1u << kSubBucketBits) - 1));
   }
   // The smallest value of a bucket, and the number of values that it covers.
   static uint64_t bucket_begin(size_t bucket);

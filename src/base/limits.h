@@ -57,10 +57,10 @@ inline constexpr size_t kFrameBytesMax = kEntryBytesMax + 64 * 1024;
 inline constexpr size_t kFrameBytesTarget = 64 * 1024;
 // The maximum number of outstanding requests from this node to other nodes. Further requests are
 // refused.
-inline constexpr size_t kCallsMax = 131'072;
+inline constexpr size_t kOutgoingRpcsMax = 131'072;
 // The maximum number of outstanding requests that this node accepts from any one other node.
 // Further requests are refused immediately.
-inline constexpr size_t kServedCallsMax = 65'536;
+inline constexpr size_t kIncomingRpcsPerPeerMax = 65'536;
 // The maximum number of other nodes to which a node keeps connections.
 inline constexpr size_t kPeersMax = 1'024;
 // The maximum number of accepted connections from other nodes that have not yet identified
@@ -79,13 +79,13 @@ inline constexpr size_t kReplicasMax = 9;
 // send the log to all of them.
 inline constexpr size_t kNodesMax = 256;
 // The maximum number of server processes on one machine. Each process is a node. The first process
-// has a node number below kProcessNumberStep, and the numbers of the others increase by that step:
-// 7, 1007, 2007.
+// has a node number below kProcessNodeIdStride, and the numbers of the others increase by that
+// step: 7, 1007, 2007.
 inline constexpr uint32_t kProcessesMax = 64;
-inline constexpr uint32_t kProcessNumberStep = 1'000;
+inline constexpr uint32_t kProcessNodeIdStride = 1'000;
 // The maximum number of named objects, such as keyspaces, in a cluster. Every node keeps all of
 // them in memory.
-inline constexpr size_t kCatalogueMax = 100'000;
+inline constexpr size_t kCatalogueObjectsMax = 100'000;
 // The maximum number of users and tokens in a cluster, and the maximum number of grants for each.
 inline constexpr size_t kPrincipalsMax = 10'000;
 inline constexpr size_t kGrantsMax = 64;
@@ -131,7 +131,7 @@ inline constexpr int64_t kTtlMillisMax = int64_t{100} * 366 * 86'400 * 1'000;
 inline constexpr uint32_t kKeyspacesMax = 1'000'000;
 // Values are not compressed unless their keyspace sets a threshold, because reading even one bit of
 // a compressed value decompresses all of it.
-inline constexpr uint64_t kKvCompressAboveDefault = 0;
+inline constexpr uint64_t kKvCompressThresholdDefault = 0;
 // The size of the largest value that is compressed. Compressing a larger value would block the
 // event loop for a millisecond.
 inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
@@ -205,7 +205,7 @@ inline constexpr size_t kLockHeartbeatOwnersMax = 10'000;
 inline constexpr size_t kLockGraphOwnersMax = 4'096;
 inline constexpr size_t kLockGraphEdgesMax = 65'536;
 // The maximum size of the deadlock report that is sent to the victim, whose request is refused.
-inline constexpr size_t kLockCycleBytesMax = 4'096;
+inline constexpr size_t kDeadlockReportBytesMax = 4'096;
 // The maximum number of permits of one semaphore.
 inline constexpr uint64_t kLockPermitsMax = 1'000'000'000;
 // The maximum number of lock holders and waiters that one response lists. The response still
@@ -281,7 +281,7 @@ inline constexpr uint64_t kWalBatchBytesMax = 16 * 1024 * 1024;
 // The approximate maximum number of bytes that one flush of the write-ahead log copies for
 // compaction, so that no flush takes long. Compaction frees an old segment by copying its live
 // records to the end of the log.
-inline constexpr uint64_t kWalMaintenanceBytesMax = 256 * 1024;
+inline constexpr uint64_t kWalCompactionBytesMax = 256 * 1024;
 
 // The maximum size of a snapshot's header. The header holds the group's configuration.
 inline constexpr size_t kSnapshotHeaderBytesMax = 1024 * 1024;

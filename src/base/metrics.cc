@@ -20,14 +20,14 @@ bool is_valid_name(std::string_view name) {
 }
 
 // Escapes text for the Prometheus format. Backslashes and line feeds are always escaped. Double
-// quotes are only escaped if `quote` is true, as label values require.
-void escape(std::string_view text, bool quote, std::string& out) {
+// quotes are only escaped if `escape_quotes` is true, as label values require.
+void escape(std::string_view text, bool escape_quotes, std::string& out) {
   for (const char c : text) {
     if (c == '\\') {
       out += "\\\\";
     } else if (c == '\n') {
       out += "\\n";
-    } else if (c == '"' && quote) {
+    } else if (c == '"' && escape_quotes) {
       out += "\\\"";
     } else {
       out += c;
@@ -110,12 +110,12 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
 }
 
 Counter& Metrics::counter(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kCounter, HistogramUnit::kPlain).series,
+  return find_or_add(family(name, help, Kind::kCounter, HistogramUnit::kUnitless).series,
                      render_labels(labels), counters_);
 }
 
 Gauge& Metrics::gauge(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kPlain).series,
+  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kUnitless).series,
                      render_labels(labels), gauges_);
 }
 
@@ -151,16 +151,16 @@ void Metrics::write_histogram(std::string_view name, std::string_view labels, Hi
   // The exported bucket bounds are powers of two. These are also bounds of Histogram's buckets, so
   // the counts are exact, and a histogram needs only about thirty lines. The lowest bound is about
   // 8 microseconds for durations, and 32 for other values.
-  const int first = unit == HistogramUnit::kNanos ? 13 : Histogram::kSubBits;
-  const int last = unit == HistogramUnit::kNanos ? 36 : 30;
+  const int min_exponent = unit == HistogramUnit::kNanos ? 13 : Histogram::kSubBucketBits;
+  const int max_exponent = unit == HistogramUnit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";
   std::string prefix;
   if (!labels.empty()) {
     prefix = std::string(labels) + ",";
   }
-  for (int bits = first; bits <= last; ++bits) {
+  for (int bits = min_exponent; bits <= max_exponent; ++bits) {
     write_line(bucket, prefix + "le=\"" + format_number(uint64_t{1} << bits, unit) + "\"",
-               std::to_string(histogram.count_below_power(bits)), out);
+               std::to_string(histogram.count_below_power_of_two(bits)), out);
   }
   write_line(bucket, prefix + "le=\"+Inf\"", std::to_string(histogram.count()), out);
   write_line(std::string(name) + "_sum", labels, format_number(histogram.sum(), unit), out);

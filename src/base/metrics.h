@@ -45,8 +45,8 @@ class Gauge {
 };
 
 // The unit of a histogram's values. kNanos values are nanoseconds, and are printed as seconds.
-// kPlain values are printed unchanged.
-enum class HistogramUnit : uint8_t { kNanos, kPlain };
+// kUnitless values are printed unchanged.
+enum class HistogramUnit : uint8_t { kNanos, kUnitless };
 
 class Metrics {
  public:
@@ -70,7 +70,7 @@ class Metrics {
   struct Series {
     std::string_view name;
     std::string_view labels;  // the rendered labels, without braces
-    HistogramUnit unit = HistogramUnit::kPlain;
+    HistogramUnit unit = HistogramUnit::kUnitless;
     const Counter* counter = nullptr;
     const Gauge* gauge = nullptr;
     const Histogram* histogram = nullptr;
@@ -83,7 +83,7 @@ class Metrics {
   enum class Kind : uint8_t { kCounter, kGauge, kHistogram };
   struct Family {
     Kind kind;
-    HistogramUnit unit = HistogramUnit::kPlain;
+    HistogramUnit unit = HistogramUnit::kUnitless;
     std::string help;
     std::map<std::string, size_t, std::less<>> series;  // rendered labels -> index in the deque
   };

@@ -95,7 +95,7 @@ TEST(histogram, an_out_of_range_value_is_included_in_the_count) {
   EXPECT_EQ(histogram.count(), 2u);
   EXPECT_EQ(histogram.max(), uint64_t{1} << 50);
   EXPECT_EQ(histogram.min(), 0u);
-  EXPECT_EQ(histogram.count_below_power(Histogram::kSubBits), 1u);
+  EXPECT_EQ(histogram.count_below_power_of_two(Histogram::kSubBucketBits), 1u);
 }
 
 TEST(metrics, the_exposition_matches_the_expected_text) {
@@ -137,7 +137,7 @@ TEST(metrics, every_line_matches_the_grammar_of_the_format) {
   Metrics metrics;
   metrics.counter("a_total", "A.", {{"x", "\\\"\n"}, {"y", ""}}).add(1ull << 60);
   metrics.gauge("b", "").set(INT64_MIN);
-  metrics.histogram("c_bytes", "C.", HistogramUnit::kPlain).record(100);
+  metrics.histogram("c_bytes", "C.", HistogramUnit::kUnitless).record(100);
   metrics.histogram("d_seconds", "D.", HistogramUnit::kNanos, {{"k", "v"}}).record(100);
   std::string text;
   metrics.write(text);
@@ -163,13 +163,13 @@ TEST(metrics, merging_sums_counters_and_adding_counters_keeps_references_valid) 
   first.add(5);
   shards[1].counter("n_total", "N.", {{"a", "0"}}).add(7);
   shards[1].gauge("g", "G.").set(2);
-  shards[1].histogram("h", "H.", HistogramUnit::kPlain).record(1);
+  shards[1].histogram("h", "H.", HistogramUnit::kUnitless).record(1);
   Metrics sum;
   sum.merge(shards[0]);
   sum.merge(shards[1]);
   EXPECT_EQ(sum.counter("n_total", "N.", {{"a", "0"}}).value(), 12u);
   EXPECT_EQ(sum.gauge("g", "G.").value(), 2);
-  EXPECT_EQ(sum.histogram("h", "H.", HistogramUnit::kPlain).count(), 1u);
+  EXPECT_EQ(sum.histogram("h", "H.", HistogramUnit::kUnitless).count(), 1u);
 }
 
 }  // namespace

@@ -6,15 +6,15 @@
 namespace quorate {
 namespace {
 
-std::string& active() {
+std::string& active_mutant_name() {
   static std::string name;
   return name;
 }
 
 }  // namespace
 
-void set_mutant(std::string_view name) { active() = std::string(name); }
+void set_mutant(std::string_view name) { active_mutant_name() = std::string(name); }
 
-bool mutant_active(std::string_view name) { return active() == name; }
+bool mutant_active(std::string_view name) { return active_mutant_name() == name; }
 
 }  // namespace quorate

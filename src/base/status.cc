@@ -27,7 +27,7 @@ constexpr std::array<StatusCodeInfo, 18> kCodes = {{
      "No leader can be reached; nothing was started."},
     {Code::kTimeout, "timeout", RetrySafety::kSafe, 504, "TIMEOUT",
      "A wait or a read took too long; nothing changed."},
-    {Code::kUnknownOutcome, "unknown_outcome", RetrySafety::kWithKey, 504, "UNKNOWN",
+    {Code::kUnknownOutcome, "unknown_outcome", RetrySafety::kWithIdempotencyKey, 504, "UNKNOWN",
      "The request may or may not have been executed; retry with the same idempotency key."},
     {Code::kDeadlock, "deadlock", RetrySafety::kSafe, 409, "DEADLOCK",
      "Waiting would have caused a deadlock; this waiter was chosen as the victim."},
@@ -60,7 +60,7 @@ constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
      "the group is overloaded with writes; try again"},
     {Reason::kSettingsChanged, "settings_changed", Code::kUnavailable,
      "the settings have just changed; send the request again"},
-    {Reason::kForgotten, "forgotten", Code::kUnknownOutcome,
+    {Reason::kOutsideDedupWindow, "forgotten", Code::kUnknownOutcome,
      "the request was first sent too long ago to tell whether it was executed"},
     {Reason::kLockNotFree, "lock_not_free", Code::kPreconditionFailed, "the lock is not free"},
     {Reason::kWaitCancelled, "wait_cancelled", Code::kPreconditionFailed, "the wait was cancelled"},
@@ -110,7 +110,7 @@ std::string_view name_of(RetrySafety retry) {
   switch (retry) {
     case RetrySafety::kNo: return "no";
     case RetrySafety::kSafe: return "safe";
-    case RetrySafety::kWithKey: return "with_key";
+    case RetrySafety::kWithIdempotencyKey: return "with_key";
   }
   return "no";
 }

@@ -55,7 +55,7 @@ enum class Reason : uint8_t {
   kShortOfMemory = 5,
   kOverloaded = 6,
   kSettingsChanged = 7,
-  kForgotten = 8,
+  kOutsideDedupWindow = 8,
   kLockNotFree = 9,
   kWaitCancelled = 10,
   kOwnerEnded = 11,
@@ -65,17 +65,17 @@ enum class Reason : uint8_t {
 };
 
 enum class RetrySafety : uint8_t {
-  kNo,       // the same request will get the same answer
-  kSafe,     // nothing happened; try again, after a pause
-  kWithKey,  // it may have happened: retry only with the same idempotency key
+  kNo,                  // the same request will get the same answer
+  kSafe,                // nothing happened; try again, after a pause
+  kWithIdempotencyKey,  // it may have happened: retry only with the same idempotency key
 };
 
 struct StatusCodeInfo {
   Code code;
   std::string_view name;  // as it appears in JSON and in the docs
   RetrySafety retry;
-  int http;                      // HTTP status
-  std::string_view resp;         // first word of a RESP error
+  int http_status;               // HTTP status
+  std::string_view resp_prefix;  // first word of a RESP error
   std::string_view description;  // one sentence for the docs
 };
 

@@ -117,23 +117,23 @@ bool is_utf8(std::string_view bytes) {
 }
 
 bool is_plain_text(std::string_view bytes) {
-  constexpr size_t kFew = 64;
+  constexpr size_t kOverheadAllowanceBytes = 64;
   // Count the bytes that JSON escapes would add: one for \n and the like, five for \u00XX.
   size_t escape_overhead = 0;
   for (size_t at = 0; at < bytes.size();) {
     at += plain_prefix_length(bytes.substr(at), needs_escaping);
     for (const size_t end = std::min(at + sizeof(uint64_t), bytes.size()); at < end; ++at) {
       const auto byte = static_cast<unsigned char>(bytes[at]);
-      const bool is_short =
+      const bool has_short_escape =
           (byte >= '\b' && byte <= '\r' && byte != '\v') || byte == '"' || byte == '\\';
-      if (is_short) {
+      if (has_short_escape) {
         ++escape_overhead;
       } else if (byte < 0x20) {
         escape_overhead += 5;
       }
     }
   }
-  return escape_overhead <= kFew + bytes.size() / 2 && is_utf8(bytes);
+  return escape_overhead <= kOverheadAllowanceBytes + bytes.size() / 2 && is_utf8(bytes);
 }
 
 size_t unescaped_prefix_length(std::string_view bytes) {
@@ -301,18 +301,18 @@ size_t count_json_fields(std::string_view text) {
 
 std::string find_duplicate_json_key(std::string_view text) {
   std::vector<std::set<std::string_view>> names;
-  std::string_view last;
+  std::string_view last_string;
   for (size_t at = 0; at < text.size(); ++at) {
     if (text[at] == '"') {
       const size_t end = end_of_json_string(text, at);
-      last = text.substr(at, end + 1 - at);
+      last_string = text.substr(at, end + 1 - at);
       at = end;
     } else if (text[at] == '{') {
       names.emplace_back();
     } else if (text[at] == '}') {
       names.pop_back();
-    } else if (text[at] == ':' && !names.back().insert(last).second) {
-      return std::string(last);
+    } else if (text[at] == ':' && !names.back().insert(last_string).second) {
+      return std::string(last_string);
     }
   }
   return "(the two names differ only in their JSON escape sequences)";

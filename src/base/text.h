@@ -22,9 +22,9 @@ namespace quorate {
 // reserves extra capacity, so that the next small append does not reallocate and copy everything.
 inline void append_with_headroom(std::string_view part, std::string& out) {
   constexpr size_t kLongBytes = 64 * 1024;
-  constexpr size_t kRoomBytes = 1024;
+  constexpr size_t kHeadroomBytes = 1024;
   if (part.size() >= kLongBytes) [[unlikely]] {
-    out.reserve(out.size() + part.size() + kRoomBytes);
+    out.reserve(out.size() + part.size() + kHeadroomBytes);
   }
   out.append(part);
 }

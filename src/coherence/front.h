@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// CacheFront: the interface through which services and protocols read through their node's cache.
+// NodeCacheApi: the interface through which services and protocols read through their node's cache.
 // The node implements it. All methods except try_read_cached() must be called on the node's event
 // loop.
 #pragma once
@@ -22,12 +22,12 @@ struct CacheableRead {
   uint32_t region = 0;  // the cache region whose memory limit the response counts against
 };
 
-class CacheFront {
+class NodeCacheApi {
  public:
-  virtual ~CacheFront() = default;
+  virtual ~NodeCacheApi() = default;
   // Serves the read from the cache if the cached response is known to be current, otherwise from
   // the group's leader. `done` may run before read() returns, and must not call the other methods
-  // of CacheFront.
+  // of NodeCacheApi.
   virtual void read(const CacheableRead& read, state::Done done) = 0;
   // Returns true and sets `answer` if an up-to-date response is cached; otherwise the caller must
   // use read(). Any thread may call try_read_cached() if the cache is protected by a lock (see

@@ -15,7 +15,7 @@ constexpr uint32_t kIdleRenewalsMax = 200;
 
 // A stale line is dropped after this many writes without a read, because each write of its key has
 // to wait for this node.
-constexpr uint8_t kUnreadWritesMax = 16;
+constexpr uint8_t kWritesSinceReadMax = 16;
 
 // The number of notifications that are remembered for each group. Readers do not wait for a replica
 // that lags behind all of them.
@@ -35,11 +35,11 @@ Duration apply_drift_margin(Duration lease) {
 // Returns until when a key may be cached that had this TTL left at `sent_at`. The copy must not
 // outlive the key, so a quarter is kept as a safety margin: the leader's clock may run 12.5 % fast
 // while it is being corrected (env/slewing_clock.h), and the nodes' monotonic clocks may drift.
-Instant safe_expiry(Instant sent_at, int64_t left_micros) {
-  if (left_micros > Duration::seconds(100LL * 365 * 86'400).micros()) {
+Instant safe_expiry(Instant sent_at, int64_t remaining_ttl_micros) {
+  if (remaining_ttl_micros > Duration::seconds(100LL * 365 * 86'400).micros()) {
     return Instant::never();
   }
-  return sent_at + Duration::micros(std::max<int64_t>(left_micros, 0)) / 4 * 3;
+  return sent_at + Duration::micros(std::max<int64_t>(remaining_ttl_micros, 0)) / 4 * 3;
 }
 
 }  // namespace
@@ -82,8 +82,9 @@ bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
   // this file refer to the rules in docs/internals/cache.md.
   const Lease& lease = leases_[scope.lease_index];
   const bool is_same_session =
-      lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);           // [9]
-  return is_same_session && (now < lease.end || MUTANT(cache_serves_without_a_lease));  // [1]
+      lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);  // [9]
+  return is_same_session &&
+         (now < lease.expires_at || MUTANT(cache_serves_without_a_lease));  // [1]
 }
 
 bool CacheHolder::is_servable(const CacheLine& line, Instant now) const {
@@ -139,16 +140,16 @@ CacheHolder::FillResult CacheHolder::on_fill(RequestId id, NodeId home, const Fi
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesPerExchange;
   if (fill.is_cacheable) {
     if (fill.lease > Duration()) {
-      apply_grant(leases_[lease_of(home)], {request.sent_at, fill.session, fill.lease});
+      apply_grant(leases_[find_or_add_lease(home)], {request.sent_at, fill.session, fill.lease});
     }
-    const uint32_t lease = lease_of(home);
+    const uint32_t lease = find_or_add_lease(home);
     const bool is_same_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
     // Do not cache a response that may be stale: its key was invalidated during the request, or the
     // lease's session number differs, which means that this node may have missed invalidations.
     if ((!request.is_invalidated || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_same_session) {                                                 // [8]
-      insert_line(request, scope_of(lease, request.group), fill, answer);
+      insert_line(request, find_or_add_scope(lease, request.group), fill, answer);
     }
   }
   // Concurrent readers of a key share one request to the leader. For a reader that arrived after
@@ -180,12 +181,12 @@ CacheHolder::FillResult CacheHolder::on_fill_failed(RequestId id) {
 
 void CacheHolder::insert_line(const PendingFill& request, uint32_t scope, const FillHeader& fill,
                               std::string_view answer) {
-  const bool is_stale =
-      fill.is_stale ||                                                                  // [6]
-      (request.last_invalidation > fill.number && !MUTANT(cache_late_fills_are_kept));  // [7]
+  const bool is_stale = fill.is_stale ||  // [6]
+                        (request.last_invalidation_sequence > fill.sequence &&
+                         !MUTANT(cache_late_fills_are_kept));  // [7]
   if (request.is_refreshable) {
-    scopes_[scope].sent_at = request.sent_at;
-    scopes_[scope].time = fill.time;
+    scopes_[scope].group_time_sampled_at = request.sent_at;
+    scopes_[scope].group_time = fill.group_time;
   } else if (is_stale) {
     return;
   }
@@ -198,7 +199,7 @@ void CacheHolder::insert_line(const PendingFill& request, uint32_t scope, const 
   line.expires_at = safe_expiry(request.sent_at, fill.remaining_ttl.micros());
   line.query = request.query;
   line.answer = answer;
-  line.number = std::max(fill.number, request.last_invalidation);
+  line.sequence = std::max(fill.sequence, request.last_invalidation_sequence);
   line.is_refreshable = request.is_refreshable;
   leases_[scopes_[scope].lease_index].renewals_left = kIdleRenewalsMax;
   region.on_insert(line);
@@ -217,8 +218,8 @@ std::optional<CacheHolder::RefreshPoint> CacheHolder::begin_refresh(const LineQu
     return std::nullopt;
   }
   newest_reader_ = std::max(newest_reader_, reader);
-  line->unread_writes = 0;
-  return RefreshPoint{line->scope.generation, line->number};
+  line->writes_since_read = 0;
+  return RefreshPoint{line->scope.generation, line->sequence};
 }
 
 CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& query, RefreshPoint point,
@@ -228,7 +229,7 @@ CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& query, Refr
     return RefreshStep::kFetch;
   }
   const LeaseScope& scope = scopes_[line->scope.index];
-  if (includes_writes(scope, point.number, applied)) {
+  if (includes_writes(scope, point.sequence, applied)) {
     return RefreshStep::kReadReplica;
   }
   const bool is_far_behind = scope.notifications.size() == kNotificationsMax &&
@@ -239,31 +240,32 @@ CacheHolder::RefreshStep CacheHolder::check_refresh(const LineQuery& query, Refr
 bool CacheHolder::finish_refresh(LineId id, const ReplicaResponse& response, Instant now) {
   CacheLine& line = lines_.at(id);
   const LeaseScope& scope = scopes_[line.scope.index];
-  const Instant end = safe_expiry(scope.sent_at, response.expires.micros() - scope.time.micros());
-  if (now >= end) {
+  const Instant expires_at = safe_expiry(scope.group_time_sampled_at,
+                                         response.expires.micros() - scope.group_time.micros());
+  if (now >= expires_at) {
     return false;
   }
   count_hit(line);
-  if (line.is_stale && (includes_writes(scope, line.number, response.applied) ||
+  if (line.is_stale && (includes_writes(scope, line.sequence, response.applied) ||
                         MUTANT(cache_refreshes_ignore_later_writes))) {  // [23]
-    line.expires_at = end;
+    line.expires_at = expires_at;
     line.region->refresh(line, response.answer);
     evict_to_fit(*line.region);
   }
   return true;
 }
 
-bool CacheHolder::includes_writes(const LeaseScope& scope, uint64_t number, Index applied) {
+bool CacheHolder::includes_writes(const LeaseScope& scope, uint64_t sequence, Index applied) {
   const auto notification =
-      std::ranges::lower_bound(scope.notifications, number, {}, &AppliedNotification::number);
+      std::ranges::lower_bound(scope.notifications, sequence, {}, &AppliedNotification::sequence);
   return notification != scope.notifications.end() &&
          (notification->index <= applied || MUTANT(cache_refreshes_from_lagging_replicas));  // [22]
 }
 
 void CacheHolder::on_notification(NodeId home, const AppliedNotification& notification) {
-  LeaseScope& scope = scopes_[scope_of(lease_of(home), notification.group)];
+  LeaseScope& scope = scopes_[find_or_add_scope(find_or_add_lease(home), notification.group)];
   const bool is_late =
-      !scope.notifications.empty() && notification.number <= scope.notifications.back().number;
+      !scope.notifications.empty() && notification.sequence <= scope.notifications.back().sequence;
   if (notification.session != scope.session || is_late) {
     return;
   }
@@ -275,17 +277,17 @@ void CacheHolder::on_notification(NodeId home, const AppliedNotification& notifi
 
 // ---- leases and invalidations -------------------------------------------------------------------
 
-uint32_t CacheHolder::lease_of(NodeId home) {
+uint32_t CacheHolder::find_or_add_lease(NodeId home) {
   const auto found = std::find_if(leases_.begin(), leases_.end(),
                                   [home](const Lease& lease) { return lease.home == home; });
   if (found != leases_.end()) {
     return static_cast<uint32_t>(found - leases_.begin());
   }
-  leases_.push_back({.home = home, .sent_at = {}, .end = {}});
+  leases_.push_back({.home = home, .sent_at = {}, .expires_at = {}});
   return static_cast<uint32_t>(leases_.size() - 1);
 }
 
-uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
+uint32_t CacheHolder::find_or_add_scope(uint32_t lease, GroupId group) {
   const auto [entry, is_new] =
       scope_indexes_.try_emplace({lease, group}, static_cast<uint32_t>(scopes_.size()));
   if (is_new) {
@@ -301,7 +303,7 @@ uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
 }
 
 void CacheHolder::on_lease_granted(NodeId home, const LeaseGrant& grant) {
-  Lease& lease = leases_[lease_of(home)];
+  Lease& lease = leases_[find_or_add_lease(home)];
   const bool was_requested =
       std::count(lease.renewal_times.begin(), lease.renewal_times.end(), grant.sent_at) != 0;
   // See CacheHolder::on_lease_granted() in holder.h [17].
@@ -311,7 +313,7 @@ void CacheHolder::on_lease_granted(NodeId home, const LeaseGrant& grant) {
 }
 
 void CacheHolder::on_renewal_sent(NodeId home, Instant now) {
-  Lease& lease = leases_[lease_of(home)];
+  Lease& lease = leases_[find_or_add_lease(home)];
   lease.renewal_times[lease.renewal_count++ % lease.renewal_times.size()] = now;
 }
 
@@ -325,19 +327,19 @@ void CacheHolder::apply_grant(Lease& lease, const LeaseGrant& grant) {
   lease.session = grant.session;
   // Measure the lease from the time at which this node sent its renewal request. The lease then
   // expires here before it expires on the leader (rule 2 in docs/internals/cache.md).
-  lease.end = grant.sent_at + apply_drift_margin(grant.lease);
+  lease.expires_at = grant.sent_at + apply_drift_margin(grant.lease);
 }
 
 InvalidationAck CacheHolder::invalidate(NodeId home, const Invalidation& invalidation) {
-  const uint32_t scope = scope_of(lease_of(home), invalidation.group);
+  const uint32_t scope = find_or_add_scope(find_or_add_lease(home), invalidation.group);
   if (home != self_) {
     count_invalidation(invalidation, scope);
   }
-  InvalidationAck acknowledgement{invalidation.number, invalidation.group};
+  InvalidationAck acknowledgement{invalidation.sequence, invalidation.group};
   for (const LineId line : invalidation.lines) {
     const bool is_cached = invalidate_line(line, scope, invalidation);
-    const bool is_requested = invalidate_request(line, invalidation);
-    if (is_cached || is_requested) {
+    const bool has_pending_fill = invalidate_request(line, invalidation);
+    if (is_cached || has_pending_fill) {
       acknowledgement.retained_lines.push_back(line);
     }
   }
@@ -356,18 +358,18 @@ bool CacheHolder::invalidate_line(LineId id, uint32_t scope, const Invalidation&
   CacheLine& line = found->second;
   const bool may_refresh = invalidation.is_logged && line.is_refreshable &&
                            line.scope.generation == scopes_[scope].generation;
-  if (may_refresh && invalidation.number <= line.number &&
+  if (may_refresh && invalidation.sequence <= line.sequence &&
       !MUTANT(cache_late_invalidations_count)) {
     return true;  // the line already accounts for this write [25]
   }
   if (!line.is_stale) {
     ++line.region->counts.invalidations;
   }
-  if (!may_refresh || ++line.unread_writes >= kUnreadWritesMax) {
+  if (!may_refresh || ++line.writes_since_read >= kWritesSinceReadMax) {
     erase(id);
     return false;
   }
-  line.number = invalidation.number;
+  line.sequence = invalidation.sequence;
   line.region->mark_stale(line);
   return true;
 }
@@ -382,7 +384,8 @@ bool CacheHolder::invalidate_request(LineId id, const Invalidation& invalidation
     discard_pending_fills(id);
     return false;
   }
-  request.last_invalidation = std::max(request.last_invalidation, invalidation.number);
+  request.last_invalidation_sequence =
+      std::max(request.last_invalidation_sequence, invalidation.sequence);
   return true;
 }
 
@@ -402,8 +405,8 @@ void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t 
     }
   }
   if (invalidation.all_lines) {
-    for (auto& [number, region] : regions_) {
-      if (region.lines_of({scope, scopes_[scope].generation}) != 0) {
+    for (auto& [region_id, region] : regions_) {
+      if (region.line_count_in({scope, scopes_[scope].generation}) != 0) {
         add(&region);
       }
     }
@@ -428,7 +431,7 @@ void CacheHolder::discard_pending_fills(GroupId group) {
   }
 }
 
-std::vector<NodeId> CacheHolder::take_renewals(Instant now) {
+std::vector<NodeId> CacheHolder::start_due_renewals(Instant now) {
   std::vector<NodeId> homes;
   for (Lease& lease : leases_) {
     if (lease.renewals_left > 0) {
@@ -444,23 +447,23 @@ std::vector<NodeId> CacheHolder::take_renewals(Instant now) {
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-Region& CacheHolder::region_of(uint32_t number) {
-  return regions_.try_emplace(number).first->second;
+Region& CacheHolder::region_of(uint32_t region_id) {
+  return regions_.try_emplace(region_id).first->second;
 }
 
-void CacheHolder::set_region(uint32_t number, const RegionOptions& options) {
-  Region& region = region_of(number);
+void CacheHolder::set_region(uint32_t region_id, const RegionOptions& options) {
+  Region& region = region_of(region_id);
   region.set_options(options);
   evict_to_fit(region);
 }
 
 std::map<uint32_t, RegionStats> CacheHolder::stats(Instant now) const {
   std::map<uint32_t, RegionStats> by_region;
-  for (const auto& [number, region] : regions_) {
-    RegionStats& stats = by_region.emplace(number, region.stats()).first->second;
+  for (const auto& [region_id, region] : regions_) {
+    RegionStats& stats = by_region.emplace(region_id, region.stats()).first->second;
     for (uint32_t at = 0; at < scopes_.size(); ++at) {
       if (is_leased(scopes_[at], now)) {
-        stats.shared += region.lines_of({at, scopes_[at].generation});
+        stats.shared += region.line_count_in({at, scopes_[at].generation});
       }
     }
   }

@@ -74,7 +74,7 @@ class CacheHolder {
   // The writes that the reader of a stale line waits for.
   struct RefreshPoint {
     uint64_t scope_generation = 0;  // the generation of the line's LeaseScope
-    uint64_t number = 0;            // the line's number when the reader arrived
+    uint64_t sequence = 0;          // the line's number when the reader arrived
   };
   enum class RefreshStep : uint8_t { kWait, kReadReplica, kFetch };
   struct ReplicaResponse {
@@ -127,7 +127,7 @@ class CacheHolder {
   void on_notification(NodeId home, const AppliedNotification& notification);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
   // responses were read recently. Called once per heartbeat interval.
-  [[nodiscard]] std::vector<NodeId> take_renewals(Instant now);
+  [[nodiscard]] std::vector<NodeId> start_due_renewals(Instant now);
   // Records that a lease renewal is sent to `home` at `now`, so that on_lease_granted() accepts the
   // reply.
   void on_renewal_sent(NodeId home, Instant now);
@@ -144,7 +144,7 @@ class CacheHolder {
     NodeId home;
     uint64_t session = 0;
     Instant sent_at;  // when the renewal that produced this lease was sent
-    Instant end;
+    Instant expires_at;
     uint32_t renewals_left = 0;
     // A ring buffer with the send times of recent lease renewals. To reject leases that were meant
     // for an earlier process, on_lease_granted() only accepts replies to the renewals listed here.
@@ -160,10 +160,11 @@ class CacheHolder {
     uint64_t generation = 0;
     std::vector<AppliedNotification> notifications =
         {};  // the newest of this session, ordered by number
-    // At the local time `sent_at`, the group's time was at most `time`. Refreshed lines compute
-    // their TTL from this pair, because this node's wall clock may be wrong.
-    Instant sent_at = {};
-    Stamp time = {};
+    // At the local time `group_time_sampled_at`, the group's time was at most `group_time`.
+    // Refreshed lines compute their TTL from this pair, because this node's wall clock may be
+    // wrong.
+    Instant group_time_sampled_at = {};
+    Stamp group_time = {};
   };
   struct PendingFill {
     GroupId group;
@@ -174,8 +175,9 @@ class CacheHolder {
     bool is_invalidated =
         false;  // the line was invalidated meanwhile, so do not cache the response
     bool is_refreshable = false;
-    uint64_t last_invalidation = 0;  // the newest invalidation that did not make the request void
-    ReaderId newest_reader = 0;      // readers up to this one arrived before the request was sent
+    uint64_t last_invalidation_sequence =
+        0;                       // the newest invalidation that did not make the request void
+    ReaderId newest_reader = 0;  // readers up to this one arrived before the request was sent
     std::vector<ReaderId> readers;
   };
 
@@ -185,14 +187,14 @@ class CacheHolder {
   // Returns the line if its lease is valid, even if it is stale or its TTL has run out.
   [[nodiscard]] CacheLine* find_leased(const LineQuery& query, Instant now);
   void count_hit(CacheLine& line);
-  // True if the state at `applied` is known to include the writes up to `number`.
-  [[nodiscard]] static bool includes_writes(const LeaseScope& scope, uint64_t number,
+  // True if the state at `applied` is known to include the writes up to `sequence`.
+  [[nodiscard]] static bool includes_writes(const LeaseScope& scope, uint64_t sequence,
                                             Index applied);
   // Both functions return true if this node remains a holder of the line.
   [[nodiscard]] bool invalidate_line(LineId id, uint32_t scope, const Invalidation& invalidation);
   [[nodiscard]] bool invalidate_request(LineId id, const Invalidation& invalidation);
-  [[nodiscard]] uint32_t lease_of(NodeId home);
-  [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
+  [[nodiscard]] uint32_t find_or_add_lease(NodeId home);
+  [[nodiscard]] uint32_t find_or_add_scope(uint32_t lease, GroupId group);
   void insert_line(const PendingFill& request, uint32_t scope, const FillHeader& fill,
                    std::string_view answer);
   [[nodiscard]] PendingFill extract_request(RequestId id);
@@ -200,7 +202,7 @@ class CacheHolder {
   void discard_pending_fills(GroupId group);
   void erase(LineId id);
   void evict_to_fit(Region& region);
-  [[nodiscard]] Region& region_of(uint32_t number);
+  [[nodiscard]] Region& region_of(uint32_t region_id);
   // For the statistics: adds the invalidation, its acknowledgement and its notification to each
   // region that the invalidation affects.
   void count_invalidation(const Invalidation& invalidation, uint32_t scope);

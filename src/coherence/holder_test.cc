@@ -39,7 +39,9 @@ class OneLine {
     holder.on_renewal_sent(kHome, now);
     holder.on_lease_granted(kHome, {now, session, kLease});
   }
-  void invalidate() { holder.invalidate(kHome, {.number = 1, .group = kGroup, .lines = {kLine}}); }
+  void invalidate() {
+    holder.invalidate(kHome, {.sequence = 1, .group = kGroup, .lines = {kLine}});
+  }
   std::string read() {
     if (holder.find(kAsked, now) != nullptr) {
       return "serve";
@@ -204,7 +206,7 @@ TEST(cache_holder, counts_the_cache_lines_that_may_be_served) {
   OneLine line('S');
   EXPECT_EQ(line.holder.stats(line.now).at(0).shared, 1u);
   EXPECT_EQ(line.holder.stats(line.now + kLease).at(0).shared, 0u);
-  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
+  line.holder.invalidate(kHome, {.sequence = 3, .group = kGroup, .all_lines = true});
   EXPECT_EQ(line.holder.stats(line.now).at(0).shared, 0u);
   EXPECT_EQ(line.holder.stats(line.now).at(0).entries, 1u);
 }
@@ -232,7 +234,7 @@ TEST(cache_holder, read_and_invalidation_messages_are_counted_per_cache_region) 
   EXPECT_EQ(messages(0), 4u) << "it holds nothing there any more";
   constexpr CacheHolder::LineQuery kOther{kGroup, LineId(6), 1, "get i"};
   const CacheHolder::Miss miss = line.holder.register_miss(kOther, 70, line.now);
-  line.holder.invalidate(kHome, {.number = 2, .group = kGroup, .lines = {kOther.line}});
+  line.holder.invalidate(kHome, {.sequence = 2, .group = kGroup, .lines = {kOther.line}});
   EXPECT_EQ(messages(1), 2u) << "the answer to a request on its way becomes void";
   (void)line.holder.on_fill(miss.request, kHome, {}, "a", line.now);
   EXPECT_EQ(messages(1), 4u);
@@ -243,7 +245,7 @@ TEST(cache_holder, local_reads_and_invalidations_are_not_counted_as_network_mess
   CacheHolder holder(kHome);
   const CacheHolder::Miss miss = holder.register_miss(OneLine::kAsked, 1, at(1));
   (void)holder.on_fill(miss.request, kHome, {.is_cacheable = true}, "a", at(1));
-  holder.invalidate(kHome, {.number = 1, .group = kGroup, .lines = {kLine}});
+  holder.invalidate(kHome, {.sequence = 1, .group = kGroup, .lines = {kLine}});
   EXPECT_EQ(holder.stats(at(1)).at(0).messages, 0u);
 }
 
@@ -260,12 +262,12 @@ TEST(cache_holder, a_cache_line_expires_before_its_key_does) {
 
 TEST(cache_holder, invalidating_a_group_drops_its_cache_lines_and_its_responses_in_flight) {
   OneLine line('S');
-  line.holder.invalidate(kHome, {.number = 2, .group = GroupId(2), .all_lines = true});
+  line.holder.invalidate(kHome, {.sequence = 2, .group = GroupId(2), .all_lines = true});
   EXPECT_TRUE(line.holder.is_cached(kLine, line.now));
-  line.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
+  line.holder.invalidate(kHome, {.sequence = 3, .group = kGroup, .all_lines = true});
   EXPECT_FALSE(line.holder.is_cached(kLine, line.now));
   OneLine asked('W');
-  asked.holder.invalidate(kHome, {.number = 3, .group = kGroup, .all_lines = true});
+  asked.holder.invalidate(kHome, {.sequence = 3, .group = kGroup, .all_lines = true});
   asked.fill(kSession);
   EXPECT_EQ(asked.state(), 'I');
 }
@@ -287,13 +289,13 @@ TEST(cache_holder, distinguishes_two_queries_that_map_to_the_same_cache_line) {
 
 TEST(cache_holder, renews_the_leases_of_cache_lines_that_are_read) {
   OneLine line('S');
-  EXPECT_EQ(line.holder.take_renewals(line.now), std::vector<NodeId>{kHome});
+  EXPECT_EQ(line.holder.start_due_renewals(line.now), std::vector<NodeId>{kHome});
   for (int beat = 0; beat < 1'000; ++beat) {
-    (void)line.holder.take_renewals(line.now);
+    (void)line.holder.start_due_renewals(line.now);
   }
-  EXPECT_EQ(line.holder.take_renewals(line.now), std::vector<NodeId>{});
+  EXPECT_EQ(line.holder.start_due_renewals(line.now), std::vector<NodeId>{});
   EXPECT_EQ(line.read(), "serve");
-  EXPECT_EQ(line.holder.take_renewals(line.now), std::vector<NodeId>{kHome});
+  EXPECT_EQ(line.holder.start_due_renewals(line.now), std::vector<NodeId>{kHome});
 }
 
 }  // namespace

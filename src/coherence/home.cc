@@ -53,7 +53,7 @@ void CacheHome::end_leadership(GroupId id, Instant now) {
   group->unapplied_writes.clear();
   group->unapplied_group_writes = 0;
   group->writes.clear();
-  drop_all(id, now);
+  invalidate_all_lines(id, now);
 }
 
 // ---- reads --------------------------------------------------------------------------------------
@@ -61,15 +61,15 @@ void CacheHome::end_leadership(GroupId id, Instant now) {
 std::optional<FillHeader> CacheHome::register_holder(GroupId id, LineId line, NodeId reader,
                                                      Instant now, ValueKind kind) {
   GroupDirectory& group = *find_group(id);
-  const bool is_changing =
+  const bool has_unapplied_write =
       group.unapplied_writes.contains(line) && !MUTANT(cache_keeps_during_a_write);
   const std::optional<size_t> peer_index = peer_index_of(reader);
   if (!peer_index.has_value() || group.unapplied_group_writes != 0 ||
-      (is_changing && kind == ValueKind::kUnlogged)) {
+      (has_unapplied_write && kind == ValueKind::kUnlogged)) {
     return std::nullopt;  // a write in progress would make the cached value stale [6]
   }
   if (group.holders.size() >= options_.lines_max && !group.holders.contains(line)) {
-    drop_all(id, now);
+    invalidate_all_lines(id, now);
     return std::nullopt;
   }
   if (group.all_holders == 0) {
@@ -78,17 +78,17 @@ std::optional<FillHeader> CacheHome::register_holder(GroupId id, LineId line, No
   group.all_holders |= bit_of(*peer_index);
   LineHolders& holders = group.holders[line];
   holders.nodes |= bit_of(*peer_index);
-  holders.last_fill_number = next_number_++;
-  if (is_changing) {
-    group.pending_notifications[*peer_index] = holders.last_fill_number;
+  holders.last_fill_sequence = next_sequence_++;
+  if (has_unapplied_write) {
+    group.pending_notifications[*peer_index] = holders.last_fill_sequence;
   }
   group.last_fill_at = now;
   HolderLease& peer = peers_[*peer_index];
   peer.is_in_use = true;
   return FillHeader{.is_cacheable = true,
                     .session = peer.session,
-                    .number = holders.last_fill_number,
-                    .is_stale = is_changing};
+                    .sequence = holders.last_fill_sequence,
+                    .is_stale = has_unapplied_write};
 }
 
 // ---- writes -------------------------------------------------------------------------------------
@@ -105,7 +105,7 @@ CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Insta
 
 CacheHome::Ticket CacheHome::register_write(GroupId id, PendingWrite write, Instant now) {
   GroupDirectory& group = *find_group(id);
-  write.ticket = next_number_++;
+  write.ticket = next_sequence_++;
   if (write.touched.all_lines) {
     ++group.unapplied_group_writes;
     write.pending_acks = group.all_holders;
@@ -119,15 +119,15 @@ CacheHome::Ticket CacheHome::register_write(GroupId id, PendingWrite write, Inst
   }
   write.pending_acks &=
       group.all_holders;  // nodes not in `all_holders` have dropped all lines of the group
-  if (MUTANT(cache_writes_do_not_wait) && !write.is_drop_only) {
+  if (MUTANT(cache_writes_do_not_wait) && !write.is_invalidation_only) {
     write.pending_acks = 0;  // the mutant breaks rule [4]: a write waits for each holder
   }
   const Ticket ticket = write.ticket;
   group.writes.push_back(std::move(write));
-  resolve_writes(id, now);
+  skip_expired_holders(id, now);
   if (find_group(id) == nullptr) {
-    // resolve_writes() has erased the group: this node no longer leads it, and no other node needs
-    // an invalidation.
+    // skip_expired_holders() has erased the group: this node no longer leads it, and no other node
+    // needs an invalidation.
     return ticket;
   }
   const auto registered =
@@ -151,40 +151,41 @@ bool CacheHome::may_propose(GroupId id, Ticket ticket, Instant now) {
   if (ticket == 0) {
     return true;
   }
-  resolve_writes(id, now);
+  skip_expired_holders(id, now);
   GroupDirectory& group = *find_group(id);
   // The write must wait until no node can serve the old value from its cache. This leader does not
   // know what was cached under earlier leaders, so their cache leases must have expired too.
-  const bool is_fully_acked =
-      find(group, ticket).pending_acks == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
-  return is_fully_acked && now >= group.writes_allowed_at;                                 // [11]
+  const bool is_fully_acked = find_write(group, ticket).pending_acks == 0 ||
+                              MUTANT(cache_writes_are_proposed_at_once);  // [5]
+  return is_fully_acked && now >= group.writes_allowed_at;                // [11]
 }
 
 void CacheHome::on_proposed(GroupId id, Ticket ticket, Index index) {
   if (ticket != 0) {
-    find(*find_group(id), ticket).index = index;
+    find_write(*find_group(id), ticket).index = index;
   }
 }
 
 void CacheHome::cancel_write(GroupId id, Ticket ticket) {
   if (ticket != 0) {
     GroupDirectory& group = *find_group(id);
-    PendingWrite& write = find(group, ticket);
+    PendingWrite& write = find_write(group, ticket);
     finish_write(group, write);
     group.writes.erase(group.writes.begin() + (&write - group.writes.data()));
   }
 }
 
-std::vector<CacheHome::OutgoingNotification> CacheHome::on_applied(GroupId id, Index through) {
+std::vector<CacheHome::OutgoingNotification> CacheHome::on_applied(GroupId id,
+                                                                   Index applied_index) {
   GroupDirectory& group = *find_group(id);
   std::erase_if(group.writes, [&](const PendingWrite& write) {
-    const bool is_applied = !write.index.none() && write.index <= through;
+    const bool is_applied = !write.index.none() && write.index <= applied_index;
     if (is_applied) {
       finish_write(group, write);
     }
     return is_applied;
   });
-  return make_notifications(id, through);
+  return make_notifications(id, applied_index);
 }
 
 std::vector<CacheHome::OutgoingNotification> CacheHome::make_notifications(GroupId id,
@@ -195,20 +196,20 @@ std::vector<CacheHome::OutgoingNotification> CacheHome::make_notifications(Group
   }
   // Writes need not finish in the order of their tickets, so stop before the oldest pending one.
   const auto oldest = std::ranges::find_if(group.writes, &PendingWrite::is_logged);
-  uint64_t number = next_number_ - 1;
+  uint64_t sequence = next_sequence_ - 1;
   if (oldest != group.writes.end() && !MUTANT(cache_notifications_cover_pending_writes)) {  // [21]
-    number = oldest->ticket - 1;
+    sequence = oldest->ticket - 1;
   }
-  if (std::exchange(group.last_notification, number) == number) {
+  if (std::exchange(group.last_notified_sequence, sequence) == sequence) {
     return {};
   }
   std::vector<OutgoingNotification> notifications;
-  for (const auto& [peer_index, pending_number] : group.pending_notifications) {
+  for (const auto& [peer_index, pending_sequence] : group.pending_notifications) {
     notifications.push_back(
-        {peers_[peer_index].node, {number, id, applied, peers_[peer_index].session}});
+        {peers_[peer_index].node, {sequence, id, applied, peers_[peer_index].session}});
   }
   std::erase_if(group.pending_notifications,
-                [number](const auto& each) { return each.second <= number; });
+                [sequence](const auto& each) { return each.second <= sequence; });
   return notifications;
 }
 
@@ -230,7 +231,7 @@ void CacheHome::finish_write(GroupDirectory& group, const PendingWrite& write) {
   }
 }
 
-CacheHome::PendingWrite& CacheHome::find(GroupDirectory& group, Ticket ticket) {
+CacheHome::PendingWrite& CacheHome::find_write(GroupDirectory& group, Ticket ticket) {
   const auto found =
       std::find_if(group.writes.begin(), group.writes.end(),
                    [ticket](const PendingWrite& write) { return write.ticket == ticket; });
@@ -243,14 +244,14 @@ CacheHome::PendingWrite& CacheHome::find(GroupDirectory& group, Ticket ticket) {
 // A leader tracks which nodes cache which keys. To be able to forget that, it tells all nodes to
 // drop their cached keys of the group. This happens when this node stops leading the group, when
 // the group is idle, and when too many of its keys are tracked.
-void CacheHome::drop_all(GroupId id, Instant now) {
+void CacheHome::invalidate_all_lines(GroupId id, Instant now) {
   (void)register_write(
-      id, {.touched = {.all_lines = true}, .started_at = now, .is_drop_only = true}, now);
+      id, {.touched = {.all_lines = true}, .started_at = now, .is_invalidation_only = true}, now);
 }
 
 // Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
 // serve their cached responses.
-void CacheHome::resolve_writes(GroupId id, Instant now) {
+void CacheHome::skip_expired_holders(GroupId id, Instant now) {
   GroupDirectory& group = *find_group(id);
   for (PendingWrite& write : group.writes) {
     for_each_peer_index(write.pending_acks, [&](size_t peer_index) {
@@ -260,7 +261,7 @@ void CacheHome::resolve_writes(GroupId id, Instant now) {
       }
     });
   }
-  finish_acked_drops(id);
+  finish_acked_invalidations(id);
 }
 
 // Records that the write no longer has to wait for the node peers_[place], because that node has
@@ -287,7 +288,7 @@ void CacheHome::mark_acknowledged(GroupDirectory& group, PendingWrite& write, si
       continue;
     }
     // The node may have fetched the line again after it sent its acknowledgement.
-    const bool is_refilled = holders->second.last_fill_number > write.ticket &&
+    const bool is_refilled = holders->second.last_fill_sequence > write.ticket &&
                              !MUTANT(cache_acknowledgements_hide_fills);  // [24]
     if (!is_refilled && (holders->second.nodes &= ~bit_of(peer_index)) == 0) {
       group.holders.erase(holders);
@@ -307,10 +308,10 @@ void CacheHome::reset_session(size_t peer_index) {
   }
 }
 
-void CacheHome::finish_acked_drops(GroupId id) {
+void CacheHome::finish_acked_invalidations(GroupId id) {
   GroupDirectory& group = *find_group(id);
   std::erase_if(group.writes, [&group](const PendingWrite& write) {
-    const bool is_finished = write.is_drop_only && write.pending_acks == 0;
+    const bool is_finished = write.is_invalidation_only && write.pending_acks == 0;
     if (is_finished) {
       finish_write(group, write);
     }
@@ -335,7 +336,7 @@ std::optional<size_t> CacheHome::peer_index_of(NodeId node) {
   if (peers_.size() == kPeerMaskBits) {
     return std::nullopt;
   }
-  peers_.push_back({.node = node, .session = options_.first_number, .lease_end = {}});
+  peers_.push_back({.node = node, .session = options_.first_sequence, .lease_end = {}});
   return peers_.size() - 1;
 }
 
@@ -375,14 +376,14 @@ void CacheHome::update_longest_wait(size_t peer_index) {
 }
 
 bool CacheHome::may_renew(GroupId id, size_t peer_index, Instant now, LeadershipCheck& leadership) {
-  resolve_writes(id, now);
+  skip_expired_holders(id, now);
   const GroupDirectory* const group = find_group(id);
   if (group == nullptr || (group->all_holders & bit_of(peer_index)) == 0) {
     return true;
   }
   if (group->is_leader && group->unapplied_group_writes == 0 &&
       now - group->last_fill_at >= options_.idle_timeout) {
-    drop_all(id, now);
+    invalidate_all_lines(id, now);
   }
   // Resend the invalidations that the node has not acknowledged. After ack_timeout, stop renewing
   // its lease. A write waits for either the acknowledgement or the expiry of the lease, so further
@@ -397,8 +398,8 @@ bool CacheHome::may_renew(GroupId id, size_t peer_index, Instant now, Leadership
   }
   // A leader that may have been deposed must not extend cache leases: its successor may change
   // values, and the caches would then be stale.
-  const bool is_home = group->is_leader && leadership.has_leader_lease(id);
-  return is_renewable && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
+  const bool is_confirmed_leader = group->is_leader && leadership.has_leader_lease(id);
+  return is_renewable && (is_confirmed_leader || MUTANT(cache_deposed_homes_renew));  // [3]
 }
 
 bool CacheHome::has_fresh_lease(NodeId holder, Instant now) {
@@ -416,13 +417,13 @@ void CacheHome::on_invalidation_ack(NodeId holder, const InvalidationAck& acknow
     // An acknowledgement counts only for the invalidation with the same number. A delayed
     // acknowledgement of an older invalidation proves nothing, because the node may have cached the
     // key again since.
-    const bool is_matching =
-        write.ticket == acknowledgement.number || MUTANT(cache_any_acknowledgement_counts);  // [14]
+    const bool is_matching = write.ticket == acknowledgement.sequence ||
+                             MUTANT(cache_any_acknowledgement_counts);  // [14]
     if (is_matching && (write.pending_acks & bit_of(*peer_index)) != 0) {
       mark_acknowledged(*group, write, *peer_index, acknowledgement.retained_lines);
     }
   }
-  finish_acked_drops(acknowledgement.group);
+  finish_acked_invalidations(acknowledgement.group);
 }
 
 void CacheHome::queue_invalidation(GroupId id, const PendingWrite& write, size_t peer_index) {

@@ -60,7 +60,7 @@ class CacheHome {
     // The initial value for numbering invalidations and lease sessions. It must differ widely from
     // one process start to the next, so that messages from before a restart are not mistaken for
     // current ones.
-    uint64_t first_number = 1;
+    uint64_t first_sequence = 1;
   };
   struct OutgoingInvalidation {
     NodeId to;
@@ -77,7 +77,7 @@ class CacheHome {
   using Ticket = uint64_t;
 
   explicit CacheHome(const Options& options)
-      : options_(options), next_number_(options.first_number) {}
+      : options_(options), next_sequence_(options.first_sequence) {}
 
   // ---- leadership -----------------------------------------------------------------------------
   // Called when this node becomes the group's leader. No write may be proposed before
@@ -118,7 +118,7 @@ class CacheHome {
   void cancel_write(GroupId group, Ticket ticket);
   // Takes the group's applied index. Returns the notifications for the nodes that may have stale
   // lines.
-  std::vector<OutgoingNotification> on_applied(GroupId group, Index through);
+  std::vector<OutgoingNotification> on_applied(GroupId group, Index applied_index);
 
   // ---- messages -------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
@@ -149,13 +149,13 @@ class CacheHome {
     TouchedLines touched = {};
     PeerMask pending_acks = 0;  // nodes that have not acknowledged the invalidation yet
     Instant started_at = {};
-    Index index = {};           // the write's log index; zero until it is proposed
-    bool is_drop_only = false;  // not a real write: it only makes nodes drop their lines
+    Index index = {};                   // the write's log index; zero until it is proposed
+    bool is_invalidation_only = false;  // not a real write: it only makes nodes drop their lines
     bool is_logged = false;
   };
   struct LineHolders {
     PeerMask nodes = 0;
-    uint64_t last_fill_number = 0;  // the number of the newest fill
+    uint64_t last_fill_sequence = 0;  // the number of the newest fill
   };
   struct GroupDirectory {
     bool is_leader = false;
@@ -170,7 +170,7 @@ class CacheHome {
     // For each place that still needs a notification, the newest number that has made a line stale
     // there.
     std::map<size_t, uint64_t> pending_notifications;
-    uint64_t last_notification = 0;  // the number of the last notification
+    uint64_t last_notified_sequence = 0;  // the number of the last notification
   };
 
   [[nodiscard]] GroupDirectory* find_group(GroupId id) const {
@@ -182,21 +182,21 @@ class CacheHome {
   [[nodiscard]] std::optional<size_t> peer_index_of(NodeId node);
   [[nodiscard]] Ticket register_write(GroupId id, PendingWrite write, Instant now);
   static void finish_write(GroupDirectory& group, const PendingWrite& write);
-  void drop_all(GroupId id, Instant now);
-  void resolve_writes(GroupId id, Instant now);
+  void invalidate_all_lines(GroupId id, Instant now);
+  void skip_expired_holders(GroupId id, Instant now);
   [[nodiscard]] std::vector<OutgoingNotification> make_notifications(GroupId id, Index applied);
   static void mark_acknowledged(GroupDirectory& group, PendingWrite& write, size_t peer_index,
                                 std::vector<LineId> retained_lines);
   void reset_session(size_t peer_index);
-  void finish_acked_drops(GroupId id);
+  void finish_acked_invalidations(GroupId id);
   void update_longest_wait(size_t peer_index);
   [[nodiscard]] bool may_renew(GroupId id, size_t peer_index, Instant now,
                                LeadershipCheck& leadership);
   void queue_invalidation(GroupId id, const PendingWrite& write, size_t peer_index);
-  [[nodiscard]] static PendingWrite& find(GroupDirectory& group, Ticket ticket);
+  [[nodiscard]] static PendingWrite& find_write(GroupDirectory& group, Ticket ticket);
 
   const Options options_;
-  uint64_t next_number_;
+  uint64_t next_sequence_;
   std::vector<HolderLease> peers_;
   // The records of the groups that this node leads, indexed by group id; other elements are null.
   // After a loss of leadership, a record stays until the other nodes have dropped their cached

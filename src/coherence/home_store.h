@@ -43,11 +43,15 @@ namespace quorate::coherence {
 // across leader changes, and so serves as a fencing token.
 
 // Each write and each key lock (claim) gets a fencing number. These numbers have the leader's Raft
-// term in their upper bits, and a counter in the lower kNumberBits. At 50,000 writes per second,
-// the counter is large enough for a term of eight months.
-inline constexpr int kNumberBits = 40;
-[[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
-[[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
+// term in their upper bits, and a counter in the lower kVersionCounterBits. At 50,000 writes per
+// second, the counter is large enough for a term of eight months.
+inline constexpr int kVersionCounterBits = 40;
+[[nodiscard]] constexpr uint64_t first_version_of(Term term) {
+  return term.value() << kVersionCounterBits;
+}
+[[nodiscard]] constexpr Term term_of_version(uint64_t version) {
+  return Term(version >> kVersionCounterBits);
+}
 
 // Identifies a client's write, so that the group's leader applies it only once.
 struct WriteId {
@@ -70,15 +74,15 @@ struct HomeRequest {
     kGet = 0,
     kPut = 1,
     kRemove = 2,
-    kClaim = 3,       // locks (claims) the key, unless it has a value
-    kForceClaim = 4,  // claims the key even if it has a value, which is hidden meanwhile
-    kSweep = 5,       // removes all keys that begin with `key`
-    kLoad = 6,        // a claim by a client that will fetch the missing value itself
-    kRestore = 7,     // ends a claim, and restores the value that kForceClaim set aside
-    kDrain = 8,       // like kSweep, but also waits for or discards unsaved values
+    kClaim = 3,         // locks (claims) the key, unless it has a value
+    kForceClaim = 4,    // claims the key even if it has a value, which is hidden meanwhile
+    kRemovePrefix = 5,  // removes all keys that begin with `key`
+    kLoad = 6,          // a claim by a client that will fetch the missing value itself
+    kRestore = 7,       // ends a claim, and restores the value that kForceClaim set aside
+    kDrain = 8,         // like kRemovePrefix, but also waits for or discards unsaved values
   };
   // The condition of a write. If it does not hold, nothing changes.
-  enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kNumber = 2 };
+  enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kVersion = 2 };
 
   Verb verb = Verb::kGet;
   uint32_t region = 0;
@@ -86,13 +90,13 @@ struct HomeRequest {
   std::string_view value = {};
   Duration ttl = {};  // zero: no expiry. For a claim: its duration
   Condition condition = Condition::kNone;
-  uint64_t number = 0;           // with Condition::kNumber, the key's expected fencing number
-  bool wait_if_claimed = false;  // if the key is claimed, wait instead of failing
+  uint64_t expected_version = 0;  // with Condition::kVersion, the key's expected fencing number
+  bool wait_if_claimed = false;   // if the key is claimed, wait instead of failing
   // The name of the region, if the region uses write-back. A non-empty name marks the value as
   // dirty, so that the leader saves it to the backing store later. Empty for all other writes.
   std::string_view write_back_region = {};
   RegionOptions region_options = {};
-  // Identifies the write. If the leader has already applied it, the response is kRepeated, and
+  // Identifies the write. If the leader has already applied it, the response is kDuplicate, and
   // nothing changes.
   WriteId write_id = {};
   uint64_t epoch = 0;  // id of the region settings that the sender used (see RegionEpoch)
@@ -100,7 +104,9 @@ struct HomeRequest {
 
   [[nodiscard]] bool is_write() const { return verb != Verb::kGet; }
   [[nodiscard]] bool is_dirty() const { return !write_back_region.empty(); }
-  [[nodiscard]] bool is_sweep() const { return verb == Verb::kSweep || verb == Verb::kDrain; }
+  [[nodiscard]] bool is_prefix_removal() const {
+    return verb == Verb::kRemovePrefix || verb == Verb::kDrain;
+  }
   [[nodiscard]] bool is_claim() const {
     return verb == Verb::kClaim || verb == Verb::kForceClaim || verb == Verb::kLoad;
   }
@@ -113,12 +119,12 @@ struct HomeAnswer {
     kAbsent = 1,   // there is no value anywhere
     kValue = 2,
     kClaimed = 3,
-    kRepeated = 4,  // a retry; the other fields repeat the first response
+    kDuplicate = 4,  // a retry; the other fields repeat the first response
   };
   KeyState state = KeyState::kUnknown;
-  bool succeeded = false;  // the condition held, or the claim was granted
-  uint64_t number = 0;     // the number of the key's value or claim, used as its version
-  uint64_t count = 0;      // the number of removed values
+  bool succeeded = false;      // the condition held, or the claim was granted
+  uint64_t version = 0;        // the number of the key's value or claim, used as its version
+  uint64_t removed_count = 0;  // the number of removed values
   Stamp expires_at = Stamp::never();
   std::string_view value = {};
   bool operator==(const HomeAnswer&) const = default;
@@ -141,7 +147,7 @@ class HomeStore {
     uint32_t region = 0;
     std::string region_name = {};
     std::string key = {};
-    uint64_t number = 0;   // the number of the write
+    uint64_t version = 0;  // the number of the write
     uint64_t attempt = 0;  // a new number for each save, used as its fencing token
     bool is_removal = false;
     std::string value = {};
@@ -151,11 +157,11 @@ class HomeStore {
   // The outcome of an attempt to write a value back to the backing store.
   enum class WriteBackOutcome : uint8_t { kSaved, kFailed, kRefused };
 
-  // Called when this node becomes the group's leader. `first` is the first fencing number to assign
-  // to writes and key locks (claims); it must exceed all numbers of earlier leaders.
-  void begin_leadership(GroupId group, uint64_t first, Stamp now);
+  // Called when this node becomes the group's leader. `first_version` is the first fencing number
+  // to assign to writes and key locks (claims); it must exceed all numbers of earlier leaders.
+  void begin_leadership(GroupId group, uint64_t first_version, Stamp now);
   // Called when this node stops leading the group. Drops its values; the unsaved writes among them
-  // remain available from take_orphans().
+  // remain available from take_orphaned_writes().
   void end_leadership(GroupId group);
   [[nodiscard]] bool has_group(GroupId group) const { return groups_.contains(group); }
   // Starts or cancels the preparation for a leadership transfer. Dirty values exist only on this
@@ -169,11 +175,11 @@ class HomeStore {
 
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
-  enum class WriteReadiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
+  enum class WriteReadiness : uint8_t { kReady, kRefused, kBusy, kBackingStoreRejecting };
   // Says whether a write may be applied now (kReady), or why not:
   // - kRefused: it must not be applied at all, for example because it repeats a completed write.
   // - kBusy: it must wait until the key is unlocked, or until dirty values are saved.
-  // - kUnsavable: the backing store currently rejects values.
+  // - kBackingStoreRejecting: the backing store currently rejects values.
   [[nodiscard]] WriteReadiness write_readiness(GroupId group, const HomeRequest& request,
                                                Stamp now) const;
   // Applies the request if write_readiness() returns kReady. Otherwise returns the key's current
@@ -190,7 +196,7 @@ class HomeStore {
   void mark_shared(GroupId group, const HomeRequest& request);
 
   struct DirtyRegion {
-    uint32_t number = 0;
+    uint32_t region_id = 0;
     std::string name = {};
     uint64_t epoch = 0;
     bool operator==(const DirtyRegion&) const = default;
@@ -199,8 +205,10 @@ class HomeStore {
   // Removes and returns the writes that were still unsaved when this node lost the leadership of
   // their group. The caller can still save them, but only until the new leader accesses the backing
   // store with its larger fencing token.
-  [[nodiscard]] std::vector<DirtyValue> take_orphans() { return std::exchange(orphans_, {}); }
-  [[nodiscard]] bool has_unsaved() const { return dirty_count_ != 0 || !orphans_.empty(); }
+  [[nodiscard]] std::vector<DirtyValue> take_orphaned_writes() {
+    return std::exchange(orphaned_writes_, {});
+  }
+  [[nodiscard]] bool has_unsaved() const { return dirty_count_ != 0 || !orphaned_writes_.empty(); }
   // Returns up to `max` of the region's unsaved writes that are older than `dirty_before`, oldest
   // first. A returned write is not returned again while it is being saved; the caller must report
   // the outcome with on_save_result().
@@ -211,9 +219,9 @@ class HomeStore {
   // write, the region accepts new values only for keys that are already dirty.
   void on_save_result(const DirtyValue& write, WriteBackOutcome outcome,
                       std::string_view error_message = {});
-  // Counts a write from take_orphans() that could not be saved.
+  // Counts a write from take_orphaned_writes() that could not be saved.
   void count_lost_write() { ++lost_writes_; }
-  [[nodiscard]] uint64_t unsaved_count() const { return dirty_count_ + orphans_.size(); }
+  [[nodiscard]] uint64_t unsaved_count() const { return dirty_count_ + orphaned_writes_.size(); }
   [[nodiscard]] uint64_t lost_writes() const { return lost_writes_; }
 
   [[nodiscard]] uint64_t entry_count() const { return entry_count_; }
@@ -223,11 +231,11 @@ class HomeStore {
  private:
   struct Item final : CacheLine {
     GroupId group = {};
-    uint32_t region_number = 0;
+    uint32_t region_id = 0;
     HomeAnswer::KeyState state = HomeAnswer::KeyState::kUnknown;  // never kClaimed
-    uint64_t number = 0;
+    uint64_t version = 0;
     Stamp expires_at = Stamp::never();
-    uint64_t claim = 0;
+    uint64_t claim_token = 0;
     Stamp claimed_until = Stamp();
     // True while a node that writes the key to the backing store has locked it (kForceClaim).
     // Readers do not see the old value, but it is kept so that kRestore can bring it back.
@@ -240,21 +248,23 @@ class HomeStore {
     Stamp dirty_since = Stamp();
 
     [[nodiscard]] std::string_view key() const { return query; }
-    [[nodiscard]] bool is_claimed(Stamp now) const { return claim != 0 && now < claimed_until; }
+    [[nodiscard]] bool is_claimed(Stamp now) const {
+      return claim_token != 0 && now < claimed_until;
+    }
     [[nodiscard]] bool has_value(Stamp now) const {
       return state == HomeAnswer::KeyState::kValue && now < expires_at;
     }
   };
   using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the keys point into the items
   struct FinishedWrite {
-    uint64_t number = 0;
-    uint64_t count = 0;
-    Stamp at = {};
+    uint64_t version = 0;
+    uint64_t removed_count = 0;
+    Stamp finished_at = {};
     // A node has begun to write the key to the backing store, and has not reported the outcome.
     bool is_in_doubt = false;
   };
   struct Group {
-    uint64_t next_number = 0;
+    uint64_t next_version = 0;
     Stamp dedup_window_start = {};  // `finished` has every write that was applied after this time
     uint64_t unsaved_count = 0;
     bool is_transferring = false;
@@ -264,8 +274,8 @@ class HomeStore {
     std::deque<WriteId> finish_order = {};
   };
   struct RegionUsage {
-    Region clean;
-    LineQueue dirty;  // dirty items that are not being saved, oldest first
+    Region clean_items;
+    LineQueue dirty_queue;  // dirty items that are not being saved, oldest first
     uint64_t dirty_count = 0;
     uint64_t dirty_bytes = 0;
     std::string name = {};       // the region's name; set by dirty writes
@@ -284,12 +294,12 @@ class HomeStore {
   // Returns the stored result if the request is a retry of a completed write, and otherwise null.
   [[nodiscard]] const FinishedWrite* find_finished_write(GroupId group, const HomeRequest& request,
                                                          Stamp now) const;
-  [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;
+  [[nodiscard]] bool reuses_idempotency_key(GroupId group, const WriteId& write, Stamp now) const;
   [[nodiscard]] bool may_be_duplicate(GroupId group, const HomeRequest& request, Stamp now) const;
   void record_finished_write(GroupId group, const HomeRequest& request, const HomeAnswer& answer,
                              Stamp now);
-  HomeAnswer sweep(GroupId group, const HomeRequest& request, Stamp now);
-  void update_item(Item& item, const HomeRequest& request, uint64_t number, Stamp now);
+  HomeAnswer remove_prefix(GroupId group, const HomeRequest& request, Stamp now);
+  void update_item(Item& item, const HomeRequest& request, uint64_t version, Stamp now);
   [[nodiscard]] DirtyValue to_dirty_value(Item& item);
   void remove_from_region(Item& item);
   void add_to_region(Item& item);
@@ -302,7 +312,7 @@ class HomeStore {
   uint64_t dirty_count_ = 0;          // dirty items in all regions
   uint64_t lost_writes_ = 0;          // number of lost writes
   uint64_t transferring_groups_ = 0;  // number of groups that are preparing a leadership transfer
-  std::vector<DirtyValue> orphans_;
+  std::vector<DirtyValue> orphaned_writes_;
 };
 
 }  // namespace quorate::coherence

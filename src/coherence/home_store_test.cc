@@ -31,7 +31,7 @@ class HomeStoreTest : public ::testing::Test {
     const HomeStore::WriteReadiness readiness = store.write_readiness(kHomeGroup, request, now);
     const HomeAnswer answer = store.apply(kHomeGroup, request, now);
     EXPECT_EQ(answer.succeeded, readiness == HomeStore::WriteReadiness::kReady);
-    number = answer.succeeded ? answer.number : number;
+    number = answer.succeeded ? answer.version : number;
     return readiness == HomeStore::WriteReadiness::kBusy ? "busy"
            : answer.succeeded                            ? "done"
                                                          : "refused";
@@ -75,13 +75,17 @@ TEST_F(HomeStoreTest, conditions_compare_versions_that_are_never_reused) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .condition = Condition::kAbsent}), "refused");
   EXPECT_EQ(say({.verb = Verb::kRemove}), "done");
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
-  EXPECT_EQ(
-      say({.verb = Verb::kPut, .value = "3", .condition = Condition::kNumber, .number = first}),
-      "refused")
+  EXPECT_EQ(say({.verb = Verb::kPut,
+                 .value = "3",
+                 .condition = Condition::kVersion,
+                 .expected_version = first}),
+            "refused")
       << "another value, though it looks the same";
-  EXPECT_EQ(
-      say({.verb = Verb::kPut, .value = "3", .condition = Condition::kNumber, .number = number}),
-      "done");
+  EXPECT_EQ(say({.verb = Verb::kPut,
+                 .value = "3",
+                 .condition = Condition::kVersion,
+                 .expected_version = number}),
+            "done");
   EXPECT_EQ(get(), "value 3");
 }
 
@@ -94,12 +98,16 @@ TEST_F(HomeStoreTest, only_one_client_at_a_time_may_claim_a_key_for_loading) {
   EXPECT_EQ(say({.verb = Verb::kLoad, .ttl = Duration::seconds(5)}), "refused");
   now = now + Duration::seconds(5);
   EXPECT_EQ(say(claim), "done") << "the lease of the first one is over";
-  const Request late{
-      .verb = Verb::kPut, .value = "old", .condition = Condition::kNumber, .number = first};
+  const Request late{.verb = Verb::kPut,
+                     .value = "old",
+                     .condition = Condition::kVersion,
+                     .expected_version = first};
   EXPECT_EQ(say(late), "refused");
-  EXPECT_EQ(
-      say({.verb = Verb::kPut, .value = "new", .condition = Condition::kNumber, .number = number}),
-      "done");
+  EXPECT_EQ(say({.verb = Verb::kPut,
+                 .value = "new",
+                 .condition = Condition::kVersion,
+                 .expected_version = number}),
+            "done");
   EXPECT_EQ(say(claim), "refused") << "there is a value";
   EXPECT_EQ(get(), "value new");
 }
@@ -111,9 +119,11 @@ TEST_F(HomeStoreTest, a_write_cancels_the_claim_to_load_its_key) {
   EXPECT_EQ(say({.verb = Verb::kClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
             "refused");
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "new"}), "done");
-  EXPECT_EQ(
-      say({.verb = Verb::kPut, .value = "old", .condition = Condition::kNumber, .number = claim}),
-      "refused");
+  EXPECT_EQ(say({.verb = Verb::kPut,
+                 .value = "old",
+                 .condition = Condition::kVersion,
+                 .expected_version = claim}),
+            "refused");
   EXPECT_EQ(get(), "value new");
 }
 
@@ -122,14 +132,16 @@ TEST_F(HomeStoreTest, claiming_a_key_for_a_write_drops_its_cached_value) {
   EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
             "done");
   EXPECT_EQ(get(), "claimed");
-  EXPECT_EQ(say({.verb = Verb::kRemove, .condition = Condition::kNumber, .number = number}),
-            "done");
+  EXPECT_EQ(
+      say({.verb = Verb::kRemove, .condition = Condition::kVersion, .expected_version = number}),
+      "done");
   EXPECT_EQ(get(), "unknown") << "the store behind the region may have it";
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2"}), "done");
   EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .wait_if_claimed = true}),
             "done");
-  EXPECT_EQ(say({.verb = Verb::kRestore, .condition = Condition::kNumber, .number = number}),
-            "done");
+  EXPECT_EQ(
+      say({.verb = Verb::kRestore, .condition = Condition::kVersion, .expected_version = number}),
+      "done");
   EXPECT_EQ(get(), "value 2") << "the store was not changed";
   EXPECT_EQ(say({.verb = Verb::kRemove}), "done");
   EXPECT_EQ(stats().entries, 0u);
@@ -202,7 +214,8 @@ TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first
   EXPECT_TRUE(store.check_request(kHomeGroup, write, place, now).ok());
   EXPECT_EQ(say(write), "busy");
   now = now + Duration::seconds(6);  // the writer's node has died, and its claim expires
-  EXPECT_EQ(store.check_request(kHomeGroup, write, place, now).reason(), Reason::kForgotten);
+  EXPECT_EQ(store.check_request(kHomeGroup, write, place, now).reason(),
+            Reason::kOutsideDedupWindow);
 }
 
 TEST_F(HomeStoreTest, a_new_leader_starts_with_an_empty_store) {
@@ -211,11 +224,11 @@ TEST_F(HomeStoreTest, a_new_leader_starts_with_an_empty_store) {
   store.begin_leadership(kHomeGroup, 1'000, Stamp());
   EXPECT_EQ(get(), "unknown");
   EXPECT_EQ(stats().entries, 0u);
-  EXPECT_TRUE(store.take_orphans().empty());
+  EXPECT_TRUE(store.take_orphaned_writes().empty());
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .write_back_region = "r"}), "done");
   EXPECT_GT(number, before);
   store.end_leadership(kHomeGroup);
-  const std::vector<HomeStore::DirtyValue> orphans = store.take_orphans();
+  const std::vector<HomeStore::DirtyValue> orphans = store.take_orphaned_writes();
   ASSERT_EQ(orphans.size(), 1u);
   EXPECT_EQ(orphans[0].region_name + "/" + orphans[0].key + "=" + orphans[0].value, "r/k=2");
 }
@@ -224,7 +237,7 @@ TEST_F(HomeStoreTest, a_sweep_removes_the_keys_with_a_prefix) {
   for (const char* const key : {"user-1", "user-2", "usher"}) {
     EXPECT_EQ(say({.verb = Verb::kPut, .key = key, .value = "1"}), "done");
   }
-  EXPECT_EQ(say({.verb = Verb::kSweep, .key = "user-"}), "done");
+  EXPECT_EQ(say({.verb = Verb::kRemovePrefix, .key = "user-"}), "done");
   EXPECT_EQ(get("user-1"), "unknown");
   EXPECT_EQ(get("usher"), "value 1");
 }
@@ -241,7 +254,7 @@ TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
                     .value = "value",
                     .ttl = Duration::millis(static_cast<int64_t>(prng.below(50))),
                     .condition = static_cast<Condition>(prng.below(3)),
-                    .number = number,
+                    .expected_version = number,
                     .wait_if_claimed = prng.bernoulli(1, 2)};
     const bool writes = request.verb == Verb::kPut || request.verb == Verb::kRemove;
     request.write_back_region = writes && prng.bernoulli(1, 3) ? "r" : "";
@@ -278,8 +291,8 @@ TEST(HomeRequestBytes, every_message_round_trips) {
        .key = "k",
        .value = std::string_view("\0v", 2),
        .ttl = Duration::seconds(3),
-       .condition = Condition::kNumber,
-       .number = ~uint64_t{0},
+       .condition = Condition::kVersion,
+       .expected_version = ~uint64_t{0},
        .wait_if_claimed = true,
        .write_back_region = "r",
        .region_options = {5, 6, EvictionPolicy::kLru}},

@@ -56,7 +56,7 @@ class HomeTest : public ::testing::Test, protected LeadershipCheck {
   }
   using Nodes = std::vector<NodeId>;
 
-  CacheHome home{{.lease = kGranted, .first_number = 100}};
+  CacheHome home{{.lease = kGranted, .first_sequence = 100}};
   Instant now = Instant() + Duration::seconds(1);
   GroupId uncertain;
 
@@ -147,7 +147,7 @@ TEST_F(HomeTest, a_deposed_leader_renews_no_lease_until_the_holder_has_dropped_t
   EXPECT_TRUE(sent.front().invalidation.all_lines);
   EXPECT_EQ(renew(kFirst), 0u);
   EXPECT_NE(renew(kSecond), 0u) << "it holds nothing of the group";
-  home.on_invalidation_ack(kFirst, {sent.front().invalidation.number, kLed});
+  home.on_invalidation_ack(kFirst, {sent.front().invalidation.sequence, kLed});
   EXPECT_NE(renew(kFirst), 0u);
   EXPECT_EQ(home.stats().lines, 0u);
 }
@@ -238,7 +238,7 @@ TEST_F(HomeTest, a_group_with_too_many_cache_lines_is_invalidated_as_a_whole) {
   EXPECT_FALSE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
   const std::vector<CacheHome::OutgoingInvalidation> sent = small.take_invalidations();
   ASSERT_EQ(sent.size(), 1u);
-  small.on_invalidation_ack(kFirst, {sent.front().invalidation.number, kLed});
+  small.on_invalidation_ack(kFirst, {sent.front().invalidation.sequence, kLed});
   EXPECT_TRUE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
 }
 

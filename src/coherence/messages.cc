@@ -28,7 +28,7 @@ void write(Writer& writer, const std::vector<LineId>& lines) {
 }
 
 void write(Writer& writer, const Invalidation& invalidation) {
-  writer.u64(invalidation.number);
+  writer.u64(invalidation.sequence);
   writer.id(invalidation.group);
   writer.boolean(invalidation.all_lines);
   write(writer, invalidation.lines);
@@ -36,13 +36,13 @@ void write(Writer& writer, const Invalidation& invalidation) {
 }
 
 void write(Writer& writer, const InvalidationAck& acknowledgement) {
-  writer.u64(acknowledgement.number);
+  writer.u64(acknowledgement.sequence);
   writer.id(acknowledgement.group);
   write(writer, acknowledgement.retained_lines);
 }
 
 void write(Writer& writer, const AppliedNotification& notification) {
-  writer.u64(notification.number);
+  writer.u64(notification.sequence);
   writer.id(notification.group);
   writer.id(notification.index);
   writer.u64(notification.session);
@@ -77,7 +77,7 @@ void read(Reader& reader, std::vector<LineId>& lines) {
 }
 
 void read(Reader& reader, Invalidation& invalidation) {
-  invalidation.number = reader.u64();
+  invalidation.sequence = reader.u64();
   invalidation.group = reader.id<GroupId>();
   invalidation.all_lines = reader.boolean();
   read(reader, invalidation.lines);
@@ -85,21 +85,21 @@ void read(Reader& reader, Invalidation& invalidation) {
 }
 
 void read(Reader& reader, InvalidationAck& acknowledgement) {
-  acknowledgement.number = reader.u64();
+  acknowledgement.sequence = reader.u64();
   acknowledgement.group = reader.id<GroupId>();
   read(reader, acknowledgement.retained_lines);
 }
 
 void read(Reader& reader, AppliedNotification& notification) {
-  notification.number = reader.u64();
+  notification.sequence = reader.u64();
   notification.group = reader.id<GroupId>();
   notification.index = reader.id<Index>();
   notification.session = reader.u64();
 }
 
-template <class Each>
+template <class MessageType>
 Result<Message> decode_exact(Reader& reader) {
-  Each message;
+  MessageType message;
   read(reader, message);
   if (!reader.done()) {
     return Status(Code::kCorrupted, "cannot decode a cache message");
@@ -138,9 +138,9 @@ void encode(const FillHeader& fill, std::string& out) {
     writer.u64(fill.session);
     writer.varint(static_cast<uint64_t>(fill.remaining_ttl.micros()));
     writer.varint(static_cast<uint64_t>(fill.lease.micros()));
-    writer.u64(fill.number);
+    writer.u64(fill.sequence);
     writer.boolean(fill.is_stale);
-    writer.stamp(fill.time);
+    writer.stamp(fill.group_time);
   }
 }
 
@@ -152,9 +152,9 @@ Result<FillHeader> consume_fill_header(std::string_view& bytes) {
     fill.session = reader.u64();
     fill.remaining_ttl = read_duration(reader);
     fill.lease = read_duration(reader);
-    fill.number = reader.u64();
+    fill.sequence = reader.u64();
     fill.is_stale = reader.boolean();
-    fill.time = reader.stamp();
+    fill.group_time = reader.stamp();
   }
   bytes = reader.rest();
   if (!reader.ok()) {

@@ -42,9 +42,9 @@ struct LeaseGrant {
 };
 
 // Tells a node to stop serving cached responses. The node replies with an InvalidationAck that has
-// the same `number`.
+// the same `sequence`.
 struct Invalidation {
-  uint64_t number = 0;
+  uint64_t sequence = 0;
   GroupId group;
   bool all_lines = false;  // all lines of the group
   std::vector<LineId> lines = {};
@@ -53,16 +53,16 @@ struct Invalidation {
 };
 
 struct InvalidationAck {
-  uint64_t number = 0;
+  uint64_t sequence = 0;
   GroupId group;
   std::vector<LineId> retained_lines = {};  // lines for which the node needs further invalidations
   bool operator==(const InvalidationAck&) const = default;
 };
 
 // Tells a node that the group's state at `index` includes all logged writes with numbers up to
-// `number`, except those that were cancelled. So a later notification makes up for a lost one.
+// `sequence`, except those that were cancelled. So a later notification makes up for a lost one.
 struct AppliedNotification {
-  uint64_t number = 0;
+  uint64_t sequence = 0;
   GroupId group;
   Index index;
   uint64_t session = 0;  // the receiver's; numbers of different sessions are not comparable
@@ -82,9 +82,9 @@ struct FillHeader {
   uint64_t session = 0;
   Duration remaining_ttl = CacheableResponse::kForever;
   Duration lease = {};    // a new lease, from when the request was sent; zero if none
-  uint64_t number = 0;    // orders the read among the home's invalidations
+  uint64_t sequence = 0;  // orders the read among the home's invalidations
   bool is_stale = false;  // a write is in progress, so the line must be refreshed before a hit
-  Stamp time = {};        // the group's time at the read; only for logged values
+  Stamp group_time = {};  // the group's time at the read; only for logged values
   bool operator==(const FillHeader&) const = default;
 };
 

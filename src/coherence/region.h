@@ -32,8 +32,8 @@
 namespace quorate::coherence {
 
 // Identifies the lease ("scope") under which a cache entry was cached. `index` is the lease's index
-// in CacheHolder::scopes_, and `number` is the lease's generation at the time of caching. The entry
-// becomes invalid when the generation changes.
+// in CacheHolder::scopes_, and `sequence` is the lease's generation at the time of caching. The
+// entry becomes invalid when the generation changes.
 struct LeaseScopeRef {
   uint32_t index = 0;
   uint64_t generation = 0;
@@ -48,15 +48,15 @@ struct CacheLine {
   Instant expires_at = Instant::never();  // when the cached data expires
   std::string query = {};                 // the full query, compared on a hit in case `id` collides
   std::string answer = {};
-  uint64_t number = 0;    // the home's number of the fill, or of the newest invalidation since
+  uint64_t sequence = 0;  // the home's number of the fill, or of the newest invalidation since
   bool is_stale = false;  // the line has no answer until it is refreshed
   bool is_refreshable = false;
-  uint8_t unread_writes = 0;  // invalidations since the last read
+  uint8_t writes_since_read = 0;  // invalidations since the last read
 
   // Used only by the region's eviction policy.
   CacheLine* newer = nullptr;
   CacheLine* older = nullptr;
-  uint8_t queue = 0;
+  uint8_t queue_id = 0;
   uint8_t hits = 0;
 
   [[nodiscard]] size_t bytes() const { return sizeof(CacheLine) + query.size() + answer.size(); }
@@ -110,13 +110,13 @@ class Region {
   void on_remove(CacheLine& line);
   // A cache entry is valid only under the lease with which it was cached. Returns the number of
   // entries for this lease and generation (see LeaseScopeRef) that are not stale.
-  [[nodiscard]] uint64_t lines_of(LeaseScopeRef scope) const {
-    const bool is_known =
-        scope.index < by_scope_.size() && by_scope_[scope.index].generation == scope.generation;
+  [[nodiscard]] uint64_t line_count_in(LeaseScopeRef scope) const {
+    const bool is_known = scope.index < lines_by_scope_.size() &&
+                          lines_by_scope_[scope.index].generation == scope.generation;
     if (!is_known) {
       return 0;
     }
-    return by_scope_[scope.index].lines;
+    return lines_by_scope_[scope.index].lines;
   }
   // Returns the next cache entry to evict, or null if the region is within its limits. The caller
   // must remove that entry before the next call.
@@ -127,26 +127,26 @@ class Region {
 
  private:
   [[nodiscard]] bool is_full() const;
-  [[nodiscard]] bool small_is_full() const;
+  [[nodiscard]] bool is_small_queue_full() const;
   [[nodiscard]] LineQueue& queue_of(const CacheLine& line);
-  void leave_scope(const CacheLine& line);
+  void decrement_scope_count(const CacheLine& line);
   void promote(CacheLine& line);
   void add_to_ghost_queue(LineId id);
 
   struct ScopeLines {
     // Counts the cache entries of one lease. A new generation of the lease invalidates all earlier
-    // entries, so `lines` counts only those of the newest generation seen so far, `number`.
+    // entries, so `lines` counts only those of the newest generation seen so far, `sequence`.
     uint64_t generation = 0;
     uint64_t lines = 0;
   };
 
   RegionOptions options_;
-  std::vector<ScopeLines> by_scope_;
-  LineQueue small_;  // only for S3-FIFO
-  LineQueue main_;   // with LRU: ordered by last read
-  // The ghost queue of S3-FIFO: ids recently evicted from small_, oldest first. An id can appear
-  // twice, so each entry has a sequence number, and ghost_sequences_ holds the newest one of each
-  // id.
+  std::vector<ScopeLines> lines_by_scope_;
+  LineQueue small_queue_;  // only for S3-FIFO
+  LineQueue main_queue_;   // with LRU: ordered by last read
+  // The ghost queue of S3-FIFO: ids recently evicted from small_queue_, oldest first. An id can
+  // appear twice, so each entry has a sequence number, and ghost_sequences_ holds the newest one of
+  // each id.
   std::deque<std::pair<LineId, uint64_t>> ghost_queue_;
   std::unordered_map<LineId, uint64_t, LineHash> ghost_sequences_;
   uint64_t ghost_insertions_ = 0;

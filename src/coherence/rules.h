@@ -24,14 +24,15 @@ struct CachingRule {
   // the state to which the command is applied. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
-  std::optional<CacheableResponse> (*cacheable)(const state::AnyMachine& machine,
-                                                std::string_view query, Stamp now) = nullptr;
+  std::optional<CacheableResponse> (*cacheable_response_of)(const state::AnyMachine& machine,
+                                                            std::string_view query,
+                                                            Stamp now) = nullptr;
 };
 
 class CachingRules {
  public:
   void add(state::ServiceId service, const CachingRule& rule) {
-    ASSERT(rule.add_touched != nullptr && rule.cacheable != nullptr);
+    ASSERT(rule.add_touched != nullptr && rule.cacheable_response_of != nullptr);
     rules_[static_cast<size_t>(service)] = rule;
     is_empty_ = false;
   }
@@ -62,15 +63,14 @@ class CachingRules {
     }
     return touched;
   }
-  [[nodiscard]] std::optional<CacheableResponse> cacheable(state::ServiceId service,
-                                                           const state::AnyMachine& machine,
-                                                           std::string_view query,
-                                                           Stamp now) const {
+  [[nodiscard]] std::optional<CacheableResponse> cacheable_response_of(
+      state::ServiceId service, const state::AnyMachine& machine, std::string_view query,
+      Stamp now) const {
     const CachingRule& rule = rules_[static_cast<size_t>(service)];
-    if (rule.cacheable == nullptr) {
+    if (rule.cacheable_response_of == nullptr) {
       return std::nullopt;
     }
-    return rule.cacheable(machine, query, now);
+    return rule.cacheable_response_of(machine, query, now);
   }
 
  private:

@@ -18,7 +18,7 @@ constexpr int64_t kLeaseMicrosMax = 60 * 1'000'000;
 
 constexpr uint8_t kLeaseCommand = 0;
 constexpr uint8_t kRegionEpochCommand = 1;
-constexpr size_t kImageBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
+constexpr size_t kSnapshotBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
 
 class StateSnapshot final : public state::SnapshotSource {
  public:
@@ -59,20 +59,21 @@ std::string State::encode_command(const Command& command) {
 Result<State::Command> State::decode_command(std::string_view bytes) {
   Reader reader(bytes);
   const uint8_t kind = reader.u8();
-  const uint64_t number = reader.varint();
+  const uint64_t region_or_lease = reader.varint();
   if (kind == kRegionEpochCommand) {
     const RegionEpoch region_epoch{reader.varint(), read_stage(reader)};
-    if (reader.done() && number <= limits::kKeyspacesMax) {
-      return Command{.region = static_cast<uint32_t>(number), .region_epoch = region_epoch};
+    if (reader.done() && region_or_lease <= limits::kKeyspacesMax) {
+      return Command{.region = static_cast<uint32_t>(region_or_lease),
+                     .region_epoch = region_epoch};
     }
   }
   if (kind != kLeaseCommand || !reader.done()) {
     return Status(Code::kCorrupted, "cannot decode the cache command");
   }
-  if (number > static_cast<uint64_t>(kLeaseMicrosMax)) {
+  if (region_or_lease > static_cast<uint64_t>(kLeaseMicrosMax)) {
     return Status(Code::kInvalidArgument, "'lease' must be at most 60s");
   }
-  return Command{Duration::micros(static_cast<int64_t>(number))};
+  return Command{Duration::micros(static_cast<int64_t>(region_or_lease))};
 }
 
 State::Answer State::apply(const Command& command, const state::ApplyContext&) {
@@ -122,7 +123,7 @@ std::unique_ptr<state::SnapshotSource> State::freeze() const {
 void State::restore_begin() { *this = State(); }
 
 Status State::restore_piece(std::string_view piece) {
-  if (restore_buffer_.size() + piece.size() > kImageBytesMax) {
+  if (restore_buffer_.size() + piece.size() > kSnapshotBytesMax) {
     restore_begin();
     return Status(Code::kCorrupted, "the cache state in the snapshot is too long");
   }

@@ -45,7 +45,7 @@ class Trio : private LeadershipCheck {
     for (const CacheHome::OutgoingInvalidation& sending : home_.take_invalidations()) {
       EXPECT_FALSE(home_.may_propose(kWalked, ticket, now_));
       holder(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
-      home_.on_invalidation_ack(sending.to, {sending.invalidation.number, kWalked});
+      home_.on_invalidation_ack(sending.to, {sending.invalidation.sequence, kWalked});
       messages_ += 2;
     }
     EXPECT_TRUE(home_.may_propose(kWalked, ticket, now_));
@@ -99,7 +99,7 @@ class Owned : private LeadershipCheck {
     const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
     for (const CacheHome::OutgoingInvalidation& sending : home_.take_invalidations()) {
       holders_.at(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
-      home_.on_invalidation_ack(sending.to, {sending.invalidation.number, kWalked});
+      home_.on_invalidation_ack(sending.to, {sending.invalidation.sequence, kWalked});
     }
     EXPECT_TRUE(home_.may_propose(kWalked, ticket, now_));
     (void)store_.apply(kWalked,

@@ -6,17 +6,20 @@
 namespace quorate::compat {
 namespace {
 
-http::Responder with_error_fields(const System& system, const http::Responder& responder) {
-  if (system.write_error == nullptr) {
+http::Responder with_error_fields(const LegacySystem& legacy_system,
+                                  const http::Responder& responder) {
+  if (legacy_system.write_error == nullptr) {
     return responder;
   }
-  return with_added_fields(responder, [&system](const http::Response& response, JsonWriter& json) {
+  return with_added_fields(responder, [&legacy_system](const http::Response& response,
+                                                       JsonWriter& json) {
     if (response.status < 400) {
       return;
     }
     const Result<boost::json::object> body = http::parse_object(response.body);
     const boost::json::value* const message = body->at("error").get_object().if_contains("message");
-    system.write_error(message == nullptr ? "" : std::string_view(message->get_string()), json);
+    legacy_system.write_error(message == nullptr ? "" : std::string_view(message->get_string()),
+                              json);
   });
 }
 
@@ -60,17 +63,18 @@ void bind_compat(const http::ServiceDependencies& dependencies, kv::Api& kv, htt
                         verb::api_of<stream::AuthorizedApiTag>(dependencies.services),
                         admin,
                         dependencies.clock};
-  for (const System* const system :
+  for (const LegacySystem* const legacy_system :
        {&kSharedRoutes, &kSystemA, &kSystemB, &kSystemC, &kSystemD, &kSystemE}) {
-    for (const Route& route : system->routes) {
+    for (const Route& route : legacy_system->routes) {
       http::RouteDoc doc = route.doc;
-      doc.group = system->heading;
-      router.add(doc, [backend, system, &route](const http::Request&, http::Responder original) {
-        const http::Responder responder = with_error_fields(*system, original);
-        if (const Status status = handle(route, backend, responder); !status.ok()) {
-          responder.fail(status);
-        }
-      });
+      doc.group = legacy_system->doc_heading;
+      router.add(doc,
+                 [backend, legacy_system, &route](const http::Request&, http::Responder original) {
+                   const http::Responder responder = with_error_fields(*legacy_system, original);
+                   if (const Status status = handle(route, backend, responder); !status.ok()) {
+                     responder.fail(status);
+                   }
+                 });
     }
   }
   extend_cluster_metrics(backend, router);

@@ -6,7 +6,7 @@
 namespace quorate::compat {
 namespace {
 
-constexpr std::string_view kForm = "multipart/form-data";
+constexpr std::string_view kFormContentType = "multipart/form-data";
 
 // Returns the value of a parameter in a header, or an empty string. It may be quoted, and other
 // parameters may follow it. `prefix` is its name with the equals sign.
@@ -25,7 +25,7 @@ std::string_view parameter_of(std::string_view header, std::string_view prefix) 
 }  // namespace
 
 Result<Form> parse_form(std::string_view content_type, std::string_view body) {
-  if (!content_type.starts_with(kForm)) {
+  if (!content_type.starts_with(kFormContentType)) {
     return Form{body};
   }
   const Status malformed(Code::kInvalidArgument, "the form must contain exactly one file");

@@ -61,14 +61,14 @@ Result<JsonBody> JsonBody::parse(std::string_view text) {
 }
 
 Result<JsonBody> JsonBody::parse(std::string_view text,
-                                 std::initializer_list<std::string_view> known) {
+                                 std::initializer_list<std::string_view> known_fields) {
   Result<JsonBody> body = parse(text);
   RETURN_IF_ERROR(body);
-  RETURN_IF_ERROR(http::check_fields(body->fields_, known));
+  RETURN_IF_ERROR(http::check_fields(body->fields_, known_fields));
   return body;
 }
 
-Result<std::string_view> JsonBody::name(std::string_view field) const {
+Result<std::string_view> JsonBody::nonempty_string(std::string_view field) const {
   const boost::json::value* const value = fields_.if_contains(field);
   if (value == nullptr || !value->is_string() || value->get_string().empty()) {
     return field_error(field, "must be a string that is not empty");
@@ -116,7 +116,7 @@ void write_value(std::string_view name, std::string_view bytes, http::JsonWriter
   }
 }
 
-void write_fraction(std::string_view name, double value, http::JsonWriter& json) {
+void write_double(std::string_view name, double value, http::JsonWriter& json) {
   char digits[32];
   json.key(name).raw({digits, std::to_chars(digits, std::end(digits), value).ptr});
 }

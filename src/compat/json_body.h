@@ -23,12 +23,12 @@ class JsonBody {
   // The first form accepts any fields. `text` must outlive the result.
   [[nodiscard]] static Result<JsonBody> parse(std::string_view text);
   [[nodiscard]] static Result<JsonBody> parse(std::string_view text,
-                                              std::initializer_list<std::string_view> known);
+                                              std::initializer_list<std::string_view> known_fields);
 
   [[nodiscard]] const boost::json::object& fields() const { return fields_; }
-  // These fail if the field is missing or has another type. name() reads a nonempty string, which
-  // lives as long as this object. raw() and raw_items() return JSON text.
-  [[nodiscard]] Result<std::string_view> name(std::string_view field) const;
+  // These fail if the field is missing or has another type. nonempty_string() reads a nonempty
+  // string, which lives as long as this object. raw() and raw_items() return JSON text.
+  [[nodiscard]] Result<std::string_view> nonempty_string(std::string_view field) const;
   [[nodiscard]] Result<std::string_view> raw(std::string_view field) const;
   [[nodiscard]] Result<std::vector<std::string_view>> raw_items(std::string_view field) const;
 
@@ -47,7 +47,7 @@ class JsonBody {
 // Writes stored bytes as the field `name`. JSON is copied as it is. Other interfaces can store any
 // bytes, which become a string, or base64 in "NAME_base64".
 void write_value(std::string_view name, std::string_view bytes, http::JsonWriter& json);
-void write_fraction(std::string_view name, double value, http::JsonWriter& json);
+void write_double(std::string_view name, double value, http::JsonWriter& json);
 // Returns a name for use in JSON: unchanged if it is UTF-8, and otherwise percent-encoded.
 [[nodiscard]] std::string json_name(std::string_view name);
 // Formats a time as in ISO 8601, such as 2027-01-02T03:04:05+00:00.

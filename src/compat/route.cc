@@ -4,16 +4,16 @@
 namespace quorate::compat {
 namespace {
 
-class AmendedExchange final : public http::Exchange {
+class FieldAppendingExchange final : public http::Exchange {
  public:
-  AmendedExchange(http::Responder responder, Amend amend)
-      : responder_(std::move(responder)), amend_(std::move(amend)) {}
+  FieldAppendingExchange(http::Responder responder, FieldAppender append_fields)
+      : responder_(std::move(responder)), append_fields_(std::move(append_fields)) {}
 
   [[nodiscard]] const http::Request& request() const override { return responder_.request(); }
   void send(http::Response response) override {
     std::string fields;
     JsonWriter json(fields);
-    amend_(response, json);
+    append_fields_(response, json);
     if (!fields.empty()) {
       response.body.insert(response.body.rfind('}'), "," + fields);
     }
@@ -29,7 +29,7 @@ class AmendedExchange final : public http::Exchange {
 
  private:
   const http::Responder responder_;
-  Amend amend_;
+  FieldAppender append_fields_;
 };
 
 }  // namespace
@@ -38,8 +38,9 @@ void send_json(const http::Responder& responder, std::string_view text) {
   responder.send({.body = std::string(text) + '\n'});
 }
 
-http::Responder with_added_fields(http::Responder responder, Amend amend) {
-  return http::Responder(std::make_shared<AmendedExchange>(std::move(responder), std::move(amend)));
+http::Responder with_added_fields(http::Responder responder, FieldAppender append_fields) {
+  return http::Responder(
+      std::make_shared<FieldAppendingExchange>(std::move(responder), std::move(append_fields)));
 }
 
 RaftStatus raft_status(http::Admin& admin) {

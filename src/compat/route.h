@@ -35,9 +35,10 @@ using state::AnswerOrigin;
 
 // Neither B's clients nor C's renew a lock, so it gets the longest lease that there is.
 inline constexpr Duration kLockLease = Duration::seconds(86'400);
-inline constexpr std::string_view kRegion = Caller::kDefaultScopeName;
+inline constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
 inline constexpr ParameterDoc kReadParameters[] = {http::kTimeoutParameter};
-inline constexpr ParameterDoc kWriteParameters[] = {http::kKeyParameter, http::kTimeoutParameter};
+inline constexpr ParameterDoc kWriteParameters[] = {http::kIdempotencyKeyParameter,
+                                                    http::kTimeoutParameter};
 
 struct Backend {
   kv::Api& kv;
@@ -77,7 +78,7 @@ struct Call {
   }
 
   [[nodiscard]] const http::Request& request() const { return responder.request(); }
-  [[nodiscard]] const std::string& path(std::string_view name) const {
+  [[nodiscard]] const std::string& path_parameter(std::string_view name) const {
     return request().path_parameter(name);
   }
   [[nodiscard]] verb::CallOptions options() const {
@@ -85,7 +86,7 @@ struct Call {
         .timeout = call_options.timeout, .caller = request().caller.get(), .key = call_options.key};
   }
   // The options for a read that must not delay a status while the cluster has no quorum.
-  [[nodiscard]] verb::CallOptions local_options() const {
+  [[nodiscard]] verb::CallOptions local_read_options() const {
     return {.timeout = Duration::millis(500),
             .caller = request().caller.get(),
             .mode = {.consistency = state::Consistency::kEventual, .staleness_bound = {}}};
@@ -109,18 +110,18 @@ class MergedObject : public std::enable_shared_from_this<MergedObject> {
     ++pending_;
     return [self = shared_from_this(), write](const auto& result, const AnswerOrigin&) {
       write(result, self->json_);
-      self->release();
+      self->finish_part();
     };
   }
   // Calls `done` when all verbs have ended. No add() may follow.
   void finish(Done done) {
     done_ = std::move(done);
-    release();
+    finish_part();
   }
   [[nodiscard]] JsonWriter& json() { return json_; }
 
  private:
-  void release() {
+  void finish_part() {
     if (--pending_ == 0) {
       json_.end_object();
       done_(text_);
@@ -135,9 +136,10 @@ class MergedObject : public std::enable_shared_from_this<MergedObject> {
 
 // Responds with any JSON text.
 void send_json(const http::Responder& responder, std::string_view text);
-// Returns a Responder that lets `amend` add fields to the JSON object of the response.
-using Amend = UniqueFunction<void(const http::Response& response, JsonWriter& json)>;
-[[nodiscard]] http::Responder with_added_fields(http::Responder responder, Amend amend);
+// Returns a Responder that lets `append_fields` add fields to the JSON object of the response.
+using FieldAppender = UniqueFunction<void(const http::Response& response, JsonWriter& json)>;
+[[nodiscard]] http::Responder with_added_fields(http::Responder responder,
+                                                FieldAppender append_fields);
 
 // The meta group as this node sees it. The originals had only one Raft group.
 struct RaftStatus {
@@ -152,18 +154,18 @@ struct Route {
   Status (*handler)(const Call& call);
 };
 
-struct System {
-  std::string_view heading;  // in the documentation of the API
+struct LegacySystem {
+  std::string_view doc_heading;  // in the documentation of the API
   std::span<const Route> routes;
   // Adds the fields that the system's clients expect to Quorate's usual error. May be null.
   void (*write_error)(std::string_view message, JsonWriter& json) = nullptr;
 };
-extern const System kSystemA;
-extern const System kSystemB;
-extern const System kSystemC;
-extern const System kSystemD;
-extern const System kSystemE;
-extern const System kSharedRoutes;
+extern const LegacySystem kSystemA;
+extern const LegacySystem kSystemB;
+extern const LegacySystem kSystemC;
+extern const LegacySystem kSystemD;
+extern const LegacySystem kSystemE;
+extern const LegacySystem kSharedRoutes;
 
 // Adds E's fields to the response of GET /cluster/metrics, which Quorate has too.
 void add_job_totals(const Call& call, MergedObject& object);

@@ -14,8 +14,7 @@ Status get_health(const Call& call) {
     json.field("status", status.cluster.ready ? "healthy" : "degraded");
     json.field("node_id", call.node_name()).field("role", status.group.role);
     json.field("term", status.group.term.value());
-    write_fraction("timestamp", static_cast<double>(call.backend.clock.wall().millis()) / 1e3,
-                   json);
+    write_double("timestamp", static_cast<double>(call.backend.clock.wall().millis()) / 1e3, json);
   });
   return Status::success();
 }
@@ -30,7 +29,7 @@ void write_raft_status(const RaftStatus& status, JsonWriter& json) {
   }
   json.field("uptime", status.cluster.uptime.millis() / 1'000);
   const auto write_indexes = [&] {
-    if (!group.last.none()) {  // this node has a replica
+    if (!group.last_index.none()) {  // this node has a replica
       json.field("commit_index", group.commit.value()).field("last_applied", group.applied.value());
     }
   };
@@ -43,13 +42,13 @@ void write_raft_status(const RaftStatus& status, JsonWriter& json) {
 // B and D.
 Status get_node_status(const Call& call) {
   const auto object = std::make_shared<MergedObject>();
-  JsonWriter& head = object->json();
-  head.field("status", "running").field("running", true).field("node_id", call.node_name());
-  write_raft_status(raft_status(call.backend.admin), head);
+  JsonWriter& object_json = object->json();
+  object_json.field("status", "running").field("running", true).field("node_id", call.node_name());
+  write_raft_status(raft_status(call.backend.admin), object_json);
   const cache::RegionUsageStats usage = call.backend.caches.local_usage({});
-  head.key("cache").begin_object().field("hits", usage.hits).field("misses", usage.misses);
-  head.field("size", usage.entries).end_object();
-  call.backend.locks.call(lock::Stats{}, call.local_options(),
+  object_json.key("cache").begin_object().field("hits", usage.hits).field("misses", usage.misses);
+  object_json.field("size", usage.entries).end_object();
+  call.backend.locks.call(lock::Stats{}, call.local_read_options(),
                           object->add([](const Result<lock::LockStats>& stats, JsonWriter& json) {
                             if (stats.ok()) {
                               json.key("lock_manager").begin_object();
@@ -57,7 +56,7 @@ Status get_node_status(const Call& call) {
                               json.field("waiting_count", stats->waits).end_object();
                             }
                           }));
-  call.backend.queues.call(queue::List{}, call.local_options(),
+  call.backend.queues.call(queue::List{}, call.local_read_options(),
                            object->add([](const Result<queue::QueuePage>& page, JsonWriter& json) {
                              if (page.ok() && !page->more) {
                                json.key("queue").begin_object();
@@ -68,7 +67,7 @@ Status get_node_status(const Call& call) {
   return Status::success();
 }
 
-constexpr Route kShared[] = {
+constexpr Route kSharedRouteTable[] = {
     {{.method = Method::kGet,
       .pattern = "/health",
       .summary = "Show the role and term of this node in the meta group. The status is 'healthy' "
@@ -89,6 +88,6 @@ constexpr Route kShared[] = {
 
 }  // namespace
 
-const System kSharedRoutes{"Compatibility: health", kShared};
+const LegacySystem kSharedRoutes{"Compatibility: health", kSharedRouteTable};
 
 }  // namespace quorate::compat

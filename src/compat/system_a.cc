@@ -87,7 +87,7 @@ Status read_operations(const Call& call, std::initializer_list<std::string_view>
     Result<JsonBody> item = JsonBody::parse((*items)[at], fields);
     RETURN_IF_ERROR(item);
     const Result<std::string_view> key =
-        operations.items.emplace_back(std::move(*item)).name("key");
+        operations.items.emplace_back(std::move(*item)).nonempty_string("key");
     RETURN_IF_ERROR(key);
     operations.keys.push_back(*key);
   }
@@ -106,11 +106,11 @@ auto respond_ok_for_each(const Call& call, const std::vector<std::string_view>& 
 // ---- one key ------------------------------------------------------------------------------------
 
 Status put(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"value", "ttl"}));
-  const kv::Put command{.key = call.path("key"),
+  const kv::Put command{.key = call.path_parameter("key"),
                         .value = errors(body.raw("value")),
-                        .lifetime = errors(read_ttl(body, false))};
+                        .expiration = errors(read_ttl(body, false))};
   RETURN_IF_ERROR(errors.status());
   call.backend.kv.write(command, write_options(call), respond_ok(call));
   return Status::success();
@@ -128,20 +128,22 @@ Status get(const Call& call) {
       write_ttl(call, found.item, json);
     }
   };
-  call.backend.kv.get({.key = call.path("key"), .with_value = kWithValue}, read_options(call),
-                      respond_with_data(call, write));
+  call.backend.kv.get({.key = call.path_parameter("key"), .with_value = kWithValue},
+                      read_options(call), respond_with_data(call, write));
   return Status::success();
 }
 
 Status remove(const Call& call) {
-  call.backend.kv.write(kv::Delete{.key = call.path("key")}, write_options(call), respond_ok(call));
+  call.backend.kv.write(kv::Delete{.key = call.path_parameter("key")}, write_options(call),
+                        respond_ok(call));
   return Status::success();
 }
 
 Status touch(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"ttl"}));
-  const kv::Touch command{.key = call.path("key"), .lifetime = errors(read_ttl(body, true))};
+  const kv::Touch command{.key = call.path_parameter("key"),
+                          .expiration = errors(read_ttl(body, true))};
   RETURN_IF_ERROR(errors.status());
   call.backend.kv.write(command, write_options(call), respond_ok(call));
   return Status::success();
@@ -152,11 +154,11 @@ Status touch(const Call& call) {
 Status put_many(const Call& call) {
   Operations operations;
   RETURN_IF_ERROR(read_operations(call, {"key", "value", "ttl"}, operations));
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   kv::PutMany command;
   for (const JsonBody& item : operations.items) {
     command.items.push_back(
-        {*item.name("key"), errors(item.raw("value")), errors(read_ttl(item, false))});
+        {*item.nonempty_string("key"), errors(item.raw("value")), errors(read_ttl(item, false))});
   }
   RETURN_IF_ERROR(errors.status());
   call.backend.kv.put_many(command, write_options(call),
@@ -165,7 +167,7 @@ Status put_many(const Call& call) {
 }
 
 Status get_many(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"keys", "with_ttl"}));
   const kv::GetMany query{.keys = errors(strings_of(body.fields().if_contains("keys"), "keys"))};
   const bool with_ttl = errors(http::flag_field(body.fields(), "with_ttl")).value_or(false);
@@ -192,7 +194,7 @@ Status get_many(const Call& call) {
 }
 
 Status delete_many(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"keys"}));
   const kv::DeleteMany command{.keys =
                                    errors(strings_of(body.fields().if_contains("keys"), "keys"))};
@@ -211,7 +213,7 @@ Status touch_many(const Call& call) {
   for (const JsonBody& item : operations.items) {
     const Result<kv::Expiration> ttl = read_ttl(item, true);
     RETURN_IF_ERROR(ttl);
-    commands.push_back({.key = *item.name("key"), .lifetime = *ttl});
+    commands.push_back({.key = *item.nonempty_string("key"), .expiration = *ttl});
     RETURN_IF_ERROR(kv::permit(call.options().caller, commands.back()));
     RETURN_IF_ERROR(verb::check(commands.back()));
   }
@@ -253,7 +255,7 @@ void write_page(const Call& call, const kv::ScanPage& page, bool with_ttl, JsonW
 
 // A has no cursor, so a result that needs several pages is refused.
 Status list(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const bool with_ttl = errors(http::read_flag(call.request(), "with_ttl"));
   const uint64_t limit =
       errors(http::parse_number(call.request().query_value("limit").value_or("0"), "limit"));
@@ -305,61 +307,65 @@ Status get_status(const Call& call) {
   return Status::success();
 }
 
-constexpr ParameterDoc kKey = {"key", ParameterLocation::kPath, "string", "Percent-encoded."};
-constexpr ParameterDoc kWithTtl = {"with_ttl", ParameterLocation::kQuery, "boolean",
-                                   "Also return the remaining TTL in seconds, or null."};
-constexpr ParameterDoc kWriteKey[] = {kKey, http::kKeyParameter, http::kTimeoutParameter};
-constexpr ParameterDoc kReadKey[] = {kKey, kWithTtl, http::kTimeoutParameter};
-constexpr ParameterDoc kReadTtl[] = {kKey, http::kTimeoutParameter};
-constexpr ParameterDoc kList[] = {
+constexpr ParameterDoc kKeyPathParameter = {"key", ParameterLocation::kPath, "string",
+                                            "Percent-encoded."};
+constexpr ParameterDoc kWithTtlParameter = {"with_ttl", ParameterLocation::kQuery, "boolean",
+                                            "Also return the remaining TTL in seconds, or null."};
+constexpr ParameterDoc kWriteKeyParameters[] = {kKeyPathParameter, http::kIdempotencyKeyParameter,
+                                                http::kTimeoutParameter};
+constexpr ParameterDoc kReadKeyParameters[] = {kKeyPathParameter, kWithTtlParameter,
+                                               http::kTimeoutParameter};
+constexpr ParameterDoc kReadTtlParameters[] = {kKeyPathParameter, http::kTimeoutParameter};
+constexpr ParameterDoc kListParameters[] = {
     {"limit", ParameterLocation::kQuery, "integer", "Return only the first keys."},
-    kWithTtl,
+    kWithTtlParameter,
     http::kTimeoutParameter};
-constexpr std::string_view kOk = R"({"status":"ok"})";
-constexpr std::string_view kOkForEach = R"({"status":"ok","data":{"user:7":"ok"}})";
-constexpr std::string_view kKeys = R"({"keys":["user:7"]})";
-constexpr http::RouteAccess kKnown = http::RouteAccess::kKnown;
+constexpr std::string_view kOkExample = R"({"status":"ok"})";
+constexpr std::string_view kOkForEachExample = R"({"status":"ok","data":{"user:7":"ok"}})";
+constexpr std::string_view kKeysExample = R"({"keys":["user:7"]})";
+constexpr http::RouteAccess kAuthenticated = http::RouteAccess::kAuthenticated;
 
 constexpr Route kRoutes[] = {
     {{Method::kPut, "/api/v1/kv/{key}", "", "Store any JSON value, with a TTL in seconds or none.",
-      kWriteKey, BodyKind::kJson, R"({"value":{"name":"ada"},"ttl":300})", kOk, kKnown,
-      R"({"value":null})"},
+      kWriteKeyParameters, BodyKind::kJson, R"({"value":{"name":"ada"},"ttl":300})", kOkExample,
+      kAuthenticated, R"({"value":null})"},
      put},
     {{.method = Method::kGet,
       .pattern = "/api/v1/kv/{key}",
       .summary = "Return the value of a key.",
-      .parameters = kReadKey,
+      .parameters = kReadKeyParameters,
       .response_example = R"({"status":"ok","data":{"value":{"name":"ada"}}})",
       .response_extra_fields = R"({"data":{"value":null}})"},
      get<true>},
     {{Method::kGet, "/api/v1/kv/{key}/ttl", "", "Return the remaining TTL in seconds, or null.",
-      kReadTtl, BodyKind::kNone, "", R"({"status":"ok","data":{"ttl":300}})"},
+      kReadTtlParameters, BodyKind::kNone, "", R"({"status":"ok","data":{"ttl":300}})"},
      get<false>},
     {{Method::kPost, "/api/v1/kv/{key}/touch", "", "Let a key expire in `ttl` seconds from now.",
-      kWriteKey, BodyKind::kJson, R"({"ttl":600})", kOk},
+      kWriteKeyParameters, BodyKind::kJson, R"({"ttl":600})", kOkExample},
      touch},
     {{Method::kDelete, "/api/v1/kv/{key}", "", "Delete a key. A missing key is not an error.",
-      kWriteKey, BodyKind::kNone, "", kOk},
+      kWriteKeyParameters, BodyKind::kNone, "", kOkExample},
      remove},
     {{Method::kPost, "/api/v1/kv/bulk", "", "Store up to 500 values.", kWriteParameters,
-      BodyKind::kRaw, R"({"operations":[{"key":"user:7","value":42,"ttl":300}]})", kOkForEach},
+      BodyKind::kRaw, R"({"operations":[{"key":"user:7","value":42,"ttl":300}]})",
+      kOkForEachExample},
      put_many},
     {http::as_read_only({Method::kPost, "/api/v1/kv/bulk/get", "", "Return up to 500 values.",
-                         kReadParameters, BodyKind::kJson, kKeys,
-                         R"({"status":"ok","data":{"user:7":{"status":"ok","value":42}}})", kKnown,
-                         R"({"with_ttl":true})"}),
+                         kReadParameters, BodyKind::kJson, kKeysExample,
+                         R"({"status":"ok","data":{"user:7":{"status":"ok","value":42}}})",
+                         kAuthenticated, R"({"with_ttl":true})"}),
      get_many},
     {{Method::kPost, "/api/v1/kv/bulk/touch", "",
       "Set the TTLs of up to 500 keys, one by one. The result for a key is 'ok' or an error code.",
       kReadParameters, BodyKind::kJson, R"({"operations":[{"key":"user:7","ttl":600}]})",
-      kOkForEach},
+      kOkForEachExample},
      touch_many},
     {{Method::kPost, "/api/v1/kv/bulk/delete", "", "Delete up to 500 keys.", kWriteParameters,
-      BodyKind::kJson, kKeys, kOkForEach},
+      BodyKind::kJson, kKeysExample, kOkForEachExample},
      delete_many},
     {{Method::kGet, "/api/v1/kv", "",
       "Return all keys with their values, up to 10,000 or 8 MiB. A Redis collection is null.",
-      kList, BodyKind::kNone, "", R"({"status":"ok","data":{"user:7":42}})"},
+      kListParameters, BodyKind::kNone, "", R"({"status":"ok","data":{"user:7":42}})"},
      list},
     {{Method::kGet, "/api/v1/status", "", "Show the meta group, and the size of the keyspace.",
       kReadParameters, BodyKind::kNone, "",
@@ -382,6 +388,6 @@ void write_error(std::string_view, JsonWriter& json) { json.field("status", "err
 }  // namespace
 }  // namespace a
 
-const System kSystemA{"Compatibility: system A", a::kRoutes, a::write_error};
+const LegacySystem kSystemA{"Compatibility: system A", a::kRoutes, a::write_error};
 
 }  // namespace quorate::compat

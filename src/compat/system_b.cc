@@ -12,10 +12,10 @@ constexpr Duration kWaitDefault = Duration::seconds(30);
 
 // Returns a callback that responds with {"success": ...}. An error with one of the codes is an
 // ordinary outcome in B, so it is sent with 200.
-template <Code... kOutcomes>
+template <Code... kExpectedErrors>
 auto respond_success(const Call& call) {
   return [call](const auto& result, const AnswerOrigin& origin) {
-    if (!result.ok() && ((result.status().code() != kOutcomes) && ...)) {
+    if (!result.ok() && ((result.status().code() != kExpectedErrors) && ...)) {
       return call.fail(result.status(), origin);
     }
     call.send([&](JsonWriter& json) {
@@ -30,13 +30,13 @@ auto respond_success(const Call& call) {
 // ---- locks --------------------------------------------------------------------------------------
 
 Status acquire(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(
       JsonBody::parse(call.request().body, {"resource_id", "client_id", "lock_type", "timeout"}));
-  const std::string_view type = errors(body.name("lock_type"));
+  const std::string_view type = errors(body.nonempty_string("lock_type"));
   const lock::Acquire command{
-      .owner = {.owner = errors(body.name("client_id"))},
-      .items = {{errors(body.name("resource_id")),
+      .owner = {.owner = errors(body.nonempty_string("client_id"))},
+      .items = {{errors(body.nonempty_string("resource_id")),
                  type == "shared" ? lock::Mode::kShared : lock::Mode::kExclusive}},
       .wait = errors(http::duration_field(body.fields(), "timeout")).value_or(kWaitDefault),
       .lease = kLockLease};
@@ -49,7 +49,7 @@ Status acquire(const Call& call) {
       respond_success<Code::kPreconditionFailed, Code::kTimeout, Code::kDeadlock>(call));
   if (wait_id != 0) {
     call.responder.on_disconnect([call, wait_id] {
-      call.backend.locks.give_up(wait_id);
+      call.backend.locks.cancel_call(wait_id);
       call.fail(Status(Code::kUnavailable, "the wait was cancelled"));
     });
   }
@@ -57,10 +57,10 @@ Status acquire(const Call& call) {
 }
 
 Status release(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"resource_id", "client_id"}));
-  const lock::Release command{.owner = {.owner = errors(body.name("client_id"))},
-                              .name = errors(body.name("resource_id")),
+  const lock::Release command{.owner = {.owner = errors(body.nonempty_string("client_id"))},
+                              .name = errors(body.nonempty_string("resource_id")),
                               .count = 0};
   RETURN_IF_ERROR(errors.status());
   call.backend.locks.call(
@@ -71,7 +71,7 @@ Status release(const Call& call) {
 
 Status get_lock(const Call& call) {
   const auto respond = call.respond_with([call](const lock::LockDetails& lock, JsonWriter& json) {
-    json.field("resource_id", json_name(call.path("resource_id")));
+    json.field("resource_id", json_name(call.path_parameter("resource_id")));
     if (!lock.holders.empty()) {
       json.field("lock_type",
                  lock.holders[0].mode == lock::Mode::kExclusive ? "exclusive" : "shared");
@@ -83,7 +83,7 @@ Status get_lock(const Call& call) {
     json.end_array().field("waiting_count", lock.waiter_count);
   });
   call.backend.locks.call(
-      lock::Info{.name = call.path("resource_id")}, call.options(),
+      lock::Info{.name = call.path_parameter("resource_id")}, call.options(),
       [respond](const Result<lock::LockDetails>& lock, const AnswerOrigin& origin) {
         const bool is_free = lock.status().code() == Code::kNotFound;
         respond(is_free ? Result<lock::LockDetails>(lock::LockDetails()) : lock, origin);
@@ -94,9 +94,10 @@ Status get_lock(const Call& call) {
 // ---- queues -------------------------------------------------------------------------------------
 
 Status enqueue(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"queue_name", "message"}));
-  const queue::Produce command{errors(body.name("queue_name")), {{errors(body.raw("message"))}}};
+  const queue::Produce command{errors(body.nonempty_string("queue_name")),
+                               {{errors(body.raw("message"))}}};
   RETURN_IF_ERROR(errors.status());
   call.backend.queues.call(
       command, call.options(),
@@ -109,9 +110,9 @@ Status enqueue(const Call& call) {
 
 // An acknowledgement names no queue, so the id of a delivered message is "RECEIPT:QUEUE".
 Status dequeue(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"queue_name", "consumer_id"}));
-  const std::string name(errors(body.name("queue_name")));
+  const std::string name(errors(body.nonempty_string("queue_name")));
   RETURN_IF_ERROR(errors.status());
   const auto write = [name](const queue::ConsumeResult& delivered, JsonWriter& json) {
     json.field("success", !delivered.messages.empty()).key("message");
@@ -122,7 +123,7 @@ Status dequeue(const Call& call) {
     const queue::MessageView& message = delivered.messages.front();
     json.begin_object().field("message_id", text_of(delivered.receipt_of(message)) + ":" + name);
     write_value("payload", message.body, json);
-    write_fraction("timestamp", static_cast<double>(message.produced_at.millis()) / 1e3, json);
+    write_double("timestamp", static_cast<double>(message.produced_at.millis()) / 1e3, json);
     json.field("retries", message.deliveries - 1).end_object();
   };
   call.backend.queues.call(queue::Consume{.queue = name}, call.options(), call.respond_with(write));
@@ -130,16 +131,16 @@ Status dequeue(const Call& call) {
 }
 
 Status ack(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"message_id"}));
-  const std::string_view id = errors(body.name("message_id"));
+  const std::string_view id = errors(body.nonempty_string("message_id"));
   RETURN_IF_ERROR(errors.status());
   const auto respond = respond_success<Code::kNotFound, Code::kLeaseLost>(call);
   const size_t colon = id.find(':');
   const Result<queue::Receipt> receipt = queue::Receipt::parse(id.substr(0, colon));
   if (colon == std::string_view::npos || !receipt.ok()) {
     const Status unknown(Code::kNotFound, "'message_id' must be the id from a dequeue");
-    respond(Result<queue::SettleResult>(unknown), {});
+    respond(Result<queue::ReceiptBatchResult>(unknown), {});
     return Status::success();
   }
   call.backend.queues.call(queue::Ack{id.substr(colon + 1), {*receipt}}, call.options(), respond);
@@ -150,14 +151,14 @@ Status ack(const Call& call) {
 
 // The node that answers has a valid copy in its replica, although it keeps no cache line.
 Status get_value(const Call& call) {
-  call.backend.caches.call(cache::Get{kRegion, call.path("key")}, call.options(),
+  call.backend.caches.call(cache::Get{kDefaultRegion, call.path_parameter("key")}, call.options(),
                            [call](const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
                              if (!entry.ok()) {
                                return call.fail(entry.status(), origin);
                              }
                              const bool has_copy =
                                  origin.node == call.backend.admin.node_id() ||
-                                 call.backend.caches.is_cached({}, call.path("key"));
+                                 call.backend.caches.is_cached({}, call.path_parameter("key"));
                              call.send([&](JsonWriter& json) {
                                write_value("value", entry->value, json.field("found", true));
                                json.field("state", has_copy ? "S" : "I");
@@ -167,18 +168,19 @@ Status get_value(const Call& call) {
 }
 
 Status put_value(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"key", "value"}));
-  const cache::Put command{kRegion, errors(body.name("key")), errors(body.raw("value"))};
+  const cache::Put command{kDefaultRegion, errors(body.nonempty_string("key")),
+                           errors(body.raw("value"))};
   RETURN_IF_ERROR(errors.status());
   call.backend.caches.call(command, call.options(), respond_success<>(call));
   return Status::success();
 }
 
 Status invalidate(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"key"}));
-  const cache::Delete command{kRegion, {errors(body.name("key"))}};
+  const cache::Delete command{kDefaultRegion, {errors(body.nonempty_string("key"))}};
   RETURN_IF_ERROR(errors.status());
   call.backend.caches.call(command, call.options(), respond_success<>(call));
   return Status::success();
@@ -189,21 +191,21 @@ Status get_cache_stats(const Call& call) {
     const cache::RegionUsageStats usage = call.backend.caches.local_usage({});
     const auto reads = static_cast<double>(std::max<uint64_t>(usage.hits + usage.misses, 1));
     json.field("hits", usage.hits).field("misses", usage.misses);
-    write_fraction("hit_rate", static_cast<double>(usage.hits) / reads, json);
+    write_double("hit_rate", static_cast<double>(usage.hits) / reads, json);
     json.field("size", usage.entries).field("capacity", region.entries_max);
   };
-  call.backend.caches.call(cache::Info{kRegion}, call.options(), call.respond_with(write));
+  call.backend.caches.call(cache::Info{kDefaultRegion}, call.options(), call.respond_with(write));
   return Status::success();
 }
 
-constexpr ParameterDoc kReadLock[] = {
+constexpr ParameterDoc kReadLockParameters[] = {
     {"resource_id", ParameterLocation::kPath, "string", "Name of the lock."},
     http::kTimeoutParameter};
-constexpr ParameterDoc kReadKey[] = {
+constexpr ParameterDoc kReadKeyParameters[] = {
     {"key", ParameterLocation::kPath, "string", "A key of the default region."},
     http::kTimeoutParameter};
-constexpr std::string_view kSuccess = R"({"success":true})";
-constexpr http::RouteAccess kKnown = http::RouteAccess::kKnown;
+constexpr std::string_view kSuccessExample = R"({"success":true})";
+constexpr http::RouteAccess kAuthenticated = http::RouteAccess::kAuthenticated;
 
 constexpr Route kRoutes[] = {
     {http::as_blocking(
@@ -212,18 +214,18 @@ constexpr Route kRoutes[] = {
           "(default: 30), and then responds with success false and a message.",
           kWriteParameters, BodyKind::kJson,
           R"({"resource_id":"report","client_id":"ada","lock_type":"shared","timeout":5})",
-          kSuccess}),
+          kSuccessExample}),
      acquire},
     {{Method::kGet, "/api/lock/status/{resource_id...}", "", "Show the holders of a lock.",
-      kReadLock, BodyKind::kNone, "",
+      kReadLockParameters, BodyKind::kNone, "",
       R"({"resource_id":"report","lock_type":"shared","holders":["ada"],"waiting_count":0})"},
      get_lock},
     {{Method::kPost, "/api/lock/release", "", "Release a lock.", kWriteParameters, BodyKind::kJson,
-      R"({"resource_id":"report","client_id":"ada"})", kSuccess},
+      R"({"resource_id":"report","client_id":"ada"})", kSuccessExample},
      release},
     {{Method::kPost, "/api/queue/enqueue", "", "Send any JSON value as a message.",
       kWriteParameters, BodyKind::kJson, R"({"queue_name":"jobs","message":{"page":1}})",
-      R"({"success":true,"message_id":"17"})", kKnown, R"({"message":null})"},
+      R"({"success":true,"message_id":"17"})", kAuthenticated, R"({"message":null})"},
      enqueue},
     {{.method = Method::kPost,
       .pattern = "/api/queue/dequeue",
@@ -237,21 +239,21 @@ constexpr Route kRoutes[] = {
       .response_extra_fields = R"({"message":null})"},
      dequeue},
     {{Method::kPost, "/api/queue/ack", "", "Remove a message, by the message_id of its dequeue.",
-      kWriteParameters, BodyKind::kJson, R"({"message_id":"1-17-1:jobs"})", kSuccess},
+      kWriteParameters, BodyKind::kJson, R"({"message_id":"1-17-1:jobs"})", kSuccessExample},
      ack},
     {{Method::kPost, "/api/cache/put", "", "Store any JSON value in the default region.",
-      kWriteParameters, BodyKind::kJson, R"({"key":"user-7","value":"ada"})", kSuccess, kKnown,
-      R"({"value":null})"},
+      kWriteParameters, BodyKind::kJson, R"({"key":"user-7","value":"ada"})", kSuccessExample,
+      kAuthenticated, R"({"value":null})"},
      put_value},
     {{.method = Method::kGet,
       .pattern = "/api/cache/get/{key...}",
       .summary = "Return a value, or 404. `state` is S if this node now has a valid copy, else I.",
-      .parameters = kReadKey,
+      .parameters = kReadKeyParameters,
       .response_example = R"({"found":true,"value":"ada","state":"S"})",
       .response_extra_fields = R"({"value":null})"},
      get_value},
     {{Method::kPost, "/api/cache/invalidate", "", "Delete a value on all nodes.", kWriteParameters,
-      BodyKind::kJson, R"({"key":"user-7"})", kSuccess},
+      BodyKind::kJson, R"({"key":"user-7"})", kSuccessExample},
      invalidate},
     {{Method::kGet, "/api/cache/stats", "", "Show this node's cache of the default region.",
       kReadParameters, BodyKind::kNone, "",
@@ -266,6 +268,6 @@ void write_error(std::string_view message, JsonWriter& json) {
 }  // namespace
 }  // namespace b
 
-const System kSystemB{"Compatibility: system B", b::kRoutes, b::write_error};
+const LegacySystem kSystemB{"Compatibility: system B", b::kRoutes, b::write_error};
 
 }  // namespace quorate::compat

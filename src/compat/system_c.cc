@@ -36,7 +36,7 @@ void send_lock_status(const Call& call, const LockRequest& request, std::string_
 }
 
 // C also reports the other holders, which takes a second request.
-void describe_outcome(const Call& call, const LockRequest& request, bool is_granted) {
+void send_acquire_result(const Call& call, const LockRequest& request, bool is_granted) {
   if (is_granted && !request.is_shared) {
     return send_lock_status(call, request, "granted");
   }
@@ -48,17 +48,17 @@ void describe_outcome(const Call& call, const LockRequest& request, bool is_gran
           return send_lock_status(call, request,
                                   lock.holder_count > 1 ? "granted_shared" : "granted");
         }
-        const bool is_known = found.ok() || found.status().code() == Code::kNotFound;
-        send_lock_status(call, request, "denied_conflict", is_known ? &lock : nullptr);
+        const bool are_holders_known = found.ok() || found.status().code() == Code::kNotFound;
+        send_lock_status(call, request, "denied_conflict", are_holders_known ? &lock : nullptr);
       });
 }
 
 Status acquire(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"resource", "owner", "mode"}));
   const std::string mode = errors(http::text_field(body.fields(), "mode")).value_or("X");
-  const LockRequest request{std::string(errors(body.name("resource"))),
-                            std::string(errors(body.name("owner"))), mode == "S"};
+  const LockRequest request{std::string(errors(body.nonempty_string("resource"))),
+                            std::string(errors(body.nonempty_string("owner"))), mode == "S"};
   RETURN_IF_ERROR(errors.status());
   if (mode != "S" && mode != "X") {
     return http::invalid_argument_error("'mode' must be X (exclusive) or S (shared)");
@@ -73,16 +73,16 @@ Status acquire(const Call& call) {
         if (!result.ok() && result.status().code() != Code::kPreconditionFailed) {
           return call.fail(result.status(), origin);
         }
-        describe_outcome(call, request, result.ok());
+        send_acquire_result(call, request, result.ok());
       });
   return Status::success();
 }
 
 Status release(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"resource", "owner"}));
-  const LockRequest request{std::string(errors(body.name("resource"))),
-                            std::string(errors(body.name("owner")))};
+  const LockRequest request{std::string(errors(body.nonempty_string("resource"))),
+                            std::string(errors(body.nonempty_string("owner")))};
   RETURN_IF_ERROR(errors.status());
   call.backend.locks.call(
       lock::Release{.owner = {.owner = request.owner}, .name = request.resource, .count = 0},
@@ -147,32 +147,33 @@ void produce(const Call& call, std::string_view name, std::string_view message) 
                            }));
 }
 
-Status produce_field(const Call& call) {
-  http::FirstError errors;
+Status produce_from_json_field(const Call& call) {
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body, {"queue_name", "message"}));
-  const std::string_view name = errors(body.name("queue_name"));
+  const std::string_view name = errors(body.nonempty_string("queue_name"));
   const std::string_view message = errors(body.raw("message"));
   RETURN_IF_ERROR(errors.status());
   produce(call, name, message);
   return Status::success();
 }
 
-Status produce_body(const Call& call) {
-  produce(call, call.path("queue"), call.request().body);
+Status produce_from_body(const Call& call) {
+  produce(call, call.path_parameter("queue"), call.request().body);
   return Status::success();
 }
 
 Status consume(const Call& call) {
-  const auto respond = call.respond_with([](const queue::ConsumeResult& taken, JsonWriter& json) {
-    write_value("message", taken.messages.front().body, json.field("success", true));
-  });
+  const auto respond =
+      call.respond_with([](const queue::ConsumeResult& consumed, JsonWriter& json) {
+        write_value("message", consumed.messages.front().body, json.field("success", true));
+      });
   call.backend.queues.call(
-      queue::Consume{.queue = call.path("queue"), .removes = true}, call.options(),
-      [call, respond](const Result<queue::ConsumeResult>& taken, const AnswerOrigin& origin) {
-        if (taken.ok() && taken->messages.empty()) {
+      queue::Consume{.queue = call.path_parameter("queue"), .auto_ack = true}, call.options(),
+      [call, respond](const Result<queue::ConsumeResult>& consumed, const AnswerOrigin& origin) {
+        if (consumed.ok() && consumed->messages.empty()) {
           return call.fail(Status(Code::kNotFound, "the queue is empty"), origin);
         }
-        respond(taken, origin);
+        respond(consumed, origin);
       });
   return Status::success();
 }
@@ -197,26 +198,27 @@ Status list_queues(const Call& call) {
 // ---- the cache ----------------------------------------------------------------------------------
 
 Status get_value(const Call& call) {
-  const bool is_hit = call.backend.caches.is_cached({}, call.path("key"));
+  const bool is_hit = call.backend.caches.is_cached({}, call.path_parameter("key"));
   const auto write = [call, is_hit](const cache::Entry& entry, JsonWriter& json) {
-    write_value("value", entry.value, json.field("key", json_name(call.path("key"))));
+    write_value("value", entry.value, json.field("key", json_name(call.path_parameter("key"))));
     json.field("source", is_hit ? "cache" : "redis").field("node_id", call.node_name());
   };
-  call.backend.caches.call(cache::Get{kRegion, call.path("key")}, call.options(),
+  call.backend.caches.call(cache::Get{kDefaultRegion, call.path_parameter("key")}, call.options(),
                            call.respond_with(write));
   return Status::success();
 }
 
 template <bool kHasKeyInPath>
 Status put_value(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const std::string_view text = call.request().body;
   const JsonBody body = errors(kHasKeyInPath ? JsonBody::parse(text, {"value", "ttl"})
                                              : JsonBody::parse(text, {"key", "value", "ttl"}));
-  const cache::Put command{
-      kRegion, kHasKeyInPath ? std::string_view(call.path("key")) : errors(body.name("key")),
-      errors(body.raw("value")),
-      errors(http::duration_field(body.fields(), "ttl")).value_or(Duration())};
+  const cache::Put command{kDefaultRegion,
+                           kHasKeyInPath ? std::string_view(call.path_parameter("key"))
+                                         : errors(body.nonempty_string("key")),
+                           errors(body.raw("value")),
+                           errors(http::duration_field(body.fields(), "ttl")).value_or(Duration())};
   RETURN_IF_ERROR(errors.status());
   const auto write = [key = json_name(command.key), value = command.value](const cache::PutResult&,
                                                                            JsonWriter& json) {
@@ -227,25 +229,30 @@ Status put_value(const Call& call) {
 }
 
 Status delete_value(const Call& call) {
-  call.backend.caches.call(cache::Delete{kRegion, {call.path("key")}}, call.options(),
-                           call.respond_with([call](const cache::CountResult&, JsonWriter& json) {
-                             json.field("success", true).field("key", json_name(call.path("key")));
-                           }));
+  call.backend.caches.call(
+      cache::Delete{kDefaultRegion, {call.path_parameter("key")}}, call.options(),
+      call.respond_with([call](const cache::CountResult&, JsonWriter& json) {
+        json.field("success", true).field("key", json_name(call.path_parameter("key")));
+      }));
   return Status::success();
 }
 
-constexpr ParameterDoc kQueue = {"queue", ParameterLocation::kPath, "string", "Name of the queue."};
-constexpr ParameterDoc kKey = {"key", ParameterLocation::kPath, "string",
-                               "A key of the default region."};
-constexpr ParameterDoc kWriteQueue[] = {kQueue, http::kKeyParameter, http::kTimeoutParameter};
-constexpr ParameterDoc kReadQueue[] = {kQueue, http::kTimeoutParameter};
-constexpr ParameterDoc kWriteKey[] = {kKey, http::kKeyParameter, http::kTimeoutParameter};
-constexpr ParameterDoc kReadKey[] = {kKey, http::kTimeoutParameter};
-constexpr std::string_view kProduced = R"({"success":true,"message":"the message is stored"})";
-constexpr std::string_view kStored = R"({"success":true,"key":"user-7","value":"ada"})";
-constexpr std::string_view kAnyValue = R"({"value":null})";
-constexpr std::string_view kPutFields = R"({"value":null,"ttl":"10m"})";
-constexpr http::RouteAccess kKnown = http::RouteAccess::kKnown;
+constexpr ParameterDoc kQueuePathParameter = {"queue", ParameterLocation::kPath, "string",
+                                              "Name of the queue."};
+constexpr ParameterDoc kKeyPathParameter = {"key", ParameterLocation::kPath, "string",
+                                            "A key of the default region."};
+constexpr ParameterDoc kWriteQueueParameters[] = {
+    kQueuePathParameter, http::kIdempotencyKeyParameter, http::kTimeoutParameter};
+constexpr ParameterDoc kReadQueueParameters[] = {kQueuePathParameter, http::kTimeoutParameter};
+constexpr ParameterDoc kWriteKeyParameters[] = {kKeyPathParameter, http::kIdempotencyKeyParameter,
+                                                http::kTimeoutParameter};
+constexpr ParameterDoc kReadKeyParameters[] = {kKeyPathParameter, http::kTimeoutParameter};
+constexpr std::string_view kProduceResponseExample =
+    R"({"success":true,"message":"the message is stored"})";
+constexpr std::string_view kPutResponseExample = R"({"success":true,"key":"user-7","value":"ada"})";
+constexpr std::string_view kResponseExtraFields = R"({"value":null})";
+constexpr std::string_view kPutExtraFields = R"({"value":null,"ttl":"10m"})";
+constexpr http::RouteAccess kAuthenticated = http::RouteAccess::kAuthenticated;
 
 constexpr Route kRoutes[] = {
     {{Method::kPost, "/lock", "",
@@ -265,17 +272,17 @@ constexpr Route kRoutes[] = {
       R"({"success":true,"data":{"status":"unlocked","resource":"report","owner":"ada"}})"},
      release},
     {{Method::kPost, "/queue/produce", "", "Send any JSON value as a message.", kWriteParameters,
-      BodyKind::kJson, R"({"queue_name":"jobs","message":{"page":1}})", kProduced, kKnown,
-      R"({"message":null})"},
-     produce_field},
-    {{Method::kPost, "/queue/produce/{queue...}", "", "Send the body as a message.", kWriteQueue,
-      BodyKind::kRaw, R"({"page":1})", kProduced},
-     produce_body},
+      BodyKind::kJson, R"({"queue_name":"jobs","message":{"page":1}})", kProduceResponseExample,
+      kAuthenticated, R"({"message":null})"},
+     produce_from_json_field},
+    {{Method::kPost, "/queue/produce/{queue...}", "", "Send the body as a message.",
+      kWriteQueueParameters, BodyKind::kRaw, R"({"page":1})", kProduceResponseExample},
+     produce_from_body},
     {{.method = Method::kGet,
       .pattern = "/queue/consume/{queue...}",
       .summary = "Remove a message and return it, or 404. If the response is lost, so is the "
                  "message: use consume and ack if you must not lose any.",
-      .parameters = kReadQueue,
+      .parameters = kReadQueueParameters,
       .response_example = R"({"success":true,"message":{"page":1}})",
       .is_mutating_get = true,
       .response_extra_fields = R"({"message":null})"},
@@ -291,30 +298,30 @@ constexpr Route kRoutes[] = {
       .parameters = kWriteParameters,
       .body = BodyKind::kJson,
       .body_example = R"({"key":"user-7","value":"ada"})",
-      .response_example = kStored,
-      .body_extra_fields = kPutFields,
-      .response_extra_fields = kAnyValue},
+      .response_example = kPutResponseExample,
+      .body_extra_fields = kPutExtraFields,
+      .response_extra_fields = kResponseExtraFields},
      put_value<false>},
     {{.method = Method::kPost,
       .pattern = "/cache/{key...}",
       .summary = "Like POST /cache, with the key in the path.",
-      .parameters = kWriteKey,
+      .parameters = kWriteKeyParameters,
       .body = BodyKind::kJson,
       .body_example = R"({"value":"ada"})",
-      .response_example = kStored,
-      .body_extra_fields = kPutFields,
-      .response_extra_fields = kAnyValue},
+      .response_example = kPutResponseExample,
+      .body_extra_fields = kPutExtraFields,
+      .response_extra_fields = kResponseExtraFields},
      put_value<true>},
     {{.method = Method::kGet,
       .pattern = "/cache/{key...}",
       .summary = "Return a value, or 404. `source` is cache if this node had a copy, and redis if "
                  "the value was read from the keyspace.",
-      .parameters = kReadKey,
+      .parameters = kReadKeyParameters,
       .response_example = R"({"key":"user-7","value":"ada","source":"cache","node_id":"node-1"})",
-      .response_extra_fields = kAnyValue},
+      .response_extra_fields = kResponseExtraFields},
      get_value},
     {{Method::kDelete, "/cache/{key...}", "", "Delete a value. A missing value is not an error.",
-      kWriteKey, BodyKind::kNone, "", R"({"success":true,"key":"user-7"})"},
+      kWriteKeyParameters, BodyKind::kNone, "", R"({"success":true,"key":"user-7"})"},
      delete_value},
 };
 
@@ -325,6 +332,6 @@ void write_error(std::string_view message, JsonWriter& json) {
 }  // namespace
 }  // namespace c
 
-const System kSystemC{"Compatibility: system C", c::kRoutes, c::write_error};
+const LegacySystem kSystemC{"Compatibility: system C", c::kRoutes, c::write_error};
 
 }  // namespace quorate::compat

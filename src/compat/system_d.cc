@@ -21,20 +21,21 @@ constexpr Duration kWorkerLease = Duration::seconds(60);
 constexpr double kBytesPerGigabyte = 1 << 30;
 // A number such as cuda_compute becomes a resource with this suffix, in thousandths.
 constexpr std::string_view kMilliSuffix = "_milli";
-constexpr double kNumberMax = 1e6;
+constexpr double kResourceAmountMax = 1e6;
 
-// The resources of a worker, or the needs of a task. The views point into the request and `names`.
+// The resources of a worker, or the needs of a task. The views point into the request and
+// `slot_name_storage`.
 struct Resources {
   // A worker's number is rounded down, and a task's up, so that no match is due to rounding.
-  void add(std::string_view name, double value, bool is_need) {
+  void add(std::string_view name, double value, bool is_requirement) {
     constexpr double kTolerance = 1e-6;  // 8.6 * 1000 is not exactly 8600
     const double scaled = value * (name == "memory_gb" ? kBytesPerGigabyte : 1e3);
-    const auto amount = static_cast<uint64_t>(
-        std::max(is_need ? std::ceil(scaled - kTolerance) : std::floor(scaled + kTolerance), 0.0));
+    const auto amount = static_cast<uint64_t>(std::max(
+        is_requirement ? std::ceil(scaled - kTolerance) : std::floor(scaled + kTolerance), 0.0));
     if (name == "memory_gb") {
       memory = std::max(memory, amount);
     } else if (amount > 0) {
-      slots.push_back({names.emplace_back(name).append(kMilliSuffix), amount});
+      slots.push_back({slot_name_storage.emplace_back(name).append(kMilliSuffix), amount});
     }
   }
   Status add_labels(const json::value& list, std::string_view field) {
@@ -47,7 +48,7 @@ struct Resources {
   std::vector<std::string_view> labels;
   uint64_t memory = 0;
   std::vector<task::ResourceAmount> slots;
-  http::DecodedBytesArena names;
+  http::DecodedBytesArena slot_name_storage;
 };
 
 // D's workers send some numbers as strings.
@@ -82,7 +83,7 @@ Status read_capabilities(const json::value& capabilities, Resources& resources) 
       name = "cuda_compute";
       number = value.get_object().if_contains(name);
     }
-    resources.add(name, std::min(number_of(number).value_or(0), kNumberMax), false);
+    resources.add(name, std::min(number_of(number).value_or(0), kResourceAmountMax), false);
   }
   return Status::success();
 }
@@ -107,9 +108,9 @@ auto respond_with_id(const Call& call, std::string_view field, std::string_view 
 }
 
 Status register_worker(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body));
-  const std::string_view id = errors(body.name("worker_id"));
+  const std::string_view id = errors(body.nonempty_string("worker_id"));
   const std::string status = errors(http::text_field(body.fields(), "status")).value_or("");
   RETURN_IF_ERROR(errors.status());
   Resources resources;
@@ -129,9 +130,9 @@ Status register_worker(const Call& call) {
 }
 
 Status update_worker(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body));
-  const std::string_view id = errors(body.name("worker_id"));
+  const std::string_view id = errors(body.nonempty_string("worker_id"));
   const std::optional<std::string> status = errors(http::text_field(body.fields(), "status"));
   RETURN_IF_ERROR(errors.status());
   if (body.fields().contains("capabilities")) {
@@ -156,23 +157,23 @@ void write_worker(const task::WorkerView& worker, JsonWriter& json) {
   const std::string_view activity = worker.running > 0 ? "running" : "idle";
   json.begin_object().field("worker_id", json_name(worker.name));
   json.field("status", json_name(worker.status.empty() ? activity : worker.status));
-  const auto has = [&](std::string_view name) {
+  const auto has_attribute = [&](std::string_view name) {
     return std::ranges::count(worker.attributes, name, &task::WorkerAttribute::name) > 0;
   };
   for (const auto& [name, value] : worker.attributes) {
     if (name != "worker_id" && name != "status" && name != "capabilities_summary") {
       write_value(name, value, json);
     }
-    if (name == "host" && !has("hostname")) {
+    if (name == "host" && !has_attribute("hostname")) {
       json.field("hostname", json_name(value));
     }
   }
-  if (!has("capabilities")) {
+  if (!has_attribute("capabilities")) {
     write_labels("capabilities", worker, json);
   }
   write_labels("hardware", worker, json.key("capabilities_summary").begin_object());
   if (worker.memory > 1) {
-    write_fraction("memory_gb", static_cast<double>(worker.memory) / kBytesPerGigabyte, json);
+    write_double("memory_gb", static_cast<double>(worker.memory) / kBytesPerGigabyte, json);
   }
   json.end_object().end_object();
 }
@@ -215,7 +216,8 @@ Status read_requirements(const JsonBody& body, std::string_view field, Resources
     const std::string_view name = key;
     if (name == "hardware" || name == "capabilities") {
       RETURN_IF_ERROR(resources.add_labels(value, name));
-    } else if (name.starts_with("min_") && number_of(&value).value_or(HUGE_VAL) <= kNumberMax) {
+    } else if (name.starts_with("min_") &&
+               number_of(&value).value_or(HUGE_VAL) <= kResourceAmountMax) {
       resources.add(name.substr(4), *number_of(&value), true);
     } else {
       return http::invalid_argument_error(
@@ -244,10 +246,10 @@ std::string new_task_id(const http::Request& request) {
 }
 
 Status submit_task(const Call& call) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body));
   const std::string id = body.fields().contains("task_id")
-                             ? std::string(errors(body.name("task_id")))
+                             ? std::string(errors(body.nonempty_string("task_id")))
                              : new_task_id(call.request());
   // D's tools default to 1. Until an upgrade from 0.1.0 is finalized, tasks run in their order.
   uint64_t priority = errors(http::number_field(body.fields(), "priority")).value_or(1);
@@ -258,15 +260,15 @@ Status submit_task(const Call& call) {
   if (body.fields().empty()) {
     return http::invalid_argument_error("the body must describe a task");
   }
-  Resources needs;
-  RETURN_IF_ERROR(read_requirements(body, "requirements", needs));
-  RETURN_IF_ERROR(read_requirements(body, "worker_requirements", needs));
+  Resources requirements;
+  RETURN_IF_ERROR(read_requirements(body, "requirements", requirements));
+  RETURN_IF_ERROR(read_requirements(body, "worker_requirements", requirements));
   call.backend.tasks.call(task::Submit{.run = task::kRollingRun,
                                        .tasks = {{.name = id,
                                                   .payload = call.request().body,
-                                                  .memory = needs.memory,
-                                                  .slots = needs.slots,
-                                                  .labels = needs.labels,
+                                                  .memory = requirements.memory,
+                                                  .slots = requirements.slots,
+                                                  .labels = requirements.labels,
                                                   .priority = priority}},
                                        .is_rolling = true},
                           call.options(), respond_with_id(call, "task_id", id));
@@ -285,8 +287,8 @@ std::string_view status_of(const task::TaskView& task) {
 
 // Writes the state of a task, and then the fields with which it was submitted.
 void write_task(const task::TaskView& task, JsonWriter& json) {
-  constexpr std::string_view kOwnFields[] = {"task_id", "status", "worker_id", "started",
-                                             "result",  "error",  "why"};
+  constexpr std::string_view kReservedFields[] = {"task_id", "status", "worker_id", "started",
+                                                  "result",  "error",  "why"};
   json.field("task_id", json_name(task.name)).field("status", status_of(task));
   if (!task.worker.empty()) {
     json.field("worker_id", json_name(task.worker)).field("started", iso_time(task.started_at));
@@ -295,14 +297,14 @@ void write_task(const task::TaskView& task, JsonWriter& json) {
     write_value("result", task.result.value, json);
   }
   for (const auto& [name, text] : {std::pair("error", task.result.message),
-                                   std::pair("why", std::string_view(task.why.text))}) {
+                                   std::pair("why", std::string_view(task.wait_reason.text))}) {
     if (!text.empty()) {
       http::write_bytes(name, text, json);
     }
   }
   if (const Result<JsonBody> body = JsonBody::parse(task.payload); body.ok()) {
     for (const auto& field : body->fields()) {
-      if (std::ranges::count(kOwnFields, std::string_view(field.key())) == 0) {
+      if (std::ranges::count(kReservedFields, std::string_view(field.key())) == 0) {
         json.key(field.key()).raw(*body->raw(field.key()));
       }
     }
@@ -318,14 +320,14 @@ struct TaskListing {
         return self->call.fail(page.status(), origin);
       }
       // The first task creates the run.
-      if (self->add(page.ok() ? *page : task::TaskPage())) {
+      if (self->append_page(page.ok() ? *page : task::TaskPage())) {
         self->options.caller = self->call.options().caller;
         self->read_page(self);
       }
     });
   }
   // Returns true if another page is needed, and otherwise responds.
-  bool add(const task::TaskPage& page) {
+  bool append_page(const task::TaskPage& page) {
     bool has_more = page.more;
     for (const task::TaskView& task : page.tasks) {
       if (tasks_left == 0) {
@@ -379,14 +381,14 @@ Status list_tasks(const Call& call) {
     return http::invalid_argument_error(
         "'status' must be all, pending, running, completed, failed or cancelled");
   }
-  http::FirstError errors;
-  const auto number = [&](std::string_view name) {
+  http::FirstErrorCollector errors;
+  const auto query_number = [&](std::string_view name) {
     return errors(http::parse_number(call.request().query_value(name).value_or("0"), name));
   };
   const task::ListResults query{.run = task::kRollingRun,
-                                .which = filter->second,
-                                .after = number("after"),
-                                .limit = task::page_size_for(number("limit")),
+                                .state_filter = filter->second,
+                                .after = query_number("after"),
+                                .limit = task::page_size_for(query_number("limit")),
                                 .payloads = true};
   const verb::CallOptions options = errors(read_query_options(call));
   RETURN_IF_ERROR(errors.status());
@@ -400,26 +402,28 @@ Status list_tasks(const Call& call) {
 Status get_task(const Call& call) {
   const Result<verb::CallOptions> options = read_query_options(call);
   RETURN_IF_ERROR(options);
-  if (call.path("id").empty()) {
+  if (call.path_parameter("id").empty()) {
     return http::invalid_argument_error("the id of the task must not be empty");
   }
-  call.backend.tasks.call(
-      task::ListResults{
-          .run = task::kRollingRun, .details = true, .payloads = true, .name = call.path("id")},
-      *options, call.respond_with([](const task::TaskPage& page, JsonWriter& json) {
-        write_task(page.tasks.front(), json);
-      }));
+  call.backend.tasks.call(task::ListResults{.run = task::kRollingRun,
+                                            .details = true,
+                                            .payloads = true,
+                                            .name = call.path_parameter("id")},
+                          *options,
+                          call.respond_with([](const task::TaskPage& page, JsonWriter& json) {
+                            write_task(page.tasks.front(), json);
+                          }));
   return Status::success();
 }
 
 Status cancel_task(const Call& call) {
   // Without a name, the command would cancel the whole run.
-  if (call.path("id").empty()) {
+  if (call.path_parameter("id").empty()) {
     return http::invalid_argument_error("the id of the task must not be empty");
   }
-  const auto respond = respond_with_id(call, "task_id", call.path("id"));
+  const auto respond = respond_with_id(call, "task_id", call.path_parameter("id"));
   call.backend.tasks.call(
-      task::Cancel{.run = task::kRollingRun, .name = call.path("id")}, call.options(),
+      task::Cancel{.run = task::kRollingRun, .name = call.path_parameter("id")}, call.options(),
       [call, respond](const Result<task::CancelResult>& cancelled, const AnswerOrigin& origin) {
         if (cancelled.ok() && cancelled->count == 0) {
           return call.fail(Status(Code::kPreconditionFailed, "the task has already ended"), origin);
@@ -455,38 +459,44 @@ Status get_status(const Call& call) {
   const auto object = std::make_shared<MergedObject>();
   object->json().field("status", "running").field("version", cluster.version);
   object->json().field("uptime", cluster.uptime.millis() / 1'000);
-  call.backend.tasks.call(kAllWorkers, call.local_options(), object->add(write_worker_totals));
-  call.backend.tasks.call(task::Info{task::kRollingRun}, call.local_options(),
+  call.backend.tasks.call(kAllWorkers, call.local_read_options(), object->add(write_worker_totals));
+  call.backend.tasks.call(task::Info{task::kRollingRun}, call.local_read_options(),
                           object->add(write_task_totals));
   object->finish([call](std::string_view text) { send_json(call.responder, text); });
   return Status::success();
 }
 
-constexpr ParameterDoc kId = {"id", ParameterLocation::kPath, "string", "The task_id of the task."};
-constexpr ParameterDoc kListTasks[] = {
+constexpr ParameterDoc kIdParameter = {"id", ParameterLocation::kPath, "string",
+                                       "The task_id of the task."};
+constexpr ParameterDoc kListTasksParameters[] = {
     {"status", ParameterLocation::kQuery, "string",
      "all (default), pending, running, completed, failed or cancelled."},
     {"after", ParameterLocation::kQuery, "integer", "If `more` was true: the value of `next`."},
-    {"limit", ParameterLocation::kQuery, "integer", task::kLimitOfPage.text},
+    {"limit", ParameterLocation::kQuery, "integer", task::kPageLimit.text},
     http::kConsistencyParameter,
-    http::kBoundParameter,
+    http::kStalenessBoundParameter,
     http::kTimeoutParameter};
-constexpr ParameterDoc kReadTask[] = {kId, http::kConsistencyParameter, http::kBoundParameter,
-                                      http::kTimeoutParameter};
-constexpr ParameterDoc kWriteTask[] = {kId, http::kKeyParameter, http::kTimeoutParameter};
-constexpr std::string_view kWorkerDone = R"({"success":true,"worker_id":"gpu-1","id":"gpu-1"})";
-constexpr std::string_view kTaskDone = R"({"success":true,"task_id":"task-1","id":"task-1"})";
+constexpr ParameterDoc kReadTaskParameters[] = {kIdParameter, http::kConsistencyParameter,
+                                                http::kStalenessBoundParameter,
+                                                http::kTimeoutParameter};
+constexpr ParameterDoc kWriteTaskParameters[] = {kIdParameter, http::kIdempotencyKeyParameter,
+                                                 http::kTimeoutParameter};
+constexpr std::string_view kWorkerResponseExample =
+    R"({"success":true,"worker_id":"gpu-1","id":"gpu-1"})";
+constexpr std::string_view kTaskResponseExample =
+    R"({"success":true,"task_id":"task-1","id":"task-1"})";
 
 constexpr Route kRoutes[] = {
     {{Method::kPost, "/api/workers/register", "",
       "Register a worker. `capabilities` is a list of labels, or an object with the labels in "
       "`hardware` and with numbers such as `memory_gb`.",
       kWriteParameters, BodyKind::kRaw,
-      R"({"worker_id":"gpu-1","capabilities":{"hardware":["cuda"],"memory_gb":16}})", kWorkerDone},
+      R"({"worker_id":"gpu-1","capabilities":{"hardware":["cuda"],"memory_gb":16}})",
+      kWorkerResponseExample},
      register_worker},
     {{Method::kPost, "/api/workers/status", "",
       "Store the status of a worker. It is removed after 60 s without a request.", kWriteParameters,
-      BodyKind::kRaw, R"({"worker_id":"gpu-1","status":"running"})", kWorkerDone},
+      BodyKind::kRaw, R"({"worker_id":"gpu-1","status":"running"})", kWorkerResponseExample},
      update_worker},
     {{Method::kGet, "/api/workers", "",
       "List up to 10,000 workers of the default pool, in `workers` and in a field for each id.",
@@ -498,20 +508,20 @@ constexpr Route kRoutes[] = {
       "`task_id`, the task gets a new one.",
       kWriteParameters, BodyKind::kRaw,
       R"({"type":"test","priority":5,"requirements":{"hardware":["cuda"],"min_memory_gb":8}})",
-      kTaskDone},
+      kTaskResponseExample},
      submit_task},
     {{Method::kPost, "/api/tasks/submit", "", "Like POST /api/tasks.", kWriteParameters,
-      BodyKind::kRaw, R"({"task_id":"task-1","type":"benchmark"})", kTaskDone},
+      BodyKind::kRaw, R"({"task_id":"task-1","type":"benchmark"})", kTaskResponseExample},
      submit_task},
     {{Method::kGet, "/api/tasks", "", "List tasks, with the fields of their submissions.",
-      kListTasks, BodyKind::kNone, "",
+      kListTasksParameters, BodyKind::kNone, "",
       R"({"tasks":[{"task_id":"task-1","status":"pending"}],"more":false,"next":1})"},
      list_tasks},
-    {{Method::kGet, "/api/tasks/{id...}", "", "Show one task, with its result.", kReadTask,
-      BodyKind::kNone, "", R"({"task_id":"task-1","status":"pending"})"},
+    {{Method::kGet, "/api/tasks/{id...}", "", "Show one task, with its result.",
+      kReadTaskParameters, BodyKind::kNone, "", R"({"task_id":"task-1","status":"pending"})"},
      get_task},
     {{Method::kPost, "/api/tasks/{id...}/cancel", "", "Cancel a task that has not ended.",
-      kWriteTask, BodyKind::kRaw, "{}", kTaskDone},
+      kWriteTaskParameters, BodyKind::kRaw, "{}", kTaskResponseExample},
      cancel_task},
     {{Method::kGet,
       "/status",
@@ -528,6 +538,6 @@ constexpr Route kRoutes[] = {
 }  // namespace
 }  // namespace d
 
-const System kSystemD{"Compatibility: system D", d::kRoutes};
+const LegacySystem kSystemD{"Compatibility: system D", d::kRoutes};
 
 }  // namespace quorate::compat

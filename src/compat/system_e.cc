@@ -104,13 +104,14 @@ Status submit(const Call& call) {
 }
 
 void cancel_job(const Call& call, std::optional<uint64_t> savepoint) {
-  const auto write = [call, savepoint](const stream::JobEndResult& ended, JsonWriter& json) {
-    json.field("job_id", json_name(call.path("id"))).field("status", status_of(ended.state));
+  const auto write = [call, savepoint](const stream::JobEndResult& result, JsonWriter& json) {
+    json.field("job_id", json_name(call.path_parameter("id")))
+        .field("status", status_of(result.state));
     if (savepoint.has_value()) {
       json.field("checkpoint_id", *savepoint);
     }
   };
-  call.backend.jobs.call(stream::Cancel{.job = call.path("id")}, call.options(),
+  call.backend.jobs.call(stream::Cancel{.job = call.path_parameter("id")}, call.options(),
                          call.respond_with(write));
 }
 
@@ -122,21 +123,21 @@ Status cancel(const Call& call) {
     return Status::success();
   }
   call.backend.jobs.call(
-      stream::Savepoint{.job = call.path("id")}, call.options(),
-      [call](const Result<stream::SavepointResult>& saved, const AnswerOrigin& origin) {
-        if (!saved.ok()) {
-          return call.fail(saved.status(), origin);
+      stream::Savepoint{.job = call.path_parameter("id")}, call.options(),
+      [call](const Result<stream::SavepointResult>& result, const AnswerOrigin& origin) {
+        if (!result.ok()) {
+          return call.fail(result.status(), origin);
         }
-        cancel_job(call, saved->savepoint);
+        cancel_job(call, result->savepoint);
       });
   return Status::success();
 }
 
 Status take_savepoint(const Call& call) {
   call.backend.jobs.call(
-      stream::Savepoint{.job = call.path("id")}, call.options(),
-      call.respond_with([](const stream::SavepointResult& saved, JsonWriter& json) {
-        json.field("checkpoint_id", saved.savepoint);
+      stream::Savepoint{.job = call.path_parameter("id")}, call.options(),
+      call.respond_with([](const stream::SavepointResult& result, JsonWriter& json) {
+        json.field("checkpoint_id", result.savepoint);
       }));
   return Status::success();
 }
@@ -145,14 +146,14 @@ Status take_savepoint(const Call& call) {
 
 template <void (*kWrite)(const stream::JobDetails& job, JsonWriter& json)>
 Status show_job(const Call& call) {
-  call.backend.jobs.call(stream::Info{.job = call.path("id")}, call.options(),
+  call.backend.jobs.call(stream::Info{.job = call.path_parameter("id")}, call.options(),
                          call.respond_with(kWrite));
   return Status::success();
 }
 
 void write_status(const stream::JobDetails& job, JsonWriter& json) {
   write_job(job.name, job.job_status, json);
-  json.field("parallelism", job.parallel);
+  json.field("parallelism", job.parallelism);
 }
 
 void write_metrics(const stream::JobDetails& job, JsonWriter& json) {
@@ -161,13 +162,13 @@ void write_metrics(const stream::JobDetails& job, JsonWriter& json) {
   for (const auto& [field, latency] : {std::pair("latency_p50", job.health.latency_p50),
                                        std::pair("latency_p95", job.health.latency_p95),
                                        std::pair("latency_p99", job.health.latency_p99)}) {
-    write_fraction(field, static_cast<double>(latency.micros()) / 1e3, json);
+    write_double(field, static_cast<double>(latency.micros()) / 1e3, json);
   }
-  write_fraction("backpressure", static_cast<double>(progress.load.blocked) / 100, json);
+  write_double("backpressure", static_cast<double>(progress.load.blocked_percent) / 100, json);
   json.field("records_processed", progress.rows)
       .field("checkpoints_completed", progress.checkpoint);
-  write_fraction("last_checkpoint_duration",
-                 static_cast<double>(progress.load.checkpoint_time.micros()) / 1e3, json);
+  write_double("last_checkpoint_duration",
+               static_cast<double>(progress.load.checkpoint_time.micros()) / 1e3, json);
 }
 
 // A job keeps only its newest checkpoint. Its savepoints are numbered separately.
@@ -233,7 +234,7 @@ void write_worker_totals(const Result<stream::WorkerPage>& page, JsonWriter& jso
   json.field("total_task_managers", page->workers.size());
   json.field("active_task_managers", page->workers.size());
   json.field("total_slots", slots).field("available_slots", available);
-  write_fraction(
+  write_double(
       "utilization",
       static_cast<double>(slots - available) / static_cast<double>(std::max<uint64_t>(slots, 1)),
       json);
@@ -254,16 +255,17 @@ void write_job_totals(const Result<stream::JobPage>& page, JsonWriter& json) {
   json.field("total_jobs", total).field("running_jobs", running);
 }
 
-constexpr ParameterDoc kId = {"id", ParameterLocation::kPath, "string", "Name of the job."};
-constexpr ParameterDoc kJob[] = {kId, http::kTimeoutParameter};
-constexpr ParameterDoc kSubmit[] = {
+constexpr ParameterDoc kIdParameter = {"id", ParameterLocation::kPath, "string",
+                                       "Name of the job."};
+constexpr ParameterDoc kJobParameters[] = {kIdParameter, http::kTimeoutParameter};
+constexpr ParameterDoc kSubmitParameters[] = {
     {"name", ParameterLocation::kQuery, "string",
      "Name of the job. Default: derived from the script. May also be a field of the form."},
     {"runner", ParameterLocation::kQuery, "string",
      "The engine, as for POST /v1/jobs/NAME/submit. May also be a field of the form."},
     http::kTimeoutParameter};
-constexpr ParameterDoc kCancel[] = {
-    kId,
+constexpr ParameterDoc kCancelParameters[] = {
+    kIdParameter,
     {"with_savepoint", ParameterLocation::kQuery, "boolean", "Take a savepoint first."},
     http::kTimeoutParameter};
 
@@ -271,18 +273,19 @@ constexpr Route kRoutes[] = {
     {{Method::kPost, "/jobs/submit", "",
       "Run the SQL in the body, or in an uploaded form file, as a job of the default pool. If the "
       "SQL is invalid, the job fails, and its status has the error.",
-      kSubmit, BodyKind::kRaw, "CREATE TABLE ...",
+      kSubmitParameters, BodyKind::kRaw, "CREATE TABLE ...",
       R"({"job_id":"clicks","id":"clicks","created":true,"status":"CREATED"})"},
      submit},
     {{Method::kGet, "/jobs", "", "List the jobs of the default pool.", kReadParameters,
       BodyKind::kNone, "", R"([{"job_id":"clicks","job_name":"clicks","status":"RUNNING"}])"},
      list_jobs},
-    {{Method::kGet, "/jobs/{id}/status", "", "Show the status of a job.", kJob, BodyKind::kNone, "",
+    {{Method::kGet, "/jobs/{id}/status", "", "Show the status of a job.", kJobParameters,
+      BodyKind::kNone, "",
       R"({"job_id":"clicks","job_name":"clicks","status":"RUNNING","parallelism":1})"},
      show_job<write_status>},
     {{Method::kGet, "/jobs/{id}/metrics", "",
-      "Show the throughput, the latency in milliseconds and the checkpoints of a job.", kJob,
-      BodyKind::kNone, "",
+      "Show the throughput, the latency in milliseconds and the checkpoints of a job.",
+      kJobParameters, BodyKind::kNone, "",
       R"({"job_id":"clicks","throughput":1000,"latency_p50":120.5,"latency_p95":210.5,)"
       R"("latency_p99":230.5,"backpressure":0.1,"records_processed":52000,)"
       R"("checkpoints_completed":7,"last_checkpoint_duration":2.5})"},
@@ -290,16 +293,16 @@ constexpr Route kRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/jobs/{id}/checkpoints",
       .summary = "List the newest checkpoint of a job, and its savepoints.",
-      .parameters = kJob,
+      .parameters = kJobParameters,
       .response_example = R"({"latest_checkpoint_id":7,"checkpoints":[{"checkpoint_id":7,)"
                           R"("status":"COMPLETED","timestamp":1700000000000}],"savepoints":[52]})",
       .response_extra_fields = R"({"latest_checkpoint_id":null})"},
      show_job<write_checkpoints>},
     {{Method::kPost, "/jobs/{id}/savepoint", "",
       "Keep the newest checkpoint as a savepoint. `checkpoint_id` is the number of the savepoint.",
-      kJob, BodyKind::kNone, "", R"({"checkpoint_id":7})"},
+      kJobParameters, BodyKind::kNone, "", R"({"checkpoint_id":7})"},
      take_savepoint},
-    {{Method::kPost, "/jobs/{id}/cancel", "", "Stop a job.", kCancel, BodyKind::kNone, "",
+    {{Method::kPost, "/jobs/{id}/cancel", "", "Stop a job.", kCancelParameters, BodyKind::kNone, "",
       R"({"job_id":"clicks","status":"CANCELED"})"},
      cancel},
     {{Method::kGet, "/taskmanagers", "", "List the stream workers of the default pool.",
@@ -313,12 +316,13 @@ void write_error(std::string_view message, JsonWriter& json) { json.field("detai
 }  // namespace
 }  // namespace e
 
-const System kSystemE{"Compatibility: system E", e::kRoutes, e::write_error};
+const LegacySystem kSystemE{"Compatibility: system E", e::kRoutes, e::write_error};
 
 void add_job_totals(const Call& call, MergedObject& object) {
-  call.backend.jobs.call(stream::ListWorkers{verb::kDefaultPool}, call.local_options(),
+  call.backend.jobs.call(stream::ListWorkers{verb::kDefaultPool}, call.local_read_options(),
                          object.add(e::write_worker_totals));
-  call.backend.jobs.call(stream::List{}, call.local_options(), object.add(e::write_job_totals));
+  call.backend.jobs.call(stream::List{}, call.local_read_options(),
+                         object.add(e::write_job_totals));
 }
 
 }  // namespace quorate::compat

@@ -20,7 +20,7 @@ class NetHandler {
   virtual void on_frame(NodeId from, std::string_view frame) = 0;
   // Called when the connection to a peer has come up or gone down. In both cases, frames that were
   // sent earlier may have been lost.
-  virtual void on_link(NodeId peer, bool up) = 0;
+  virtual void on_link_state_change(NodeId peer, bool up) = 0;
 };
 
 class Net {

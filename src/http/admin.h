@@ -31,9 +31,9 @@ struct NodeStatus {
   std::optional<Duration> round_trip = {};  // from the responding node
   bool evicted = false;                     // it is draining because it has been dead for too long
   uint32_t weight = 0;
-  uint32_t replicas = 0;  // groups that it holds a replica of
-  uint32_t leaders = 0;   // groups that it leads
-  bool ready = false;     // whether the node has reported itself as ready in the last few seconds
+  uint32_t replica_count = 0;  // groups that it holds a replica of
+  uint32_t leader_count = 0;   // groups that it leads
+  bool ready = false;  // whether the node has reported itself as ready in the last few seconds
   std::string not_ready_reason = {};
   // The reason why this node must not be stopped now, or empty if stopping it is safe. Safe means
   // that every group keeps a majority of ready nodes even if all nodes on this node's host stop.
@@ -49,7 +49,7 @@ struct PeerStatus {
   bool active = false;
   bool learner = false;
   bool snapshotting = false;
-  Index match;
+  Index match_index;
   uint64_t lag_entries = 0;  // how many entries it is behind the leader's log
 };
 
@@ -66,9 +66,9 @@ struct GroupStatus {
   std::string role = {};
   Index commit;
   Index applied;
-  Index first;
-  Index last;
-  uint64_t pending = 0;  // requests in flight
+  Index first_index;
+  Index last_index;
+  uint64_t pending_requests = 0;  // requests in flight
   uint64_t memory_bytes = 0;
   uint64_t digest = 0;            // the checksum of the state at the index `applied`
   bool damaged = false;           // has lost entries to disk damage, and is not repaired yet
@@ -78,12 +78,12 @@ struct GroupStatus {
 struct ClusterStatus {
   NodeId node;  // the responding node
   std::string version = {};
-  std::string identity = {};  // the cluster's identity; empty while this node does not know it
-  uint64_t cluster_id = 0;    // the setting `cluster.id`, which a node that joins must share
-  uint64_t generation = 0;    // the version of the cluster's map of nodes and groups
-  bool has_map = true;        // if false, `nodes` comes from the node's configuration
+  std::string identity = {};    // the cluster's identity; empty while this node does not know it
+  uint64_t cluster_id = 0;      // the setting `cluster.id`, which a node that joins must share
+  uint64_t map_generation = 0;  // the version of the cluster's map of nodes and groups
+  bool has_cluster_map = true;  // if false, `nodes` comes from the node's configuration
   NodeId meta_leader;
-  uint32_t replication = 0;
+  uint32_t replication_factor = 0;
   uint32_t partitions = 0;  // the number of partitions of the default keyspace
   Duration uptime;
   bool ready = false;
@@ -125,7 +125,7 @@ struct PlannedMoveCounts {
   NodeId node;
   uint64_t replicas_to_move = 0;
   uint64_t leaders_to_move = 0;
-  uint64_t generation = 0;
+  uint64_t map_generation = 0;
 };
 
 class Admin {

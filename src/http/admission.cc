@@ -66,7 +66,8 @@ std::string destructive_audit_action(const Request& request) {
 // records them.
 bool changes_cluster(const SocketExchange& exchange) {
   const Router::Route* const route = exchange.route();
-  return route != nullptr && (route->doc.access == RouteAccess::kAdmin || route->doc.administers) &&
+  return route != nullptr &&
+         (route->doc.access == RouteAccess::kAdmin || route->doc.is_administrative) &&
          !route->doc.is_read_only_post && !route->doc.skips_audit &&
          exchange.request().method != Method::kGet;
 }
@@ -92,7 +93,7 @@ Status check_admin_allowed(const listener::Authenticator& authenticator,
 // make the node buffer it. The credentials are checked again when the body has arrived, because the
 // rights at that time are the ones that count.
 void Connection::authenticate_before_body() {
-  enter_state(State::kAdmitting, shared_->options.body_timeout);
+  enter_state(State::kAuthenticating, shared_->options.body_timeout);
   const auto authorization = parser_->get()[boost::beast::http::field::authorization];
   const auto api_key = parser_->get()["X-API-Key"];
   const Result<listener::Credentials> credentials = require_credentials(read_credentials(
@@ -103,7 +104,7 @@ void Connection::authenticate_before_body() {
   }
   shared_->options.authenticator->authenticate(
       *credentials, peer(), [self = self()](const Result<CallerRef>& caller) {
-        if (!self->is_in_state(State::kAdmitting)) {
+        if (!self->is_in_state(State::kAuthenticating)) {
           return;
         }
         if (!caller.ok()) {
@@ -205,7 +206,7 @@ void Connection::authenticate_and_handle(const std::weak_ptr<Server::SharedState
         }
         const bool was_queued = exchange->request().caller != nullptr;
         exchange->set_caller(*caller);
-        exchange->note_login();
+        exchange->mark_authenticated();
         if (const auto shared = server.lock();
             shared && !was_queued && shared->must_queue(*exchange)) {
           shared->queue_request(exchange,
@@ -228,7 +229,7 @@ void Connection::authenticate_and_handle(const std::weak_ptr<Server::SharedState
 }
 
 void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exchange) {
-  const std::optional<HostAllowlist>& hosts = shared_->options.hosts;
+  const std::optional<HostAllowlist>& hosts = shared_->options.host_allowlist;
   const std::string_view host = exchange->request().header("Host").value_or("");
   if (hosts.has_value() && !hosts->allows(host)) {
     exchange->send(error_response(Status(

@@ -140,16 +140,18 @@ std::optional<std::string_view> query_or_header(const Request& request, std::str
   return request.header(header);
 }
 
-Status check_query(const Request& request, std::span<const ParameterDoc> known) {
+Status check_query(const Request& request, std::span<const ParameterDoc> known_parameters) {
   for (const auto& [name, value] : request.query) {
-    if (std::any_of(known.begin(), known.end(), [&name = name](const ParameterDoc& parameter) {
-          return parameter.in == ParameterLocation::kQuery && parameter.name == name;
-        })) {
+    if (std::any_of(known_parameters.begin(), known_parameters.end(),
+                    [&name = name](const ParameterDoc& parameter) {
+                      return parameter.location == ParameterLocation::kQuery &&
+                             parameter.name == name;
+                    })) {
       continue;
     }
     std::string names;
-    for (const ParameterDoc& parameter : known) {
-      if (parameter.in == ParameterLocation::kQuery) {
+    for (const ParameterDoc& parameter : known_parameters) {
+      if (parameter.location == ParameterLocation::kQuery) {
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
@@ -186,12 +188,13 @@ Result<json::object> parse_object(std::string_view body) {
   return std::move(value.get_object());
 }
 
-Status check_fields(const json::object& object, std::initializer_list<std::string_view> known) {
+Status check_fields(const json::object& object,
+                    std::initializer_list<std::string_view> known_fields) {
   for (const auto& field : object) {
     const std::string_view name(field.key().data(), field.key().size());
-    if (std::find(known.begin(), known.end(), name) == known.end()) {
-      return Status(Code::kInvalidArgument,
-                    "unknown field '" + std::string(name) + "'; known here: " + join_names(known));
+    if (std::find(known_fields.begin(), known_fields.end(), name) == known_fields.end()) {
+      return Status(Code::kInvalidArgument, "unknown field '" + std::string(name) +
+                                                "'; known here: " + join_names(known_fields));
     }
   }
   return Status::success();
@@ -332,13 +335,13 @@ Result<verb::Fence> read_fence(const Request& request) {
     return invalid_field_error("fence", "LOCK=TOKEN");
   }
   const Result<uint64_t> token = parse_number(text->substr(separator + 1), "fence");
-  const Result<uint64_t> number = domain ? parse_number(*domain, "fence_domain") : uint64_t{0};
+  const Result<uint64_t> domain_id = domain ? parse_number(*domain, "fence_domain") : uint64_t{0};
   RETURN_IF_ERROR(token);
-  RETURN_IF_ERROR(number);
-  if (*number > UINT32_MAX) {
+  RETURN_IF_ERROR(domain_id);
+  if (*domain_id > UINT32_MAX) {
     return invalid_field_error("fence_domain", "at most 4294967295");
   }
-  fence = {verb::DomainId(static_cast<uint32_t>(*number)), text->substr(0, separator),
+  fence = {verb::DomainId(static_cast<uint32_t>(*domain_id)), text->substr(0, separator),
            Token(*token)};
   RETURN_IF_ERROR(verb::check(fence));
   return fence;

@@ -30,11 +30,11 @@ using DecodedBytesArena = std::deque<std::string>;
 // Unwraps results and keeps the first error, so that a function can read all parts of a
 // request and check for an error once.
 //
-//   FirstError read;
+//   FirstErrorCollector read;
 //   const uint64_t limit = read(number_field(body, "limit")).value_or(100);
 //   const bool backwards = read(flag_field(body, "reverse")).value_or(false);
 //   RETURN_IF_ERROR(read.status());
-class FirstError {
+class FirstErrorCollector {
  public:
   // Returns a default value if the result is an error.
   template <class T>
@@ -88,7 +88,8 @@ struct CallOptions {
 
 // Refuses query parameters that are not among the known ones, so that a typing error is not ignored
 // silently.
-[[nodiscard]] Status check_query(const Request& request, std::span<const ParameterDoc> known);
+[[nodiscard]] Status check_query(const Request& request,
+                                 std::span<const ParameterDoc> known_parameters);
 
 // Parses the body as a JSON object; an empty body is an empty object.
 [[nodiscard]] Result<boost::json::object> parse_object(std::string_view body);
@@ -96,7 +97,7 @@ struct CallOptions {
 [[nodiscard]] Result<boost::json::object> read_body(const Request& request,
                                                     std::initializer_list<std::string_view> fields);
 [[nodiscard]] Status check_fields(const boost::json::object& object,
-                                  std::initializer_list<std::string_view> known);
+                                  std::initializer_list<std::string_view> known_fields);
 // These return nothing if the field is missing.
 [[nodiscard]] Result<std::optional<std::string>> text_field(const boost::json::object& object,
                                                             std::string_view name);

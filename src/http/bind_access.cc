@@ -73,7 +73,7 @@ Result<uint8_t> read_rights(const json::object& object) {
   return bits;
 }
 
-Result<uint8_t> read_denied(const json::object& object) {
+Result<uint8_t> read_denied_categories(const json::object& object) {
   const json::value* const list = object.if_contains("deny");
   const std::optional<uint8_t> bits =
       list == nullptr ? uint8_t{0} : parse_permission_bits(*list, kCategories);
@@ -90,13 +90,13 @@ Result<meta::Grant> read_grant(const json::value& value) {
   }
   const json::object& object = value.get_object();
   RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights", "deny"}));
-  FirstError errors;
+  FirstErrorCollector errors;
   const std::string service = errors(text_field(object, "service")).value_or("");
   meta::Grant grant;
   grant.scope = errors(text_field(object, "scope")).value_or("");
   grant.prefix = errors(text_field(object, "prefix")).value_or("");
   grant.rights = errors(read_rights(object));
-  grant.denied = errors(read_denied(object));
+  grant.denied_categories = errors(read_denied_categories(object));
   grant.service = errors(read_service(service));
   RETURN_IF_ERROR(errors.status());
   if (service.empty() && !grant.scope.empty() && grant.scope != "*") {
@@ -145,8 +145,8 @@ void write_grant(const meta::Grant& grant, JsonWriter& json) {
   }
   json.field("prefix", grant.prefix);
   write_permission_names("rights", grant.rights, kRights, json);
-  if (grant.denied != 0) {
-    write_permission_names("deny", grant.denied, kCategories, json);
+  if (grant.denied_categories != 0) {
+    write_permission_names("deny", grant.denied_categories, kCategories, json);
   }
   json.end_object();
 }
@@ -178,7 +178,7 @@ UniqueFunction<void(Status)> status_responder(const Responder& responder) {
 
 template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const state::ReadMode mode = errors(parse_read_mode(request));
   RETURN_IF_ERROR(errors.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
@@ -205,7 +205,7 @@ Status remove(AccessAdmin& access, const Request& request, const Responder& resp
 }
 
 Status put_user(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const json::object body = errors(read_body(request, {"password", "grants"}));
   const std::string password = errors(text_field(body, "password")).value_or("");
   const AccessAdmin::Grants grants = errors(read_grants(body));
@@ -215,7 +215,7 @@ Status put_user(AccessAdmin& access, const Request& request, const Responder& re
 }
 
 Status create_token(AccessAdmin& access, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const json::object body = errors(read_body(request, {"name", "grants", "ttl"}));
   const std::string name = errors(text_field(body, "name")).value_or("");
   const std::optional<Duration> ttl = errors(duration_field(body, "ttl"));
@@ -236,10 +236,10 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
   return Status::success();
 }
 
-Status audit_head(AccessAdmin& access, const Request&, const Responder& responder) {
+Status get_audit_head(AccessAdmin& access, const Request&, const Responder& responder) {
   const AuditChainHead head = access.audit_chain_head();
   send_object(responder, [&](JsonWriter& json) {
-    json.field("on", head.enabled).field("lines", head.lines).field("chain", head.chain_hash);
+    json.field("on", head.enabled).field("lines", head.line_count).field("chain", head.chain_hash);
   });
   return Status::success();
 }
@@ -283,7 +283,7 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr ParameterDoc kAccessName[] = {
+constexpr ParameterDoc kNameParameters[] = {
     {"name", ParameterLocation::kPath, "string", "Name of the user or token."}};
 constexpr ParameterDoc kPageParameters[] = {
     {"after", ParameterLocation::kQuery, "string", "The last name of the previous page."},
@@ -305,7 +305,7 @@ constexpr std::string_view kUsersExample =
 constexpr std::string_view kTokensExample =
     R"({"tokens":[{"name":"ci","grants":[{"prefix":"","rights":["read"]}],)"
     R"("expires_at_ms":1700000000000}],"more":false})";
-constexpr std::string_view kDone = "{}";
+constexpr std::string_view kEmptyResponseExample = "{}";
 
 constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
@@ -329,18 +329,18 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .pattern = "/access/users/{name}",
       .group = "Access",
       .summary = "Create or change a user. Without a password, the old password is kept.",
-      .parameters = kAccessName,
+      .parameters = kNameParameters,
       .body = BodyKind::kJson,
       .body_example = kUserExample,
-      .response_example = kDone,
+      .response_example = kEmptyResponseExample,
       .access = RouteAccess::kAdmin},
      put_user},
     {{.method = Method::kDelete,
       .pattern = "/access/users/{name}",
       .group = "Access",
       .summary = "Remove a user. The user's requests are rejected from now on.",
-      .parameters = kAccessName,
-      .response_example = kDone,
+      .parameters = kNameParameters,
+      .response_example = kEmptyResponseExample,
       .access = RouteAccess::kAdmin},
      remove<AccessKind::kUser>},
     {{.method = Method::kGet,
@@ -365,8 +365,8 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
       .pattern = "/access/tokens/{name}",
       .group = "Access",
       .summary = "Revoke a token.",
-      .parameters = kAccessName,
-      .response_example = kDone,
+      .parameters = kNameParameters,
+      .response_example = kEmptyResponseExample,
       .access = RouteAccess::kAdmin},
      remove<AccessKind::kToken>},
     {{.method = Method::kGet,
@@ -376,7 +376,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
                  "the hash elsewhere to detect a truncation later.",
       .response_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
       .access = RouteAccess::kAdmin},
-     audit_head},
+     get_audit_head},
 };
 
 }  // namespace

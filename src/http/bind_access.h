@@ -27,7 +27,7 @@ struct PrincipalPage {
 
 struct AuditChainHead {
   bool enabled = false;
-  uint64_t lines = 0;
+  uint64_t line_count = 0;
   std::string chain_hash = {};
 };
 

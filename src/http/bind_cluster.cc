@@ -28,7 +28,7 @@ void write_node(const NodeStatus& node, JsonWriter& json) {
   if (node.format_level.has_value()) {
     json.field("format_level", uint32_t{*node.format_level});
   }
-  json.field("replicas", node.replicas).field("leaders", node.leaders);
+  json.field("replicas", node.replica_count).field("leaders", node.leader_count);
   json.field("ready", node.ready).field("ready_why", node.not_ready_reason);
   json.field("may_stop", node.stop_blocked_reason.empty())
       .field("may_stop_why", node.stop_blocked_reason)
@@ -54,7 +54,7 @@ void write_strings(std::string_view name, const std::vector<std::string>& texts,
 void write_peer(const PeerStatus& peer, JsonWriter& json) {
   json.begin_object().field("node", peer.node.value()).field("active", peer.active);
   json.field("learner", peer.learner);
-  json.field("snapshotting", peer.snapshotting).field("match", peer.match.value());
+  json.field("snapshotting", peer.snapshotting).field("match", peer.match_index.value());
   json.field("lag_entries", peer.lag_entries).end_object();
 }
 
@@ -71,8 +71,8 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   // group.
   if (!group.role.empty()) {
     json.field("role", group.role).field("commit", group.commit.value());
-    json.field("applied", group.applied.value()).field("first", group.first.value());
-    json.field("last", group.last.value()).field("pending", group.pending);
+    json.field("applied", group.applied.value()).field("first", group.first_index.value());
+    json.field("last", group.last_index.value()).field("pending", group.pending_requests);
     json.field("memory_bytes", group.memory_bytes).field("damaged", group.damaged);
     // The digest is written as a string, because many JSON parsers cannot hold a 64-bit integer
     // exactly.
@@ -91,8 +91,8 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
 void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("node", status.node.value()).field("version", status.version);
   json.field("cluster", status.identity).field("cluster_id", std::to_string(status.cluster_id));
-  json.field("generation", status.generation);
-  json.field("leader", status.meta_leader.value()).field("replication", status.replication);
+  json.field("generation", status.map_generation);
+  json.field("leader", status.meta_leader.value()).field("replication", status.replication_factor);
   json.field("partitions", status.partitions);
   json.field("uptime_seconds", status.uptime.millis() / 1000).field("ready", status.ready);
   json.field("ready_why", status.not_ready_reason)
@@ -197,7 +197,7 @@ Admin::Done move_counts_responder(const Responder& responder) {
       json.field("node", result->node.value());
       json.field("replicas_to_move", result->replicas_to_move);
       json.field("leaders_to_move", result->leaders_to_move);
-      json.field("generation", result->generation);
+      json.field("generation", result->map_generation);
     });
   };
 }
@@ -235,7 +235,7 @@ Status check_addresses(const AddNodeRequest& node) {
 }
 
 Status read_node(const Request& request, AddNodeRequest& node) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const boost::json::object body =
       errors(read_body(request, {"id", "raft", "http", "resp", "weight"}));
   const auto raft = errors(text_field(body, "raft"));
@@ -266,7 +266,7 @@ Status add_node(Admin& admin, const Request& request, const Responder& responder
 }
 
 Status remove_node(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const NodeId node = errors(node_id_from_path(request));
   const bool force = errors(read_flag(request, "force"));
   RETURN_IF_ERROR(errors.status());
@@ -275,7 +275,7 @@ Status remove_node(Admin& admin, const Request& request, const Responder& respon
 }
 
 Status replace_node(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const NodeId source = errors(node_id_from_path(request));
   const boost::json::object body = errors(read_body(request, {"with"}));
   const NodeId target = errors(node_field(body, "with"));
@@ -284,8 +284,8 @@ Status replace_node(Admin& admin, const Request& request, const Responder& respo
   return Status::success();
 }
 
-Status transfer(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError errors;
+Status transfer_leadership(Admin& admin, const Request& request, const Responder& responder) {
+  FirstErrorCollector errors;
   const boost::json::object body = errors(read_body(request, {"group", "to"}));
   // A missing field defaults to an out-of-range number, so that the range check below rejects it
   // too.
@@ -339,7 +339,7 @@ Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder
 }
 
 Status set_replication(Admin& admin, const Request& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const boost::json::object body = errors(read_body(request, {"replicas"}));
   const uint64_t replicas = errors(number_field(body, "replicas")).value_or(0);
   RETURN_IF_ERROR(errors.status());
@@ -376,7 +376,7 @@ constexpr ParameterDoc kRemoveParameters[] = {
     {"force", ParameterLocation::kQuery, "boolean",
      "Remove the node at once, without moving its replicas first. Use this for a machine that will "
      "not come back."}};
-constexpr std::string_view kChangedExample =
+constexpr std::string_view kMoveCountsExample =
     R"({"node":4,"replicas_to_move":9,"leaders_to_move":3,"generation":17})";
 
 constexpr RouteDefinition<Admin> kClusterRoutes[] = {
@@ -428,7 +428,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary = "Add a node. It gets its share of replicas once it is up and has caught up.",
       .body = BodyKind::kJson,
       .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin,
       .body_extra_fields = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
      add_node},
@@ -437,7 +437,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .group = "Cluster",
       .summary = "Move a node's replicas away, then remove it.",
       .parameters = kRemoveParameters,
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      remove_node},
     {{.method = Method::kPost,
@@ -447,7 +447,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .parameters = kIdParameters,
       .body = BodyKind::kJson,
       .body_example = R"({"with":4})",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      replace_node},
     {{.method = Method::kPost,
@@ -456,14 +456,14 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .summary = "Transfer the leadership of a group to another of its voters.",
       .body = BodyKind::kJson,
       .body_example = R"({"group":3,"to":2})",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
-     transfer},
+     transfer_leadership},
     {{.method = Method::kPost,
       .pattern = "/cluster/rebalance",
       .group = "Cluster",
       .summary = "Rebalance replicas and leaders.",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      rebalance},
     {{.method = Method::kPost,
@@ -489,7 +489,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
                  "replicas.",
       .body = BodyKind::kJson,
       .body_example = R"({"replicas":5})",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      set_replication},
     {{.method = Method::kPost,
@@ -499,7 +499,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
                  "no preference.",
       .body = BodyKind::kJson,
       .body_example = R"({"zones":[]})",
-      .response_example = kChangedExample,
+      .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      set_leader_zones},
 };
@@ -507,7 +507,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
 }  // namespace
 
 std::string_view upgrade_state(const ClusterStatus& status) {
-  if (!status.has_map) {
+  if (!status.has_cluster_map) {
     return "unknown";
   }
   uint8_t highest = status.active_format_level;

@@ -16,12 +16,12 @@
 namespace quorate::http {
 namespace {
 
-constexpr std::string_view kPage = "index.html";
-constexpr std::string_view kPolicy =
+constexpr std::string_view kIndexFile = "index.html";
+constexpr std::string_view kContentSecurityPolicy =
     "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
+constexpr std::pair<std::string_view, std::string_view> kContentTypes[] = {
     {".html", "text/html; charset=utf-8"},
     {".js", "text/javascript; charset=utf-8"},
     {".css", "text/css; charset=utf-8"},
@@ -30,7 +30,7 @@ constexpr std::pair<std::string_view, std::string_view> kTypes[] = {
     {".txt", "text/plain; charset=utf-8"}};
 
 std::string_view content_type_of(std::string_view name) {
-  for (const auto& [extension, type] : kTypes) {
+  for (const auto& [extension, type] : kContentTypes) {
     if (name.ends_with(extension)) {
       return type;
     }
@@ -96,7 +96,7 @@ void send_file(const StaticFile* file, std::string_view cache_control, const Req
   response.headers.emplace_back("Vary", "Accept-Encoding");
   response.headers.emplace_back("X-Content-Type-Options", "nosniff");
   response.headers.emplace_back("Referrer-Policy", "no-referrer");
-  response.headers.emplace_back("Content-Security-Policy", kPolicy);
+  response.headers.emplace_back("Content-Security-Policy", kContentSecurityPolicy);
   if (request.header("If-None-Match").value_or("").find(file->etag) != std::string_view::npos) {
     response.status = 304;
     responder.send(std::move(response));
@@ -106,42 +106,42 @@ void send_file(const StaticFile* file, std::string_view cache_control, const Req
   responder.send(std::move(response));
 }
 
-constexpr std::string_view kGroup = "Console";
-constexpr ParameterDoc kView[] = {{"view", ParameterLocation::kPath, "string",
-                                   "Name of the view; only the browser interprets it."}};
-constexpr ParameterDoc kName[] = {
+constexpr std::string_view kDocsHeading = "Console";
+constexpr ParameterDoc kViewParameters[] = {{"view", ParameterLocation::kPath, "string",
+                                             "Name of the view; only the browser interprets it."}};
+constexpr ParameterDoc kAssetParameters[] = {
     {"name", ParameterLocation::kPath, "string", "Name of the file."}};
-constexpr RouteDoc kPages[] = {{.method = Method::kGet,
-                                .pattern = "/",
-                                .group = kGroup,
-                                .summary = "The web console, which shows the cluster.",
-                                .response_example = "<!doctype html>",
-                                .access = RouteAccess::kAnyone},
-                               {.method = Method::kGet,
-                                .pattern = "/ui/{view...}",
-                                .group = kGroup,
-                                .summary = "A view of the web console.",
-                                .parameters = kView,
-                                .response_example = "<!doctype html>",
-                                .access = RouteAccess::kAnyone}};
-constexpr RouteDoc kAsset = {.method = Method::kGet,
-                             .pattern = "/ui/assets/{name}",
-                             .group = kGroup,
-                             .summary = "The scripts, styles and fonts of the web console.",
-                             .parameters = kName,
-                             .response_example = "import",
-                             .access = RouteAccess::kAnyone};
+constexpr RouteDoc kPageRoutes[] = {{.method = Method::kGet,
+                                     .pattern = "/",
+                                     .group = kDocsHeading,
+                                     .summary = "The web console, which shows the cluster.",
+                                     .response_example = "<!doctype html>",
+                                     .access = RouteAccess::kAnyone},
+                                    {.method = Method::kGet,
+                                     .pattern = "/ui/{view...}",
+                                     .group = kDocsHeading,
+                                     .summary = "A view of the web console.",
+                                     .parameters = kViewParameters,
+                                     .response_example = "<!doctype html>",
+                                     .access = RouteAccess::kAnyone}};
+constexpr RouteDoc kAssetRoute = {.method = Method::kGet,
+                                  .pattern = "/ui/assets/{name}",
+                                  .group = kDocsHeading,
+                                  .summary = "The scripts, styles and fonts of the web console.",
+                                  .parameters = kAssetParameters,
+                                  .response_example = "import",
+                                  .access = RouteAccess::kAnyone};
 
 }  // namespace
 
-void bind_page(Router& router, const std::string& directory) {
+void bind_console(Router& router, const std::string& directory) {
   const auto files = std::make_shared<AssetFiles>(directory);
-  for (const RouteDoc& doc : kPages) {
+  for (const RouteDoc& doc : kPageRoutes) {
     router.add(doc, [files](const Request& request, const Responder& responder) {
-      send_file(files->find(std::string(kPage)), "no-cache", request, responder);
+      send_file(files->find(std::string(kIndexFile)), "no-cache", request, responder);
     });
   }
-  router.add(kAsset, [files](const Request& request, const Responder& responder) {
+  router.add(kAssetRoute, [files](const Request& request, const Responder& responder) {
     send_file(files->find(request.path_parameter("name")), "public, max-age=31536000, immutable",
               request, responder);
   });

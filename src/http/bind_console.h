@@ -17,7 +17,7 @@ namespace quorate::http {
 
 // If `directory` is not empty, the files are read from there for every request, which is useful
 // while developing the console. Otherwise the embedded files are served.
-void bind_page(Router& router, const std::string& directory);
+void bind_console(Router& router, const std::string& directory);
 
 // A file of the console (web/dist) that is embedded in the program.
 struct Asset {

@@ -29,7 +29,7 @@ class Recorded final : public Exchange {
 
 class BindPageTest : public ::testing::Test {
  protected:
-  BindPageTest() { bind_page(router_, ""); }
+  BindPageTest() { bind_console(router_, ""); }
 
   using Headers = std::vector<std::pair<std::string_view, std::string_view>>;
   Response get(std::string_view path, const Headers& headers = {}) {

@@ -21,14 +21,15 @@ namespace {
 
 constexpr verb::Rule kWaitRule = {.text =
                                       "How long to wait if there is no result yet, such as 20s."};
-constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
+constexpr verb::Field kWaitField = {.name = "wait", .rule = kWaitRule};
 
 constexpr ParameterDoc kFenceParameter = {
     "fence", ParameterLocation::kQuery, "string",
     "LOCK=TOKEN: reject the write if a later holder of the lock "
     "has written here. Alternative: the header Quorate-Fence."};
-constexpr ParameterDoc kDomainParameter = {"fence_domain", ParameterLocation::kQuery, "integer",
-                                           "The domain of the lock in `fence` (default: 0)."};
+constexpr ParameterDoc kFenceDomainParameter = {"fence_domain", ParameterLocation::kQuery,
+                                                "integer",
+                                                "The domain of the lock in `fence` (default: 0)."};
 
 // A generated route. Its RouteDoc points into these members, so the route's handler keeps this
 // struct alive.
@@ -66,7 +67,7 @@ Method parse_method(std::string_view name) {
 void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
   std::string body_fields;
   for (const FieldInfo& field : fields) {
-    if (route.http.names(field.name)) {
+    if (route.http.has_path_parameter(field.name)) {
       route.parameters.push_back(
           {field.name, ParameterLocation::kPath, "string", field.rule->text});
     } else if (route.http.is_query_parameter(field)) {
@@ -78,7 +79,8 @@ void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
     }
   }
   if (route.verb.may_wait && !route.http.has_body()) {
-    route.parameters.push_back({kWait.name, ParameterLocation::kQuery, "string", kWaitRule.text});
+    route.parameters.push_back(
+        {kWaitField.name, ParameterLocation::kQuery, "string", kWaitRule.text});
   } else if (route.verb.may_wait) {
     if (body_fields.empty()) {
       body_fields += R"("wait":"20s")";
@@ -92,12 +94,13 @@ void add_parameters(VerbRoute& route, const std::vector<FieldInfo>& fields) {
     route.body_example = "";
   }
   if (route.verb.can_be_fenced) {
-    route.parameters.insert(route.parameters.end(), {kFenceParameter, kDomainParameter});
+    route.parameters.insert(route.parameters.end(), {kFenceParameter, kFenceDomainParameter});
   }
   if (route.verb.is_query) {
-    route.parameters.insert(route.parameters.end(), {kConsistencyParameter, kBoundParameter});
+    route.parameters.insert(route.parameters.end(),
+                            {kConsistencyParameter, kStalenessBoundParameter});
   } else {
-    route.parameters.push_back(kKeyParameter);
+    route.parameters.push_back(kIdempotencyKeyParameter);
   }
   route.parameters.push_back(kTimeoutParameter);
 }
@@ -112,7 +115,7 @@ void handle_verb_request(const VerbRoute& route, const Request& request,
   JsonFieldSource source(request, route.http.has_body() ? JsonFieldSource::FieldLocation::kBody
                                                         : JsonFieldSource::FieldLocation::kQuery);
   if (route.verb.may_wait) {
-    const Duration wait = source.duration(kWait).value_or(Duration());
+    const Duration wait = source.duration(kWaitField).value_or(Duration());
     options->wait_until = wait == Duration() ? Instant() : route.clock.now() + wait;
   }
   const uint64_t call_id =
@@ -138,14 +141,14 @@ void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
   const RouteDoc doc = {.method = parse_method(route->http.method),
                         .pattern = route->http.pattern,
-                        .group = route->api.name().text,
+                        .group = route->api.name().title,
                         .summary = route->summary,
                         .parameters = route->parameters,
                         .body = route->body_example.empty() ? BodyKind::kNone : BodyKind::kJson,
                         .body_example = route->body_example,
                         .response_example = route->response_example,
-                        .may_block = route->verb.may_wait || verb.waits,
-                        .administers = route->verb.is_administrative(),
+                        .may_block = route->verb.may_wait || verb.may_block,
+                        .is_administrative = route->verb.is_administrative(),
                         .is_destructive = route->verb.is_destructive()};
   router.add(doc, [route, doc](const Request& request, const Responder& responder) {
     const Status status = check_query(request, doc.parameters);

@@ -31,7 +31,7 @@ namespace quorate::http {
 inline constexpr ParameterDoc kConsistencyParameter = {
     "consistency", ParameterLocation::kQuery, "string",
     "linearizable (default), follower, bounded, eventual."};
-inline constexpr ParameterDoc kBoundParameter = {
+inline constexpr ParameterDoc kStalenessBoundParameter = {
     "bound", ParameterLocation::kQuery, "string",
     "With consistency=bounded: how stale the response may be, such as 100ms."};
 
@@ -40,7 +40,7 @@ inline constexpr ParameterDoc kBoundParameter = {
 inline constexpr ParameterDoc kTimeoutParameter = {
     "timeout", ParameterLocation::kQuery, "string",
     "Time limit for the request, such as 2s. Default: 10s."};
-inline constexpr ParameterDoc kKeyParameter = {
+inline constexpr ParameterDoc kIdempotencyKeyParameter = {
     "Idempotency-Key", ParameterLocation::kHeader, "string",
     "Makes retries safe: a write with the same key is executed once, and gets the same response."};
 

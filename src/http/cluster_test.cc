@@ -31,7 +31,7 @@ class RecordingAdmin final : public Admin {
     group.leader = NodeId(2);
     group.role = "leader";
     group.digest = UINT64_MAX;
-    group.peers.push_back({.node = NodeId(3), .active = true, .match = {}, .lag_entries = 4});
+    group.peers.push_back({.node = NodeId(3), .active = true, .match_index = {}, .lag_entries = 4});
     status.groups.push_back(group);
     return status;
   }
@@ -132,7 +132,7 @@ TEST(cluster, each_route_accepts_its_own_arguments_and_refuses_others) {
     RecordingAdmin admin;
     Router router;
     bind_cluster(admin, router);
-    const Response response = ask(router, row.method, row.target, row.body);
+    const Response response = send_test_request(router, row.method, row.target, row.body);
     EXPECT_EQ(response.status, row.status) << row.target << row.body << response.body;
     EXPECT_EQ(admin.call_text, row.call_text) << row.target << row.body;
   }
@@ -143,25 +143,25 @@ TEST(cluster, the_status_routes_return_the_data_of_the_admin_interface) {
   Router router;
   bind_cluster(admin, router);
   const boost::json::value status =
-      boost::json::parse(ask(router, Method::kGet, "/cluster/status").body);
+      boost::json::parse(send_test_request(router, Method::kGet, "/cluster/status").body);
   EXPECT_EQ(status.at("node").as_int64(), 2);
   EXPECT_EQ(status.at("nodes").at(0).at("zone").as_string(), "rack \"7\"");
   EXPECT_EQ(status.at("groups").at(0).at("digest").as_string(), "18446744073709551615");
   EXPECT_EQ(status.at("groups").at(0).at("peers").at(0).at("lag_entries").as_int64(), 4);
-  EXPECT_EQ(ask(router, Method::kGet, "/healthz").body, "ok\n");
+  EXPECT_EQ(send_test_request(router, Method::kGet, "/healthz").body, "ok\n");
   admin.counted.gauge("up", "It is.").set(1);
-  EXPECT_EQ(ask(router, Method::kGet, "/metrics").body,
+  EXPECT_EQ(send_test_request(router, Method::kGet, "/metrics").body,
             "# HELP up It is.\n# TYPE up gauge\nup 1\n");
   admin.counted.counter("zero_total", "Nothing.");
   admin.counted.counter("asked_total", "Asked.", {{"verb", "a\"b"}}).add(7);
   admin.counted.histogram("lag_seconds", "Lag.", HistogramUnit::kNanos).record(500'000'000);
-  EXPECT_EQ(ask(router, Method::kGet, "/cluster/metrics").body,
+  EXPECT_EQ(send_test_request(router, Method::kGet, "/cluster/metrics").body,
             "{\"node\":2,\"metrics\":{\"asked_total{verb=\\\"a\\\\\\\"b\\\"}\":7,"
             "\"lag_seconds\":{\"count\":1,\"sum\":0.5,\"p50\":0.5,\"p99\":0.5,\"p999\":0.5,"
             "\"max\":0.5},\"up\":1}}\n");
-  EXPECT_EQ(ask(router, Method::kGet, "/readyz").status, 200);
+  EXPECT_EQ(send_test_request(router, Method::kGet, "/readyz").status, 200);
   admin.is_ready = false;
-  const Response unready = ask(router, Method::kGet, "/readyz");
+  const Response unready = send_test_request(router, Method::kGet, "/readyz");
   EXPECT_EQ(unready.status, 503);
   EXPECT_EQ(unready.body, "not ready: group 3 has no leader\n");
 }
@@ -172,8 +172,8 @@ TEST(docs, the_generated_documents_name_every_route) {
   bind_cluster(admin, router);
   bind_docs(router, "1.2.3");
   const boost::json::value openapi =
-      boost::json::parse(ask(router, Method::kGet, "/openapi.json").body);
-  const std::string page = ask(router, Method::kGet, "/docs").body;
+      boost::json::parse(send_test_request(router, Method::kGet, "/openapi.json").body);
+  const std::string page = send_test_request(router, Method::kGet, "/docs").body;
   EXPECT_EQ(openapi.at("info").at("version").as_string(), "1.2.3");
   for (const Router::Route& route : router.routes()) {
     EXPECT_TRUE(

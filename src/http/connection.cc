@@ -19,7 +19,7 @@ namespace beast = boost::beast::http;
 // The size of the input buffer: small while the connection is idle, and larger while it reads a
 // body.
 constexpr size_t kInputBytesIdle = 4 * 1024;
-constexpr size_t kInputBytesBody = 64 * 1024;
+constexpr size_t kInputBytesLargeBody = 64 * 1024;
 constexpr size_t kInputBytesSmallBody = 8 * 1024;
 // With access control, a body larger than this is only read after its sender has been
 // authenticated.
@@ -27,7 +27,7 @@ constexpr size_t kUnauthenticatedBodyBytesMax = 16 * 1024;
 // When the node shuts down, a client that has begun a request gets this long to finish its headers.
 constexpr Duration kShutdownHeaderTimeout = Duration::seconds(1);
 
-constexpr char kFull[] =
+constexpr char kInputBufferFullMessage[] =
     "this node has no buffer space left for unfinished requests; try another node, or try later";
 
 std::string format_allow_header(const std::vector<Method>& methods) {
@@ -72,7 +72,7 @@ Status check_cluster_identity(const Request& request, const ServerOptions& optio
   const std::string_view expected_identity = request.header(kClusterHeader).value_or("any");
   std::string local_identity;
   if (expected_identity != "any") {
-    local_identity = options.identity();
+    local_identity = options.cluster_identity();
   }
   if (expected_identity == "any" || expected_identity == local_identity) {
     return Status::success();
@@ -107,7 +107,8 @@ void Connection::refuse(RejectReason reason) {
     case RejectReason::kTooManyConnections:
       return fail(503, Code::kResourceExhausted,
                   "this node has too many connections; try another node, or try later");
-    case RejectReason::kTooMuchInput: return fail(503, Code::kResourceExhausted, kFull);
+    case RejectReason::kTooMuchInput:
+      return fail(503, Code::kResourceExhausted, kInputBufferFullMessage);
   }
 }
 
@@ -190,7 +191,7 @@ bool Connection::check_parse_error(const boost::system::error_code& error) {
 }
 
 size_t Connection::input_buffer_max() const {
-  return std::max(shared_->options.header_bytes_max + kInputBytesIdle, kInputBytesBody);
+  return std::max(shared_->options.header_bytes_max + kInputBytesIdle, kInputBytesLargeBody);
 }
 
 // Called when the headers are complete. Returns false if parsing must not go on: the request was
@@ -219,8 +220,8 @@ bool Connection::on_head_complete() {
 // it.
 bool Connection::begin_body() {
   if (parser_->content_length().value_or(0) >
-      shared_->input_budget()->available() + listener::ByteBudget::kFreeBytes) {
-    fail(503, Code::kResourceExhausted, kFull);
+      shared_->input_budget()->available() + listener::ByteBudget::kUncountedBytes) {
+    fail(503, Code::kResourceExhausted, kInputBufferFullMessage);
     return false;
   }
   enter_state(State::kBody, shared_->options.body_timeout);
@@ -257,7 +258,7 @@ void Connection::dispatch() {
     return;
   }
   if (exchange->has_expensive_body()) {
-    shared_->queue_work(Server::SharedState::kLargeBodyFlow,
+    shared_->queue_work(Server::SharedState::kLargeBodyQueueId,
                         [self = self(), exchange] { self->route(exchange); });
   } else {
     route(exchange);
@@ -302,7 +303,7 @@ void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
     }
     response.headers.emplace_back("Allow", format_allow_header(match.allowed_methods));
     exchange->send(std::move(response));
-  } else if (match.bad_encoding) {
+  } else if (match.has_bad_encoding) {
     exchange->send(error_response(Status(
         Code::kInvalidArgument, "a percent sign in a path must be followed by two hex digits")));
   } else if (const Status cluster_check =
@@ -332,7 +333,7 @@ void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
   const std::optional<Status> decoded = exchange->decode_body(shared->options.body_bytes_max);
   if (!decoded.has_value()) {
     const auto resume = exchange->request().caller != nullptr ? authenticate_and_handle : handle;
-    shared->queue_work(Server::SharedState::kLargeBodyFlow,
+    shared->queue_work(Server::SharedState::kLargeBodyQueueId,
                        std::bind_front(resume, server, exchange));
   } else if (!decoded->ok()) {
     exchange->send(decoding_error(*decoded));
@@ -351,7 +352,7 @@ Connection::InputBufferSizes Connection::input_buffer_sizes() {
   if (!is_in_state(State::kBody)) {
     buffer_size = kInputBytesIdle;
   } else if (has_large_body()) {
-    buffer_size = kInputBytesBody;
+    buffer_size = kInputBytesLargeBody;
   }
   return {.preferred = buffer_size, .shrink_threshold = buffer_size, .max = input_buffer_max()};
 }
@@ -384,7 +385,7 @@ void Connection::check_timeouts(Instant now) {
   }
   if (state_ == State::kHead || state_ == State::kBody) {
     fail(408, Code::kTimeout, "the request did not arrive in time");
-  } else if (state_ == State::kIdle || state_ == State::kAdmitting) {
+  } else if (state_ == State::kIdle || state_ == State::kAuthenticating) {
     close();
   }
 }
@@ -419,7 +420,7 @@ void Connection::on_drain() {
     // shutdown.
     set_deadline(std::min(deadline(), shared_->now() + kShutdownHeaderTimeout));
   } else if (state_ == State::kIdle && input().empty()) {
-    end_requests();
+    stop_accepting_requests();
     flush();
   }
 }

@@ -39,8 +39,8 @@ class Connection final : public listener::Connection {
 
  private:
   using Parser = boost::beast::http::request_parser<boost::beast::http::string_body>;
-  enum class State : uint8_t { kIdle, kHead, kAdmitting, kBody, kHandling, kStreaming };
-  enum class BodyFraming : uint8_t { kKnown, kChunked, kUntilClose };
+  enum class State : uint8_t { kIdle, kHead, kAuthenticating, kBody, kHandling, kStreaming };
+  enum class BodyFraming : uint8_t { kContentLength, kChunked, kUntilClose };
 
   [[nodiscard]] std::shared_ptr<Connection> self() {
     return std::static_pointer_cast<Connection>(shared_from_this());
@@ -57,7 +57,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_ready_for_request() const override;
   [[nodiscard]] bool process_next_request() override;
   [[nodiscard]] bool wants_input() const override;
-  [[nodiscard]] bool is_within_request() const override { return state_ != State::kIdle; }
+  [[nodiscard]] bool has_partial_request() const override { return state_ != State::kIdle; }
   void on_input_end() override;
   void check_timeouts(Instant now) override;
   void on_drain() override;

@@ -46,8 +46,8 @@ boost::json::value parse_json_or_null(std::string_view text) {
   return value;
 }
 
-constexpr std::string_view kDuration = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
-constexpr std::string_view kNotNegative = R"("minimum":0)";
+constexpr std::string_view kDurationPattern = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
+constexpr std::string_view kNonNegativeConstraint = R"("minimum":0)";
 
 // Extra constraints, such as a minimum, for the OpenAPI schema of a request field. The constraints
 // are looked up by field name, because a name has the same meaning in all routes.
@@ -56,19 +56,19 @@ struct SchemaConstraint {
   std::string_view type;
   std::string_view keywords;  // JSON Schema keywords, without the enclosing braces
 };
-constexpr SchemaConstraint kBounds[] = {
+constexpr SchemaConstraint kSchemaConstraints[] = {
     {"consistency", "string", R"("enum":["linearizable","follower","bounded","eventual"])"},
     {"when", "string", R"("enum":["always","if_forever","if_ending","if_later","if_sooner"])"},
     {"format", "string", R"("enum":["lines","events"])"},
     {"Idempotency-Key", "string", R"("minLength":1,"maxLength":256)"},
     {"fence", "string", R"("pattern":"^[^=].*=[0-9]+$")"},
-    {"ttl", "string", kDuration},
-    {"timeout", "string", kDuration},
-    {"bound", "string", kDuration},
-    {"wait", "string", kDuration},
-    {"delay", "string", kDuration},
-    {"lease", "string", kDuration},
-    {"period", "string", kDuration},
+    {"ttl", "string", kDurationPattern},
+    {"timeout", "string", kDurationPattern},
+    {"bound", "string", kDurationPattern},
+    {"wait", "string", kDurationPattern},
+    {"delay", "string", kDurationPattern},
+    {"lease", "string", kDurationPattern},
+    {"period", "string", kDurationPattern},
     // These are amounts to add or values to compare, so they may be negative.
     {"by", "integer", ""},
     {"equals", "integer", ""},
@@ -80,13 +80,13 @@ constexpr SchemaConstraint kBounds[] = {
 
 void write_constraints(std::string_view name, std::string_view type, JsonWriter& json) {
   const auto* const constraint = std::find_if(
-      std::begin(kBounds), std::end(kBounds),
+      std::begin(kSchemaConstraints), std::end(kSchemaConstraints),
       [&](const SchemaConstraint& each) { return each.name == name && each.type == type; });
   std::string_view keywords;
-  if (constraint != std::end(kBounds)) {
+  if (constraint != std::end(kSchemaConstraints)) {
     keywords = constraint->keywords;
   } else if (type == "integer") {
-    keywords = kNotNegative;
+    keywords = kNonNegativeConstraint;
   }
   const boost::json::value constraints = parse_json_or_null("{" + std::string(keywords) + "}");
   for (const auto& [keyword, value] : constraints.get_object()) {
@@ -97,9 +97,11 @@ void write_constraints(std::string_view name, std::string_view type, JsonWriter&
 void write_parameters(const RouteDoc& doc, JsonWriter& json) {
   json.key("parameters").begin_array();
   for (const ParameterDoc& parameter : doc.parameters) {
-    json.begin_object().field("name", parameter.name).field("in", location_name(parameter.in));
-    json.field("required", parameter.in == ParameterLocation::kPath)
-        .field("description", parameter.text);
+    json.begin_object()
+        .field("name", parameter.name)
+        .field("in", location_name(parameter.location));
+    json.field("required", parameter.location == ParameterLocation::kPath)
+        .field("description", parameter.description);
     json.key("schema").begin_object().field("type", parameter.type);
     write_constraints(parameter.name, parameter.type, json);
     json.end_object().end_object();
@@ -239,10 +241,10 @@ void write_operation(const RouteDoc& doc, JsonWriter& json) {
   } else if (doc.response_example.starts_with("<!doc")) {
     type = "text/html";
   }
-  write_media_type({doc.streams ? "text/event-stream" : type, doc.response_example, true,
+  write_media_type({doc.is_streaming ? "text/event-stream" : type, doc.response_example, true,
                     doc.response_extra_fields},
                    json);
-  if (doc.streams && is_json(doc.response_example)) {
+  if (doc.is_streaming && is_json(doc.response_example)) {
     write_media_type({"application/x-ndjson", doc.response_example, true}, json);
   }
   if (doc.returns_raw_value) {
@@ -271,8 +273,8 @@ void write_error_schema(JsonWriter& json) {
   json.field("description",
              "The specific cause. Only some errors have one, and later releases may add values.");
   json.key("enum").begin_array();
-  for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
-    json.text(row.name);
+  for (const ErrorReasonInfo& reason : reason_table().subspan(1)) {
+    json.text(reason.name);
   }
   json.end_array().end_object();
   json.key("message").begin_object().field("type", "string").end_object();
@@ -397,8 +399,11 @@ void write_route(const RouteDoc& doc, std::string& out) {
     out += "<table>";
     for (const ParameterDoc& parameter : doc.parameters) {
       out.append("<tr><td><code>").append(parameter.name).append("</code><td>");
-      out.append(location_name(parameter.in)).append("<td>").append(parameter.type).append("<td>");
-      out += escape_html(parameter.text);
+      out.append(location_name(parameter.location))
+          .append("<td>")
+          .append(parameter.type)
+          .append("<td>");
+      out += escape_html(parameter.description);
     }
     out += "</table>";
   }
@@ -488,7 +493,7 @@ std::string docs_page(const Router& router, std::string_view version) {
   for (const StatusCodeInfo& info : code_table()) {
     if (info.code != Code::kOk) {
       out.append("<tr><td><code>").append(info.name).append("</code><td>");
-      out.append(std::to_string(info.http)).append("<td>").append(name_of(info.retry));
+      out.append(std::to_string(info.http_status)).append("<td>").append(name_of(info.retry));
       out.append("<td>").append(escape_html(info.description));
     }
   }
@@ -496,9 +501,9 @@ std::string docs_page(const Router& router, std::string_view version) {
       "</table></section><p>Some errors also have a <code>reason</code>. Programs should compare "
       "the reason and the code, but never the message, which may change.</p>"
       "<section><table><tr><th>reason<th>usual code<th>message";
-  for (const ErrorReasonInfo& row : reason_table().subspan(1)) {
-    out.append("<tr><td><code>").append(row.name).append("</code><td><code>");
-    out.append(info_of(row.code).name).append("</code><td>").append(escape_html(row.message));
+  for (const ErrorReasonInfo& reason : reason_table().subspan(1)) {
+    out.append("<tr><td><code>").append(reason.name).append("</code><td><code>");
+    out.append(info_of(reason.code).name).append("</code><td>").append(escape_html(reason.message));
   }
   return out + "</table></section></main></html>\n";
 }
@@ -506,10 +511,11 @@ std::string docs_page(const Router& router, std::string_view version) {
 void bind_docs(Router& router, std::string_view version) {
   // A page is rendered for its first request, when the router also has these two routes.
   const auto make_handler = [&router, version](std::string_view type, decltype(&docs_page) render) {
-    return [&router, type, render, text = std::string(version), body = std::optional<StaticBody>()](
-               const Request& request, const Responder& responder) mutable {
+    return [&router, type, render, version_text = std::string(version),
+            body = std::optional<StaticBody>()](const Request& request,
+                                                const Responder& responder) mutable {
       if (!body.has_value()) {
-        body.emplace(render(router, text));
+        body.emplace(render(router, version_text));
       }
       Response response{.content_type = type, .headers = {{"Vary", "Accept-Encoding"}}};
       body->copy_to(response, request);

@@ -19,7 +19,7 @@ constexpr size_t kPieceBytes = 64 * 1024;
 constexpr size_t kPiecesPerStep = 16;
 // The maximum number of gzip members or zstd frames in one body. An empty one takes only a few
 // bytes but still costs work, so the size limit alone would not bound the work.
-constexpr size_t kPartsMax = 1'000;
+constexpr size_t kFramesMax = 1'000;
 
 std::string_view trimmed(std::string_view text) {
   const size_t begin = text.find_first_not_of(" \t");
@@ -29,7 +29,7 @@ std::string_view trimmed(std::string_view text) {
   return text.substr(begin, text.find_last_not_of(" \t") - begin + 1);
 }
 
-bool same_word(std::string_view text, std::string_view lower) {
+bool equals_ignoring_case(std::string_view text, std::string_view lower) {
   return std::equal(text.begin(), text.end(), lower.begin(), lower.end(), [](char a, char b) {
     return (a >= 'A' && a <= 'Z' ? static_cast<char>(a - 'A' + 'a') : a) == b;
   });
@@ -38,17 +38,18 @@ bool same_word(std::string_view text, std::string_view lower) {
 // Parses a weight such as "q=0.5", and returns it in thousandths. Returns 1,000 if the weight is
 // missing or invalid.
 int parse_quality(std::string_view parameters) {
-  constexpr int kWhole = 1'000;
+  constexpr int kWeightMax = 1'000;
   std::string_view text = trimmed(parameters);
   if (!text.starts_with("q=") && !text.starts_with("Q=")) {
-    return kWhole;
+    return kWeightMax;
   }
   text.remove_prefix(2);
-  int weight = text.starts_with("0") ? 0 : kWhole;
-  int unit = 100;
-  for (size_t at = 2; weight < kWhole && at < text.size() && unit > 0; ++at, unit /= 10) {
+  int weight = text.starts_with("0") ? 0 : kWeightMax;
+  int place_value = 100;
+  for (size_t at = 2; weight < kWeightMax && at < text.size() && place_value > 0;
+       ++at, place_value /= 10) {
     if (text[at] >= '0' && text[at] <= '9') {
-      weight += (text[at] - '0') * unit;
+      weight += (text[at] - '0') * place_value;
     }
   }
   return weight;
@@ -59,13 +60,13 @@ Bytef* as_zlib_bytes(const char* text) {
   return reinterpret_cast<Bytef*>(const_cast<char*>(text));
 }
 
-Status too_large(size_t bytes_max) {
+Status too_large_error(size_t bytes_max) {
   return Status(Code::kTooLarge,
                 "the body is over " + std::to_string(bytes_max) + " bytes after decompression");
 }
 
-Status too_many_frames() {
-  return Status(Code::kTooLarge, "the compressed body has more than " + std::to_string(kPartsMax) +
+Status too_many_frames_error() {
+  return Status(Code::kTooLarge, "the compressed body has more than " + std::to_string(kFramesMax) +
                                      " parts (gzip members or zstd frames)");
 }
 
@@ -112,13 +113,14 @@ bool zstd(std::string_view body, std::string& compressed) {
 }  // namespace
 
 std::optional<ContentEncoding> parse_content_encoding(std::string_view content_encoding) {
-  if (content_encoding.empty() || same_word(content_encoding, "identity")) {
+  if (content_encoding.empty() || equals_ignoring_case(content_encoding, "identity")) {
     return ContentEncoding::kIdentity;
   }
-  if (same_word(content_encoding, "gzip") || same_word(content_encoding, "x-gzip")) {
+  if (equals_ignoring_case(content_encoding, "gzip") ||
+      equals_ignoring_case(content_encoding, "x-gzip")) {
     return ContentEncoding::kGzip;
   }
-  if (!same_word(content_encoding, "zstd")) {
+  if (!equals_ignoring_case(content_encoding, "zstd")) {
     return std::nullopt;
   }
   return ContentEncoding::kZstd;
@@ -137,7 +139,7 @@ ContentEncoding negotiate_encoding(std::string_view accept_encoding) {
   constexpr int kUnspecified = -1;
   int gzip_weight = kUnspecified;
   int zstd_weight = kUnspecified;
-  int any_weight = 0;
+  int wildcard_weight = 0;
   for (bool more = true; more;) {
     const size_t comma = accept_encoding.find(',');
     const std::string_view entry = accept_encoding.substr(0, comma);
@@ -155,13 +157,13 @@ ContentEncoding negotiate_encoding(std::string_view accept_encoding) {
     } else if (encoding == ContentEncoding::kZstd) {
       zstd_weight = weight;
     } else if (name == "*") {
-      any_weight = weight;
+      wildcard_weight = weight;
     }
     more = comma != std::string_view::npos;
     accept_encoding.remove_prefix(more ? comma + 1 : 0);
   }
   if (gzip_weight == kUnspecified) {
-    gzip_weight = any_weight;
+    gzip_weight = wildcard_weight;
   }
   if (zstd_weight > 0 && zstd_weight >= gzip_weight) {
     return ContentEncoding::kZstd;
@@ -183,7 +185,7 @@ bool compress_body(ContentEncoding encoding, std::string_view body, std::string&
 
 class Decompressor::Decoder {
  public:
-  enum class DecodeStatus { kMore, kEndOfFrame, kEnd, kBad };
+  enum class DecodeStatus { kMore, kEndOfFrame, kEnd, kError };
   virtual ~Decoder() = default;
   // Writes at most `size` bytes, and sets `written`.
   virtual DecodeStatus next(char* out, size_t size, size_t& written) = 0;
@@ -211,12 +213,12 @@ class Decompressor::Inflater final : public Decoder {
       if (inflateReset(&stream_) == Z_OK) {
         return DecodeStatus::kEndOfFrame;
       }
-      return DecodeStatus::kBad;
+      return DecodeStatus::kError;
     }
     if (zlib_code == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0)) {
       return DecodeStatus::kMore;
     }
-    return DecodeStatus::kBad;
+    return DecodeStatus::kError;
   }
 
  private:
@@ -242,7 +244,7 @@ class Decompressor::ZstdDecoder final : public Decoder {
     // The frame is truncated if all input is used, there was room for more output, and the frame
     // has not ended.
     const bool is_truncated = in_.pos == in_.size && output.pos < output.size;
-    return ZSTD_isError(remaining_hint) != 0 || is_truncated ? DecodeStatus::kBad
+    return ZSTD_isError(remaining_hint) != 0 || is_truncated ? DecodeStatus::kError
                                                              : DecodeStatus::kMore;
   }
 
@@ -278,10 +280,10 @@ bool Decompressor::step() {
       ++frame_count_;
     }
     if (body_.size() > bytes_max_) {
-      failure_ = too_large(bytes_max_);
-    } else if (frame_count_ > kPartsMax) {
-      failure_ = too_many_frames();
-    } else if (decode_status == Decoder::DecodeStatus::kBad) {
+      failure_ = too_large_error(bytes_max_);
+    } else if (frame_count_ > kFramesMax) {
+      failure_ = too_many_frames_error();
+    } else if (decode_status == Decoder::DecodeStatus::kError) {
       failure_ = Status(Code::kInvalidArgument,
                         "the body is truncated or does not match its Content-Encoding");
     }

@@ -33,10 +33,10 @@ class EventStream : public Client {
   [[nodiscard]] bool is_disconnected() const override {
     return stream_ == nullptr || !stream_->is_connected();
   }
-  [[nodiscard]] bool has_room() const override {
-    return stream_->is_connected() && stream_->queued_bytes() < Client::kRoomBytes;
+  [[nodiscard]] bool is_writable() const override {
+    return stream_->is_connected() && stream_->queued_bytes() < Client::kUnsentBytesMax;
   }
-  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+  [[nodiscard]] bool notify_when_writable(UniqueFunction<void()> wake) override {
     return stream_->notify_on_progress(std::move(wake));
   }
   // Returns the client's current rights. They are up to date because the connection rechecks the

@@ -26,9 +26,9 @@ std::string_view view_of(json::string_view text) { return {text.data(), text.siz
 
 }  // namespace
 
-JsonFieldSource::JsonFieldSource(const Request& request, FieldLocation in)
-    : request_(&request), location_(in), arena_(own_arena_) {
-  if (in == FieldLocation::kBody) {
+JsonFieldSource::JsonFieldSource(const Request& request, FieldLocation location)
+    : request_(&request), location_(location), arena_(own_arena_) {
+  if (location == FieldLocation::kBody) {
     Result<json::object> body = parse_object(request.body);
     if (body.ok()) {
       body_ = std::move(*body);
@@ -199,7 +199,7 @@ void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)
   }
 }
 
-void JsonFieldSource::pairs(const Field& field, Pairs on_pair) {
+void JsonFieldSource::pairs(const Field& field, PairVisitor on_pair) {
   const json::value* const value = find(field);
   if (value == nullptr) {
     return;

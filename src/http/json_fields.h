@@ -24,14 +24,14 @@ class JsonFieldSource final : public verb::FieldSource {
   enum class FieldLocation : uint8_t { kBody, kQuery };
 
   // `request` must outlive this object.
-  JsonFieldSource(const Request& request, FieldLocation in);
+  JsonFieldSource(const Request& request, FieldLocation location);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> on_item) override;
-  void pairs(const verb::Field& field, Pairs on_pair) override;
+  void pairs(const verb::Field& field, PairVisitor on_pair) override;
   // Returns the first error. Unknown fields of the body are reported first, because a misspelled
   // name also explains why a required field is missing.
   [[nodiscard]] Status finish() override;
@@ -83,7 +83,7 @@ class JsonFieldSink final : public verb::FieldSink {
   void end_object() override { json_.end_object(); }
   void begin_pairs(const verb::Field& field, size_t) override { begin_object(field); }
   void end_pairs() override { end_object(); }
-  [[nodiscard]] bool omits() const override { return kind_ == Kind::kAnswer; }
+  [[nodiscard]] bool omits_defaults() const override { return kind_ == Kind::kAnswer; }
   [[nodiscard]] bool is_example() const override { return kind_ == Kind::kExample; }
 
  private:

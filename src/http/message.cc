@@ -63,7 +63,7 @@ const std::string& Request::path_parameter(std::string_view name) const {
 Response error_response(const Status& status, std::string_view details) {
   const StatusCodeInfo& info = info_of(status.code());
   Response response;
-  response.status = info.http;
+  response.status = info.http_status;
   // A message may quote a client's input, which need not be valid UTF-8.
   std::string message = status.message();
   if (!is_utf8(message)) {
@@ -78,8 +78,8 @@ Response error_response(const Status& status, std::string_view details) {
   }
   json.field("message", message.empty() ? info.description : message);
   // The outcome of a forgotten request stays unknown, however often it is retried.
-  const bool is_forgotten = status.reason() == Reason::kForgotten;
-  json.field("retry", name_of(is_forgotten ? RetrySafety::kNo : info.retry));
+  const bool is_outside_dedup_window = status.reason() == Reason::kOutsideDedupWindow;
+  json.field("retry", name_of(is_outside_dedup_window ? RetrySafety::kNo : info.retry));
   json.key("details").raw(details.empty() ? "{}" : details);
   json.end_object().end_object();
   response.body += '\n';

@@ -48,24 +48,24 @@ void maybe_compress_body(const Request& request, Response& response) {
 
 void add_cluster_header(const Request& request, const ServerOptions& options, Response& response) {
   if (request.header(kClusterHeader).has_value()) {
-    response.headers.emplace_back(kClusterHeader, options.identity());
+    response.headers.emplace_back(kClusterHeader, options.cluster_identity());
   }
 }
 
 }  // namespace
 
 void Connection::append_head(const Response& response, bool keep_alive, BodyFraming framing) {
-  std::string& head = output().end();
+  std::string& head = output().appendable_tail();
   const auto reason = boost::beast::http::obsolete_reason(
       boost::beast::http::int_to_status(static_cast<unsigned>(response.status)));
   head.append("HTTP/1.1 ").append(std::to_string(response.status)).append(" ");
   head.append(reason.data(), reason.size()).append("\r\n");
-  append_header("Date", shared_->date, head);
+  append_header("Date", shared_->date_header, head);
   if (!has_no_body(response.status)) {
     append_header("Content-Type", response.content_type, head);
     if (framing == BodyFraming::kChunked) {
       append_header("Transfer-Encoding", "chunked", head);
-    } else if (framing == BodyFraming::kKnown) {
+    } else if (framing == BodyFraming::kContentLength) {
       append_header("Content-Length", std::to_string(response.body.size()), head);
     }
   }
@@ -84,7 +84,7 @@ void Connection::send_response(const SocketExchange& exchange, Response response
   // A health check never logs in, and the time limit for that must not interrupt its next request.
   const bool keep_alive = exchange.keep_alive() && !shared_->is_draining() && !is_login_overdue();
   maybe_compress_body(exchange.request(), response);
-  if (!has_room_for(response.body.size())) {
+  if (!try_make_room_for(response.body.size())) {
     const Method method = exchange.request().method;
     if (method != Method::kGet && method != Method::kHead) {
       // There is no memory for the response, so close the connection. An error response would tell
@@ -97,7 +97,7 @@ void Connection::send_response(const SocketExchange& exchange, Response response
         "the response buffers of this node are full because clients do not read their responses"));
   }
   add_cluster_header(exchange.request(), shared_->options, response);
-  append_head(response, keep_alive, BodyFraming::kKnown);
+  append_head(response, keep_alive, BodyFraming::kContentLength);
   if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
     output().add(std::move(response.body));
   }
@@ -117,7 +117,7 @@ void Connection::finish_response(bool keep_alive) {
   if (keep_alive) {
     enter_state(State::kIdle, shared_->options.idle_timeout);
   } else {
-    end_requests();
+    stop_accepting_requests();
   }
   if (is_processing()) {
     return;  // advance() is running, and will send the response
@@ -140,7 +140,7 @@ bool Connection::begin_stream(SocketExchange& exchange, Response response,
   stream_chunked_ = !exchange.is_http_1_0();
   stream_keep_alive_ = stream_chunked_ && exchange.keep_alive() && !shared_->is_draining();
   stream_is_sse_ = response.content_type == "text/event-stream";
-  const std::string first = std::move(response.body);
+  const std::string first_chunk = std::move(response.body);
   response.body.clear();
   add_cluster_header(exchange.request(), shared_->options, response);
   append_head(response, stream_keep_alive_,
@@ -153,7 +153,7 @@ bool Connection::begin_stream(SocketExchange& exchange, Response response,
     ping_at_ = Instant::never();
   }
   on_disconnect_ = std::move(on_disconnect);
-  append_chunk(first);
+  append_chunk(first_chunk);
   flush();
   read();
   return is_in_state(State::kStreaming);
@@ -206,12 +206,12 @@ void Connection::fail(int status, Code code, std::string text) {
 }
 
 void Connection::fail(Response response) {
-  append_head(response, false, BodyFraming::kKnown);
+  append_head(response, false, BodyFraming::kContentLength);
   output().add(std::move(response.body));
   shared_->record_response(nullptr, response.status, Duration());
   parser_.reset();  // frees a partly received body before the response is sent
   parsed_bytes_ = 0;
-  end_requests();
+  stop_accepting_requests();
   drop_input();
   flush();
 }

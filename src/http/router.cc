@@ -114,15 +114,15 @@ int count_matching_literals(const Router::Route& route, const Segments& path) {
   if (!is_parameter(pattern.back()) && path.back() != pattern.back()) {
     return -1;
   }
-  const size_t extra = path.size() - pattern.size();
+  const size_t extra_segments = path.size() - pattern.size();
   int literals = 0;
   size_t at = 0;
   for (const std::string_view segment : pattern) {
     if (is_parameter(segment)) {
-      if (path[at].empty() && !(is_wildcard(segment) && extra > 0)) {
+      if (path[at].empty() && !(is_wildcard(segment) && extra_segments > 0)) {
         return -1;
       }
-      at += is_wildcard(segment) ? extra + 1 : 1;
+      at += is_wildcard(segment) ? extra_segments + 1 : 1;
     } else if (path[at++] == segment) {
       ++literals;
     } else {
@@ -140,13 +140,13 @@ std::string_view join_segments(const Segments& path, size_t begin, size_t count)
 }
 
 void read_parameters(const Segments& pattern, const Segments& path, Router::Match& match) {
-  const size_t extra = path.size() - pattern.size();
+  const size_t extra_segments = path.size() - pattern.size();
   size_t at = 0;
   for (const std::string_view segment : pattern) {
-    const size_t count = is_wildcard(segment) ? extra + 1 : 1;
+    const size_t count = is_wildcard(segment) ? extra_segments + 1 : 1;
     if (is_parameter(segment)) {
       std::optional<std::string> value = percent_decode(join_segments(path, at, count));
-      match.bad_encoding |= !value.has_value();
+      match.has_bad_encoding |= !value.has_value();
       match.parameters.emplace_back(parameter_name(segment), std::move(value).value_or(""));
     }
     at += count;
@@ -184,10 +184,10 @@ bool is_allowed_on_all_routes(std::string_view header, Method method) {
 
 bool declares_header(const RouteDoc& route, const ConditionalHeader& conditional) {
   return std::ranges::any_of(route.parameters, [&conditional](const ParameterDoc& each) {
-    if (each.in == ParameterLocation::kHeader) {
+    if (each.location == ParameterLocation::kHeader) {
       return equals_ignore_case(each.name, conditional.header);
     }
-    return each.in == ParameterLocation::kQuery && each.name == conditional.parameter;
+    return each.location == ParameterLocation::kQuery && each.name == conditional.parameter;
   });
 }
 
@@ -251,15 +251,15 @@ void Router::add(const RouteDoc& doc, Handler handler) {
 Router::Match Router::find(Method method, const RequestTarget& target) {
   Match match;
   match.allowed_methods.reserve(8);
-  int best = -1;
+  int best_literal_count = -1;
   const auto match_routes = [&](const std::vector<Route*>& routes) {
     for (Route* const route : routes) {
       const int literals = count_matching_literals(*route, target.segments);
-      if (literals < 0 || literals < best) {
+      if (literals < 0 || literals < best_literal_count) {
         continue;
       }
-      if (literals > best) {
-        best = literals;
+      if (literals > best_literal_count) {
+        best_literal_count = literals;
         match.route = nullptr;
         match.allowed_methods.clear();
       }

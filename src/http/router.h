@@ -38,15 +38,15 @@ enum class ParameterLocation : uint8_t { kPath, kQuery, kHeader };
 
 struct ParameterDoc {
   std::string_view name;
-  ParameterLocation in;
+  ParameterLocation location;
   std::string_view type;  // a type of JSON Schema, such as "integer"
-  std::string_view text;
+  std::string_view description;
 };
 
 // The clients that may use a route if access control is on: any authenticated client, anyone, or
 // only administrators of the cluster. In addition, a service checks the caller's rights for each
 // key or object that a request names.
-enum class RouteAccess : uint8_t { kKnown, kAnyone, kAdmin };
+enum class RouteAccess : uint8_t { kAuthenticated, kAnyone, kAdmin };
 
 enum class BodyKind : uint8_t { kNone, kRaw, kJson };
 
@@ -60,7 +60,7 @@ struct RouteDoc {
   BodyKind body = BodyKind::kNone;
   std::string_view body_example = {};
   std::string_view response_example = {};
-  RouteAccess access = RouteAccess::kKnown;
+  RouteAccess access = RouteAccess::kAuthenticated;
   // A JSON object with examples of the body's other fields, which `body_example` leaves out. It
   // completes the OpenAPI schema. A null value means that the field may have any type.
   std::string_view body_extra_fields = {};
@@ -68,10 +68,11 @@ struct RouteDoc {
   bool is_mutating_get = false;    // a GET that modifies data
   bool may_block = false;  // requests may block, so their latency says nothing about the server
   bool is_read_only_post = false;  // a POST that modifies nothing
-  bool administers = false;  // it configures or removes an object, so the audit log records it
+  bool is_administrative =
+      false;  // it configures or removes an object, so the audit log records it
   // True if the response is a stream of server-sent events. A route that can also stream JSON lines
   // documents that by giving JSON in `response_example`.
-  bool streams = false;
+  bool is_streaming = false;
   bool is_destructive = false;  // it deletes a whole range of data, so the audit log records it
   // A JSON object with examples of the response fields that `response_example` leaves out. It
   // completes the OpenAPI schema.
@@ -87,7 +88,7 @@ struct RouteDoc {
   return doc;
 }
 [[nodiscard]] constexpr RouteDoc as_streaming(RouteDoc doc) {
-  doc.streams = true;
+  doc.is_streaming = true;
   return as_blocking(doc);
 }
 
@@ -117,7 +118,7 @@ class Router {
     Route* route = nullptr;               // null if no route matches
     std::vector<Method> allowed_methods;  // the methods of this path; empty for an unknown path
     std::vector<std::pair<std::string_view, std::string>> parameters;
-    bool bad_encoding = false;
+    bool has_bad_encoding = false;
   };
 
   // REQUIRES: no route has the same method and pattern, and the server has not started yet.

@@ -75,7 +75,7 @@ TEST(router, an_unsupported_method_gets_the_list_of_allowed_methods) {
   EXPECT_EQ(wrong.route, nullptr);
   EXPECT_EQ(wrong.allowed_methods, std::vector<Method>{Method::kPut});
   EXPECT_TRUE(router.find(Method::kGet, *parse_target("/b")).allowed_methods.empty());
-  EXPECT_TRUE(router.find(Method::kPut, *parse_target("/a/%zz")).bad_encoding);
+  EXPECT_TRUE(router.find(Method::kPut, *parse_target("/a/%zz")).has_bad_encoding);
 }
 
 TEST(router, a_head_request_does_not_reach_a_get_that_changes_anything) {
@@ -190,7 +190,7 @@ TEST(errors, each_code_has_its_http_status_and_a_body_that_parses) {
       continue;
     }
     const Response response = error_response(Status(info.code, "say \"no\" \xff"), "{\"n\":1}");
-    EXPECT_EQ(response.status, info.http);
+    EXPECT_EQ(response.status, info.http_status);
     const boost::json::value body = boost::json::parse(response.body);
     const boost::json::object& error = body.at("error").as_object();
     EXPECT_EQ(error.at("code").as_string(), boost::json::string_view(info.name));

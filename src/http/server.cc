@@ -33,17 +33,17 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
   return {.connections_max = options.connections_max,
           .input_bytes_max = options.input_bytes_max,
           .output_bytes_max = options.output_bytes_max,
-          .answer_bytes_max = limits::kHttpOutputBytesMax,
+          .pending_response_bytes_max = limits::kHttpOutputBytesMax,
           .unread_bytes_max = limits::kHttpOutputBytesMax,
           .handshake_timeout = options.header_timeout,
           .write_timeout = options.write_timeout,
           .shortest_timeout =
               std::min({options.idle_timeout, options.header_timeout, options.body_timeout,
                         options.write_timeout, options.stream_ping_interval}),
-          .replaceable_connections = kOperatorConnections};
+          .replaceable_connections = kReplaceableConnections};
 }
 
-// The result is never SharedState::kLargeBodyFlow.
+// The result is never SharedState::kLargeBodyQueueId.
 uint32_t queue_id_of(const SocketExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
   if (caller != nullptr) {
@@ -61,7 +61,7 @@ Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock
       router(routes),
       options(server_options),
       metrics(registry),
-      date(http_date(clock.wall())) {
+      date_header(http_date(clock.wall())) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_http_connections", "Open HTTP connections.");
     refused_total_ = &metrics->counter("quorate_http_connections_refused_total",
@@ -69,13 +69,13 @@ Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock
   }
 }
 
-std::shared_ptr<listener::Connection> Server::SharedState::make(
+std::shared_ptr<listener::Connection> Server::SharedState::make_connection(
     std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo accept_info) {
   return std::make_shared<Connection>(std::static_pointer_cast<SharedState>(shared_from_this()),
                                       std::move(stream), accept_info);
 }
 
-void Server::SharedState::on_sweep() { date = http_date(clock_.wall()); }
+void Server::SharedState::on_sweep() { date_header = http_date(clock_.wall()); }
 
 void Server::SharedState::queue_work(uint32_t queue_id, UniqueFunction<void()> next) {
   if (work_queues.empty()) {
@@ -103,9 +103,9 @@ bool Server::SharedState::must_queue(const SocketExchange& exchange) const {
 void Server::SharedState::queue_request(const std::shared_ptr<SocketExchange>& exchange,
                                         UniqueFunction<void()> resume) {
   // The request's own timeout only starts with its handler.
-  constexpr Duration kWaitMax = Duration::seconds(4);
+  constexpr Duration kQueueWaitMax = Duration::seconds(4);
   queue_work(queue_id_of(*exchange), [this, exchange, resume = std::move(resume),
-                                      deadline = now() + kWaitMax]() mutable {
+                                      deadline = now() + kQueueWaitMax]() mutable {
     if (is_draining()) {
       exchange->send(
           error_response(Status(Code::kUnavailable, "this node is stopping; try another node")));
@@ -176,8 +176,8 @@ Server::~Server() {
   shared_->work_queues.clear();
 }
 
-void Server::set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn) {
-  shared_->set_end_of_turn(std::move(at_end_of_turn));
+void Server::set_defer_function(UniqueFunction<void(UniqueFunction<void()>)> defer) {
+  shared_->set_end_of_turn_scheduler(std::move(defer));
 }
 
 Result<uint16_t> Server::listen(const listener::ListenOptions& options) {

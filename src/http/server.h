@@ -43,7 +43,7 @@ inline constexpr std::string_view kClusterHeader = "Quorate-Cluster";
 
 // A full server closes one of this many newest connections for a new one, so that a leak locks out
 // neither operators nor health checks.
-inline constexpr size_t kOperatorConnections = 32;
+inline constexpr size_t kReplaceableConnections = 32;
 
 struct ServerOptions {
   size_t connections_max = limits::kConnectionsMax;
@@ -64,9 +64,9 @@ struct ServerOptions {
   listener::Authenticator* authenticator = nullptr;  // null: access is not controlled
   // The names that the Host header may have if access control is off, as a defence against DNS
   // rebinding. If unset, any name is accepted.
-  std::optional<HostAllowlist> hosts;
+  std::optional<HostAllowlist> host_allowlist;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
-  std::function<std::string()> identity = [] { return std::string(); };
+  std::function<std::string()> cluster_identity = [] { return std::string(); };
   // Called for a response with a timed_out_group, unless the request has waited on purpose. May be
   // empty. `caller` is null if access control is off.
   std::function<void(GroupId group, Instant started_at, const RouteDoc& route,
@@ -86,7 +86,7 @@ class Server {
   // Sets a function that schedules a callback for the end of the current iteration of the event
   // loop. Responses that complete asynchronously are then sent together in that callback, instead
   // of in the next iteration. REQUIRES: there are no connections yet.
-  void set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn);
+  void set_defer_function(UniqueFunction<void(UniqueFunction<void()>)> defer);
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Stops listening, closes idle connections and ends streaming responses. Other requests in

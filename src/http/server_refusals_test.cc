@@ -89,7 +89,7 @@ TEST_F(HttpServer, cross_origin_writes_are_refused) {
 }
 
 TEST_F(HttpServer, a_dns_rebinding_request_is_refused) {
-  options_.hosts.emplace(std::vector<std::string>{"db1.example"});
+  options_.host_allowlist.emplace(std::vector<std::string>{"db1.example"});
   router_.add({.method = Method::kGet, .pattern = "/alive", .access = RouteAccess::kAnyone},
               [](const Request&, Responder responder) { responder.send({}); });
   const uint16_t port = start();

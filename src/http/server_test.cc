@@ -134,7 +134,7 @@ TEST_F(HttpServer, asynchronous_responses_are_sent_together_at_the_end_of_a_loop
   const uint16_t port = start();
   std::vector<UniqueFunction<void()>> ends;
   run([&] {
-    server_->set_end_of_turn(
+    server_->set_defer_function(
         [&ends](UniqueFunction<void()> end) { ends.push_back(std::move(end)); });
   });
   Client stays(port);
@@ -163,7 +163,7 @@ TEST_F(HttpServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback
   const uint16_t port = start();
   auto kept = std::make_shared<int>();
   const std::weak_ptr<int> left = kept;
-  run([&] { server_->set_end_of_turn([kept = std::move(kept)](const auto&) {}); });
+  run([&] { server_->set_defer_function([kept = std::move(kept)](const auto&) {}); });
   Client client(port);
   client.send("GET /hold HTTP/1.1\r\nHost: a\r\n\r\n");
   for (bool held = false; !held;) {

@@ -24,13 +24,13 @@ struct Server::SharedState final : listener::ConnectionSet {
   SharedState(boost::asio::io_context& loop, const env::Clock& clock, Router& routes,
               const ServerOptions& server_options, Metrics* registry);
 
-  [[nodiscard]] std::shared_ptr<listener::Connection> make(
+  [[nodiscard]] std::shared_ptr<listener::Connection> make_connection(
       std::unique_ptr<listener::Stream> stream,
       listener::Connection::AcceptInfo accept_info) override;
   void on_sweep() override;
   // Queues a task that may take milliseconds, so that the event loop serves other connections in
   // between. The flows take turns. Each user is a flow, or each route if there are no users.
-  static constexpr uint32_t kLargeBodyFlow = 0;  // the flow that parses and decompresses them
+  static constexpr uint32_t kLargeBodyQueueId = 0;  // the flow that parses and decompresses them
   void queue_work(uint32_t queue_id, UniqueFunction<void()> work);
   // Runs the handler of a request's route. After slow ones, the next requests of the flow must be
   // queued, so that they delay neither other flows nor Raft.
@@ -51,7 +51,7 @@ struct Server::SharedState final : listener::ConnectionSet {
   uint32_t last_queue_id = 0;  // whose turn it was last
   Instant slow_handler_end;
   std::unordered_map<const Router::Route*, RouteMetrics> route_metrics;
-  std::string date;  // the value of the Date header; on_sweep() refreshes it
+  std::string date_header;  // the value of the Date header; on_sweep() refreshes it
 };
 
 }  // namespace quorate::http

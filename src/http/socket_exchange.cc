@@ -49,7 +49,7 @@ class SocketBodyStream final : public BodyStream {
     }
     // If the server as a whole has no memory for another large piece, report this stream as full,
     // so that its writer pauses.
-    if (connection->has_room_for(limits::kRequestBytesMax)) {
+    if (connection->try_make_room_for(limits::kRequestBytesMax)) {
       return connection->output_bytes();
     }
     return limits::kHttpStreamBytesMax;
@@ -101,7 +101,7 @@ SocketExchange::~SocketExchange() {
   }
 }
 
-void SocketExchange::note_login() {
+void SocketExchange::mark_authenticated() {
   if (const std::shared_ptr<Connection> connection = connection_.lock()) {
     connection->on_authenticated();
   }
@@ -145,8 +145,8 @@ std::optional<Status> SocketExchange::decode_body(size_t bytes_max) {
 }
 
 bool SocketExchange::has_expensive_body() const {
-  constexpr size_t kLongBytes = 64 * 1024;
-  return request_.body.size() >= kLongBytes ||
+  constexpr size_t kLargeBodyBytes = 64 * 1024;
+  return request_.body.size() >= kLargeBodyBytes ||
          (!request_.body.empty() && request_.header("Content-Encoding").has_value());
 }
 

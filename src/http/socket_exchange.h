@@ -22,7 +22,7 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
                                                    UniqueFunction<void()> callback) override;
 
-  void note_login();
+  void mark_authenticated();
   void set_match(Router::Route* route, RequestTarget target, Router::Match match);
   // REQUIRES: set_match() was called.
   [[nodiscard]] Status resolve_headers() { return http::resolve_headers(route_->doc, request_); }

@@ -25,7 +25,7 @@ class RecordingStream final : public BodyStream {
   }
   void finish() override { is_open = false; }
   [[nodiscard]] bool is_connected() const override { return is_open; }
-  [[nodiscard]] size_t queued_bytes() const override { return queued + bytes.size(); }
+  [[nodiscard]] size_t queued_bytes() const override { return extra_queued_bytes + bytes.size(); }
   [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
     wake_ = std::move(wake);
     return true;
@@ -39,7 +39,7 @@ class RecordingStream final : public BodyStream {
   }
 
   std::string bytes;
-  size_t queued = 0;
+  size_t extra_queued_bytes = 0;
   bool is_open = true;
 
  private:
@@ -48,56 +48,55 @@ class RecordingStream final : public BodyStream {
 
 class RecordingExchange final : public Exchange {
  public:
-  [[nodiscard]] const Request& request() const override { return the_request; }
+  [[nodiscard]] const Request& request() const override { return stored_request; }
   void send(Response response) override {
-    if (!answered) {
-      answered = true;
-      answer = std::move(response);
-      gone_ = nullptr;
+    if (!has_responded) {
+      has_responded = true;
+      sent_response = std::move(response);
+      on_disconnect_ = nullptr;
     }
   }
-  void on_disconnect(UniqueFunction<void()> gone) override {
-    if (!answered) {
-      gone_ = std::move(gone);
+  void on_disconnect(UniqueFunction<void()> callback) override {
+    if (!has_responded) {
+      on_disconnect_ = std::move(callback);
     }
   }
   // Simulates a client that disconnects.
-  void leave() {
-    UniqueFunction<void()> gone = std::move(gone_);
-    gone_ = nullptr;
-    if (gone) {
-      gone();
+  void disconnect() {
+    UniqueFunction<void()> callback = std::move(on_disconnect_);
+    on_disconnect_ = nullptr;
+    if (callback) {
+      callback();
     }
   }
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response head, UniqueFunction<void()>) override {
     send(std::move(head));
-    caught = std::make_shared<RecordingStream>();
-    return caught;
+    body_stream = std::make_shared<RecordingStream>();
+    return body_stream;
   }
 
-  Request the_request;
+  Request stored_request;
   std::string target;
   std::string body;
-  bool answered = false;
-  Response answer;
-  std::shared_ptr<RecordingStream> caught;
+  bool has_responded = false;
+  Response sent_response;
+  std::shared_ptr<RecordingStream> body_stream;
 
  private:
-  UniqueFunction<void()> gone_;
+  UniqueFunction<void()> on_disconnect_;
 };
 
 using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
 
 // Routes a request and runs its handler. The returned exchange receives the response, which may
 // come later.
-[[nodiscard]] inline std::shared_ptr<RecordingExchange> begin(Router& router, Method method,
-                                                              std::string target,
-                                                              std::string body = {},
-                                                              TestHeaders headers = {}) {
+[[nodiscard]] inline std::shared_ptr<RecordingExchange> start_test_request(
+    Router& router, Method method, std::string target, std::string body = {},
+    TestHeaders headers = {}) {
   auto exchange = std::make_shared<RecordingExchange>();
   exchange->target = std::move(target);
   exchange->body = std::move(body);
-  Request& request = exchange->the_request;
+  Request& request = exchange->stored_request;
   request.method = method;
   request.target = exchange->target;
   request.body = exchange->body;
@@ -122,13 +121,14 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   return exchange;
 }
 
-// Like begin(), but returns the response. Its status is 0 unless the handler responds at once.
-[[nodiscard]] inline Response ask(Router& router, Method method, std::string target,
-                                  std::string body = {}, TestHeaders headers = {}) {
+// Like start_test_request(), but returns the response. Its status is 0 unless the handler responds
+// at once.
+[[nodiscard]] inline Response send_test_request(Router& router, Method method, std::string target,
+                                                std::string body = {}, TestHeaders headers = {}) {
   const auto exchange =
-      begin(router, method, std::move(target), std::move(body), std::move(headers));
-  if (exchange->answered) {
-    return exchange->answer;
+      start_test_request(router, method, std::move(target), std::move(body), std::move(headers));
+  if (exchange->has_responded) {
+    return exchange->sent_response;
   }
   return Response{.status = 0};
 }

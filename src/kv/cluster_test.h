@@ -58,7 +58,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     }
     done(today, answer, {query.group, index, staleness, NodeId(1)});
   }
-  LocalReadView read_here(GroupId group, ServiceId service, ReadMode) override {
+  LocalReadView read_local(GroupId group, ServiceId service, ReadMode) override {
     if (!reads_here || !injected_error_of(group).ok()) {
       return {};
     }
@@ -72,7 +72,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     status_ = status;
     answer_ = answer;
   }
-  void note_retry(std::string_view work, const Status& status) override {
+  void report_retry(std::string_view work, const Status& status) override {
     retries.push_back(std::string(work) + ": " + status.message());
   }
   [[nodiscard]] bool is_short_of_memory(ServiceId) const override { return is_short; }

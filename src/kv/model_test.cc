@@ -269,7 +269,7 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
         EXPECT_GT(change.revision, seen);
         follow(change, mirror);
       }
-      seen = std::get<ChangeList>(answer).through;
+      seen = std::get<ChangeList>(answer).resume_after;
     }
     const Answer last = state.query(Query(Changes{{}, {}, seen, 0}), story.now());
     for (const Change& change : std::get<ChangeList>(last).changes) {

@@ -7,7 +7,7 @@
 // memory. So a connection reserves its memory through a ByteReservation, and waits or is refused
 // when the budget is used up. A small amount per connection is not counted, so that ordinary
 // requests are served even while others fill the budget. A server thus uses at most
-//   connections_max * kFreeBytes + bytes_max.
+//   connections_max * kUncountedBytes + bytes_max.
 // A request counts once, although the node copies it on its way into the log.
 //
 // A budget is not thread-safe: it must only be used on one event loop.
@@ -29,7 +29,7 @@ class ByteBudget {
   static constexpr size_t kBytesMax = size_t{256} * 1024 * 1024;
   // Each connection may use this many bytes without counting against the budget. That covers the
   // buffer of a busy connection, or the largest HTTP header with a small body.
-  static constexpr size_t kFreeBytes = 32 * 1024;
+  static constexpr size_t kUncountedBytes = 32 * 1024;
 
   explicit ByteBudget(size_t bytes_max) : bytes_max_(bytes_max) {}
 
@@ -55,7 +55,8 @@ class ByteReservation {
   // Sets how many bytes the connection uses. Returns false and changes nothing if there is no room
   // for them.
   [[nodiscard]] bool try_reserve(size_t bytes) {
-    const size_t charged = bytes > ByteBudget::kFreeBytes ? bytes - ByteBudget::kFreeBytes : 0;
+    const size_t charged =
+        bytes > ByteBudget::kUncountedBytes ? bytes - ByteBudget::kUncountedBytes : 0;
     if (charged > charged_ && charged - charged_ > budget_->available()) {
       return false;
     }

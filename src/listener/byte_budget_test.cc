@@ -6,7 +6,7 @@
 namespace quorate::listener {
 namespace {
 
-constexpr size_t kFree = ByteBudget::kFreeBytes;
+constexpr size_t kFree = ByteBudget::kUncountedBytes;
 
 TEST(byte_budget, connections_share_the_budget_beyond_a_small_free_allowance) {
   const auto budget = std::make_shared<ByteBudget>(1000);

@@ -16,33 +16,33 @@ namespace {
 // The size limit of one write. The write timeout applies to each write, so a slow client only times
 // out if it makes no progress, and not because its response is large.
 constexpr size_t kWriteBytesMax = 256 * 1024;
-constexpr size_t kWritePiecesMax = 32;
+constexpr size_t kWriteChunksMax = 32;
 // A response up to this size is copied into the current buffer. A larger one is moved into a buffer
 // of its own.
 constexpr size_t kCopiedBytesMax = 4 * 1024;
 // Once an output buffer has reached this size, further responses go into a new one.
-constexpr size_t kPieceBytes = 256 * 1024;
+constexpr size_t kChunkBytes = 256 * 1024;
 // An input or output buffer up to this capacity is kept for reuse. The limit is small, because
 // thousands of connections may be idle.
-constexpr size_t kKeptBytesMax = 16 * 1024;
+constexpr size_t kReusedBufferBytesMax = 16 * 1024;
 // A full input buffer up to this size grows eightfold, because each step costs a copy and a read.
 constexpr size_t kFastGrowthBytesMax = 32 * 1024;
 // The minimum capacity of an output buffer. It is too large for the small-string optimization, so
 // the bytes keep their address if the vector of buffers grows during a write.
-constexpr size_t kPieceBytesMin = 64;
+constexpr size_t kChunkBytesMin = 64;
 
 }  // namespace
 
-std::string& OutputBuffer::end() {
+std::string& OutputBuffer::appendable_tail() {
   if (chunks_.size() == chunks_in_flight_ || chunks_.back().shared != nullptr ||
-      chunks_.back().owned.size() >= kPieceBytes) {
-    chunks_.emplace_back().owned.reserve(kPieceBytesMin);
+      chunks_.back().owned.size() >= kChunkBytes) {
+    chunks_.emplace_back().owned.reserve(kChunkBytesMin);
   }
   return chunks_.back().owned;
 }
 
 void OutputBuffer::add(std::string&& bytes) {
-  std::string& last = end();
+  std::string& last = appendable_tail();
   if (bytes.size() <= kCopiedBytesMax) {
     last.append(bytes);
     bytes.clear();
@@ -65,7 +65,7 @@ size_t OutputBuffer::bytes() const {
   return size - offset_;
 }
 
-boost::asio::const_buffer OutputBuffer::first() const {
+boost::asio::const_buffer OutputBuffer::first_unsent() const {
   const std::string& chunk = chunks_.front().bytes();
   return {chunk.data() + offset_, std::min(chunk.size() - offset_, kWriteBytesMax)};
 }
@@ -73,12 +73,12 @@ boost::asio::const_buffer OutputBuffer::first() const {
 std::vector<boost::asio::const_buffer> OutputBuffer::begin_write() {
   ASSERT(chunks_in_flight_ == 0, "a write is already in progress");
   std::vector<boost::asio::const_buffer> buffers;
-  size_t left = kWriteBytesMax;
+  size_t bytes_left = kWriteBytesMax;
   size_t skip = offset_;
-  while (chunks_in_flight_ < chunks_.size() && left > 0 && buffers.size() < kWritePiecesMax) {
+  while (chunks_in_flight_ < chunks_.size() && bytes_left > 0 && buffers.size() < kWriteChunksMax) {
     const std::string& chunk = chunks_[chunks_in_flight_++].bytes();
-    buffers.emplace_back(chunk.data() + skip, std::min(chunk.size() - skip, left));
-    left -= buffers.back().size();
+    buffers.emplace_back(chunk.data() + skip, std::min(chunk.size() - skip, bytes_left));
+    bytes_left -= buffers.back().size();
     skip = 0;
   }
   return buffers;
@@ -92,14 +92,14 @@ void OutputBuffer::on_sent(size_t size) {
     offset_ -= chunks_[sent_chunks++].bytes().size();
   }
   if (sent_chunks == chunks_.size() && sent_chunks > 0 && chunks_.back().shared == nullptr &&
-      chunks_.back().owned.capacity() <= kKeptBytesMax) {
+      chunks_.back().owned.capacity() <= kReusedBufferBytesMax) {
     chunks_.back().owned.clear();
     --sent_chunks;
   }
   chunks_.erase(chunks_.begin(), chunks_.begin() + static_cast<std::ptrdiff_t>(sent_chunks));
 }
 
-void OutputBuffer::drop() {
+void OutputBuffer::discard_unsent() {
   chunks_.resize(chunks_in_flight_);
   if (chunks_in_flight_ == 0) {
     offset_ = 0;
@@ -137,8 +137,8 @@ Connection::~Connection() = default;
 
 void Connection::start() {
   if (connection_set_->login_budget() != nullptr && (stream_->is_encrypted() || needs_login())) {
-    ticket_ = connection_set_->login_budget()->admit(peer_, [this] { close(); });
-    stream_->set_ticket(ticket_);
+    login_ticket_ = connection_set_->login_budget()->admit(peer_, [this] { close(); });
+    stream_->set_ticket(login_ticket_);
   } else {
     deadline_ = connected_at_ + connection_set_->limits().handshake_timeout;
   }
@@ -163,8 +163,8 @@ void Connection::start() {
 }
 
 void Connection::on_authenticated() {
-  if (ticket_ != nullptr) {
-    std::exchange(ticket_, nullptr)->on_authenticated();
+  if (login_ticket_ != nullptr) {
+    std::exchange(login_ticket_, nullptr)->on_authenticated();
   }
   if (is_open()) {
     stream_->on_authenticated();
@@ -172,7 +172,7 @@ void Connection::on_authenticated() {
 }
 
 bool Connection::is_login_overdue() const {
-  return ticket_ != nullptr &&
+  return login_ticket_ != nullptr &&
          connection_set_->now() - connected_at_ >= connection_set_->login_budget()->timeout() / 2;
 }
 
@@ -191,7 +191,7 @@ bool Connection::is_output_full() const {
     return output_bytes() >= kMeteredOutputBytesMax;
   }
   const ConnectionSet::Limits& limits = connection_set_->limits();
-  return pending_response_bytes_ >= limits.answer_bytes_max ||
+  return pending_response_bytes_ >= limits.pending_response_bytes_max ||
          output_bytes() + pending_response_bytes_ >= limits.unread_bytes_max;
 }
 
@@ -199,19 +199,19 @@ void Connection::process_requests() {
   if (processing_) {
     return;
   }
-  bool made_room = false;
-  int left = kRequestBurstMax;
-  const size_t output_max = output_bytes() + connection_set_->limits().answer_bytes_max;
+  bool output_unblocked = false;
+  int requests_left = kRequestBurstMax;
+  const size_t output_max = output_bytes() + connection_set_->limits().pending_response_bytes_max;
   do {
     processing_ = true;
     do {
-      while (left > 0 && can_start_request() &&
-             (ticket_ != nullptr ? process_next_metered() : process_next_request())) {
-        left = output_bytes() < output_max ? left - 1 : 0;
+      while (requests_left > 0 && can_start_request() &&
+             (login_ticket_ != nullptr ? process_next_metered() : process_next_request())) {
+        requests_left = output_bytes() < output_max ? requests_left - 1 : 0;
       }
     } while (on_input_paused());
     processing_ = false;
-    if (left == 0 && input_bytes() > 0 && is_open()) {
+    if (requests_left == 0 && input_bytes() > 0 && is_open()) {
       flush();
       yield_to_others();
       return;
@@ -220,14 +220,14 @@ void Connection::process_requests() {
     // then never be completed. During a server shutdown, stop as soon as no request is partly
     // received.
     const bool is_input_finished = input_ended_ || (connection_set_->is_draining() &&
-                                                    input_bytes() == 0 && !is_within_request());
+                                                    input_bytes() == 0 && !has_partial_request());
     if (is_input_finished && can_start_request() && wants_input()) {
-      end_requests();
+      stop_accepting_requests();
     }
     const bool was_full = is_output_full();
     flush();
-    made_room = was_full && can_start_request();
-  } while (made_room);
+    output_unblocked = was_full && can_start_request();
+  } while (output_unblocked);
   read();
 }
 
@@ -236,41 +236,41 @@ void Connection::process_requests() {
 bool Connection::process_next_metered() {
   const size_t before = output_bytes();
   const bool has_processed = process_next_request();
-  if (ticket_ != nullptr) {
-    ticket_->charge_memory(std::max(output_bytes(), before) - before);
+  if (login_ticket_ != nullptr) {
+    login_ticket_->charge_memory(std::max(output_bytes(), before) - before);
     if (is_open() && !is_ready_for_request()) {  // before a login, a request waits mainly for this
-      ticket_->charge_password_check();
+      login_ticket_->charge_password_check();
     }
   }
   return has_processed;
 }
 
 void Connection::yield_to_others() {
-  if (std::exchange(queued_, true)) {
+  if (std::exchange(is_in_run_queue_, true)) {
     return;
   }
   if (is_metered()) {
-    ticket_->run([self = shared_from_this()] { self->on_turn(); });
+    login_ticket_->run([self = shared_from_this()] { self->on_dequeued(); });
   } else {
     connection_set_->enqueue(shared_from_this());
   }
 }
 
-void Connection::on_turn() {
-  queued_ = false;
+void Connection::on_dequeued() {
+  is_in_run_queue_ = false;
   if (is_open()) {
     process_requests();
   }
 }
 
 void Connection::wake() {
-  if (!std::exchange(woken_, true)) {
+  if (!std::exchange(is_wake_scheduled_, true)) {
     connection_set_->wake(shared_from_this());
   }
 }
 
 void Connection::on_woken() {
-  woken_ = false;
+  is_wake_scheduled_ = false;
   if (is_open() && input_bytes() == 0) {
     process_requests();
     return;
@@ -281,7 +281,7 @@ void Connection::on_woken() {
   }
 }
 
-void Connection::end_requests() {
+void Connection::stop_accepting_requests() {
   if (is_open()) {
     phase_ = Phase::kClosing;
     deadline_ = Instant::never();
@@ -310,7 +310,7 @@ void Connection::prepare_input_buffer() {
     input_begin_ = input_end_ = 0;
     if (input_.size() < sizes.preferred || input_.size() > sizes.shrink_threshold) {
       input_.resize(sizes.preferred);
-      if (input_.capacity() > std::max(sizes.preferred, kKeptBytesMax)) {
+      if (input_.capacity() > std::max(sizes.preferred, kReusedBufferBytesMax)) {
         shrink_to_fit(input_);
       }
     }
@@ -391,29 +391,30 @@ bool Connection::reserve_output(size_t needed_bytes) {
   }
   const Instant now = connection_set_->now();
   for (const std::shared_ptr<Connection>& other : connection_set_->connections()) {
-    if (other.get() != this && other->is_stuck(now)) {
+    if (other.get() != this && other->is_stalled_reader(now)) {
       other->close();
     }
   }
   return output_reservation_.try_reserve(needed_bytes);
 }
 
-bool Connection::has_room_for(size_t bytes) {
+bool Connection::try_make_room_for(size_t bytes) {
   const bool has_room = reserve_output(output_memory_bytes() + pending_response_bytes_ + bytes);
   update_output_reservation();
   return has_room;
 }
 
 bool Connection::has_delivered(uint64_t bytes) {
-  if (delivered_ < bytes && !is_closed()) {
-    const uint64_t missing = std::min<uint64_t>(stream_->unacknowledged_bytes(), written_);
-    delivered_ = std::max(delivered_, written_ - missing);
+  if (acked_bytes_ < bytes && !is_closed()) {
+    const uint64_t unacked_bytes =
+        std::min<uint64_t>(stream_->unacknowledged_bytes(), written_bytes_);
+    acked_bytes_ = std::max(acked_bytes_, written_bytes_ - unacked_bytes);
   }
-  return delivered_ >= bytes;
+  return acked_bytes_ >= bytes;
 }
 
-bool Connection::is_stuck(Instant now) const {
-  return writing_ && output_memory_bytes() > ByteBudget::kFreeBytes &&
+bool Connection::is_stalled_reader(Instant now) const {
+  return writing_ && output_memory_bytes() > ByteBudget::kUncountedBytes &&
          write_deadline_ - connection_set_->limits().write_timeout + kSlowReaderTimeout <= now;
 }
 
@@ -446,9 +447,9 @@ void Connection::flush() {
   // Try a synchronous write first. The socket nearly always accepts everything, which saves an
   // asynchronous operation.
   if (output_.is_single_chunk() && output_.bytes() > 0) {
-    const size_t size = stream_->try_write(output_.first());
+    const size_t size = stream_->try_write(output_.first_unsent());
     output_.on_sent(size);
-    written_ += size;
+    written_bytes_ += size;
     connection_set_->traffic.sent += size;
     update_output_reservation();
   }
@@ -483,7 +484,7 @@ void Connection::on_written(const IoError& error, size_t size) {
   }
   const bool was_full = is_output_full();
   output_.on_sent(size);
-  written_ += size;
+  written_bytes_ += size;
   connection_set_->traffic.sent += size;
   if (was_full && is_open()) {
     process_requests();
@@ -517,14 +518,14 @@ void Connection::on_sweep(Instant now) {
   }
   if (is_open() && !writing_ && input_bytes() == 0 && deadline_ == Instant::never() &&
       !has_timeouts()) {
-    is_swept_ = false;
+    is_in_timeout_sweep_ = false;
     connection_set_->pause_sweeps(*this);
   }
 }
 
 void Connection::resume_sweeps() {
-  if (!is_swept_ && !is_closed()) {
-    is_swept_ = true;
+  if (!is_in_timeout_sweep_ && !is_closed()) {
+    is_in_timeout_sweep_ = true;
     connection_set_->resume_sweeps(shared_from_this());
   }
 }
@@ -545,15 +546,15 @@ void Connection::close() {
   const std::shared_ptr<Connection> self = shared_from_this();
   // has_delivered() must still work after the socket is closed. So ask the socket one last time how
   // many bytes the client has acknowledged.
-  (void)has_delivered(written_);
+  (void)has_delivered(written_bytes_);
   phase_ = Phase::kClosed;
   stream_->close();
-  if (ticket_ != nullptr) {
-    std::exchange(ticket_, nullptr)->release();
+  if (login_ticket_ != nullptr) {
+    std::exchange(login_ticket_, nullptr)->release();
   }
   on_closed();
   notify_progress();
-  output_.drop();
+  output_.discard_unsent();
   output_reservation_.release();
   connection_set_->remove(*this);
 }

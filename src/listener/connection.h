@@ -45,7 +45,7 @@ class OutputBuffer {
  public:
   // Returns a string to which the caller may append output. The reference is valid until the next
   // call on this OutputBuffer.
-  [[nodiscard]] std::string& end();
+  [[nodiscard]] std::string& appendable_tail();
   // Appends `bytes` to the output, and leaves the argument empty. A long string is moved. A short
   // one is copied, so that the argument keeps its capacity for reuse.
   void add(std::string&& bytes);
@@ -55,19 +55,19 @@ class OutputBuffer {
   [[nodiscard]] size_t bytes() const;
   // The bytes that were sent but still take memory, because a piece is freed only as a whole.
   [[nodiscard]] size_t retained_bytes() const { return offset_; }
-  // True if the output is a single buffer, which first() returns.
+  // True if the output is a single buffer, which first_unsent() returns.
   [[nodiscard]] bool is_single_chunk() const { return chunks_.size() == 1; }
 
   // ---- writing: one call takes at most kWriteBytesMax ------------------------------------------
   // Returns the beginning of the unsent bytes. REQUIRES: there are unsent bytes, and no write is in
   // progress.
-  [[nodiscard]] boost::asio::const_buffer first() const;
+  [[nodiscard]] boost::asio::const_buffer first_unsent() const;
   // Returns the buffers for the next write. They stay valid and unchanged until sent() is called.
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();
   // Removes the bytes that were written.
   void on_sent(size_t size);
   // Discards the unsent output, except for the buffers of a write in progress.
-  void drop();
+  void discard_unsent();
 
  private:
   struct Chunk {
@@ -99,7 +99,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // error first. A TLS client does not, because that would need a handshake.
   void reject();
   void on_woken();
-  void on_turn();
+  void on_dequeued();
   // Checks the timeouts. If none is running, the connection leaves the sweeps until it is used.
   void on_sweep(Instant now);
   void drain();
@@ -135,14 +135,14 @@ class Connection : public std::enable_shared_from_this<Connection> {
     return output_bytes() + output_.retained_bytes();
   }
   // True if the client has stopped reading, and its responses count against the server's budget.
-  [[nodiscard]] bool is_stuck(Instant now) const;
+  [[nodiscard]] bool is_stalled_reader(Instant now) const;
   // total_output_bytes() is the total number of bytes that were ever added to the output.
   // has_delivered() is true if the client's TCP stack has acknowledged the first `bytes` of them.
-  [[nodiscard]] uint64_t total_output_bytes() const { return written_ + output_.bytes(); }
+  [[nodiscard]] uint64_t total_output_bytes() const { return written_bytes_ + output_.bytes(); }
   [[nodiscard]] bool has_delivered(uint64_t bytes);
   // True if the server has memory for a response of this size. Call it before building the
   // response. If memory is short, it closes clients that have stopped reading.
-  [[nodiscard]] bool has_room_for(size_t bytes);
+  [[nodiscard]] bool try_make_room_for(size_t bytes);
 
  protected:
   enum class RejectReason : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
@@ -161,7 +161,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] virtual bool needs_login() const = 0;
   // Called once, after the handshake.
   virtual void on_open() {}
-  // Responds with an error, and ends the connection with end_requests().
+  // Responds with an error, and ends the connection with stop_accepting_requests().
   virtual void refuse(RejectReason reason) = 0;
   // True if the protocol is ready to start another request, whether or not one has arrived.
   [[nodiscard]] virtual bool is_ready_for_request() const = 0;
@@ -175,7 +175,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // left.
   [[nodiscard]] virtual bool wants_input() const = 0;
   // True if a part of a request was consumed, and the rest has not arrived.
-  [[nodiscard]] virtual bool is_within_request() const { return false; }
+  [[nodiscard]] virtual bool has_partial_request() const { return false; }
   // True if responses are outstanding. A closing connection waits for them.
   [[nodiscard]] virtual bool has_pending_responses() const { return false; }
   // Called when the client will send nothing more.
@@ -225,7 +225,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void read();
   // Accepts no more requests. The caller must then call flush() or wake(), and the connection ends
   // when all responses are sent.
-  void end_requests();
+  void stop_accepting_requests();
   // Discards the buffered input.
   void drop_input();
 
@@ -233,7 +233,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool is_login_overdue() const;
   [[nodiscard]] Instant deadline() const { return deadline_; }
   void set_deadline(Instant deadline) { deadline_ = deadline; }
-  [[nodiscard]] bool has_peer_left() const { return stream_->is_peer_closed(); }
+  [[nodiscard]] bool is_peer_closed() const { return stream_->is_peer_closed(); }
 
   size_t out_of_order_bytes_ = 0;      // the size of finished responses that wait for earlier ones
   size_t pending_response_bytes_ = 0;  // estimated size of responses in progress
@@ -250,7 +250,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   }
   [[nodiscard]] bool reserve_output(size_t needed_bytes);
   // Without TLS, work is not metered, since anyone could impersonate a node anyway.
-  [[nodiscard]] bool is_metered() const { return ticket_ != nullptr && stream_->is_encrypted(); }
+  [[nodiscard]] bool is_metered() const {
+    return login_ticket_ != nullptr && stream_->is_encrypted();
+  }
   [[nodiscard]] bool process_next_metered();
   void yield_to_others();
   void prepare_input_buffer();
@@ -266,7 +268,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const AcceptInfo accept_info_;
   const std::string peer_;
   const Instant connected_at_;
-  std::shared_ptr<login::Ticket> ticket_;  // null after the login or the close
+  std::shared_ptr<login::Ticket> login_ticket_;  // null after the login or the close
   Instant last_active_at_;
   // When the connection's current wait times out. Used for the TLS handshake, the lingering close,
   // and timeouts that the protocol sets.
@@ -279,9 +281,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool awaits_input_memory_ = false;
   bool input_ended_ = false;
   bool read_filled_buffer_ = false;
-  bool woken_ = false;
-  bool queued_ = false;
-  bool is_swept_ = true;
+  bool is_wake_scheduled_ = false;
+  bool is_in_run_queue_ = false;
+  bool is_in_timeout_sweep_ = true;
 
   std::string input_;  // [input_begin_, input_end_) has arrived and is not consumed
   size_t input_begin_ = 0;
@@ -289,8 +291,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   ByteReservation input_reservation_;
   OutputBuffer output_;
   ByteReservation output_reservation_;
-  uint64_t written_ = 0;
-  uint64_t delivered_ = 0;  // the bytes that TCP had acknowledged at the last check
+  uint64_t written_bytes_ = 0;
+  uint64_t acked_bytes_ = 0;  // the bytes that TCP had acknowledged at the last check
   size_t lingered_bytes_ = 0;
   std::vector<UniqueFunction<void()>> progress_callbacks_;
 };

@@ -54,15 +54,15 @@ Result<uint16_t> ConnectionSet::listen(const ListenOptions& options) {
 
 void ConnectionSet::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   const bool is_full = connections_.size() >= limits_.connections_max && !try_evict_connection();
-  const uint64_t id = limits_.id_base + ++accepted_;
+  const uint64_t id = limits_.id_base + ++accepted_count_;
   const std::shared_ptr<Connection> connection =
-      make(std::move(stream), Connection::AcceptInfo{.id = id, .port = port});
+      make_connection(std::move(stream), Connection::AcceptInfo{.id = id, .port = port});
   connections_.emplace(id, connection);
-  swept_.emplace(id, connection);
+  sweep_candidates_.emplace(id, connection);
   if (is_full) {
-    ++refused_;
+    ++refused_count_;
     if (login_budget_ != nullptr) {
-      login_budget_->count(&login::DropReport::refused, connection->peer());
+      login_budget_->record_drop(&login::DropReport::refused, connection->peer());
     }
   }
   if (open_gauge_ != nullptr) {
@@ -92,7 +92,7 @@ bool ConnectionSet::try_evict_connection() {
   if (replaced == nullptr) {
     return false;
   }
-  login_budget_->count(&login::DropReport::evicted, replaced->peer());
+  login_budget_->record_drop(&login::DropReport::evicted, replaced->peer());
   replaced->close();
   return true;
 }
@@ -115,7 +115,7 @@ Connection* ConnectionSet::find_replaceable() const {
 }
 
 void ConnectionSet::remove(const Connection& connection) {
-  swept_.erase(connection.id());
+  sweep_candidates_.erase(connection.id());
   connections_.erase(connection.id());
   if (open_gauge_ != nullptr) {
     open_gauge_->set(static_cast<int64_t>(connections_.size()));
@@ -169,7 +169,7 @@ void ConnectionSet::stop() {
 
 void ConnectionSet::start_sweeping() {
   const Duration pause =
-      sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), swept_.size());
+      sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), sweep_candidates_.size());
   loop_.set_alarm(clock_.now(), pause, [self = weak_from_this()] {
     const std::shared_ptr<ConnectionSet> connection_set = self.lock();
     if (connection_set && !connection_set->stopped_) {
@@ -182,7 +182,7 @@ void ConnectionSet::start_sweeping() {
 void ConnectionSet::sweep() {
   on_sweep();
   const Instant now = clock_.now();
-  for (const std::shared_ptr<Connection>& connection : sweep_.next(swept_)) {
+  for (const std::shared_ptr<Connection>& connection : sweep_.next(sweep_candidates_)) {
     connection->on_sweep(now);
   }
 }
@@ -210,12 +210,12 @@ void ConnectionSet::wake(std::shared_ptr<Connection> connection) {
 // Runs the connections that have been woken. A connection that is woken during this call, even by
 // itself, runs in a later call.
 void ConnectionSet::run_woken() {
-  ASSERT(running_.empty());
-  running_.swap(woken_);
-  for (const std::shared_ptr<Connection>& connection : running_) {
+  ASSERT(woken_batch_.empty());
+  woken_batch_.swap(woken_);
+  for (const std::shared_ptr<Connection>& connection : woken_batch_) {
     connection->on_woken();
   }
-  running_.clear();
+  woken_batch_.clear();
   if (io_threads_ != nullptr) {
     io_threads_->flush();  // the loop may block on the disk before it runs another handler
   }
@@ -223,10 +223,10 @@ void ConnectionSet::run_woken() {
 
 void ConnectionSet::enqueue(std::shared_ptr<Connection> connection) {
   run_queue_.push_back(std::move(connection));
-  post_queue();
+  schedule_run_queue();
 }
 
-void ConnectionSet::post_queue() {
+void ConnectionSet::schedule_run_queue() {
   if (std::exchange(run_queue_posted_, true)) {
     return;
   }
@@ -244,10 +244,10 @@ void ConnectionSet::run_queue() {
   for (size_t left = std::min(run_queue_.size(), kConnectionsPerRun); left > 0; --left) {
     const std::shared_ptr<Connection> connection = std::move(run_queue_.front());
     run_queue_.pop_front();
-    connection->on_turn();
+    connection->on_dequeued();
   }
   if (!run_queue_.empty()) {
-    post_queue();
+    schedule_run_queue();
   }
 }
 

@@ -67,10 +67,11 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
     size_t connections_max;
     size_t input_bytes_max;   // for the buffered requests of all connections together
     size_t output_bytes_max;  // for the unsent responses of all connections together
-    // A connection starts no further requests while it is at one of these limits. answer_bytes_max
-    // limits the estimated size of the responses that are being produced. unread_bytes_max limits
-    // that size plus the finished responses that the client has not read.
-    size_t answer_bytes_max;
+    // A connection starts no further requests while it is at one of these limits.
+    // pending_response_bytes_max limits the estimated size of the responses that are being
+    // produced. unread_bytes_max limits that size plus the finished responses that the client has
+    // not read.
+    size_t pending_response_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;
     Duration write_timeout;  // how long a write may make no progress
@@ -91,7 +92,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   void start_sweeping();
   // Lets responses that complete asynchronously be sent at the end of the same iteration of the
   // event loop. Without this call, they are sent in the next iteration.
-  void set_end_of_turn(EndOfTurnScheduler at_end_of_turn) {
+  void set_end_of_turn_scheduler(EndOfTurnScheduler at_end_of_turn) {
     at_end_of_turn_ = std::move(at_end_of_turn);
   }
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
@@ -108,9 +109,9 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   // Queues a connection that has yielded. It continues after the connections that are already
   // queued.
   void enqueue(std::shared_ptr<Connection> connection);
-  void pause_sweeps(const Connection& connection) { swept_.erase(connection.id()); }
+  void pause_sweeps(const Connection& connection) { sweep_candidates_.erase(connection.id()); }
   void resume_sweeps(const std::shared_ptr<Connection>& connection) {
-    swept_.emplace(connection->id(), connection);
+    sweep_candidates_.emplace(connection->id(), connection);
   }
   // Removes a closed connection from the server. It is destroyed when its pending callbacks have
   // released it.
@@ -132,21 +133,21 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   [[nodiscard]] Instant woken_at() const { return woken_at_; }
   [[nodiscard]] bool is_draining() const { return draining_; }
   [[nodiscard]] size_t size() const { return connections_.size(); }
-  [[nodiscard]] uint64_t accepted() const { return accepted_; }
-  [[nodiscard]] uint64_t refused() const { return refused_; }
+  [[nodiscard]] uint64_t accepted_count() const { return accepted_count_; }
+  [[nodiscard]] uint64_t refused_count() const { return refused_count_; }
   // Returns the connections in the order in which they were accepted.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> connections() const;
   // The connections that may have a request in progress or a running timeout, by id.
-  [[nodiscard]] const std::map<uint64_t, std::shared_ptr<Connection>>& swept() const {
-    return swept_;
+  [[nodiscard]] const std::map<uint64_t, std::shared_ptr<Connection>>& sweep_candidates() const {
+    return sweep_candidates_;
   }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& input_budget() const { return input_budget_; }
   [[nodiscard]] const std::shared_ptr<ByteBudget>& output_budget() const { return output_budget_; }
 
  protected:
   // Creates the protocol's subclass of Connection for an accepted stream. The caller starts it.
-  [[nodiscard]] virtual std::shared_ptr<Connection> make(std::unique_ptr<Stream> stream,
-                                                         Connection::AcceptInfo accept_info) = 0;
+  [[nodiscard]] virtual std::shared_ptr<Connection> make_connection(
+      std::unique_ptr<Stream> stream, Connection::AcceptInfo accept_info) = 0;
   virtual void on_sweep() {}
 
   EventLoop loop_;
@@ -161,7 +162,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   [[nodiscard]] Connection* find_replaceable() const;
   void sweep();
   void run_woken();
-  void post_queue();
+  void schedule_run_queue();
   void run_queue();
   void finish_drain_if_empty();
 
@@ -173,13 +174,14 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   IoThreads* io_threads_ = nullptr;
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
-  decltype(sweep_)::Connections swept_;
-  uint64_t accepted_ = 0;
-  uint64_t refused_ = 0;
+  decltype(sweep_)::Connections sweep_candidates_;
+  uint64_t accepted_count_ = 0;
+  uint64_t refused_count_ = 0;
 
   EndOfTurnScheduler at_end_of_turn_;
   std::vector<std::shared_ptr<Connection>> woken_;
-  std::vector<std::shared_ptr<Connection>> running_;  // the batch in run_woken(); reuses its memory
+  std::vector<std::shared_ptr<Connection>>
+      woken_batch_;  // the batch in run_woken(); reuses its memory
   Instant woken_at_;
   std::deque<std::shared_ptr<Connection>> run_queue_;
   bool run_queue_posted_ = false;

@@ -85,9 +85,9 @@ namespace {
 
 // Returns a callback for an I/O thread, which sends `done` and its arguments back to the loop.
 auto relay_through(Mailbox& mailbox, Stream::Done done) {
-  return [&mailbox, held = std::make_unique<Stream::Done>(std::move(done))](const IoError& error,
-                                                                            size_t size) mutable {
-    mailbox.send([returned = std::move(held), error, size] { (*returned)(error, size); });
+  return [&mailbox, boxed_done = std::make_unique<Stream::Done>(std::move(done))](
+             const IoError& error, size_t size) mutable {
+    mailbox.send([callback = std::move(boxed_done), error, size] { (*callback)(error, size); });
   };
 }
 

@@ -69,7 +69,7 @@ constexpr Duration kPauseAfterError = Duration::millis(50);
 // The backlog for listen(). The kernel reduces it to net.core.somaxconn, so this asks for the
 // maximum. When a node fails, all of its clients connect to another one at once. A client that
 // finds the backlog full only tries again after one second, then three, then seven.
-constexpr int kQueueLength = std::numeric_limits<int>::max();
+constexpr int kListenBacklog = std::numeric_limits<int>::max();
 
 // Turns on TCP keepalive, to detect clients whose machine has died. A dead machine does not close
 // its connections. An idle timeout would not do, because a live client may wait a whole day for a
@@ -114,7 +114,7 @@ Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool reuse_p
     acceptor.bind(endpoint, error);
   }
   if (!error) {
-    acceptor.listen(kQueueLength, error);
+    acceptor.listen(kListenBacklog, error);
   }
   if (error) {
     return Status(Code::kUnavailable, "cannot listen on " + endpoint.address().to_string() + ":" +
@@ -127,8 +127,8 @@ Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool reuse_p
 
 // Shared with the pending accept, whose callback may run after the Listener was destroyed.
 struct Listener::State : std::enable_shared_from_this<State> {
-  State(asio::io_context& loop, Accepted on_accepted)
-      : acceptor(loop), timer(loop), accepted(std::move(on_accepted)) {}
+  State(asio::io_context& loop, AcceptCallback on_accepted)
+      : acceptor(loop), timer(loop), accept_callback(std::move(on_accepted)) {}
 
   void accept() {
     acceptor.async_accept([self = shared_from_this()](const IoError& error, tcp::socket socket) {
@@ -171,9 +171,9 @@ struct Listener::State : std::enable_shared_from_this<State> {
     auto stream =
         std::make_unique<SocketStream>(poller, std::move(socket), tls ? tls->context() : nullptr);
     if (io_threads == nullptr) {
-      accepted(std::move(stream));
+      accept_callback(std::move(stream));
     } else {
-      accepted(io_threads->wrap(std::move(stream)));
+      accept_callback(io_threads->wrap(std::move(stream)));
     }
   }
 
@@ -198,7 +198,7 @@ struct Listener::State : std::enable_shared_from_this<State> {
   std::shared_ptr<Poller> poller;
   login::Budget* login_budget = nullptr;
   IoThreads* io_threads = nullptr;
-  Accepted accepted;
+  AcceptCallback accept_callback;
   uint16_t port = 0;
 };
 
@@ -211,10 +211,11 @@ Status check_port_free(const ListenOptions& options) {
 }
 
 Result<std::unique_ptr<Listener>> Listener::open(asio::io_context& loop,
-                                                 const ListenOptions& options, Accepted accepted) {
+                                                 const ListenOptions& options,
+                                                 AcceptCallback accept_callback) {
   const Result<tcp::endpoint> endpoint = endpoint_of(options);
   RETURN_IF_ERROR(endpoint);
-  auto state = std::make_shared<State>(loop, std::move(accepted));
+  auto state = std::make_shared<State>(loop, std::move(accept_callback));
   state->tls = options.tls;
   state->login_budget = options.login_budget;
   state->io_threads = options.io_threads;
@@ -261,9 +262,9 @@ void EventLoop::cancel_alarm() {
 }
 
 Result<std::unique_ptr<Listener>> EventLoop::listen(const ListenOptions& options,
-                                                    Listener::Accepted accepted) {
+                                                    Listener::AcceptCallback accept_callback) {
   ASSERT(context_ != nullptr, "listen() requires an event loop with an Asio context");
-  return Listener::open(*context_, options, std::move(accepted));
+  return Listener::open(*context_, options, std::move(accept_callback));
 }
 
 }  // namespace quorate::listener

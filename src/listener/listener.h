@@ -80,12 +80,12 @@ struct ListenOptions {
 
 class Listener {
  public:
-  using Accepted = UniqueFunction<void(std::unique_ptr<Stream>)>;
+  using AcceptCallback = UniqueFunction<void(std::unique_ptr<Stream>)>;
 
   // Binds the port at once, and fails if it is in use. `loop` must outlive the Listener.
   [[nodiscard]] static Result<std::unique_ptr<Listener>> open(boost::asio::io_context& loop,
                                                               const ListenOptions& options,
-                                                              Accepted accepted);
+                                                              AcceptCallback accept_callback);
   ~Listener();
   Listener(const Listener&) = delete;
   Listener& operator=(const Listener&) = delete;
@@ -125,7 +125,7 @@ class EventLoop {
   // Cancels the pending alarm. Its callback may still run if it was already due.
   void cancel_alarm();
   [[nodiscard]] Result<std::unique_ptr<Listener>> listen(const ListenOptions& options,
-                                                         Listener::Accepted accepted);
+                                                         Listener::AcceptCallback accept_callback);
 
  private:
   boost::asio::io_context* context_ = nullptr;  // exactly one of these two is set

@@ -21,10 +21,10 @@ std::string text_of(const std::vector<boost::asio::const_buffer>& buffers) {
 
 TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
   OutputBuffer output;
-  output.end() += "one ";
+  output.appendable_tail() += "one ";
   output.add("two");
   EXPECT_TRUE(output.is_single_chunk());
-  EXPECT_EQ(text_of({output.first()}), "one two");
+  EXPECT_EQ(text_of({output.first_unsent()}), "one two");
   std::string body(100'000, 'x');
   const char* const at = body.data();
   output.add(std::move(body));
@@ -35,19 +35,19 @@ TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
 
 TEST(output, a_write_gets_a_bounded_chunk_whose_address_stays_stable) {
   OutputBuffer output;
-  output.end() = "short";
+  output.appendable_tail() = "short";
   const std::vector<boost::asio::const_buffer> small = output.begin_write();
   for (int i = 0; i < 100; ++i) {
     output.add(std::string(10'000, 'x'));
-    output.end() += "y";
+    output.appendable_tail() += "y";
   }
   EXPECT_EQ(text_of(small), "short");
-  output.drop();
+  output.discard_unsent();
   EXPECT_EQ(text_of(small), "short");
   output.on_sent(5);
   EXPECT_EQ(output.bytes(), 0u);
   output.add(std::string(5'000'000, 'x'));
-  EXPECT_LT(output.first().size(), 1'000'000u);
+  EXPECT_LT(output.first_unsent().size(), 1'000'000u);
   EXPECT_LT(text_of(output.begin_write()).size(), 1'000'000u);
 }
 
@@ -63,11 +63,11 @@ TEST(output, all_bytes_are_sent_once_and_in_order_however_the_writes_are_split) 
     if (random.bernoulli(1, 2)) {
       output.add(std::move(text));
     } else {
-      output.end() += text;
+      output.appendable_tail() += text;
     }
     while (output.bytes() > 0 && random.bernoulli(2, 3)) {
       const std::string next = output.is_single_chunk() && random.bernoulli(1, 2)
-                                   ? text_of({output.first()})
+                                   ? text_of({output.first_unsent()})
                                    : text_of(output.begin_write());
       const size_t size = random.bernoulli(1, 2) ? next.size() : random.below(next.size() + 1);
       sent += next.substr(0, size);

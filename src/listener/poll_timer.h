@@ -22,10 +22,10 @@ class PollTimer {
   PollTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
             PollMode mode = PollMode::kImmediatePoll)
       : polled_(polled), clock_(clock), timer_(timer), mode_(mode) {
-    polled_.on_wait([this] { arm(); });
+    polled_.set_wake_callback([this] { arm(); });
   }
   ~PollTimer() {
-    polled_.on_wait(nullptr);
+    polled_.set_wake_callback(nullptr);
     timer_.cancel(id_);
   }
   PollTimer(const PollTimer&) = delete;
@@ -35,7 +35,7 @@ class PollTimer {
   // The pause after a poll is 19 times as long as the poll took, so polls use 5 % of the loop's
   // time. To bound the latency, the pause is capped at kPauseMax or the poll's duration, whichever
   // is longer. So even slow polls use at most half of the loop's time.
-  static constexpr int64_t kPausePerPoll = 19;
+  static constexpr int64_t kPauseToPollRatio = 19;
   static constexpr Duration kPauseMax = Duration::millis(5);
 
   void arm() {
@@ -58,7 +58,7 @@ class PollTimer {
     if (mode_ == PollMode::kYielding) {
       const Duration elapsed = clock_.now() - begin;
       backoff_until_ =
-          begin + elapsed + std::min(elapsed * kPausePerPoll, std::max(kPauseMax, elapsed));
+          begin + elapsed + std::min(elapsed * kPauseToPollRatio, std::max(kPauseMax, elapsed));
     }
     arm();
   }

@@ -42,9 +42,9 @@ Poller::Token Poller::add(int descriptor, Pollable& pollable) {
     free_slots_.push_back(static_cast<uint32_t>(slots_.size()));
     slots_.emplace_back();
   }
-  const uint32_t number = free_slots_.back();
-  PollSlot& slot = slots_[number];
-  const Token token = Token{slot.generation} << 32 | number;
+  const uint32_t slot_index = free_slots_.back();
+  PollSlot& slot = slots_[slot_index];
+  const Token token = Token{slot.generation} << 32 | slot_index;
   epoll_event event{};
   event.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET;
   event.data.u64 = token;
@@ -59,18 +59,19 @@ Poller::Token Poller::add(int descriptor, Pollable& pollable) {
 void Poller::remove(Token token, int descriptor) {
   ASSERT(find(token) != nullptr, "the descriptor is not registered with the poller");
   (void)::epoll_ctl(reactor_->descriptor.native_handle(), EPOLL_CTL_DEL, descriptor, nullptr);
-  const auto number = static_cast<uint32_t>(token);
-  slots_[number].pollable = nullptr;
-  ++slots_[number].generation;
-  free_slots_.push_back(number);
+  const auto slot_index = static_cast<uint32_t>(token);
+  slots_[slot_index].pollable = nullptr;
+  ++slots_[slot_index].generation;
+  free_slots_.push_back(slot_index);
 }
 
 Poller::Pollable* Poller::find(Token token) const {
-  const auto number = static_cast<uint32_t>(token);
-  if (number >= slots_.size() || slots_[number].generation != static_cast<uint32_t>(token >> 32)) {
+  const auto slot_index = static_cast<uint32_t>(token);
+  if (slot_index >= slots_.size() ||
+      slots_[slot_index].generation != static_cast<uint32_t>(token >> 32)) {
     return nullptr;
   }
-  return slots_[number].pollable;
+  return slots_[slot_index].pollable;
 }
 
 void Poller::await_events() {
@@ -138,9 +139,9 @@ void Poller::post_completion(Stream::Done done, const IoError& error, size_t siz
 
 Poller::DeferredCallbacks& Poller::current_batch() {
   if (batch_ == nullptr) {
-    auto owned = std::make_unique<DeferredCallbacks>();
-    batch_ = owned.get();
-    post(std::move(owned));
+    auto new_batch = std::make_unique<DeferredCallbacks>();
+    batch_ = new_batch.get();
+    post(std::move(new_batch));
   }
   return *batch_;
 }
@@ -157,8 +158,8 @@ void Poller::run(std::unique_ptr<DeferredCallbacks> batch) {
   }
   size_t left = kClientsPerHandler;
   for (; batch->next_completion < batch->completions.size() && left > 0; --left) {
-    Completion& each = batch->completions[batch->next_completion++];
-    each.done(each.error, each.size);
+    Completion& completion = batch->completions[batch->next_completion++];
+    completion.done(completion.error, completion.size);
   }
   for (; batch->next_ready_token < batch->ready_tokens.size() && left > 0; --left) {
     if (Pollable* const pollable = find(batch->ready_tokens[batch->next_ready_token++])) {

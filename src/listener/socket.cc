@@ -113,8 +113,8 @@ constexpr size_t kDecryptedBytesMax = 128 * 1024;
 // would raise SIGPIPE, and would need an additional system call to find the socket empty.
 class TlsSocket final : public Socket {
  public:
-  TlsSocket(int accepted, std::shared_ptr<asio::ssl::context> context)
-      : Socket(accepted), context_(std::move(context)) {}
+  TlsSocket(int socket_fd, std::shared_ptr<asio::ssl::context> context)
+      : Socket(socket_fd), context_(std::move(context)) {}
   ~TlsSocket() override { ::SSL_free(tls_); }
 
   [[nodiscard]] Transfer handshake() override;
@@ -132,7 +132,7 @@ class TlsSocket final : public Socket {
   static int read_ciphertext(BIO* bio, char* data, size_t capacity, size_t* size);
   static int write_ciphertext(BIO* bio, const char* data, size_t length, size_t* size);
   [[nodiscard]] IoError begin_handshake();
-  void note_input_result(int result);
+  void record_input_result(int result);
 
   const std::shared_ptr<asio::ssl::context> context_;
   // This is null until the peer has begun a handshake, so that a silent peer needs little memory.
@@ -153,7 +153,7 @@ Socket::Transfer TlsSocket::handshake() {
   input_allowance_ = kHandshakeInputBytesMax;
   ::ERR_clear_error();
   const int result = ::SSL_accept(tls_);
-  note_input_result(result);
+  record_input_result(result);
   return {.error = input_error_, .is_blocked = result != 1 && !input_error_};
 }
 
@@ -184,7 +184,7 @@ Socket::Transfer TlsSocket::receive(asio::mutable_buffer buffer) {
   for (int result = 1; result == 1 && buffer.size() > 0 && !input_error_ && can_receive();) {
     size_t size = 0;
     result = ::SSL_read_ex(tls_, buffer.data(), buffer.size(), &size);
-    note_input_result(result);
+    record_input_result(result);
     if (result == 1) {
       buffer += size;
       total += size;
@@ -196,7 +196,7 @@ Socket::Transfer TlsSocket::receive(asio::mutable_buffer buffer) {
   return {.error = input_error_, .is_blocked = !input_error_};
 }
 
-void TlsSocket::note_input_result(int result) {
+void TlsSocket::record_input_result(int result) {
   const int reason = ::SSL_get_error(tls_, result);
   has_buffered_input_ = reason != SSL_ERROR_WANT_READ && ::SSL_has_pending(tls_) == 1;
   input_awaits_output_ = reason == SSL_ERROR_WANT_WRITE;

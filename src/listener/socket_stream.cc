@@ -42,10 +42,10 @@ SocketStream::SocketStream(std::shared_ptr<Poller> poller, tcp::socket socket,
 // ---- events -------------------------------------------------------------------------------------
 
 void SocketStream::on_ready(uint32_t events) {
-  awaits_call_ = awaits_call_ && events != 0;
+  is_ready_call_scheduled_ = is_ready_call_scheduled_ && events != 0;
   socket_->on_events(events);
   if (is_metered()) {
-    return queue_step();
+    return queue_metered_io();
   }
   if (is_upload(read_buffer_)) {
     schedule_read();
@@ -54,13 +54,13 @@ void SocketStream::on_ready(uint32_t events) {
 }
 
 void SocketStream::on_slow_call() {
-  awaits_slow_call_ = false;
+  is_slow_call_scheduled_ = false;
   perform_io(true);
 }
 
 // A stream has only one such call pending, so that it cannot fill a batch of the poller.
-void SocketStream::schedule_call() {
-  if (!std::exchange(awaits_call_, true)) {
+void SocketStream::schedule_ready_call() {
+  if (!std::exchange(is_ready_call_scheduled_, true)) {
     poller_->schedule_ready(token_);
   }
 }
@@ -101,7 +101,7 @@ bool SocketStream::is_metered() const {
   return metering_ != nullptr && metering_->ticket->is_pending();
 }
 
-void SocketStream::queue_step() {
+void SocketStream::queue_metered_io() {
   if (metering_->has_queued_step || !(can_read() || can_write())) {
     return;
   }
@@ -117,7 +117,7 @@ void SocketStream::handshake(UniqueFunction<void(const IoError&)> done) {
   if (!is_encrypted_) {
     return poller_->post_completion(std::move(on_done), {}, 0);
   }
-  stage_ = Stage::kSilent;
+  stage_ = Stage::kAwaitingClientHello;
   read_some({}, std::move(on_done));
 }
 
@@ -138,10 +138,10 @@ void SocketStream::schedule_read() {
     return;
   }
   if (is_metered()) {
-    queue_step();
+    queue_metered_io();
   } else if (!is_upload(read_buffer_)) {
-    schedule_call();
-  } else if (!std::exchange(awaits_slow_call_, true)) {
+    schedule_ready_call();
+  } else if (!std::exchange(is_slow_call_scheduled_, true)) {
     poller_->schedule_slow_call(token_);
   }
 }
@@ -150,7 +150,7 @@ Socket::Transfer SocketStream::receive() {
   if (stage_ == Stage::kOpen) {
     return socket_->receive(read_buffer_);
   }
-  if (std::exchange(stage_, Stage::kHandshake) == Stage::kSilent) {
+  if (std::exchange(stage_, Stage::kHandshake) == Stage::kAwaitingClientHello) {
     // The client may have given up while its first step was waiting.
     if (is_closed_by_peer(descriptor())) {
       return {.error = asio::error::connection_aborted};
@@ -179,7 +179,7 @@ void SocketStream::write(std::vector<asio::const_buffer> pieces, Done done) {
   skip_sent(0);
   send();
   if (write_result_.has_value()) {
-    schedule_call();
+    schedule_ready_call();
   }
 }
 
@@ -196,7 +196,7 @@ void SocketStream::send() {
   const size_t written_before = written_;
   while (!write_result_.has_value()) {
     if (is_encrypted_ && written_ - written_before >= kTlsBytesPerYield) {
-      return schedule_call();
+      return schedule_ready_call();
     }
     const Socket::Transfer sent = socket_->send(std::span(write_buffers_).subspan(next_buffer_));
     if (sent.is_blocked) {
@@ -248,7 +248,7 @@ void SocketStream::attach(std::shared_ptr<Poller> poller) {
   if (token_ == Poller::kNone) {
     abort_operations();
   } else if (can_read() || can_write()) {
-    schedule_call();
+    schedule_ready_call();
   }
 }
 
@@ -263,7 +263,7 @@ void SocketStream::stop_polling() {
   if (token_ != Poller::kNone) {
     poller_->remove(std::exchange(token_, Poller::kNone), descriptor());
   }
-  awaits_call_ = awaits_slow_call_ = false;
+  is_ready_call_scheduled_ = is_slow_call_scheduled_ = false;
   metering_.reset();
 }
 

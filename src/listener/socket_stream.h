@@ -59,7 +59,7 @@ class SocketStream final : public Stream, private Poller::Pollable {
   }
 
  private:
-  enum class Stage : uint8_t { kSilent, kHandshake, kOpen };
+  enum class Stage : uint8_t { kAwaitingClientHello, kHandshake, kOpen };
   struct Metering {
     std::shared_ptr<login::Ticket> ticket;
     bool has_queued_step = false;
@@ -68,9 +68,9 @@ class SocketStream final : public Stream, private Poller::Pollable {
 
   void on_ready(uint32_t events) override;
   void on_slow_call() override;
-  void schedule_call();
+  void schedule_ready_call();
   void schedule_read();
-  void queue_step();
+  void queue_metered_io();
   void perform_io(bool may_read);
   [[nodiscard]] Socket::Transfer receive();
   void send();
@@ -90,8 +90,8 @@ class SocketStream final : public Stream, private Poller::Pollable {
   Poller::Token token_ = Poller::kNone;
   std::unique_ptr<Metering> metering_;
   Stage stage_ = Stage::kOpen;
-  bool awaits_call_ = false;
-  bool awaits_slow_call_ = false;
+  bool is_ready_call_scheduled_ = false;
+  bool is_slow_call_scheduled_ = false;
 
   Done read_callback_;  // also used for the handshake
   boost::asio::mutable_buffer read_buffer_;

@@ -28,24 +28,24 @@ class FakeClock final : public env::Clock {
 class ManualTimer final : public env::Timer {
  public:
   env::TimerId start(Instant, Callback callback) override {
-    started_.push_back(std::move(callback));
+    pending_callbacks_.push_back(std::move(callback));
     return env::TimerId::kNone;
   }
   void cancel(env::TimerId) override {}
-  void defer(Callback callback) override { started_.push_back(std::move(callback)); }
-  void post(Callback callback) override { started_.push_back(std::move(callback)); }
+  void defer(Callback callback) override { pending_callbacks_.push_back(std::move(callback)); }
+  void post(Callback callback) override { pending_callbacks_.push_back(std::move(callback)); }
 
   void fire(int times = 1) {
     for (int time = 0; time < times; ++time) {
-      for (Callback& callback : std::exchange(started_, {})) {
+      for (Callback& callback : std::exchange(pending_callbacks_, {})) {
         callback();
       }
     }
   }
-  [[nodiscard]] bool idle() const { return started_.empty(); }
+  [[nodiscard]] bool idle() const { return pending_callbacks_.empty(); }
 
  private:
-  std::vector<Callback> started_;
+  std::vector<Callback> pending_callbacks_;
 };
 
 }  // namespace quorate::listener

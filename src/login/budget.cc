@@ -72,7 +72,7 @@ Budget::Budget(const env::Clock& clock, env::Timer& timer, Options options)
     : clock_(clock),
       timer_(timer),
       options_(std::move(options)),
-      share_(kPortShare),
+      port_share_(kPortShare),
       accept_share_(kAcceptShare),
       password_share_(kPasswordShare) {}
 
@@ -102,9 +102,9 @@ std::shared_ptr<Ticket> Budget::admit(std::string_view peer, UniqueFunction<void
   ticket->peer_ = peer;
   ticket->id_ = ++last_id_;
   ticket->close_ = std::move(close);
-  by_rank_.erase(source.rank());
-  set_stage(*ticket, Stage::kSilent);
-  by_rank_.emplace(source.rank(), &source);
+  sources_by_ticket_count_.erase(source.rank());
+  set_stage(*ticket, Stage::kAwaitingInput);
+  sources_by_ticket_count_.emplace(source.rank(), &source);
   ++pending_;
   return ticket;
 }
@@ -142,12 +142,12 @@ void Budget::set_stage(Ticket& ticket, Stage stage) {
 
 void Budget::evict_one() {
   ASSERT(pending_ > 0);
-  const Source& largest = *by_rank_.begin()->second;
+  const Source& largest = *sources_by_ticket_count_.begin()->second;
   drop(*largest.tickets.begin()->second, &DropReport::evicted);
 }
 
 void Budget::drop(Ticket& ticket, uint64_t DropReport::*counter) {
-  count(counter, ticket.peer_);
+  record_drop(counter, ticket.peer_);
   UniqueFunction<void()> close = std::move(ticket.close_);
   remove(ticket);
   close();
@@ -162,16 +162,16 @@ void Budget::remove(Ticket& ticket) {
   }
   std::erase(source.cheap_tickets, &ticket);
   std::erase(source.costly_tickets, &ticket);
-  by_rank_.erase(source.rank());
+  sources_by_ticket_count_.erase(source.rank());
   source.tickets.erase({ticket.stage_, ticket.id_});
   if (!source.tickets.empty()) {
-    by_rank_.emplace(source.rank(), &source);
+    sources_by_ticket_count_.emplace(source.rank(), &source);
   }
   --pending_;
   reschedule(source);
 }
 
-void Budget::count(uint64_t DropReport::*counter, std::string_view peer) {
+void Budget::record_drop(uint64_t DropReport::*counter, std::string_view peer) {
   DropReport& report = report_.has_value() ? *report_ : report_.emplace();
   ++(report.*counter);
   report.last_address = address_of(peer);
@@ -181,7 +181,7 @@ void Budget::count(uint64_t DropReport::*counter, std::string_view peer) {
 
 void Budget::enqueue(Ticket& ticket) {
   Source& source = *ticket.source_;
-  if (ticket.stage_ == Stage::kSilent) {
+  if (ticket.stage_ == Stage::kAwaitingInput) {
     set_stage(ticket, Stage::kWaiting);
   } else if (ticket.charged_ < kLoginCostMax) {
     // The oldest comes first, so that one login completes before the others advance.
@@ -191,7 +191,7 @@ void Budget::enqueue(Ticket& ticket) {
   } else {
     source.costly_tickets.push_back(&ticket);
   }
-  if (!source.scheduled.has_value() || (*source.scheduled)->first > clock_.now()) {
+  if (!source.schedule_entry.has_value() || (*source.schedule_entry)->first > clock_.now()) {
     reschedule(source);
   }
 }
@@ -217,13 +217,13 @@ Ticket* Budget::Source::next_ticket(Instant now) const {
 
 // Moves the source behind all others that may run now.
 void Budget::reschedule(Source& source) {
-  if (source.scheduled.has_value()) {
-    schedule_.erase(*source.scheduled);
-    source.scheduled.reset();
+  if (source.schedule_entry.has_value()) {
+    schedule_.erase(*source.schedule_entry);
+    source.schedule_entry.reset();
   }
   if (const Instant now = clock_.now(); source.next_ticket(now) != nullptr) {
     const Duration head_start = source.cheap_tickets.empty() ? Duration() : kLoginOverdraftMax;
-    source.scheduled = schedule_.emplace(
+    source.schedule_entry = schedule_.emplace(
         std::max({now, source.share.available_at() - head_start, source.blocked_until}), &source);
   }
   arm_timer();
@@ -233,7 +233,7 @@ Instant Budget::next_step_at() const {
   if (schedule_.empty()) {
     return Instant::never();
   }
-  return std::max(schedule_.begin()->first, share_.available_at());
+  return std::max(schedule_.begin()->first, port_share_.available_at());
 }
 
 // The timer is never set to a time in the past, because it would fire again in the same turn. It is
@@ -272,7 +272,7 @@ void Budget::run_steps(Source& source) {
     charge(*ticket, options_.cpu_time() - cpu_before);
   }
   if (std::max(source.share.available_at(), source.blocked_until) > clock_.now()) {
-    count(&DropReport::throttled, ticket->peer_);
+    record_drop(&DropReport::throttled, ticket->peer_);
   }
 }
 
@@ -281,7 +281,7 @@ void Budget::charge(Ticket& ticket, Duration cost) {
   ticket.charged_ = ticket.charged_ + cost;
   ticket.charged_to_port_ = ticket.charged_to_port_ + cost;
   ticket.source_->share.charge(now, cost);
-  share_.charge(now, cost);
+  port_share_.charge(now, cost);
   reschedule(*ticket.source_);
 }
 
@@ -302,7 +302,7 @@ void Budget::charge_password_check(Ticket& ticket) {
 void Budget::refund(Ticket& ticket) {
   Source& source = *ticket.source_;
   source.share.refund(ticket.charged_);
-  share_.refund(ticket.charged_to_port_);
+  port_share_.refund(ticket.charged_to_port_);
   password_share_.refund(ticket.charged_for_passwords_);
   if (ticket.charged_ > ticket.charged_to_port_) {  // it has logged in with a password
     source.last_check_paid_at = source.blocked_until = Instant();

@@ -43,22 +43,22 @@ namespace quorate::login {
 // busy machine runs other programs.
 [[nodiscard]] Duration thread_cpu_time();
 
-// A token bucket that allows work for 1/`period_factor` of the time, and `burst` at once.
+// A token bucket that allows work for 1/`inverse_share` of the time, and `burst` at once.
 class TimeShare {
  public:
-  constexpr TimeShare(int64_t period_factor, Duration burst)
-      : period_factor_(period_factor), burst_(burst) {}
+  constexpr TimeShare(int64_t inverse_share, Duration burst)
+      : inverse_share_(inverse_share), burst_(burst) {}
 
   void charge(Instant now, Duration cost) {
-    full_at_ = std::max(full_at_, now) + cost * period_factor_;
+    full_at_ = std::max(full_at_, now) + cost * inverse_share_;
   }
-  void refund(Duration cost) { full_at_ = full_at_ - cost * period_factor_; }
+  void refund(Duration cost) { full_at_ = full_at_ - cost * inverse_share_; }
 
-  [[nodiscard]] Instant available_at() const { return full_at_ - burst_ * period_factor_; }
+  [[nodiscard]] Instant available_at() const { return full_at_ - burst_ * inverse_share_; }
   [[nodiscard]] bool is_full(Instant now) const { return full_at_ <= now; }
 
  private:
-  int64_t period_factor_;
+  int64_t inverse_share_;
   Duration burst_;
   Instant full_at_;
 };
@@ -100,7 +100,7 @@ class Budget {
   // Accepting has a separate share, because the source address is only known afterwards.
   [[nodiscard]] Duration meter_accepts(UniqueFunction<void()> accept);
   // Increments a counter of the report.
-  void count(uint64_t DropReport::*counter, std::string_view peer);
+  void record_drop(uint64_t DropReport::*counter, std::string_view peer);
   // Returns what has been counted since the last call, if anything.
   [[nodiscard]] std::optional<DropReport> take_report() { return std::exchange(report_, {}); }
 
@@ -109,7 +109,7 @@ class Budget {
 
  private:
   friend class Ticket;
-  enum class Stage : uint8_t { kSilent, kWaiting, kActive };
+  enum class Stage : uint8_t { kAwaitingInput, kWaiting, kActive };
   struct Source;
   using Schedule = std::multimap<Instant, Source*>;
   struct Source {
@@ -119,7 +119,7 @@ class Budget {
     // The active tickets that have steps to run, divided by what they have cost so far.
     std::deque<Ticket*> cheap_tickets = {};
     std::deque<Ticket*> costly_tickets = {};
-    std::optional<Schedule::iterator> scheduled = {};  // set if a ticket has steps to run
+    std::optional<Schedule::iterator> schedule_entry = {};  // set if a ticket has steps to run
     // The times at which the port's share of password checks has paid for the last check of this
     // address, and for the one before. No step runs before the earlier time. So a single mistyped
     // password delays nobody.
@@ -147,12 +147,13 @@ class Budget {
   const env::Clock& clock_;
   env::Timer& timer_;
   const Options options_;
-  TimeShare share_;
+  TimeShare port_share_;
   TimeShare accept_share_;
   TimeShare password_share_;
-  std::map<std::string, Source> sources_;                    // by network_of()
-  std::map<std::pair<int64_t, uint64_t>, Source*> by_rank_;  // the most tickets first
-  Schedule schedule_;                                        // when each source may run a step
+  std::map<std::string, Source> sources_;  // by network_of()
+  std::map<std::pair<int64_t, uint64_t>, Source*>
+      sources_by_ticket_count_;   // the most tickets first
+  Schedule schedule_;             // when each source may run a step
   size_t cleanup_threshold_ = 0;  // unused sources are removed when there are this many sources
   size_t pending_ = 0;
   uint64_t last_id_ = 0;
@@ -182,7 +183,7 @@ class Ticket : public std::enable_shared_from_this<Ticket> {
   Budget::Source* source_ = nullptr;
   std::string peer_;
   uint64_t id_ = 0;
-  Budget::Stage stage_ = Budget::Stage::kSilent;
+  Budget::Stage stage_ = Budget::Stage::kAwaitingInput;
   Instant stage_since_;
   env::TimerId timeout_ = env::TimerId::kNone;
   Duration charged_;                // to its address

@@ -48,7 +48,7 @@ class MeteredSocket {
   // earlier, so that silent and waiting connections need little memory.
   void await_input(UniqueFunction<void(const Error&)> done) {
     auto step = [this, done = std::move(done)](const Error& error) mutable {
-      if (error || has_peer_left()) {
+      if (error || is_peer_closed()) {
         return done(boost::asio::error::connection_aborted);
       }
       if (ticket_ != nullptr) {
@@ -59,7 +59,7 @@ class MeteredSocket {
     socket_.async_wait(Socket::wait_read, Completion<decltype(step)>{this, std::move(step)});
   }
   // Asio cannot report that the peer has closed its sending side without reading the pending input.
-  [[nodiscard]] bool has_peer_left() {
+  [[nodiscard]] bool is_peer_closed() {
     pollfd poll_entry{socket_.native_handle(), POLLRDHUP, 0};
     return ::poll(&poll_entry, 1, 0) > 0;
   }

@@ -25,7 +25,7 @@ class OneMachine final : public Proposer {
     hosted_->query(query.body, Stamp(), answer);
     done(injected_error_, answer, {});
   }
-  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_local(GroupId, ServiceId, ReadMode) override { return {}; }
   uint32_t groups() const override { return 1; }
   GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 

@@ -232,13 +232,13 @@ struct DeletePrincipal {
 };
 
 // Changes the options of an object, or removes it, but only if it still has the given `id` and the
-// `expected` options (compare-and-swap). This guards against concurrent changes by other clients,
-// and against a new object that has reused the name.
+// `expected_options` options (compare-and-swap). This guards against concurrent changes by other
+// clients, and against a new object that has reused the name.
 struct ChangeObject {
   ServiceId kind = {};
   std::string name;
   uint64_t id = 0;
-  std::string expected;
+  std::string expected_options;
   std::string options;
   bool remove = false;
 
@@ -247,21 +247,21 @@ struct ChangeObject {
     io("kind", self.kind);
     io("name", self.name);
     io("id", self.id);
-    io("expected", self.expected);
+    io("expected", self.expected_options);
     io("options", self.options);
     io("remove", self.remove);
   }
 };
 
 // Sent by a node whose configured zone or host differs from that in the cluster map.
-struct SetNodeSite {
+struct SetNodeLocation {
   NodeId node;
-  NodeLocation site;
+  NodeLocation location;
 
-  bool operator==(const SetNodeSite&) const = default;
+  bool operator==(const SetNodeLocation&) const = default;
   static void fields(auto& self, auto& io) {
     io("node", self.node);
-    io("site", self.site);
+    io("site", self.location);
   }
 };
 
@@ -288,7 +288,7 @@ using Command =
     std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight, DrainNode,
                  ResumeNode, RemoveNode, ReplaceNode, SetNodeDead, SetReplication, ReportGroups,
                  Rebalance, CreateObject, DeleteObject, PutPrincipal, DeletePrincipal, ChangeObject,
-                 SetNodeSite, SetLeaderZones, EvictNode>;
+                 SetNodeLocation, SetLeaderZones, EvictNode>;
 
 [[nodiscard]] std::string encode_command(const Command& command);
 // Fails with kCorrupted if the bytes are not exactly one command.

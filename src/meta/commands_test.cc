@@ -24,10 +24,10 @@ Group group() {
   group.id = GroupId(3);
   group.slot_begin = 100;
   group.slot_end = 16384;
-  group.birth = {NodeId(1), NodeId(2)};
-  group.wanted = {NodeId(4)};
+  group.initial_members = {NodeId(1), NodeId(2)};
+  group.desired_voters = {NodeId(4)};
   group.learners = {NodeId(7)};
-  group.preferred = NodeId(4);
+  group.preferred_leader = NodeId(4);
   group.epoch = 9;
   group.reported = {Term(5), NodeId(1), Index(77), {{NodeId(1)}, {NodeId(2)}, {NodeId(3)}}};
   return group;
@@ -52,7 +52,7 @@ std::vector<Command> every_command() {
           PutPrincipal{{PrincipalKind::kToken, "t1", "hash", {{ServiceId::kKv, "a/", 3}}, Stamp()}},
           DeletePrincipal{PrincipalKind::kUser, "u"},
           ChangeObject{ServiceId::kKv, "users", 7, "old", "new", true},
-          SetNodeSite{NodeId(4), {"west", "h7"}},
+          SetNodeLocation{NodeId(4), {"west", "h7"}},
           SetLeaderZones{{"west", "east"}},
           EvictNode{NodeId(4)}};
 }

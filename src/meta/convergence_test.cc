@@ -45,7 +45,7 @@ class Cluster {
     apply(bootstrap);
     for (const Group& group : map().groups) {
       ModelGroup model;
-      for (const NodeId replica : group.birth) {
+      for (const NodeId replica : group.initial_members) {
         model.config.voters.push_back(replica);
         model.caught_up.insert(replica);
         local_[replica].insert(group.id);
@@ -121,10 +121,10 @@ class Cluster {
     for (const Group& group : map().groups) {
       const ModelGroup& model = groups_[group.id.value()];
       const std::string name = "group " + std::to_string(group.id.value());
-      if (model.config.voters != group.wanted || model.config.learners != group.learners) {
+      if (model.config.voters != group.desired_voters || model.config.learners != group.learners) {
         return name + " is not where it is wanted";
       }
-      if (!group.preferred.none() && model.leader != group.preferred) {
+      if (!group.preferred_leader.none() && model.leader != group.preferred_leader) {
         return name + " is led by another";
       }
     }
@@ -132,13 +132,13 @@ class Cluster {
       if (node.state == NodeState::kJoining) {
         return "node " + std::to_string(node.id.value()) + " has not joined";
       }
-      if (node.leaving && node.state != NodeState::kRemoved) {
+      if (node.remove_after_drain && node.state != NodeState::kRemoved) {
         return "node " + std::to_string(node.id.value()) + " has not left";
       }
       if (node.state != NodeState::kRemoved && is_up(node.id)) {
         std::set<GroupId> wanted;
         for (const Group& group : map().groups) {
-          if (contains(group.wanted, node.id) || contains(group.learners, node.id)) {
+          if (contains(group.desired_voters, node.id) || contains(group.learners, node.id)) {
             wanted.insert(group.id);
           }
         }

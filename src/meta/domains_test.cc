@@ -30,7 +30,7 @@ Topology sited(const std::string& sites) {
   Topology topology;
   EXPECT_TRUE(topology.apply(bootstrap, {}).ok());
   for (uint32_t id = 1; id <= all.size(); ++id) {
-    EXPECT_TRUE(topology.apply(SetNodeSite{NodeId(id), all[id - 1]}, {}).ok());
+    EXPECT_TRUE(topology.apply(SetNodeLocation{NodeId(id), all[id - 1]}, {}).ok());
   }
   topology.check_invariants();
   return topology;
@@ -40,11 +40,11 @@ size_t stopped_by_worst(const ClusterMap& map, std::string NodeLocation::*domain
   std::map<std::string, size_t> stopped = {{"", 0}};
   for (const Group& group : map.groups) {
     std::map<std::string, size_t> voters;
-    for (const NodeId replica : group.wanted) {
-      ++voters[map.node(replica)->site.*domain];
+    for (const NodeId replica : group.desired_voters) {
+      ++voters[map.node(replica)->location.*domain];
     }
     for (const auto& [name, count] : voters) {
-      stopped[name] += !name.empty() && 2 * count >= group.wanted.size() ? 1 : 0;
+      stopped[name] += !name.empty() && 2 * count >= group.desired_voters.size() ? 1 : 0;
     }
   }
   return std::ranges::max(stopped | std::views::values);
@@ -55,7 +55,7 @@ std::string loads_in(const ClusterMap& map, bool of_leaders) {
   std::string text;
   for (const Node& node : map.nodes) {
     const auto count = std::count_if(map.groups.begin() + 1, map.groups.end(), [&](const Group& g) {
-      return of_leaders ? g.preferred == node.id : contains(g.wanted, node.id);
+      return of_leaders ? g.preferred_leader == node.id : contains(g.desired_voters, node.id);
     });
     text += (text.empty() ? "" : " ") + std::to_string(count);
   }

@@ -50,8 +50,8 @@ Result<Grant> parse_grant(std::string_view text, const std::string& scope) {
   }
   const Result<std::string> service = service_of(role, rest);
   RETURN_IF_ERROR(service);
-  if (const size_t second = rest.find(':'); second != std::string_view::npos) {
-    rest.remove_prefix(second + 1);
+  if (const size_t second_colon = rest.find(':'); second_colon != std::string_view::npos) {
+    rest.remove_prefix(second_colon + 1);
   }
   Grant grant{state::ServiceId::kNode, std::string(rest), *granted, scope};
   if (!service->empty() || !scope.empty()) {

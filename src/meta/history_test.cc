@@ -19,7 +19,7 @@ Command random_command(Prng& prng) {
   const auto name = [&] { return std::string(prng.below(4), 'a'); };
   switch (prng.below(20)) {
     case 16:
-    case 17: return SetNodeSite{node(), {name(), name()}};
+    case 17: return SetNodeLocation{node(), {name(), name()}};
     case 18: return SetLeaderZones{std::vector(prng.below(3), name())};
     case 19: return EvictNode{node()};
     case 0:
@@ -99,7 +99,7 @@ TEST(meta, replicas_of_any_history_agree_and_keep_the_invariants) {
       (void)second.apply(command, {Stamp(), Index(index)});
       ASSERT_EQ(first.digest(), second.digest()) << seed << " " << index;
       if (index % 50 == 0) {  // restore the second replica from a snapshot
-        ASSERT_TRUE(copy_by_image(first, second, index).ok());
+        ASSERT_TRUE(copy_via_snapshot(first, second, index).ok());
         ASSERT_EQ(first.digest(), second.digest());
       }
     }

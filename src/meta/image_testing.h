@@ -11,7 +11,7 @@
 namespace quorate::meta {
 
 // Copies the state through a snapshot, in pieces of random sizes.
-inline Status copy_by_image(State& from, State& to, uint64_t seed) {
+inline Status copy_via_snapshot(State& from, State& to, uint64_t seed) {
   Prng prng(seed);
   const auto source = from.freeze();
   std::string image;

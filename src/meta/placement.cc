@@ -41,12 +41,13 @@ class NodePairCounts {
   std::vector<uint32_t> counts_;
 };
 
-// Finds the shortest path from any of the `sources` to a node for which `target(node)` is true, by
-// breadth-first search. There is an edge from a to b if `is_adjacent(a, b)` is true. Returns the
+// Finds the shortest path from any of the `sources` to a node for which `is_target(node)` is true,
+// by breadth-first search. There is an edge from a to b if `is_adjacent(a, b)` is true. Returns the
 // path including both ends, or an empty vector if there is no path.
-template <class Joined, class Target>
+template <class IsAdjacent, class Target>
 [[nodiscard]] std::vector<size_t> shortest_path(size_t nodes, const std::vector<size_t>& sources,
-                                                const Joined& is_adjacent, const Target& target) {
+                                                const IsAdjacent& is_adjacent,
+                                                const Target& is_target) {
   constexpr size_t kUnvisited = static_cast<size_t>(-1);
   std::vector<size_t> predecessor(nodes, kUnvisited);
   std::vector<size_t> queue = sources;
@@ -55,7 +56,7 @@ template <class Joined, class Target>
   }
   for (size_t next = 0; next < queue.size(); ++next) {
     const size_t node = queue[next];
-    if (target(node)) {
+    if (is_target(node)) {
       std::vector<size_t> path{node};
       while (predecessor[path.back()] != path.back()) {
         path.push_back(predecessor[path.back()]);
@@ -551,11 +552,11 @@ uint64_t placement_score(uint64_t seed, GroupId group, NodeId node) {
 std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients, uint32_t total) {
   std::vector<uint32_t> quotas(recipients.size(), 0);
   std::vector<size_t> uncapped;
-  uint64_t weight = 0;
+  uint64_t total_weight = 0;
   for (size_t i = 0; i < recipients.size(); ++i) {
     ASSERT(recipients[i].weight > 0);
     uncapped.push_back(i);
-    weight += recipients[i].weight;
+    total_weight += recipients[i].weight;
   }
   // If a recipient's proportional share reaches its cap, it gets exactly the cap. That leaves more
   // for the other recipients, which may then reach their caps too, so repeat until nothing changes.
@@ -563,10 +564,10 @@ std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients, u
     changed = false;
     for (auto at = uncapped.begin(); at != uncapped.end();) {
       const QuotaRecipient& recipient = recipients[*at];
-      if (uint64_t{total} * recipient.weight >= uint64_t{recipient.cap} * weight) {
+      if (uint64_t{total} * recipient.weight >= uint64_t{recipient.cap} * total_weight) {
         quotas[*at] = recipient.cap;
         total -= recipient.cap;
-        weight -= recipient.weight;
+        total_weight -= recipient.weight;
         at = uncapped.erase(at);
         changed = true;
       } else {
@@ -577,16 +578,16 @@ std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients, u
   struct QuotaRemainder {
     bool is_above_floor;
     uint64_t fraction;  // the fraction lost by rounding down, in units of 1/`weight`
-    size_t node;
+    size_t recipient_index;
   };
   std::vector<QuotaRemainder> remainders;
   uint32_t remaining = total;
   for (const size_t i : uncapped) {
     const uint64_t share = uint64_t{total} * recipients[i].weight;
-    quotas[i] = static_cast<uint32_t>(share / weight);
+    quotas[i] = static_cast<uint32_t>(share / total_weight);
     remaining -= quotas[i];
-    if (share % weight != 0) {
-      remainders.push_back({recipients[i].current > quotas[i], share % weight, i});
+    if (share % total_weight != 0) {
+      remainders.push_back({recipients[i].current > quotas[i], share % total_weight, i});
     }
   }
   std::stable_sort(remainders.begin(), remainders.end(), [](const auto& a, const auto& b) {
@@ -594,7 +595,7 @@ std::vector<uint32_t> apportion(const std::vector<QuotaRecipient>& recipients, u
   });
   ASSERT(remaining <= remainders.size());
   for (size_t i = 0; i < remaining; ++i) {
-    ++quotas[remainders[i].node];
+    ++quotas[remainders[i].recipient_index];
   }
   return quotas;
 }

@@ -17,14 +17,14 @@ size_t majority(size_t voters) { return voters / 2 + 1; }
 class ReconcilePlanner {
  public:
   ReconcilePlanner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
-    for (const NodeId replica : group.wanted) {
+    for (const NodeId replica : group.desired_voters) {
       if (!is_voter(replica)) {
-        missing_.push_back(replica);
+        missing_voters_.push_back(replica);
       }
     }
     for (const NodeId voter : view.config.voters) {
-      if (!contains(group.wanted, voter)) {
-        leaving_.push_back(voter);
+      if (!contains(group.desired_voters, voter)) {
+        leaving_voters_.push_back(voter);
       }
     }
   }
@@ -36,11 +36,11 @@ class ReconcilePlanner {
     if (ReconcileStep step = plan_learner_changes(); step.kind != StepKind::kNone) {
       return step;
     }
-    if (missing_.empty() && leaving_.empty()) {
+    if (missing_voters_.empty() && leaving_voters_.empty()) {
       return plan_leader_transfer(awaits_learner() ? StepReason::kTargetDown
                                                    : StepReason::kConverged);
     }
-    if (contains(leaving_, view_.self)) {
+    if (contains(leaving_voters_, view_.self)) {
       if (const NodeId transferee = find_transferee(); !transferee.none()) {
         return {StepKind::kTransfer, {}, transferee, StepReason::kLeaderRemoval};
       }
@@ -91,21 +91,21 @@ class ReconcilePlanner {
   // learner needs a copy of the data, and copying is throttled, so learners are added only when it
   // is this group's turn (`may_move_replicas`).
   [[nodiscard]] ReconcileStep plan_learner_changes() const {
-    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kLearners};
+    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kLearnerChange};
     const auto add = [&](NodeId node) {
       if (!is_voter(node) && !is_learner(node) && is_live(node) && view_.may_move_replicas &&
           step.changes.size() < limits::kReplicasMax) {
         step.changes.push_back({MemberChangeKind::kLearner, node});
       }
     };
-    for (const NodeId replica : missing_) {
+    for (const NodeId replica : missing_voters_) {
       add(replica);
     }
     for (const NodeId node : group_.learners) {
       add(node);
     }
     for (const NodeId node : view_.config.learners) {
-      if (!contains(group_.wanted, node) && !contains(group_.learners, node) &&
+      if (!contains(group_.desired_voters, node) && !contains(group_.learners, node) &&
           step.changes.size() < limits::kReplicasMax) {
         step.changes.push_back({MemberChangeKind::kRemove, node});
       }
@@ -128,9 +128,9 @@ class ReconcilePlanner {
   // preferred leader if possible. Returns zero if there is none.
   [[nodiscard]] NodeId find_transferee() const {
     NodeId transferee;
-    for (const NodeId replica : group_.wanted) {
+    for (const NodeId replica : group_.desired_voters) {
       if (replica != view_.self && can_lead(replica) &&
-          (transferee.none() || replica == group_.preferred)) {
+          (transferee.none() || replica == group_.preferred_leader)) {
         transferee = replica;
       }
     }
@@ -140,7 +140,7 @@ class ReconcilePlanner {
   [[nodiscard]] ReconcileStep plan_voter_change() const {
     std::vector<NodeId> to_promote;
     StepReason wait_reason = StepReason::kConverged;
-    for (const NodeId replica : missing_) {
+    for (const NodeId replica : missing_voters_) {
       if (is_learner(replica) && caught_up(replica)) {
         to_promote.push_back(replica);
       } else if (is_learner(replica) && is_live(replica)) {
@@ -163,7 +163,7 @@ class ReconcilePlanner {
       return wait_step(StepReason::kNoSuccessor);
     }
     std::vector<NodeId> new_voters = view_.config.voters;
-    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kSwap};
+    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kVoterChange};
     for (const NodeId replica : to_promote) {
       new_voters.push_back(replica);
       step.changes.push_back({MemberChangeKind::kVoter, replica});
@@ -184,19 +184,20 @@ class ReconcilePlanner {
   // keep at least its target number of voters. Dead voters are chosen first, and the leader is
   // never chosen.
   [[nodiscard]] std::vector<NodeId> choose_voters_to_remove(size_t promoted_count) const {
-    std::vector<NodeId> to_remove = leaving_;
+    std::vector<NodeId> to_remove = leaving_voters_;
     std::erase(to_remove, view_.self);
     std::stable_sort(to_remove.begin(), to_remove.end(),
                      [this](NodeId a, NodeId b) { return !is_live(a) && is_live(b); });
     const size_t new_voter_count = view_.config.voters.size() + promoted_count;
-    const size_t surplus =
-        new_voter_count > group_.wanted.size() ? new_voter_count - group_.wanted.size() : 0;
+    const size_t surplus = new_voter_count > group_.desired_voters.size()
+                               ? new_voter_count - group_.desired_voters.size()
+                               : 0;
     to_remove.resize(std::min(to_remove.size(), surplus));
     return to_remove;
   }
 
   [[nodiscard]] ReconcileStep plan_leader_transfer(StepReason fallback_reason) const {
-    const NodeId preferred = group_.preferred;
+    const NodeId preferred = group_.preferred_leader;
     if (view_.may_balance && !preferred.none() && preferred != view_.self && can_lead(preferred)) {
       return {StepKind::kTransfer, {}, preferred, StepReason::kBalance};
     }
@@ -205,15 +206,15 @@ class ReconcilePlanner {
 
   const Group& group_;
   const LeaderView& view_;
-  std::vector<NodeId> missing_;  // nodes that should be voters but are not yet
-  std::vector<NodeId> leaving_;  // voters that should be removed
+  std::vector<NodeId> missing_voters_;  // nodes that should be voters but are not yet
+  std::vector<NodeId> leaving_voters_;  // voters that should be removed
 };
 
 // Returns the group's voters as far as the meta group knows: the last reported ones, or the
 // founding members if there was no report yet.
 std::vector<NodeId> known_voters(const Group& group) {
   if (group.reported.term.none()) {
-    return group.birth;
+    return group.initial_members;
   }
   return group.reported.members.voters;
 }
@@ -233,7 +234,7 @@ std::vector<NodeId> nodes_involved_in_move(const ClusterMap& map, const Group& g
     return {};
   }
   std::vector<NodeId> nodes;
-  for (const NodeId replica : group.wanted) {
+  for (const NodeId replica : group.desired_voters) {
     if (!contains(voters, replica) && is_alive(map, replica)) {
       nodes.push_back(replica);
     }
@@ -242,7 +243,7 @@ std::vector<NodeId> nodes_involved_in_move(const ClusterMap& map, const Group& g
     return {};
   }
   for (const NodeId voter : voters) {
-    if (!contains(group.wanted, voter) && is_alive(map, voter)) {
+    if (!contains(group.desired_voters, voter) && is_alive(map, voter)) {
       nodes.push_back(voter);
     }
   }
@@ -250,7 +251,7 @@ std::vector<NodeId> nodes_involved_in_move(const ClusterMap& map, const Group& g
 }
 
 bool is_assigned_to(const Group& group, NodeId node) {
-  return contains(group.wanted, node) || contains(group.learners, node);
+  return contains(group.desired_voters, node) || contains(group.learners, node);
 }
 
 }  // namespace
@@ -268,8 +269,8 @@ std::string_view name_of(StepReason reason) {
     case StepReason::kCatchingUp: return "catching_up";
     case StepReason::kNoQuorum: return "no_quorum";
     case StepReason::kNoSuccessor: return "nobody_to_lead";
-    case StepReason::kLearners: return "learners";
-    case StepReason::kSwap: return "swap";
+    case StepReason::kLearnerChange: return "learners";
+    case StepReason::kVoterChange: return "swap";
     case StepReason::kLeaderRemoval: return "hand_over";
     case StepReason::kBalance: return "balance";
   }
@@ -309,8 +310,8 @@ LocalReplicaChanges local_replica_changes(const ClusterMap& map, NodeId self,
     }
     const bool has_replica = at != local.end() && at->group == group.id;
     const ReportedMembership& reported = group.reported;
-    const bool is_in_group =
-        reported.term.none() ? contains(group.birth, self) : is_member(reported.members, self);
+    const bool is_in_group = reported.term.none() ? contains(group.initial_members, self)
+                                                  : is_member(reported.members, self);
     const bool needed = (is_in_group && !MUTANT(destroys_members)) || is_assigned_to(group, self);
     if (needed && !has_replica) {
       changes.create.push_back(group.id);

@@ -64,8 +64,8 @@ enum class StepReason : uint8_t {
   kCatchingUp,     // a learner has not caught up yet
   kNoQuorum,       // a change now could leave the group without a majority
   kNoSuccessor,    // the leader is to be removed, but no successor is ready
-  kLearners,       // add or remove learners
-  kSwap,           // add and remove voters
+  kLearnerChange,  // add or remove learners
+  kVoterChange,    // add and remove voters
   kLeaderRemoval,  // transfer leadership, because the leader is to be removed
   kBalance,        // transfer leadership to the preferred node
 };

@@ -85,7 +85,7 @@ TEST(plan, a_membership_change_proceeds_one_step_at_a_time) {
   for (const PlanRow& row : rows) {
     Group group;
     group.id = GroupId(1);
-    group.wanted = nodes(row.wanted);
+    group.desired_voters = nodes(row.wanted);
     EXPECT_EQ(say_step(next_step(group, view_of(row))), row.expected) << row.what;
   }
 }
@@ -93,8 +93,8 @@ TEST(plan, a_membership_change_proceeds_one_step_at_a_time) {
 TEST(plan, leadership_moves_to_the_preferred_node_only_when_it_is_ready_and_allowed) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = nodes("123");
-  group.preferred = NodeId(3);
+  group.desired_voters = nodes("123");
+  group.preferred_leader = NodeId(3);
   const PlanRow row{"", "123", "123", "", 1, "23", "23", ""};
   LeaderView view = view_of(row);
   EXPECT_EQ(say_step(next_step(group, view)), "transfer 3 (balance)");
@@ -111,7 +111,7 @@ TEST(plan, leadership_moves_to_the_preferred_node_only_when_it_is_ready_and_allo
 TEST(plan, a_replica_that_could_not_vote_after_a_restart_does_not_count_for_the_quorum) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = nodes("124");
+  group.desired_voters = nodes("124");
   LeaderView view = view_of({"", "", "123", "4", 1, "234", "234", ""});
   view.peers[2].may_have_lost_data = true;
   EXPECT_EQ(say_step(next_step(group, view)), "(catching_up)");
@@ -122,7 +122,7 @@ TEST(plan, a_replica_that_could_not_vote_after_a_restart_does_not_count_for_the_
   view.peers[1].live = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(no_quorum)") << "of 1 2 3 only 1 is sure to vote";
 
-  group.wanted = nodes("12");
+  group.desired_voters = nodes("12");
   view = view_of({"", "", "123", "", 1, "23", "23", ""});
   EXPECT_EQ(say_step(next_step(group, view)), "remove 3 (swap)");
   view.peers.push_back({view.self, true, true, true});
@@ -132,7 +132,7 @@ TEST(plan, a_replica_that_could_not_vote_after_a_restart_does_not_count_for_the_
 TEST(plan, a_throttled_group_adds_no_learner_but_finishes_a_move_in_progress) {
   Group group;
   group.id = GroupId(1);
-  group.wanted = nodes("124");
+  group.desired_voters = nodes("124");
   LeaderView view = view_of({"", "", "123", "", 1, "234", "234", ""});
   view.may_move_replicas = false;
   EXPECT_EQ(say_step(next_step(group, view)), "(no_turn)");
@@ -145,7 +145,7 @@ TEST(plan, a_throttled_group_adds_no_learner_but_finishes_a_move_in_progress) {
 TEST(plan, all_non_voters_of_the_meta_group_are_learners_including_demoted_voters) {
   Group group;
   group.id = kMetaGroup;
-  group.wanted = nodes("123");
+  group.desired_voters = nodes("123");
   group.learners = nodes("45");
   EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "2345", "23", ""}))),
             "learner 4 learner 5 (learners)");
@@ -156,7 +156,7 @@ TEST(plan, all_non_voters_of_the_meta_group_are_learners_including_demoted_voter
 TEST(plan, the_plan_waits_for_a_new_learner_that_does_not_respond_yet) {
   Group group;
   group.id = kMetaGroup;
-  group.wanted = nodes("123");
+  group.desired_voters = nodes("123");
   group.learners = nodes("4");
   EXPECT_EQ(say_step(next_step(group, view_of({"", "", "123", "", 1, "23", "23", ""}))),
             "(target_down)");
@@ -191,7 +191,7 @@ Combination combination(int number, uint32_t leader) {
       made.view.config.voters.push_back(node);
     }
     if ((code / 3) % 2 == 1) {
-      made.group.wanted.push_back(node);
+      made.group.desired_voters.push_back(node);
     }
     if (n != leader) {
       made.view.peers.push_back({node, code / 6 > 0, code / 6 > 1});
@@ -220,17 +220,17 @@ void check_rules(const Combination& made, const ReconcileStep& step) {
     if (change.kind == MemberChangeKind::kVoter) {
       ASSERT_TRUE(contains(old.learners, change.node)) << "nobody votes before it has learnt";
       ASSERT_TRUE(is_live(made.view, change.node, true)) << "nor before it has caught up";
-      ASSERT_TRUE(contains(made.group.wanted, change.node));
+      ASSERT_TRUE(contains(made.group.desired_voters, change.node));
       after.push_back(change.node);
     } else if (change.kind == MemberChangeKind::kRemove) {
       ASSERT_NE(change.node, made.view.self) << "who leads does not leave";
-      ASSERT_FALSE(contains(made.group.wanted, change.node));
+      ASSERT_FALSE(contains(made.group.desired_voters, change.node));
       std::erase(after, change.node);
     }
   }
   if (after != old.voters) {
     ASSERT_TRUE(quorum_lives(made.view, old.voters) && quorum_lives(made.view, after));
-    ASSERT_GE(after.size(), std::min(old.voters.size(), made.group.wanted.size()));
+    ASSERT_GE(after.size(), std::min(old.voters.size(), made.group.desired_voters.size()));
   }
   if (step.kind == StepKind::kTransfer) {
     ASSERT_TRUE(contains(old.voters, step.target) && is_live(made.view, step.target, true));
@@ -247,7 +247,7 @@ TEST(plan, the_next_membership_change_is_safe_in_every_state_of_four_nodes) {
   for (int number = 0; number < total; ++number) {
     for (uint32_t leader = 1; leader <= kNodes; ++leader) {
       const Combination made = combination(number, leader);
-      if (!contains(made.view.config.voters, made.view.self) || made.group.wanted.empty()) {
+      if (!contains(made.view.config.voters, made.view.self) || made.group.desired_voters.empty()) {
         continue;
       }
       const ReconcileStep step = next_step(made.group, made.view);
@@ -272,7 +272,7 @@ TEST(plan, the_next_membership_change_is_safe_in_every_state_of_four_nodes) {
 Group moving(uint32_t id, const std::string& wanted, const std::string& has) {
   Group group;
   group.id = GroupId(id);
-  group.wanted = nodes(wanted);
+  group.desired_voters = nodes(wanted);
   group.reported = {Term(1), NodeId(1), Index(10), {nodes(has), {}, {}}};
   return group;
 }
@@ -321,7 +321,7 @@ TEST(plan, a_group_that_cannot_move_does_not_block_other_groups) {
 TEST(plan, a_replica_is_created_when_assigned_and_destroyed_after_it_left_its_group) {
   Group unreported = moving(4, "124", "");
   unreported.reported = ReportedMembership();
-  unreported.birth = nodes("126");
+  unreported.initial_members = nodes("126");
   const ClusterMap map = map_of(
       6, {moving(1, "124", "123"), moving(2, "124", "124"), moving(3, "123", "126"), unreported});
   const auto work = [&](uint32_t node, const std::vector<LocalReplica>& local) {

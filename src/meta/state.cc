@@ -13,8 +13,8 @@
 namespace quorate::meta {
 namespace {
 
-constexpr char kObjects = 'o';
-constexpr char kPrincipals = 'p';
+constexpr char kObjectTag = 'o';
+constexpr char kPrincipalTag = 'p';
 // The maximum number of items in one page of a listing. The settings of an object, such as a
 // keyspace, may be long, and the response must fit into a network frame.
 constexpr size_t kListMax = 100;
@@ -98,7 +98,7 @@ Status check_principal(const Principal& principal) {
       return Status(Code::kInvalidArgument,
                     "a grant must have at least one right, and only known ones");
     }
-    if ((grant.denied & ~rights::kCategories) != 0) {
+    if ((grant.denied_categories & ~rights::kCategories) != 0) {
       return Status(Code::kInvalidArgument, "a grant may only deny known categories");
     }
     if (grant.prefix.size() > limits::kNameBytesMax || grant.scope.size() > limits::kNameBytesMax) {
@@ -111,12 +111,12 @@ Status check_principal(const Principal& principal) {
 // Validates a record of a snapshot, which may come from an untrusted backup file. Without this
 // check, decode_record() would later abort on a record that it cannot decode.
 bool is_valid_record(std::string_view key, std::string_view record) {
-  if (CatalogObject object; key.starts_with(kObjects)) {
-    return decode(record, object) && key == key_of(kObjects, object.kind, object.name) &&
+  if (CatalogObject object; key.starts_with(kObjectTag)) {
+    return decode(record, object) && key == key_of(kObjectTag, object.kind, object.name) &&
            !object.partitions.empty();
   }
   Principal principal;
-  return decode(record, principal) && key == key_of(kPrincipals, principal.kind, principal.name);
+  return decode(record, principal) && key == key_of(kPrincipalTag, principal.kind, principal.name);
 }
 
 // Assigns the partitions of an object, such as a keyspace, to consecutive groups, starting at the
@@ -169,11 +169,11 @@ Answer State::query(const Query& query, Stamp) const {
 
 Answer State::handle(const CreateObject& command, Stamp now) {
   RETURN_IF_ERROR(check_object(command));
-  const std::string key = key_of(kObjects, command.kind, command.name);
+  const std::string key = key_of(kObjectTag, command.kind, command.name);
   if (table_.find(key)) {
     return Status(Code::kAlreadyExists, command.name + " exists");
   }
-  if (objects_ >= limits::kCatalogueMax) {
+  if (object_count_ >= limits::kCatalogueObjectsMax) {
     return Status(Code::kQuotaExceeded, "the catalogue is full");
   }
   CatalogObject object;
@@ -184,17 +184,17 @@ Answer State::handle(const CreateObject& command, Stamp now) {
   object.options = command.options;
   object.created_at = now;
   put(table_, key, object);
-  ++objects_;
+  ++object_count_;
   topology_.bump_generation();
   return Success(ObjectFound{std::move(object)});
 }
 
 Answer State::handle(const DeleteObject& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
-  if (!table_.erase(key_of(kObjects, command.kind, command.name))) {
+  if (!table_.erase(key_of(kObjectTag, command.kind, command.name))) {
     return Status(Code::kNotFound, command.name + " does not exist");
   }
-  --objects_;
+  --object_count_;
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
@@ -204,7 +204,7 @@ Answer State::handle(const ChangeObject& command, Stamp now) {
   if (!object || object->id != command.id) {
     return Status(Code::kNotFound, command.name + " does not exist");
   }
-  if (object->options != command.expected) {
+  if (object->options != command.expected_options) {
     return Status(Code::kPreconditionFailed, command.name + " was changed by another request");
   }
   if (command.remove) {
@@ -214,7 +214,7 @@ Answer State::handle(const ChangeObject& command, Stamp now) {
     return Status(Code::kTooLarge, "the options are too long");
   }
   object->options = command.options;
-  put(table_, key_of(kObjects, command.kind, command.name), *object);
+  put(table_, key_of(kObjectTag, command.kind, command.name), *object);
   topology_.bump_generation();
   return Success(ObjectFound{*std::move(object)});
 }
@@ -230,24 +230,24 @@ Answer State::handle(const PutPrincipal& command, Stamp) {
     principal.hash = existing->hash;
   }
   if (!existing) {
-    if (principals_ >= limits::kPrincipalsMax) {
+    if (principal_count_ >= limits::kPrincipalsMax) {
       return Status(Code::kQuotaExceeded, "the limit of users and tokens is reached");
     }
-    ++principals_;
+    ++principal_count_;
   } else if (principal.kind == PrincipalKind::kToken && existing->hash != principal.hash) {
     return Status(Code::kAlreadyExists, "there is a token of that name; revoke it first");
   }
-  put(table_, key_of(kPrincipals, principal.kind, principal.name), principal);
+  put(table_, key_of(kPrincipalTag, principal.kind, principal.name), principal);
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
 Answer State::handle(const DeletePrincipal& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
-  if (!table_.erase(key_of(kPrincipals, command.kind, command.name))) {
+  if (!table_.erase(key_of(kPrincipalTag, command.kind, command.name))) {
     return Status(Code::kNotFound, command.name + " is not known");
   }
-  --principals_;
+  --principal_count_;
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
@@ -270,7 +270,7 @@ Answer State::handle(const GetObject& query) const {
 Answer State::handle(const ListObjects& query) const {
   ObjectList found;
   found.more =
-      list(table_, prefix_of(kObjects, query.kind), query.after, query.limit, found.objects);
+      list(table_, prefix_of(kObjectTag, query.kind), query.after, query.limit, found.objects);
   return Success(std::move(found));
 }
 
@@ -284,17 +284,17 @@ Answer State::handle(const GetPrincipal& query) const {
 
 Answer State::handle(const ListPrincipals& query) const {
   PrincipalList found;
-  found.more =
-      list(table_, prefix_of(kPrincipals, query.kind), query.after, query.limit, found.principals);
+  found.more = list(table_, prefix_of(kPrincipalTag, query.kind), query.after, query.limit,
+                    found.principals);
   return Success(std::move(found));
 }
 
 std::optional<CatalogObject> State::object(ServiceId kind, std::string_view name) const {
-  return find<CatalogObject>(table_, key_of(kObjects, kind, name));
+  return find<CatalogObject>(table_, key_of(kObjectTag, kind, name));
 }
 
 std::vector<CatalogObject> State::objects(ServiceId kind) const {
-  const std::string prefix = prefix_of(kObjects, kind);
+  const std::string prefix = prefix_of(kObjectTag, kind);
   std::vector<CatalogObject> result;
   for (auto cursor = table_.at_or_after(prefix); cursor.valid() && cursor.key().starts_with(prefix);
        cursor.next()) {
@@ -304,8 +304,8 @@ std::vector<CatalogObject> State::objects(ServiceId kind) const {
 }
 
 bool State::is_in_use() const {
-  const Table::Cursor first = table_.at_or_after(prefix_of(kObjects, ServiceId::kKv));
-  return first.valid() && first.key().front() == kObjects;
+  const Table::Cursor first = table_.at_or_after(prefix_of(kObjectTag, ServiceId::kKv));
+  return first.valid() && first.key().front() == kObjectTag;
 }
 
 // Copies from a backup the users and objects (such as keyspaces) that this cluster lacks. An
@@ -313,13 +313,13 @@ bool State::is_in_use() const {
 // out.
 void State::import_missing_from(const State& restored, bool only_users) {
   for (auto cursor = restored.table_.first(); cursor.valid(); cursor.next()) {
-    const bool is_object = cursor.key().front() == kObjects;
+    const bool is_object = cursor.key().front() == kObjectTag;
     const bool is_wanted =
         !is_object ||
-        (!only_users && !cursor.key().starts_with(prefix_of(kObjects, ServiceId::kNode)));
+        (!only_users && !cursor.key().starts_with(prefix_of(kObjectTag, ServiceId::kNode)));
     if (is_wanted && !table_.find(cursor.key())) {
       table_.put(cursor.key(), cursor.record());
-      ++(is_object ? objects_ : principals_);
+      ++(is_object ? object_count_ : principal_count_);
     }
   }
   // A point-in-time restore may stop at slightly different times in different groups, because their
@@ -334,7 +334,7 @@ void State::import_missing_from(const State& restored, bool only_users) {
 }
 
 std::optional<Principal> State::principal(PrincipalKind kind, std::string_view name) const {
-  return find<Principal>(table_, key_of(kPrincipals, kind, name));
+  return find<Principal>(table_, key_of(kPrincipalTag, kind, name));
 }
 
 void State::check_invariants() const {
@@ -342,24 +342,25 @@ void State::check_invariants() const {
   table_.check_invariants();
   size_t objects = 0;
   for (auto cursor = table_.first(); cursor.valid(); cursor.next()) {
-    if (cursor.key().front() == kObjects) {
+    if (cursor.key().front() == kObjectTag) {
       const auto object = decode_record<CatalogObject>(cursor.record());
-      ASSERT(cursor.key() == key_of(kObjects, object.kind, object.name));
+      ASSERT(cursor.key() == key_of(kObjectTag, object.kind, object.name));
       ASSERT(!object.partitions.empty() && object.id <= object_id_last_);
       ++objects;
     } else {
       const auto principal = decode_record<Principal>(cursor.record());
-      ASSERT(cursor.key() == key_of(kPrincipals, principal.kind, principal.name));
+      ASSERT(cursor.key() == key_of(kPrincipalTag, principal.kind, principal.name));
     }
   }
-  ASSERT(objects == objects_ && table_.size() == objects_ + principals_);
+  ASSERT(objects == object_count_ && table_.size() == object_count_ + principal_count_);
 }
 
 size_t State::memory_bytes() const {
   size_t bytes = sizeof(State);
   bytes += map().nodes.size() * sizeof(Node);
   for (const Group& group : map().groups) {
-    bytes += sizeof(Group) + (group.wanted.size() + group.birth.size()) * sizeof(NodeId) +
+    bytes += sizeof(Group) +
+             (group.desired_voters.size() + group.initial_members.size()) * sizeof(NodeId) +
              (group.learners.size() + group.reported.members.voters.size() +
               group.reported.members.learners.size()) *
                  sizeof(NodeId);
@@ -400,8 +401,8 @@ std::unique_ptr<SnapshotSource> State::freeze() {
 void State::clear() {
   topology_ = Topology();
   table_.restore_begin();
-  objects_ = 0;
-  principals_ = 0;
+  object_count_ = 0;
+  principal_count_ = 0;
   object_id_last_ = 0;
   restore_ = RestoreState();
 }
@@ -466,7 +467,7 @@ Status State::restore_end() {
       clear();
       return Status(Code::kCorrupted, "the snapshot of the meta group has an invalid record");
     }
-    ++(cursor.key().front() == kObjects ? objects_ : principals_);
+    ++(cursor.key().front() == kObjectTag ? object_count_ : principal_count_);
   }
   return Status::success();
 }

@@ -102,8 +102,8 @@ class State {
 
   Topology topology_;
   Table table_;
-  size_t objects_ = 0;  // both counts are derived from table_
-  size_t principals_ = 0;
+  size_t object_count_ = 0;  // both counts are derived from table_
+  size_t principal_count_ = 0;
   uint64_t object_id_last_ = 0;
   uint64_t topology_work_steps_ = 0;
   RestoreState restore_;

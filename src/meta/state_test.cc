@@ -292,7 +292,7 @@ class MetaScript final : public TranscriptInterpreter {
     for (const Node& node : map().nodes) {
       out += std::to_string(node.id.value()) + " " + node.addresses.raft + " " +
              std::string(name_of(node.state));
-      out += node.leaving ? " leaving" : "";
+      out += node.remove_after_drain ? " leaving" : "";
       out += node.dead ? " dead" : "";
       out += node.replaces.none() ? "" : " replaces " + std::to_string(node.replaces.value());
       out += node.weight == kWeightDefault ? "" : " weight " + std::to_string(node.weight);
@@ -303,11 +303,12 @@ class MetaScript final : public TranscriptInterpreter {
 
   static std::string group(const Group& group) {
     const Members& members = group.reported.members;
-    std::string out = "wanted " + text_of(group.wanted) + " learners " + text_of(group.learners) +
-                      " preferred " + std::to_string(group.preferred.value()) + " epoch " +
+    std::string out = "wanted " + text_of(group.desired_voters) + " learners " +
+                      text_of(group.learners) + " preferred " +
+                      std::to_string(group.preferred_leader.value()) + " epoch " +
                       std::to_string(group.epoch) + "\n";
     if (group.reported.term.none()) {
-      return out + "nothing reported, born with " + text_of(group.birth);
+      return out + "nothing reported, born with " + text_of(group.initial_members);
     }
     return out + "term " + std::to_string(group.reported.term.value()) + " leader " +
            std::to_string(group.reported.leader.value()) + " index " +
@@ -323,8 +324,8 @@ class MetaScript final : public TranscriptInterpreter {
       int replicas = 0;
       int leaders = 0;
       for (size_t i = 1; i < map().groups.size(); ++i) {
-        replicas += contains(map().groups[i].wanted, node.id) ? 1 : 0;
-        leaders += map().groups[i].preferred == node.id ? 1 : 0;
+        replicas += contains(map().groups[i].desired_voters, node.id) ? 1 : 0;
+        leaders += map().groups[i].preferred_leader == node.id ? 1 : 0;
       }
       out += std::to_string(node.id.value()) + ": " + std::to_string(replicas) + " replicas, " +
              std::to_string(leaders) + " leaders\n";
@@ -340,9 +341,10 @@ class MetaScript final : public TranscriptInterpreter {
       report.group = group.id;
       report.reported.term = group.reported.term.next();
       report.reported.config_index = Index(1000 + ++index_);
-      report.reported.members.voters = group.wanted;
+      report.reported.members.voters = group.desired_voters;
       report.reported.members.learners = group.learners;
-      report.reported.leader = group.preferred.none() ? group.wanted.front() : group.preferred;
+      report.reported.leader =
+          group.preferred_leader.none() ? group.desired_voters.front() : group.preferred_leader;
       command.reports.push_back(report);
     }
     const Answer answer = apply(command);
@@ -369,7 +371,7 @@ class MetaScript final : public TranscriptInterpreter {
 
   std::string snapshot() {
     auto copy = std::make_unique<State>();
-    const Status status = copy_by_image(*state_, *copy, index_);
+    const Status status = copy_via_snapshot(*state_, *copy, index_);
     if (!status.ok()) {
       return status.to_string();
     }

@@ -29,7 +29,7 @@ Node make_node(const NodeSpec& spec, NodeState state, Stamp now) {
 void set_state(Node& node, NodeState state, Stamp now) {
   node.state = state;
   node.changed_at = now;
-  node.leaving = node.leaving && state == NodeState::kDraining;
+  node.remove_after_drain = node.remove_after_drain && state == NodeState::kDraining;
   node.evicted = false;
 }
 
@@ -97,20 +97,20 @@ Status check_bootstrap(const Bootstrap& command) {
     return make_error(Code::kInvalidArgument, "the number of nodes must be between 1 and " +
                                                   std::to_string(limits::kNodesMax));
   }
-  bool can_host = false;
+  bool has_data_node = false;
   for (const NodeSpec& spec : command.nodes) {
     RETURN_IF_ERROR(check_spec(spec));
     if (spec.id.none()) {
       return make_error(Code::kInvalidArgument, "each founding node must have an id");
     }
-    can_host = can_host || spec.weight > 0;
+    has_data_node = has_data_node || spec.weight > 0;
     for (const NodeSpec& other : command.nodes) {
       if (&other != &spec && (other.id == spec.id || other.addresses.raft == spec.addresses.raft)) {
         return make_error(Code::kInvalidArgument, describe_node(spec.id) + " is listed twice");
       }
     }
   }
-  if (!can_host) {
+  if (!has_data_node) {
     return make_error(Code::kInvalidArgument, "no node has a weight above zero");
   }
   return Status::success();
@@ -151,7 +151,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp now) {
   const PlacementResult result = replan();
   for (Group& group : map_.groups) {
     // The initial placement becomes the Raft configuration with which every replica starts.
-    group.birth = group.wanted;
+    group.initial_members = group.desired_voters;
   }
   return Success(EmptyResult{result.generation});
 }
@@ -168,9 +168,9 @@ Answer Topology::apply(const AddNode& command, Stamp now) {
   RETURN_IF_ERROR(check_can_add(spec));
   Node node = make_node(spec, NodeState::kJoining, now);
   if (node.id.none()) {
-    // An id is never used twice. `ids_spent` is the highest id among the removed nodes that are no
-    // longer in the map.
-    node.id = std::max(map_.nodes.back().id, map_.ids_spent).next();
+    // An id is never used twice. `max_pruned_node_id` is the highest id among the removed nodes
+    // that are no longer in the map.
+    node.id = std::max(map_.nodes.back().id, map_.max_pruned_node_id).next();
   }
   if (!command.replaces.none()) {
     RETURN_IF_ERROR(check_can_replace(command.replaces, node.id));
@@ -230,7 +230,7 @@ Answer Topology::apply(const SetNodeWeight& command, Stamp now) {
   }
   Node& node = **found;
   if (command.weight == 0) {
-    RETURN_IF_ERROR(check_can_lose(node));
+    RETURN_IF_ERROR(check_can_spare_node(node));
   }
   if (node.weight == command.weight) {
     return Success(PlacementResult{0, 0, map_.generation});
@@ -244,16 +244,16 @@ Answer Topology::apply(const DrainNode& command, Stamp now) {
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
-  RETURN_IF_ERROR(check_can_lose(node));
+  RETURN_IF_ERROR(check_can_spare_node(node));
   // If the node is already draining as requested, there is nothing to do. The exception is a node
   // that is draining because it was dead for too long (`evicted`). That drain would be cancelled if
   // the node came back, so the code below turns it into a regular drain.
   if (node.state == NodeState::kDraining && !node.evicted &&
-      (node.leaving || !command.then_remove)) {
+      (node.remove_after_drain || !command.then_remove)) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
   set_state(node, NodeState::kDraining, now);
-  node.leaving = node.leaving || command.then_remove;
+  node.remove_after_drain = node.remove_after_drain || command.then_remove;
   const PlacementResult result = replan();
   remove_drained_nodes(now);
   return Success(result);
@@ -379,15 +379,15 @@ Answer Topology::apply(const Rebalance&, Stamp) {
   return Success(result);
 }
 
-Answer Topology::apply(const SetNodeSite& command, Stamp now) {
-  RETURN_IF_ERROR(check_location(command.site));
+Answer Topology::apply(const SetNodeLocation& command, Stamp now) {
+  RETURN_IF_ERROR(check_location(command.location));
   const Result<Node*> found = find(command.node);
   RETURN_IF_ERROR(found);
   Node& node = **found;
-  if (node.site == command.site) {
+  if (node.location == command.location) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  node.site = command.site;
+  node.location = command.location;
   node.changed_at = now;
   return Success(replan());
 }
@@ -396,7 +396,7 @@ Answer Topology::apply(const SetLeaderZones& command, Stamp) {
   for (const std::string& zone : command.zones) {
     RETURN_IF_ERROR(check_location({.zone = zone}));
     const bool is_known = std::ranges::any_of(map_.nodes, [&zone](const Node& node) {
-      return node.state != NodeState::kRemoved && node.site.zone == zone;
+      return node.state != NodeState::kRemoved && node.location.zone == zone;
     });
     if (zone.empty() || !is_known) {
       return make_error(Code::kNotFound, "no node is in the zone '" + zone + "'");
@@ -437,9 +437,9 @@ PlacementInput placement_input_of(const ClusterMap& map, bool for_meta_group) {
     if (node.state == NodeState::kActive && (for_meta_group || node.weight > 0)) {
       const std::vector<std::string>& zones = map.settings.leader_zones;
       const auto rank =
-          static_cast<size_t>(std::ranges::find(zones, node.site.zone) - zones.begin());
+          static_cast<size_t>(std::ranges::find(zones, node.location.zone) - zones.begin());
       input.nodes.push_back(
-          {node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.site, rank});
+          {node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.location, rank});
     }
   }
   return input;
@@ -448,12 +448,12 @@ PlacementInput placement_input_of(const ClusterMap& map, bool for_meta_group) {
 }  // namespace
 
 bool needs_node(const Group& group, NodeId node) {
-  if (contains(group.wanted, node) || contains(group.reported.members.voters, node) ||
+  if (contains(group.desired_voters, node) || contains(group.reported.members.voters, node) ||
       contains(group.reported.members.outgoing, node)) {
     return true;
   }
   if (group.reported.term.none()) {
-    return contains(group.birth, node);
+    return contains(group.initial_members, node);
   }
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
 }
@@ -520,7 +520,7 @@ size_t Topology::count_data_nodes() const {
 }
 
 // Fails if, without this node, too few nodes would be left for the replication factor.
-Status Topology::check_can_lose(const Node& node) const {
+Status Topology::check_can_spare_node(const Node& node) const {
   if (node.state != NodeState::kActive || node.weight == 0) {
     return Status::success();
   }
@@ -559,7 +559,7 @@ Status Topology::check_can_replace(NodeId source, NodeId target) const {
     }
   }
   for (const Group& group : map_.groups) {
-    if (group.id != kMetaGroup && contains(group.wanted, target)) {
+    if (group.id != kMetaGroup && contains(group.desired_voters, target)) {
       return make_error(Code::kPreconditionFailed,
                         describe_node(target) +
                             " already has replicas of its own; only a new "
@@ -603,7 +603,7 @@ Status Topology::check_can_add(const NodeSpec& spec) const {
   if (existing != nullptr && existing->state != NodeState::kRemoved) {
     return make_error(Code::kAlreadyExists, describe_node(spec.id) + " exists at another address");
   }
-  if (existing != nullptr || spec.id <= map_.ids_spent) {
+  if (existing != nullptr || spec.id <= map_.max_pruned_node_id) {
     return make_error(Code::kAlreadyExists,
                       describe_node(spec.id) + " was used before; node ids are never reused");
   }
@@ -618,7 +618,7 @@ void Topology::prune_removed_nodes() {
       return node.state == NodeState::kRemoved;
     });
     ASSERT(oldest != map_.nodes.end());
-    map_.ids_spent = std::max(map_.ids_spent, oldest->id);
+    map_.max_pruned_node_id = std::max(map_.max_pruned_node_id, oldest->id);
     map_.nodes.erase(oldest);
   }
 }
@@ -638,18 +638,18 @@ void Topology::make_groups(uint32_t count) {
 void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
   for (Group& group : map_.groups) {
     bool changed = false;
-    for (NodeId& replica : group.wanted) {
-      if (replica == source.id && !contains(group.wanted, target.id)) {
+    for (NodeId& replica : group.desired_voters) {
+      if (replica == source.id && !contains(group.desired_voters, target.id)) {
         replica = target.id;
         changed = true;
       }
     }
-    if (group.preferred == source.id) {
-      group.preferred = target.id;
+    if (group.preferred_leader == source.id) {
+      group.preferred_leader = target.id;
       changed = true;
     }
     if (changed) {
-      std::sort(group.wanted.begin(), group.wanted.end());
+      std::sort(group.desired_voters.begin(), group.desired_voters.end());
       ++group.epoch;
     }
   }
@@ -657,13 +657,13 @@ void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
   target.replaces = NodeId();
   target.changed_at = now;
   set_state(source, NodeState::kDraining, now);
-  source.leaving = true;
+  source.remove_after_drain = true;
 }
 
 void Topology::remove_drained_nodes(Stamp now) {
   bool changed = false;
   for (Node& node : map_.nodes) {
-    if (node.state == NodeState::kDraining && node.leaving &&
+    if (node.state == NodeState::kDraining && node.remove_after_drain &&
         std::none_of(map_.groups.begin(), map_.groups.end(),
                      [&](const Group& group) { return needs_node(group, node.id); })) {
       set_state(node, NodeState::kRemoved, now);
@@ -693,15 +693,15 @@ void Topology::replan_meta() {
   }
   Group& group = map_.groups.front();
   std::vector<NodeId> wanted =
-      choose_meta_voters(input, map_.settings.meta_voters_max, group.wanted);
+      choose_meta_voters(input, map_.settings.meta_voters_max, group.desired_voters);
   std::vector<NodeId> learners;
   for (const Node& node : map_.nodes) {
     if (node.state != NodeState::kRemoved && !contains(wanted, node.id)) {
       learners.push_back(node.id);
     }
   }
-  if (wanted != group.wanted || learners != group.learners) {
-    group.wanted = std::move(wanted);
+  if (wanted != group.desired_voters || learners != group.learners) {
+    group.desired_voters = std::move(wanted);
     group.learners = std::move(learners);
     ++group.epoch;
   }
@@ -716,24 +716,24 @@ PlacementResult Topology::replan_data() {
   Placement current;
   std::vector<NodeId> leaders;
   for (size_t i = 1; i < map_.groups.size(); ++i) {
-    current.push_back(map_.groups[i].wanted);
-    leaders.push_back(map_.groups[i].preferred);
+    current.push_back(map_.groups[i].desired_voters);
+    leaders.push_back(map_.groups[i].preferred_leader);
   }
   Placement wanted = place_replicas(input, current);
   leaders = spread_leaders(input, wanted, std::move(leaders));
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     Group& group = map_.groups[i];
     for (const NodeId replica : wanted[i - 1]) {
-      if (!contains(group.wanted, replica)) {
+      if (!contains(group.desired_voters, replica)) {
         ++result.replicas_moved;
       }
     }
-    if (group.preferred != leaders[i - 1]) {
+    if (group.preferred_leader != leaders[i - 1]) {
       ++result.leaders_moved;
     }
-    if (group.wanted != wanted[i - 1] || group.preferred != leaders[i - 1]) {
-      group.wanted = std::move(wanted[i - 1]);
-      group.preferred = leaders[i - 1];
+    if (group.desired_voters != wanted[i - 1] || group.preferred_leader != leaders[i - 1]) {
+      group.desired_voters = std::move(wanted[i - 1]);
+      group.preferred_leader = leaders[i - 1];
       ++group.epoch;
     }
   }
@@ -747,9 +747,9 @@ PlacementResult Topology::replan_data() {
 bool Topology::merge_report(const GroupReport& report) {
   ReportedMembership& stored = map_.group(report.group)->reported;
   const ReportedMembership& new_membership = report.reported;
-  const bool first = stored.term.none();
+  const bool is_first_report = stored.term.none();
   bool changed = false;
-  if (first || new_membership.config_index > stored.config_index) {
+  if (is_first_report || new_membership.config_index > stored.config_index) {
     stored.config_index = new_membership.config_index;
     stored.members = new_membership.members;
     changed = true;
@@ -768,14 +768,15 @@ void Topology::check_invariants() const {
     ASSERT(map_.nodes[i - 1].id < map_.nodes[i].id);
   }
   for (const Node& node : map_.nodes) {
-    ASSERT(!node.evicted || (node.dead && node.state == NodeState::kDraining && !node.leaving));
+    ASSERT(!node.evicted ||
+           (node.dead && node.state == NodeState::kDraining && !node.remove_after_drain));
   }
   for (size_t i = 0; i < map_.groups.size(); ++i) {
     const Group& group = map_.groups[i];
     ASSERT(group.id == GroupId(static_cast<uint32_t>(i)) && group.slot_begin == slot);
     slot = group.slot_end;
-    ASSERT(is_strictly_ascending(group.wanted) && is_strictly_ascending(group.learners));
-    for (const NodeId replica : group.wanted) {
+    ASSERT(is_strictly_ascending(group.desired_voters) && is_strictly_ascending(group.learners));
+    for (const NodeId replica : group.desired_voters) {
       const Node* node = map_.node(replica);
       ASSERT(node != nullptr && !contains(group.learners, replica));
       ASSERT(node->state == NodeState::kActive, "a replica is assigned to an inactive node");
@@ -784,11 +785,12 @@ void Topology::check_invariants() const {
       ASSERT(map_.node(learner) != nullptr);
       ASSERT(map_.node(learner)->state != NodeState::kRemoved);
     }
-    if (!group.preferred.none()) {
-      ASSERT(contains(group.wanted, group.preferred));
-      ASSERT(!map_.node(group.preferred)->dead, "the preferred leader must not be a dead node");
+    if (!group.preferred_leader.none()) {
+      ASSERT(contains(group.desired_voters, group.preferred_leader));
+      ASSERT(!map_.node(group.preferred_leader)->dead,
+             "the preferred leader must not be a dead node");
     }
-    ASSERT(i < 2 || group.wanted.size() == map_.groups[1].wanted.size());
+    ASSERT(i < 2 || group.desired_voters.size() == map_.groups[1].desired_voters.size());
   }
   ASSERT(slot == (map_.groups.empty() ? 0 : kSlots));
 }

@@ -35,7 +35,7 @@ class Topology {
   Answer apply(const SetReplication& command, Stamp now);
   Answer apply(const ReportGroups& command, Stamp now);
   Answer apply(const Rebalance& command, Stamp now);
-  Answer apply(const SetNodeSite& command, Stamp now);
+  Answer apply(const SetNodeLocation& command, Stamp now);
   Answer apply(const SetLeaderZones& command, Stamp now);
   Answer apply(const EvictNode& command, Stamp now);
 
@@ -50,7 +50,7 @@ class Topology {
  private:
   [[nodiscard]] Result<Node*> find(NodeId id);
   [[nodiscard]] size_t count_data_nodes() const;
-  [[nodiscard]] Status check_can_lose(const Node& node) const;
+  [[nodiscard]] Status check_can_spare_node(const Node& node) const;
   [[nodiscard]] Status check_can_replace(NodeId source, NodeId target) const;
   [[nodiscard]] const Node* find_joining_node(const std::string& raft_address) const;
   // Fails if a node other than `owner` has this Raft address, unless that node is dead or removed.

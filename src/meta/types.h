@@ -2,7 +2,7 @@
 // The data of the meta group: nodes, groups and the location of their replicas, named objects,
 // users.
 //
-// Each group has four placement fields. Rebalancing makes `reported` equal to `wanted`.
+// Each group has four placement fields. Rebalancing makes `reported` equal to `desired_voters`.
 //   birth      the members the group was founded with: the configuration at index 0 of its log
 //   wanted     the nodes that should have its replicas; computed in apply() by placement.h
 //   reported   the nodes that actually have its replicas, as last reported by the group's leader
@@ -75,12 +75,13 @@ inline constexpr uint32_t kWeightMax = 10'000;
 struct Node {
   NodeId id;
   Addresses addresses;
-  NodeLocation site;
+  NodeLocation location;
   uint32_t weight = kWeightDefault;  // the node's relative share of replicas and leaders; 0: none
   NodeState state = NodeState::kJoining;
   // The meta group's leader has had no heartbeat from the node for a long time.
   bool dead = false;
-  bool leaving = false;  // the node is draining, and is removed once its replicas have moved
+  bool remove_after_drain =
+      false;  // the node is draining, and is removed once its replicas have moved
   // The node is draining because it was dead for too long; it becomes active again if it returns.
   bool evicted = false;
   NodeId replaces;  // the node whose replicas this one takes over when it becomes active
@@ -90,11 +91,11 @@ struct Node {
   static void fields(auto& self, auto& io) {
     io("id", self.id);
     io("addresses", self.addresses);
-    io("site", self.site);
+    io("site", self.location);
     io("weight", self.weight);
     io("state", self.state);
     io("dead", self.dead);
-    io("leaving", self.leaving);
+    io("leaving", self.remove_after_drain);
     io("evicted", self.evicted);
     io("replaces", self.replaces);
     io("changed_at", self.changed_at);
@@ -138,11 +139,11 @@ struct Group {
   GroupId id;
   uint32_t slot_begin = 0;  // owns the hash slots [begin, end); the meta group owns none
   uint32_t slot_end = 0;
-  std::vector<NodeId> birth;     // the members with which the group was founded; sorted
-  std::vector<NodeId> wanted;    // the nodes that should be its voters; sorted
-  std::vector<NodeId> learners;  // the wanted learners; in the meta group, all non-voters
-  NodeId preferred;              // the node that should lead it; zero: no preference
-  uint64_t epoch = 0;            // grows when wanted, learners or preferred change
+  std::vector<NodeId> initial_members;  // the members with which the group was founded; sorted
+  std::vector<NodeId> desired_voters;   // the nodes that should be its voters; sorted
+  std::vector<NodeId> learners;         // the wanted learners; in the meta group, all non-voters
+  NodeId preferred_leader;              // the node that should lead it; zero: no preference
+  uint64_t epoch = 0;                   // grows when wanted, learners or preferred change
   ReportedMembership reported;
 
   bool operator==(const Group&) const = default;
@@ -150,10 +151,10 @@ struct Group {
     io("id", self.id);
     io("slot_begin", self.slot_begin);
     io("slot_end", self.slot_end);
-    io("birth", self.birth);
-    io("wanted", self.wanted);
+    io("birth", self.initial_members);
+    io("wanted", self.desired_voters);
     io("learners", self.learners);
-    io("preferred", self.preferred);
+    io("preferred", self.preferred_leader);
     io("epoch", self.epoch);
     io("reported", self.reported);
   }
@@ -165,7 +166,7 @@ struct Settings {
   uint32_t meta_voters_max = 5;  // further nodes are learners of the meta group
   // Chosen at random by the founding node. It tells clusters apart even if they have the same
   // cluster_id, which is a setting with a fixed default.
-  uint64_t identity = 0;
+  uint64_t cluster_nonce = 0;
   std::vector<std::string> leader_zones = {};  // preferred zones for leaders, best first
 
   bool operator==(const Settings&) const = default;
@@ -173,7 +174,7 @@ struct Settings {
     io("cluster_id", self.cluster_id);
     io("replication", self.replication);
     io("meta_voters_max", self.meta_voters_max);
-    io("identity", self.identity);
+    io("identity", self.cluster_nonce);
     io("leader_zones", self.leader_zones);
   }
 };
@@ -183,7 +184,7 @@ struct Settings {
 struct ClusterMap {
   Settings settings;
   uint64_t generation = 0;    // grows with each change of the meta group's state
-  NodeId ids_spent;           // the highest id of the removed nodes that were dropped from `nodes`
+  NodeId max_pruned_node_id;  // the highest id of the removed nodes that were dropped from `nodes`
   std::vector<Node> nodes;    // sorted by id
   std::vector<Group> groups;  // position = id; the meta group is the first
 
@@ -197,7 +198,7 @@ struct ClusterMap {
   static void fields(auto& self, auto& io) {
     io("settings", self.settings);
     io("generation", self.generation);
-    io("ids_spent", self.ids_spent);
+    io("ids_spent", self.max_pruned_node_id);
     io("nodes", self.nodes);
     io("groups", self.groups);
   }
@@ -228,7 +229,7 @@ struct Grant {
   std::string prefix;                    // the grant covers names with this prefix; empty: all
   uint8_t rights = 0;
   std::string scope = {};  // the name of an object such as a keyspace; "*": all; empty: the default
-  uint8_t denied = 0;      // request categories that are forbidden; see Caller::Grant
+  uint8_t denied_categories = 0;  // request categories that are forbidden; see Caller::Grant
 
   bool operator==(const Grant&) const = default;
   static void fields(auto& self, auto& io) {
@@ -236,7 +237,7 @@ struct Grant {
     io("prefix", self.prefix);
     io("rights", self.rights);
     io("scope", self.scope);
-    io("denied", self.denied);
+    io("denied", self.denied_categories);
   }
 };
 

@@ -67,7 +67,7 @@ TEST_F(OneNode, a_snapshot_replaces_a_damaged_applied_entry_that_no_peer_has) {
 // instead, because no one could send it the state.
 TEST_F(OneNode, a_replica_with_peers_is_discarded_if_there_is_a_gap_between_snapshot_and_log) {
   options_.snapshot_log_bytes = 8 * 1024;
-  options_.snapshot_machine_percent = 1;
+  options_.snapshot_log_percent = 1;
   ASSERT_TRUE(start().ok());
   const GroupId id = node_->group_of_slot(slot_of("key"));
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
@@ -163,7 +163,7 @@ TEST_F(OneNode, an_entry_is_readable_again_after_a_temporary_disk_error) {
 TEST_F(OneNode, an_idle_group_with_an_unreadable_entry_takes_a_snapshot) {
   options_.raft.quiet_after = Duration::millis(500);
   options_.snapshot_log_bytes = 512 * 1024;
-  options_.snapshot_machine_percent = 0;
+  options_.snapshot_log_percent = 0;
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));

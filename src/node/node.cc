@@ -42,7 +42,7 @@ Result<std::unique_ptr<Node>> Node::open(const Environment& environment, const O
   RETURN_IF_ERROR(recover(environment, {node->context_, node->storage_, node->replicas_,
                                         node->bootstrapper_, node->scheduler_, node->ticker_}));
   RETURN_IF_ERROR(options.sync_crash_file());
-  node->is_restarted_ = node->identity().established;
+  node->has_restarted_ = node->identity().is_established;
   store_program_version(environment.disk, options.program_version);
   environment.net.set_handler(node.get());
   node->ticker_.arm(true);
@@ -91,7 +91,7 @@ Node::~Node() {
 void Node::shut_down() {
   lifetime_.end();
   net_.set_handler(nullptr);
-  replicas_.for_each([](Group& each) { each.fail_pending_requests(); });
+  replicas_.for_each([](Group& replica) { replica.fail_pending_requests(); });
 }
 
 // During a rolling upgrade, commands in a new data format are rejected until the cluster has
@@ -150,9 +150,9 @@ std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t replica_serial,
 }
 
 void Node::on_role_changed(GroupId id) {
-  peers_.refresh_active_soon();
+  peers_.refresh_active_peers_soon();
   dispatcher_.on_leader_changed();
-  listeners_.note_changed(id);
+  listeners_.note_role_changed(id);
 }
 
 void Node::on_destroyed(GroupId id, std::vector<WaitingRead> reads) {
@@ -177,14 +177,14 @@ void Node::turn() {
   // groups. Otherwise a slow founder would look like one that has lost its disk (see
   // bootstrapper.h).
   if (!bootstrapper_.awaits_initial_members()) {
-    scheduler_.run_dirty_groups(scheduler_.is_crowded());
+    scheduler_.run_dirty_groups(scheduler_.has_many_dirty_groups());
   }
   if (!failure().ok()) {
     return;
   }
   activate_level(meta_level());
   send_and_flush();
-  scheduler_.release_held();
+  scheduler_.release_held_proposals();
   listeners_.notify([this](GroupId id) {
     return group(id) != nullptr && group(id)->state().has_paused_command();
   });
@@ -199,7 +199,7 @@ bool Node::send_and_flush() {
   send_queued();
   if (!flushes_.is_in_progress() && (wal.dirty() || flushes_.has_waiters())) {
     flushes_.begin(context_.now);
-    synced_before_ = wal.stats().sync_time;
+    sync_time_at_flush_start_ = wal.stats().sync_time;
     wal.flush(lifetime_.guard([this, has_groups = !bootstrapper_.is_pending()](
                                   const Status& status) { on_flushed(status, has_groups); }));
   }
@@ -215,10 +215,11 @@ void Node::send_queued() {
 // initial groups when the flush began, so that the flush has made them durable.
 void Node::on_flushed(const Status& status, bool has_groups) {
   context_.now = context_.clock.now();
-  const Duration took = flushes_.age(context_.now);
-  flush_latencies_.add(took, context_.now);
-  sync_latencies_.add(std::min(took, storage_.wal().stats().sync_time - synced_before_),
-                      context_.now);
+  const Duration flush_time = flushes_.age(context_.now);
+  flush_latencies_.add(flush_time, context_.now);
+  sync_latencies_.add(
+      std::min(flush_time, storage_.wal().stats().sync_time - sync_time_at_flush_start_),
+      context_.now);
   if (!status.ok()) {
     ++context_.counters.flush_failures;
     storage_.fail(status);
@@ -229,7 +230,7 @@ void Node::on_flushed(const Status& status, bool has_groups) {
 void Node::complete_flush(bool has_groups) {
   // Before acknowledging any entry, mark the data directory as established in its identity file.
   // Without that mark, a restart could bootstrap the groups again and lose acknowledged entries.
-  if (failure().ok() && !identity().established && has_groups && !bootstrapper_.is_pending()) {
+  if (failure().ok() && !identity().is_established && has_groups && !bootstrapper_.is_pending()) {
     const Status stored = storage_.mark_established();
     context_.now = context_.clock.now();
     if (stored.reason() == Reason::kOutOfDescriptors) {
@@ -253,8 +254,9 @@ void Node::complete_flush(bool has_groups) {
 
 // Tells the groups, and their leaders, that the entries of the completed flush are durable.
 void Node::acknowledge_flush() {
-  const std::vector<FlushWaitQueue::WaitingGroup>& flushed_groups = flushes_.in_flush().groups;
-  std::span<const raft::Message> messages = flushes_.in_flush().messages;
+  const std::vector<FlushWaitQueue::WaitingGroup>& flushed_groups =
+      flushes_.current_waiters().groups;
+  std::span<const raft::Message> messages = flushes_.current_waiters().messages;
   for (size_t i = 0; i < flushed_groups.size(); ++i) {
     prefetch_for_work(flushed_groups.size(), i,
                       [&](size_t n) { return group(flushed_groups[n].group); });
@@ -273,7 +275,7 @@ void Node::acknowledge_flush() {
   }
   ASSERT(messages.empty(), "each message of a flush must belong to one of its groups");
   flushes_.clear();
-  scheduler_.release_held();
+  scheduler_.release_held_proposals();
   scheduler_.schedule();
 }
 
@@ -298,7 +300,7 @@ void Node::tick() {
 // Checks whether the log timestamps of any local replica are far ahead of the cluster's clock. Just
 // after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
 // they have caught up. This wait is skipped if a live peer already has a result, because
-// is_skewed_with() takes that peer's result into account.
+// is_cluster_time_skewed() takes that peer's result into account.
 HeartbeatReport::TimestampSkew Node::detect_timestamp_skew() const {
   using enum HeartbeatReport::TimestampSkew;
   const bool has_time_reference = is_clock_skewed_.has_value() ||
@@ -306,17 +308,17 @@ HeartbeatReport::TimestampSkew Node::detect_timestamp_skew() const {
                                   peers_.has_live_peer_with_skew(kAhead);
   const std::vector<GroupId> ids = replicas_.ids();
   const auto is_catching_up = [this](GroupId id) {
-    const Group& each = *replicas_.find(id);
+    const Group& replica = *replicas_.find(id);
     return !replicas_.halted().contains(id) &&
-           (each.raft().leader().none() ||
-            each.raft().term_at(each.applied()) != each.raft().term());
+           (replica.raft().leader().none() ||
+            replica.raft().term_at(replica.applied()) != replica.raft().term());
   };
   if (!has_time_reference && (ids.empty() || std::ranges::any_of(ids, is_catching_up))) {
     return kUnknown;
   }
-  const Stamp latest = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
+  const Stamp latest_valid_time = context_.clock.wall_at(context_.now) + ClusterClock::kSkewMax;
   const auto is_ahead = [&](GroupId id) {
-    return replicas_.find(id)->state().time_at(context_.now) > latest;
+    return replicas_.find(id)->state().time_at(context_.now) > latest_valid_time;
   };
   return std::ranges::any_of(ids, is_ahead) ? kAhead : kCurrent;
 }
@@ -324,9 +326,9 @@ HeartbeatReport::TimestampSkew Node::detect_timestamp_skew() const {
 // Returns true if the cluster's time must be treated as wrong. `own_skew` is the result of
 // detect_timestamp_skew(). kUnknown counts as wrong only after a restart, because a new cluster has
 // no earlier log timestamps that could be ahead of the clock.
-bool Node::is_skewed_with(HeartbeatReport::TimestampSkew own_skew) const {
+bool Node::is_cluster_time_skewed(HeartbeatReport::TimestampSkew own_skew) const {
   using enum HeartbeatReport::TimestampSkew;
-  return own_skew == kAhead || (own_skew == kUnknown && is_restarted_) ||
+  return own_skew == kAhead || (own_skew == kUnknown && has_restarted_) ||
          context_.clock.is_skewed() || peers_.has_live_peer_with_skew(kAhead);
 }
 
@@ -340,7 +342,7 @@ void Node::check_clock_skew() {
     own_skew = detect_timestamp_skew();
   }
   if (own_skew != HeartbeatReport::TimestampSkew::kUnknown) {
-    is_clock_skewed_ = is_skewed_with(own_skew);
+    is_clock_skewed_ = is_cluster_time_skewed(own_skew);
   }
 }
 
@@ -363,9 +365,10 @@ void Node::send_heartbeats() {
     // notice and elect new leaders.
     return send_queued();
   }
-  if (peers_.take_active_refresh()) {
-    replicas_.for_each([this](Group& each) {
-      peers_.mark_members_active(each.raft().config(), each.raft().leader(), each.is_leader());
+  if (peers_.take_active_peers_refresh_due()) {
+    replicas_.for_each([this](Group& replica) {
+      peers_.mark_members_active(replica.raft().config(), replica.raft().leader(),
+                                 replica.is_leader());
     });
   }
   check_clock_skew();
@@ -378,12 +381,12 @@ void Node::send_heartbeats() {
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
   // Without that evidence, all disks may be slow, and another leader would be no faster.
-  const auto is_behind = [this](const FlushWaitQueue::WaitingGroup& waiting) {
+  const auto lags_quorum = [this](const FlushWaitQueue::WaitingGroup& waiting) {
     const Group* const local_group = group(waiting.group);
     return local_group != nullptr && local_group->is_leader() &&
            local_group->raft().commit() >= waiting.point.last;
   };
-  if (flushes_.is_hung_for(context_.now, is_behind)) {
+  if (flushes_.is_hung_for(context_.now, lags_quorum)) {
     replicas_.transfer_all_leaderships();
   }
   replicas_.transfer_to_better_leaders();
@@ -393,7 +396,7 @@ void Node::send_heartbeats() {
   storage_.save_clock_offset();
   if (const uint8_t level = meta_level(); level > identity().level) {
     if (const Status stored = storage_.set_level(level); !stored.ok()) {
-      note_retry("upgrade", stored);
+      report_retry("upgrade", stored);
     }
   }
   cache_protocol_.renew_leases();
@@ -414,17 +417,17 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   rpc::FrameReader reader(frame);
   // Decode in bounded chunks, because a frame may contain millions of empty items.
   constexpr size_t kDecodeBatchItems = 256;
-  std::vector<rpc::FrameItem> items = std::exchange(items_, {});
+  std::vector<rpc::FrameItem> items = std::exchange(frame_items_, {});
   do {
     items.clear();
     for (rpc::FrameItem item; items.size() < kDecodeBatchItems && reader.next(item);) {
       items.push_back(std::move(item));
     }
-    const bool is_crowded = scheduler_.is_crowded(items.size());
+    const bool has_many_groups = scheduler_.has_many_dirty_groups(items.size());
     for (size_t i = 0; i < items.size(); ++i) {
       prefetch_for_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
       on_frame_item(from, items[i]);
-      if (is_crowded && (i + 1) % options_.groups_per_block == 0 && failure().ok() &&
+      if (has_many_groups && (i + 1) % options_.groups_per_block == 0 && failure().ok() &&
           !bootstrapper_.awaits_initial_members()) {
         scheduler_.run_dirty_groups(
             true);  // process these groups now, while they are still in the CPU caches
@@ -432,7 +435,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
     }
   } while (items.size() == kDecodeBatchItems);
   items.clear();
-  items_ = std::move(items);
+  frame_items_ = std::move(items);
   if (!reader.ok()) {
     ++context_.counters.messages_bad;
   }
@@ -445,8 +448,8 @@ void Node::on_frame_item(NodeId from, const rpc::FrameItem& item) {
     case rpc::ItemKind::kRaft: replicas_.on_raft_message(from, item.group, item.bytes); break;
     case rpc::ItemKind::kRequest: dispatcher_.rpc_endpoint().on_request(from, bytes); break;
     case rpc::ItemKind::kAnswer: dispatcher_.rpc_endpoint().on_answer(from, bytes); break;
-    case rpc::ItemKind::kBootstrap: bootstrapper_.on_stage(from, bytes); break;
-    case rpc::ItemKind::kState: replicas_.on_state_digest(from, item.group, bytes); break;
+    case rpc::ItemKind::kBootstrap: bootstrapper_.on_peer_stage(from, bytes); break;
+    case rpc::ItemKind::kStateDigest: replicas_.on_state_digest(from, item.group, bytes); break;
     case rpc::ItemKind::kHeartbeat:
       // A node that is joining the cluster knows no peers yet. Add the sender as a peer, so that
       // the sender receives this node's heartbeats.
@@ -461,7 +464,7 @@ void Node::on_frame_item(NodeId from, const rpc::FrameItem& item) {
       break;
     case rpc::ItemKind::kTiming:
       if (peers_.on_timing(from, bytes)) {
-        replicas_.for_each([this](Group& each) { replicas_.update_timeouts(each); });
+        replicas_.for_each([this](Group& replica) { replicas_.update_timeouts(replica); });
       }
       break;
     case rpc::ItemKind::kCache:
@@ -478,7 +481,7 @@ void Node::on_frame_item(NodeId from, const rpc::FrameItem& item) {
   }
 }
 
-void Node::on_link(NodeId peer, bool up) {
+void Node::on_link_state_change(NodeId peer, bool up) {
   context_.now = context_.clock.now();
   // A leader checks its clock against those of its peers before it timestamps log entries. So send
   // a heartbeat, which carries this node's time, before any Raft message such as a vote.
@@ -515,7 +518,7 @@ void Node::remove_peer(NodeId peer) {
 
 void Node::on_group_count_changed() {
   replicas_.reserve_slots(identity().groups);
-  listeners_.notify_size_changed();
+  listeners_.notify_group_count_changed();
   // This node has just learned how many groups the cluster has, so the waiting requests may have
   // been routed to the wrong group. Rejecting them is safe, because they have not been sent yet.
   dispatcher_.fail_waiting(Status(
@@ -539,7 +542,7 @@ state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) 
   if (local_group == nullptr || !local_group->is_leader()) {
     return state::LocalReadView{};
   }
-  return read_here(id, service, {state::Consistency::kEventual, {}});
+  return read_local(id, service, {state::Consistency::kEventual, {}});
 }
 
 GroupId Node::group_of_slot(uint16_t slot) const {

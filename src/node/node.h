@@ -73,28 +73,28 @@ class Node final : public state::Proposer,
   }
   void add_listener(state::AppliedListener& listener) override { listeners_.add(listener); }
   void remove_listener(state::AppliedListener& listener) override { listeners_.remove(listener); }
-  void note_retry(std::string_view work, const Status& status) override {
+  void report_retry(std::string_view work, const Status& status) override {
     context_.background_failures.record(work, status);
   }
-  [[nodiscard]] state::LocalReadView read_here(GroupId id, state::ServiceId service,
-                                               state::ReadMode mode) override {
-    return dispatcher_.read_here(id, service, mode);
+  [[nodiscard]] state::LocalReadView read_local(GroupId id, state::ServiceId service,
+                                                state::ReadMode mode) override {
+    return dispatcher_.read_local(id, service, mode);
   }
   [[nodiscard]] state::LocalReadView read_if_leader(GroupId id, state::ServiceId service) override;
   [[nodiscard]] uint8_t active_level() const override {
-    return std::max(context_.active_level, state::kFirstLevel);
+    return std::max(context_.active_level, state::kBaselineLevel);
   }
   [[nodiscard]] bool is_clock_skewed() const override {
     if (is_clock_skewed_.has_value()) {
       return *is_clock_skewed_;
     }
-    return is_skewed_with(detect_timestamp_skew());
+    return is_cluster_time_skewed(detect_timestamp_skew());
   }
   [[nodiscard]] Duration round_trip() const override { return peers_.round_trip_times().max_rtt(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
-  [[nodiscard]] Status shortage_error(state::ServiceId service) const override {
+  [[nodiscard]] Status memory_shortage_error(state::ServiceId service) const override {
     const Status& error = shortage_errors_[static_cast<size_t>(service)];
     return error.ok() ? Status(Reason::kShortOfMemory) : error;
   }
@@ -115,14 +115,14 @@ class Node final : public state::Proposer,
   // Such a service rejects commands that would enlarge its state.
   using ServiceSet = std::bitset<state::kServicesMax>;
   void set_short_of_memory(ServiceSet services) { short_of_memory_ = services; }
-  // Sets the result of shortage_error(). Success restores the general error.
+  // Sets the result of memory_shortage_error(). Success restores the general error.
   void set_shortage_error(state::ServiceId service, Status error) {
     shortage_errors_[static_cast<size_t>(service)] = std::move(error);
   }
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
   // Tells the peers whether this node's own memory is short.
-  void report_memory(const HeartbeatReport::MemoryPressure& memory) {
+  void report_memory_pressure(const HeartbeatReport::MemoryPressure& memory) {
     peers_.own_report().memory = memory;
   }
   // Tells the peers whether this node's own disk is nearly full.
@@ -136,7 +136,7 @@ class Node final : public state::Proposer,
 
   // ---- other nodes ------------------------------------------------------------------------------
   void on_frame(NodeId from, std::string_view frame) override;
-  void on_link(NodeId peer, bool up) override;
+  void on_link_state_change(NodeId peer, bool up) override;
   void set_peer(NodeId peer, const std::string& address);
   // Removes a peer permanently.
   void remove_peer(NodeId peer);
@@ -191,7 +191,7 @@ class Node final : public state::Proposer,
                                     InitialReplicaState state) override;
   void on_role_changed(GroupId id) override;
   void on_destroyed(GroupId id, std::vector<WaitingRead> reads) override;
-  void on_bootstrapped_late(GroupId id) override { listeners_.note_changed(id); }
+  void on_bootstrapped_late(GroupId id) override { listeners_.note_role_changed(id); }
 
   void turn() override;
   bool send_and_flush() override;
@@ -204,7 +204,7 @@ class Node final : public state::Proposer,
   void send_heartbeats();
   void check_clock_skew();
   [[nodiscard]] HeartbeatReport::TimestampSkew detect_timestamp_skew() const;
-  [[nodiscard]] bool is_skewed_with(HeartbeatReport::TimestampSkew own_skew) const;
+  [[nodiscard]] bool is_cluster_time_skewed(HeartbeatReport::TimestampSkew own_skew) const;
   void on_frame_item(NodeId from, const rpc::FrameItem& item);
   void on_group_count_changed();
   [[nodiscard]] uint8_t meta_level() const;
@@ -220,8 +220,8 @@ class Node final : public state::Proposer,
   Ticker ticker_;
   FlushWaitQueue flushes_;
   FlushLatencies flush_latencies_;
-  FlushLatencies sync_latencies_;  // the disk's part of flush_latencies_
-  Duration synced_before_;         // wal::Stats::sync_time when the last flush began
+  FlushLatencies sync_latencies_;      // the disk's part of flush_latencies_
+  Duration sync_time_at_flush_start_;  // wal::Stats::sync_time when the last flush began
   ApplyListeners listeners_;
   TurnScheduler scheduler_;
   RequestDispatcher dispatcher_;
@@ -236,8 +236,8 @@ class Node final : public state::Proposer,
   // clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
   Instant skew_check_at_;
-  bool is_restarted_ = false;          // the data directory belonged to a cluster at the start
-  std::vector<rpc::FrameItem> items_;  // scratch space for the frame being read
+  bool has_restarted_ = false;  // the data directory belonged to a cluster at the start
+  std::vector<rpc::FrameItem> frame_items_;  // scratch space for the frame being read
   ObjectLifetime lifetime_;
 };
 

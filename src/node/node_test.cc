@@ -124,7 +124,7 @@ class OtherRecords : public kv::State {
 
 TEST_F(OneNode, startup_reports_an_unsupported_record_version_and_keeps_the_files) {
   options_.snapshot_log_bytes = 8 * 1024;
-  options_.snapshot_machine_percent = 1;
+  options_.snapshot_log_percent = 1;
   options_.program_version = "0.7.12";
   ASSERT_TRUE(start().ok());
   for (int i = 0; i < 500 && node_->counters().snapshots_taken == 0; ++i) {
@@ -169,7 +169,7 @@ class Alarm : public kv::State {
   [[nodiscard]] Stamp next_due() const {
     return usage().keys == 1 ? Stamp::from_micros(1) : Stamp::never();
   }
-  [[nodiscard]] state::ExpiryDecision due_step(Stamp, const state::HeartbeatView&) const {
+  [[nodiscard]] state::ExpiryDecision expiry_decision(Stamp, const state::HeartbeatView&) const {
     state::ExpiryDecision step;
     kv::encode(kv::Put{.key = "alarm", .value = "rang"}, step.command);
     return step;
@@ -201,9 +201,9 @@ TEST_F(OneNode, a_background_command_waits_until_its_format_level_is_active) {
 // The first flush of a new node must also rewrite the identity file.
 TEST_F(OneNode, a_new_node_waits_for_a_free_descriptor) {
   ASSERT_TRUE(start().ok());
-  ASSERT_FALSE(node_->identity().established);
+  ASSERT_FALSE(node_->identity().is_established);
   image_.set_parameters({.out_of_descriptors_ppm = 1'000'000});
-  EXPECT_FALSE(run_until(Duration::seconds(1), [&] { return node_->identity().established; }));
+  EXPECT_FALSE(run_until(Duration::seconds(1), [&] { return node_->identity().is_established; }));
   EXPECT_TRUE(node_->failure().ok());
   EXPECT_TRUE(node_->storage().is_flush_postponed());
   image_.set_parameters({});
@@ -241,7 +241,7 @@ TEST_F(OneNode, spare_log_files_make_room_for_a_snapshot_on_a_full_disk) {
   run_for(Duration::seconds(3));
   stop();
   options_.snapshot_log_bytes = 64 * 1024;
-  options_.snapshot_machine_percent = 1;
+  options_.snapshot_log_percent = 1;
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
   ASSERT_GT(spares(), 5);
@@ -287,7 +287,7 @@ TEST_F(OneNode, entries_that_stay_in_memory_are_bounded_for_all_groups_together)
 
 TEST_F(OneNode, a_node_that_leads_its_groups_does_not_yield_the_cpu) {
   for (const size_t crowd : {1, 128}) {
-    options_.crowded_group_count = crowd;
+    options_.block_processing_threshold = crowd;
     ASSERT_TRUE(start().ok());
     ASSERT_TRUE(
         run_until(Duration::seconds(2), [&] { return node_->replicas().leader_count() == 3; }));
@@ -315,7 +315,7 @@ TEST_F(OneNode, a_node_with_an_interrupted_bootstrap_asks_its_peers_before_it_st
   stop();
   sim::Disk disk(image_, world_.begin_incarnation());
   Identity identity = *load_identity(disk).value();
-  identity.established = false;
+  identity.is_established = false;
   ASSERT_TRUE(store_identity(disk, identity).ok());
   options_.initial_members.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
@@ -329,7 +329,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
   options_.initial_members.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   std::vector<std::string> seen;
-  node_->listeners().add_size_listener(
+  node_->listeners().add_group_count_listener(
       this, [&] { seen.push_back(std::to_string(node_->groups()) + " groups"); });
   kv_->get({.key = "key"}, {},
            [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
@@ -344,12 +344,12 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
       "unavailable: this node has just learned the cluster's number of groups; retry";
   EXPECT_EQ(seen, (std::vector<std::string>{"5 groups", refusal, refusal}))
       << "a request that had been sent to node 2 would be answered for the wrong group";
-  node_->listeners().remove_size_listener(this);
+  node_->listeners().remove_group_count_listener(this);
 }
 
 // Nodes that joined this node's former cluster still know its address.
 TEST_F(OneNode, a_single_initial_member_waits_for_peers_before_it_bootstraps_again) {
-  options_.lone_bootstrap_delay = Duration::seconds(2);
+  options_.single_node_bootstrap_delay = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   run_for(Duration::millis(1'900));
   EXPECT_TRUE(node_->bootstrapper().is_pending());
@@ -360,7 +360,7 @@ TEST_F(OneNode, a_single_initial_member_waits_for_peers_before_it_bootstraps_aga
 }
 
 TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contacts_it) {
-  options_.lone_bootstrap_delay = Duration::seconds(2);
+  options_.single_node_bootstrap_delay = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   receive_bootstrap(true, 2, 2);
   EXPECT_FALSE(node_->bootstrapper().is_pending());

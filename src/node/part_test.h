@@ -14,7 +14,7 @@ namespace quorate::node {
 // Returns an encoded command that sets the key.
 inline std::string put_of(std::string_view key, kv::Expiration lifetime = {}) {
   std::string body;
-  kv::encode(kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);
+  kv::encode(kv::Put{.key = key, .value = "v", .expiration = lifetime}, body);
   return body;
 }
 

@@ -48,7 +48,7 @@ raft::ConfigChange to_config_change(const meta::ReconcileStep& step) {
 // group's current term and configuration. It does not check that the preferred node is the leader.
 bool matches_placement(const meta::Group& desired, const raft::Node& raft) {
   const raft::Config& config = raft.config();
-  return config.voters == desired.wanted && config.learners == desired.learners &&
+  return config.voters == desired.desired_voters && config.learners == desired.learners &&
          is_config_committed(raft) && desired.reported.term == raft.term() &&
          desired.reported.config_index == raft.config_index();
 }
@@ -59,12 +59,12 @@ bool matches_placement(const meta::Group& desired, const raft::Node& raft) {
 NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& desired, NodeId leader) {
   const meta::Node* best = map.node(leader);
   if (desired.id != meta::kMetaGroup || best == nullptr) {
-    return desired.preferred;
+    return desired.preferred_leader;
   }
   const auto rank = [&map](const meta::Node* node) {
-    return std::ranges::find(map.settings.leader_zones, node->site.zone);
+    return std::ranges::find(map.settings.leader_zones, node->location.zone);
   };
-  for (const NodeId id : desired.wanted) {
+  for (const NodeId id : desired.desired_voters) {
     const meta::Node* const voter = map.node(id);
     if (voter != nullptr && !voter->dead && rank(voter) < rank(best)) {
       best = voter;
@@ -95,14 +95,14 @@ PlacementDriver::PlacementDriver(Node& node, env::Clock& clock, env::Timer& time
       options_(std::move(options)),
       now_(clock.now()),
       last_needed_at_(now_) {
-  node_.listeners().set_observer([this](GroupId group) {
-    unreconciled_.insert(group);
+  node_.listeners().set_role_observer([this](GroupId group) {
+    unreconciled_groups_.insert(group);
     expedite();
   });
   node_.dispatcher().set_replica_lookup([this](GroupId group) { return replica_nodes(group); });
   node_.replicas().create(meta::kMetaGroup);
   for (const GroupId group : node_.group_ids()) {
-    unreconciled_.insert(group);
+    unreconciled_groups_.insert(group);
   }
   arm_timer();
 }
@@ -110,7 +110,7 @@ PlacementDriver::PlacementDriver(Node& node, env::Clock& clock, env::Timer& time
 PlacementDriver::~PlacementDriver() {
   lifetime_.end();
   timer_.cancel(reconcile_timer_);
-  node_.listeners().set_observer(nullptr);
+  node_.listeners().set_role_observer(nullptr);
   node_.dispatcher().set_replica_lookup(nullptr);
 }
 
@@ -162,7 +162,7 @@ void PlacementDriver::reconcile() {
   if (!node_.failure().ok()) {
     return;
   }
-  if (is_needed()) {
+  if (is_node_needed()) {
     last_needed_at_ = now_;
   }
   if (node_.peers().is_removed()) {
@@ -179,13 +179,13 @@ void PlacementDriver::reconcile() {
     apply_map(*map);
   }
   destroy_removable(*map);
-  const std::vector<GroupId> unreconciled(unreconciled_.begin(), unreconciled_.end());
+  const std::vector<GroupId> unreconciled(unreconciled_groups_.begin(), unreconciled_groups_.end());
   for (const GroupId id : unreconciled) {
     if (const meta::Group* const desired = map->group(id); desired != nullptr && is_leader(id)) {
       (void)reconcile_group(*desired, false);
     } else {
-      unreconciled_.erase(id);
-      unbalanced_.erase(id);
+      unreconciled_groups_.erase(id);
+      unbalanced_groups_.erase(id);
       led_groups_.erase(id);
     }
   }
@@ -205,7 +205,7 @@ void PlacementDriver::apply_map(const meta::ClusterMap& map) {
   reconcile_replicas(map);
   nodes_awaiting_replicas_.clear();
   for (const meta::Group& group : map.groups) {
-    for (const NodeId replica : group.wanted) {
+    for (const NodeId replica : group.desired_voters) {
       if (!group.reported.term.none() && !meta::contains(group.reported.members.voters, replica)) {
         nodes_awaiting_replicas_.insert(replica);
       }
@@ -214,10 +214,10 @@ void PlacementDriver::apply_map(const meta::ClusterMap& map) {
       continue;
     }
     if (!matches_placement(group, node_.group(group.id)->raft())) {
-      unreconciled_.insert(group.id);
+      unreconciled_groups_.insert(group.id);
     }
     if (!is_balanced(map, group, node_.id())) {
-      unbalanced_.insert(group.id);
+      unbalanced_groups_.insert(group.id);
     }
   }
 }
@@ -247,7 +247,7 @@ void PlacementDriver::reconcile_replicas(const meta::ClusterMap& map) {
   const meta::LocalReplicaChanges changes = meta::local_replica_changes(map, node_.id(), local);
   node_.replicas().create(changes.create);
   if (!changes.create.empty() && node_.group(changes.create.back()) == nullptr) {
-    node_.note_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
+    node_.report_retry("placement", Status(Code::kUnavailable, "a replica cannot be created"));
     generation_ = 0;  // a disk error; force the next pass to try again
   }
   std::map<GroupId, Instant> removable;
@@ -267,8 +267,8 @@ void PlacementDriver::destroy_removable(const meta::ClusterMap& map) {
   for (auto at = removable_since_.begin(); at != removable_since_.end();) {
     if (now_ - at->second >= options_.destroy_after && !is_leader(at->first)) {
       node_.replicas().destroy(at->first);
-      unreconciled_.erase(at->first);
-      unbalanced_.erase(at->first);
+      unreconciled_groups_.erase(at->first);
+      unbalanced_groups_.erase(at->first);
       led_groups_.erase(at->first);
       at = removable_since_.erase(at);
     } else {
@@ -284,12 +284,13 @@ void PlacementDriver::reconcile_own_record(const meta::ClusterMap& map) {
   }
   // Report the node's zone and host before it asks for replicas (ActivateNode), because their
   // placement depends on that location.
-  if (self->site != options_.location) {
-    propose_if_idle(meta::SetNodeSite{self->id, options_.location});
+  if (self->location != options_.location) {
+    propose_if_idle(meta::SetNodeLocation{self->id, options_.location});
   } else if (self->state == meta::NodeState::kJoining) {
     propose_if_idle(meta::ActivateNode{self->id});
-  } else if (!options_.self.raft.empty() && self->addresses != options_.self) {
-    propose_if_idle(meta::SetNodeAddresses{self->id, options_.self});
+  } else if (!options_.advertised_addresses.raft.empty() &&
+             self->addresses != options_.advertised_addresses) {
+    propose_if_idle(meta::SetNodeAddresses{self->id, options_.advertised_addresses});
   }
 }
 
@@ -304,7 +305,7 @@ bool PlacementDriver::is_removed() const {
 // group may still need this node's vote to commit the membership change that drops the node. So the
 // node keeps running while any local replica is a voter and knows a leader. Such a replica has
 // probably not been dropped yet.
-bool PlacementDriver::is_needed() const {
+bool PlacementDriver::is_node_needed() const {
   if (!is_removed()) {
     return true;
   }
@@ -333,7 +334,7 @@ std::vector<NodeId> PlacementDriver::replica_nodes(GroupId id) const {
   for (const NodeId voter : group->reported.members.voters) {
     add(voter);
   }
-  for (const NodeId replica : group->wanted) {
+  for (const NodeId replica : group->desired_voters) {
     add(replica);
   }
   return nodes;
@@ -348,9 +349,9 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
     led_group = {group.raft().term(), now_, Index(), Instant(), now_ + options_.balance_after};
   }
   queue_report(desired, group);
-  const bool was_seen = !led_group.sampled_last_index.none();
+  const bool has_index_sample = !led_group.sampled_last_index.none();
   const meta::LeaderView view =
-      leader_view(desired, group, led_group, may_balance && now_ >= led_group.balance_at);
+      leader_view(desired, group, led_group, may_balance && now_ >= led_group.may_balance_at);
   const meta::ReconcileStep step = meta::next_step(desired, view);
   // A learner is promoted only once it has caught up, which means that it has reached
   // `sampled_last_index`, a recent end of the leader's log. Update that index only every 1.5 round
@@ -360,12 +361,12 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
     led_group.sampled_at = now_;
   }
   if (!is_balanced(*map(), desired, node_.id())) {
-    unbalanced_.insert(desired.id);
+    unbalanced_groups_.insert(desired.id);
   }
   execute_step(step, group, led_group);
   const bool is_reported = reports_.empty() || reports_.back().group != desired.id;
-  if (was_seen && step.reason == meta::StepReason::kConverged && is_reported) {
-    unreconciled_.erase(desired.id);
+  if (has_index_sample && step.reason == meta::StepReason::kConverged && is_reported) {
+    unreconciled_groups_.erase(desired.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
 }
@@ -373,7 +374,7 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
 // Transfers a few leaderships to the nodes that the map prefers. It continues after the group that
 // the last call handled, so that a group that cannot be transferred does not starve the others.
 void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
-  if (unbalanced_.empty() || now_ < next_balance_) {
+  if (unbalanced_groups_.empty() || now_ < next_balance_) {
     return;
   }
   next_balance_ = now_ + options_.balance_interval;
@@ -383,15 +384,15 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
   }
   const HeartbeatReport own_report = node_.peers().report_of(node_.id());
   size_t moves = 0;
-  auto at = unbalanced_.upper_bound(balance_cursor_);
-  for (size_t left = unbalanced_.size(); left > 0 && moves < moves_max; --left) {
-    if (at == unbalanced_.end()) {
-      at = unbalanced_.begin();
+  auto at = unbalanced_groups_.upper_bound(balance_cursor_);
+  for (size_t left = unbalanced_groups_.size(); left > 0 && moves < moves_max; --left) {
+    if (at == unbalanced_groups_.end()) {
+      at = unbalanced_groups_.begin();
     }
     const GroupId id = *at;
     const meta::Group* const desired = map.group(id);
     if (desired == nullptr || !is_leader(id) || is_balanced(map, *desired, node_.id())) {
-      at = unbalanced_.erase(at);
+      at = unbalanced_groups_.erase(at);
       continue;
     }
     ++at;
@@ -400,20 +401,20 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
       continue;  // the next leader would start without their values
     }
     const auto led_group = led_groups_.find(id);
-    if (led_group != led_groups_.end() && own_report.is_busy() &&
-        now_ < led_group->second.since + kBusyLeaderWaitMax) {
-      led_group->second.balance_at = now_ + options_.balance_after;
+    if (led_group != led_groups_.end() && own_report.is_event_loop_busy() &&
+        now_ < led_group->second.leader_since + kBusyLeaderWaitMax) {
+      led_group->second.may_balance_at = now_ + options_.balance_after;
     }
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
     // A busy node would serve the group no better, and might soon lose it again.
     meta::Group target = *desired;
-    target.preferred = preferred_leader(map, *desired, node_.id());
-    const HeartbeatReport report = node_.peers().report_of(target.preferred);
-    if (nodes_awaiting_replicas_.contains(target.preferred) || report.is_busy() ||
+    target.preferred_leader = preferred_leader(map, *desired, node_.id());
+    const HeartbeatReport report = node_.peers().report_of(target.preferred_leader);
+    if (nodes_awaiting_replicas_.contains(target.preferred_leader) || report.is_event_loop_busy() ||
         !report.can_take_over_from(own_report)) {
       continue;
     }
-    if (led_group == led_groups_.end() || now_ >= led_group->second.balance_at) {
+    if (led_group == led_groups_.end() || now_ >= led_group->second.may_balance_at) {
       if (reconcile_group(target, true)) {
         ++moves;
       }
@@ -446,7 +447,7 @@ meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const 
       view.peers.push_back({node, node_.peers().is_alive(node), false});
     }
   };
-  for (const NodeId replica : desired.wanted) {
+  for (const NodeId replica : desired.desired_voters) {
     add_new_node(replica);
   }
   for (const NodeId learner : desired.learners) {
@@ -467,7 +468,7 @@ void PlacementDriver::execute_step(const meta::ReconcileStep& step, Group& group
       return;
     case meta::StepKind::kTransfer:
       if (step.reason == meta::StepReason::kBalance) {
-        led_group.balance_at = now_ + options_.balance_after;
+        led_group.may_balance_at = now_ + options_.balance_after;
       }
       (void)group.transfer_leadership(step.target);
       return;
@@ -591,7 +592,7 @@ void PlacementDriver::propose_if_idle(const meta::Command& command) {
 // later reconcile pass resends the command if necessary.
 void PlacementDriver::record_failure(const meta::Answer& answer) {
   if (!answer.ok()) {
-    node_.note_retry("placement", answer.status());
+    node_.report_retry("placement", answer.status());
   }
 }
 

@@ -14,9 +14,9 @@
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
-// differ from the map (`unreconciled_`). During a sequence of steps, as when a new node receives
-// one replica after another, passes run every `expedited_interval`, but use at most a tenth of the
-// event loop's time.
+// differ from the map (`unreconciled_groups_`). During a sequence of steps, as when a new node
+// receives one replica after another, passes run every `expedited_interval`, but use at most a
+// tenth of the event loop's time.
 //
 // Invariants:
 //   1. A replica is destroyed only after the rules in meta/plan.h have continuously allowed that
@@ -48,7 +48,7 @@ namespace quorate::node {
 struct PlacementOptions {
   // The addresses at which other nodes reach this node. If empty, the addresses in the cluster map
   // stay unchanged.
-  meta::Addresses self;
+  meta::Addresses advertised_addresses;
   meta::NodeLocation location;
   Duration reconcile_interval = Duration::millis(100);
   Duration expedited_interval = Duration::millis(10);
@@ -104,16 +104,16 @@ class PlacementDriver {
   // True if this node has no placement work left. Each group that it leads has the wanted members
   // and leader, and has reported them to the meta group. No local replica waits to be destroyed.
   [[nodiscard]] bool is_converged() const {
-    return unreconciled_.empty() && unbalanced_.empty() && removable_since_.empty();
+    return unreconciled_groups_.empty() && unbalanced_groups_.empty() && removable_since_.empty();
   }
 
  private:
   struct LeaderGroupState {
     Term term;
-    Instant since;
+    Instant leader_since;
     Index sampled_last_index;  // the leader's last index at an earlier pass; see leader_view()
     Instant sampled_at;
-    Instant balance_at;
+    Instant may_balance_at;
   };
   struct NodeLiveness {
     bool alive = false;
@@ -139,7 +139,7 @@ class PlacementDriver {
   void send_reports();
   void bootstrap_cluster();
   void reconcile_own_record(const meta::ClusterMap& map);
-  [[nodiscard]] bool is_needed() const;
+  [[nodiscard]] bool is_node_needed() const;
   void update_node_liveness(const meta::ClusterMap& map);
   void evict_dead_nodes(const meta::ClusterMap& map);
   void propose_if_idle(const meta::Command& command);
@@ -167,9 +167,9 @@ class PlacementDriver {
   std::vector<GroupId> movable_groups_;
   // The groups whose placement may differ from the cluster map. The next reconcile pass checks
   // them.
-  std::set<GroupId> unreconciled_;
-  std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
-  GroupId balance_cursor_;        // the next balance_leaders() continues after this group
+  std::set<GroupId> unreconciled_groups_;
+  std::set<GroupId> unbalanced_groups_;  // groups led here whose preferred leader is another node
+  GroupId balance_cursor_;               // the next balance_leaders() continues after this group
   std::set<NodeId> nodes_awaiting_replicas_;  // nodes that still wait for replicas
   std::map<GroupId, LeaderGroupState> led_groups_;
   std::map<GroupId, Instant> removable_since_;  // replicas that may be destroyed, and since when

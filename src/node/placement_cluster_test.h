@@ -216,7 +216,8 @@ class TestCluster {
       }
       first = seen;
       for (const meta::Group& group : seen->groups) {
-        const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
+        const bool wanted =
+            meta::contains(group.desired_voters, id) || meta::contains(group.learners, id);
         if (wanted != (machine->node->group(group.id) != nullptr)) {
           return who + " and group " + std::to_string(group.id.value());
         }
@@ -224,11 +225,11 @@ class TestCluster {
     }
     for (const meta::Group& group : first->groups) {
       const std::string what = "group " + std::to_string(group.id.value());
-      if (group.reported.members.voters != group.wanted ||
+      if (group.reported.members.voters != group.desired_voters ||
           group.reported.members.learners != group.learners) {
         return what + " is not where it is wanted";
       }
-      if (!group.preferred.none() && group.reported.leader != group.preferred) {
+      if (!group.preferred_leader.none() && group.reported.leader != group.preferred_leader) {
         return what + " is led by another";
       }
     }

@@ -46,7 +46,7 @@ class SnapshotReceiveTest : public OneNode {
     node_->replicas().create(id);
   }
   void send(GroupId id, const std::string& bytes, size_t begin, size_t end, uint64_t index) {
-    raft::SnapshotPiece piece;
+    raft::SnapshotChunk piece;
     piece.snapshot.index = Index(index);
     piece.snapshot.term = Term(5);
     piece.snapshot.config.voters = {NodeId(2), NodeId(3)};

@@ -31,7 +31,7 @@ class DirectIoTest : public ::testing::TestWithParam<EngineKind> {
     root_ = pattern;
     open();
     const int direct = ::open((root_ + "/log").c_str(), O_WRONLY | O_DIRECT);
-    allows_direct_ = direct >= 0 && GetParam() != EngineKind::kPlain;
+    allows_direct_ = direct >= 0 && GetParam() != EngineKind::kBlocking;
     ::close(direct);
   }
   void TearDown() override {
@@ -162,7 +162,7 @@ std::string direct_engine_name(const ::testing::TestParamInfo<EngineKind>& info)
 }
 
 INSTANTIATE_TEST_SUITE_P(Engines, DirectIoTest,
-                         ::testing::Values(EngineKind::kPlain, EngineKind::kUring,
+                         ::testing::Values(EngineKind::kBlocking, EngineKind::kUring,
                                            EngineKind::kUringAll),
                          direct_engine_name);
 

@@ -161,7 +161,7 @@ Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Op
     return lock.status();
   }
   std::unique_ptr<Disk> disk(new Disk(loop, directory, *lock));
-  if (options.engine != EngineKind::kPlain) {
+  if (options.engine != EngineKind::kBlocking) {
     Result<std::shared_ptr<IoEngine>> engine =
         make_uring_engine(loop, options.engine == EngineKind::kUring);
     if (engine.ok()) {
@@ -170,7 +170,7 @@ Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Op
       return disk;
     }
   }
-  disk->engine_ = make_plain_engine(loop);
+  disk->engine_ = make_blocking_engine(loop);
   return disk;
 }
 
@@ -209,8 +209,8 @@ int Disk::cached_directory_fd(const std::string& directory) const {
   return found == directories_.end() ? -1 : found->second;
 }
 
-Result<std::vector<std::string>> Disk::list(const std::string& requested) {
-  const std::string path = directory_of(requested);
+Result<std::vector<std::string>> Disk::list(const std::string& requested_path) {
+  const std::string path = directory_of(requested_path);
   RETURN_IF_ERROR(check_path(path));
   const int directory = ::openat(root_fd_, path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (directory < 0) {
@@ -222,12 +222,12 @@ Result<std::vector<std::string>> Disk::list(const std::string& requested) {
     ::close(directory);
     return errno_status("list " + path, error);
   }
-  const bool root = path == ".";
+  const bool is_root = path == ".";
   std::vector<std::string> names;
   errno = 0;
   while (const dirent* entry = ::readdir(stream)) {
     std::string name = entry->d_name;
-    if (name != "." && name != ".." && !(root && name == kLockName)) {
+    if (name != "." && name != ".." && !(is_root && name == kLockName)) {
       names.push_back(std::move(name));
     }
     errno = 0;
@@ -321,8 +321,8 @@ void Disk::reclaim_space() {
       });
 }
 
-Status Disk::sync_directory(const std::string& requested) {
-  const std::string path = directory_of(requested);
+Status Disk::sync_directory(const std::string& requested_path) {
+  const std::string path = directory_of(requested_path);
   RETURN_IF_ERROR(check_path(path));
   return sync_directory_at(root_fd_, path, cached_directory_fd(path));
 }

@@ -23,13 +23,13 @@ namespace quorate::os {
 class Disk final : public env::Disk {
  public:
   enum class EngineKind : uint8_t {
-    kPlain,     // every sync blocks the loop
+    kBlocking,  // every sync blocks the loop
     kUring,     // syncs use io_uring, unless they are expected to be short
     kUringAll,  // every sync uses io_uring
   };
 
   struct Options {
-    // How writes are submitted. Falls back to kPlain if the kernel forbids io_uring.
+    // How writes are submitted. Falls back to kBlocking if the kernel forbids io_uring.
     // docs/decisions/disk.md compares the engines.
     EngineKind engine = EngineKind::kUring;
   };
@@ -78,7 +78,7 @@ class Disk final : public env::Disk {
   // The directories of make_directory() stay open, so that they can be synced while the process has
   // no free descriptor. Otherwise a rename could succeed and then not be made durable.
   std::map<std::string, int> directories_;
-  EngineKind kind_ = EngineKind::kPlain;
+  EngineKind kind_ = EngineKind::kBlocking;
   std::shared_ptr<IoEngine> engine_;
   std::shared_ptr<BackgroundThread> background_thread_;
   std::deque<UnlinkedFile> unlinked_files_;

@@ -150,7 +150,7 @@ TEST_P(DiskTest, a_closed_file_never_calls_back) {
   std::unique_ptr<env::File> file = open_file("log");
   const std::unique_ptr<env::File> other = open_file("other");
   file->write(0, {"queued"}, SyncMode::kData, [](Status) { FAIL() << "the file is gone"; });
-  if (GetParam() != EngineKind::kPlain) {
+  if (GetParam() != EngineKind::kBlocking) {
     loop_.turn();  // the sync is in flight when the file is closed
   }
   bool done = false;
@@ -357,7 +357,7 @@ TEST_P(DiskTest, a_killed_process_leaves_no_lock_behind) {
   if (child == 0) {
     const int lock = ::open((root_ + "/lock").c_str(), O_RDWR | O_CREAT, 0644);
     Loop loop;
-    const Result<std::unique_ptr<Disk>> disk = Disk::open(loop, root_, {EngineKind::kPlain});
+    const Result<std::unique_ptr<Disk>> disk = Disk::open(loop, root_, {EngineKind::kBlocking});
     const char byte = disk.ok() && lock >= 0 ? 'y' : 'n';
     if (::write(ready[1], &byte, 1) == 1) {
       ::pause();
@@ -551,7 +551,7 @@ TEST_P(DiskTest, every_sync_and_no_other_operation_reports_its_latency) {
 }
 
 TEST_P(DiskTest, the_time_of_a_sync_excludes_the_wait_for_a_busy_loop) {
-  if (GetParam() == EngineKind::kPlain) {
+  if (GetParam() == EngineKind::kBlocking) {
     GTEST_SKIP() << "its callbacks run right after the sync";
   }
   const std::unique_ptr<env::File> file = open_file("log");
@@ -569,7 +569,7 @@ TEST_P(DiskTest, the_time_of_a_sync_excludes_the_wait_for_a_busy_loop) {
 
 // The response may depend on the receivers' work too, so their frames must not wait for the disk.
 TEST_P(DiskTest, disk_writes_overlap_with_the_send_phase_of_the_loop) {
-  if (GetParam() == EngineKind::kPlain) {
+  if (GetParam() == EngineKind::kBlocking) {
     GTEST_SKIP() << "it has nothing beside the loop";
   }
   const std::unique_ptr<env::File> file = open_file("log");
@@ -600,7 +600,7 @@ std::string engine_name(const ::testing::TestParamInfo<EngineKind>& info) {
 }
 
 INSTANTIATE_TEST_SUITE_P(Engines, DiskTest,
-                         ::testing::Values(EngineKind::kPlain, EngineKind::kUring,
+                         ::testing::Values(EngineKind::kBlocking, EngineKind::kUring,
                                            EngineKind::kUringAll),
                          engine_name);
 

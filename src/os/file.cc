@@ -69,12 +69,12 @@ Status sync_file(const FileState& file) {
 Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.direct_fd == FileState::kNotOpenedYet) {
     // Reopen the same file with O_DIRECT. Going through /proc works even after a rename.
-    const std::string self = "/proc/self/fd/" + std::to_string(file.descriptor);
-    const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
+    const std::string proc_fd_path = "/proc/self/fd/" + std::to_string(file.descriptor);
+    const int direct_fd = ::open(proc_fd_path.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
     if (direct_fd >= 0) {
       file.direct_fd = direct_fd;
     } else if (!is_out_of_descriptors(errno)) {
-      file.direct_fd = FileState::kNone;
+      file.direct_fd = FileState::kDirectIoUnavailable;
     }
   }
   if (file.direct_fd >= 0) {
@@ -83,7 +83,7 @@ Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
       return status;
     }
     ::close(file.direct_fd);  // the device rejected the alignment; use buffered writes
-    file.direct_fd = FileState::kNone;
+    file.direct_fd = FileState::kDirectIoUnavailable;
   }
   RETURN_IF_ERROR(write_all(file.descriptor, offset, {blocks}));
   return sync_file(file);
@@ -91,7 +91,7 @@ Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
 
 // Writes whole blocks from unaligned memory with direct I/O, by copying them through an aligned
 // buffer. The data is written in small pieces, so that no single write occupies the disk for long.
-Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
+Status write_direct_in_chunks(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.aligned_buffer == nullptr) {
     file.aligned_buffer.reset(
         static_cast<char*>(std::aligned_alloc(kBlock, kBackgroundChunkBytes)));
@@ -109,15 +109,16 @@ Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
   return {};
 }
 
-// Advances the vectors, starting at index `first`, past the `done` bytes that have been written.
-void advance_iovecs(std::vector<iovec>& iovecs, size_t& first, size_t done) {
-  while (first < iovecs.size() && done >= iovecs[first].iov_len) {
-    done -= iovecs[first].iov_len;
+// Advances the vectors, starting at index `first`, past the `written_bytes` bytes that have been
+// written.
+void advance_iovecs(std::vector<iovec>& iovecs, size_t& first, size_t written_bytes) {
+  while (first < iovecs.size() && written_bytes >= iovecs[first].iov_len) {
+    written_bytes -= iovecs[first].iov_len;
     ++first;
   }
-  if (first < iovecs.size() && done > 0) {
-    iovecs[first].iov_base = static_cast<char*>(iovecs[first].iov_base) + done;
-    iovecs[first].iov_len -= done;
+  if (first < iovecs.size() && written_bytes > 0) {
+    iovecs[first].iov_base = static_cast<char*>(iovecs[first].iov_base) + written_bytes;
+    iovecs[first].iov_len -= written_bytes;
   }
 }
 
@@ -148,7 +149,7 @@ class BlockingIoEngine final : public IoEngine {
     files.swap(files_);
     for (const std::shared_ptr<FileState>& file : files) {
       file->scheduled = false;
-      count(*file);
+      count_queued_writes(*file);
       if (file->open && file->write_batch()) {
         ++counters_.syncs;
         ++counters_.syncs_in_loop;
@@ -219,7 +220,7 @@ FileState::~FileState() {
   }
 }
 
-size_t IoEngine::count(const FileState& file) {
+size_t IoEngine::count_queued_writes(const FileState& file) {
   size_t bytes = 0;
   for (const FileState::QueuedWrite& write : file.queued) {
     for (const std::string_view piece : write.pieces) {
@@ -317,7 +318,7 @@ size_t FileState::run_callbacks() {
   return failures;
 }
 
-std::shared_ptr<IoEngine> make_plain_engine(Loop& loop) {
+std::shared_ptr<IoEngine> make_blocking_engine(Loop& loop) {
   return std::make_shared<BlockingIoEngine>(loop);
 }
 
@@ -337,17 +338,17 @@ void DirectIoWriter::release() {
 
 void DirectIoWriter::disable() {
   release();
-  descriptor_ = kForbidden;
+  descriptor_ = kDirectIoUnavailable;
 }
 
 bool DirectIoWriter::open(int file) {
   if (descriptor_ == kNotOpenedYet) {
-    const std::string self = "/proc/self/fd/" + std::to_string(file);
-    const int direct_fd = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
+    const std::string proc_fd_path = "/proc/self/fd/" + std::to_string(file);
+    const int direct_fd = ::open(proc_fd_path.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
     if (direct_fd >= 0) {
       descriptor_ = direct_fd;
     } else if (!is_out_of_descriptors(errno)) {
-      descriptor_ = kForbidden;
+      descriptor_ = kDirectIoUnavailable;
     }
   }
   return descriptor_ >= 0;
@@ -379,7 +380,7 @@ bool DirectIoWriter::prepare_write(int file, uint64_t offset,
     bytes += piece.size();
   }
   if (bytes == head || bytes % kBlock != 0 || bytes > kBytesMax || !open(file) ||
-      !reserve_buffer(bytes) || !load_head(file, offset - head, head)) {
+      !reserve_buffer(bytes) || !load_partial_first_block(file, offset - head, head)) {
     return false;
   }
   char* at = buffer_.get() + head;
@@ -392,7 +393,7 @@ bool DirectIoWriter::prepare_write(int file, uint64_t offset,
   return true;
 }
 
-bool DirectIoWriter::load_head(int file, uint64_t block, uint64_t bytes) {
+bool DirectIoWriter::load_partial_first_block(int file, uint64_t block, uint64_t bytes) {
   if (bytes == 0) {
     return true;
   }
@@ -435,13 +436,13 @@ void BackgroundThread::run(Job job, Done done) {
   }
   wake_.notify_one();
   if (!thread_.joinable()) {
-    begin();
+    start_thread();
   }
 }
 
 // Starts the thread with all signals blocked, so that they are delivered to the event loop's
 // thread.
-void BackgroundThread::begin() {
+void BackgroundThread::start_thread() {
   sigset_t all_signals;
   sigset_t old_mask;
   sigfillset(&all_signals);
@@ -453,12 +454,12 @@ void BackgroundThread::begin() {
 void BackgroundThread::worker_loop() {
   std::unique_lock lock(mutex_);
   while (!is_stopping_ || !tasks_.empty()) {
-    std::vector<Task> now = std::exchange(tasks_, {});
+    std::vector<Task> batch = std::exchange(tasks_, {});
     lock.unlock();
-    for (Task& task : now) {
+    for (Task& task : batch) {
       run_task(task);
     }
-    now.clear();
+    batch.clear();
     lock.lock();
     wake_.wait(lock, [this] { return is_stopping_ || !tasks_.empty(); });
   }
@@ -552,7 +553,7 @@ void File::write_background(uint64_t offset, std::string bytes, env::SyncMode sy
   background_thread->run(
       [state = state_, offset, bytes = std::move(bytes), sync, sync_error = state_->sync_error] {
         RETURN_IF_ERROR(sync_error);
-        RETURN_IF_ERROR(write_pieces(*state, offset, bytes));
+        RETURN_IF_ERROR(write_direct_in_chunks(*state, offset, bytes));
         if (sync != env::SyncMode::kData) {
           return Status();
         }

@@ -101,10 +101,10 @@ class DirectIoWriter {
 
   [[nodiscard]] bool open(int file);
   [[nodiscard]] bool reserve_buffer(uint64_t bytes);
-  [[nodiscard]] bool load_head(int file, uint64_t block, uint64_t bytes);
+  [[nodiscard]] bool load_partial_first_block(int file, uint64_t block, uint64_t bytes);
 
   static constexpr int kNotOpenedYet = -1;
-  static constexpr int kForbidden = -2;
+  static constexpr int kDirectIoUnavailable = -2;
   int descriptor_ = kNotOpenedYet;
   Memory buffer_;
   uint64_t capacity_ = 0;
@@ -152,7 +152,7 @@ struct FileState {
   int direct_fd = kNotOpenedYet;
   std::unique_ptr<char, void (*)(void*)> aligned_buffer{nullptr, std::free};
   static constexpr int kNotOpenedYet = -1;
-  static constexpr int kNone = -2;  // direct I/O is not available for this file
+  static constexpr int kDirectIoUnavailable = -2;  // direct I/O is not available for this file
   std::vector<QueuedWrite> queued;
   std::vector<QueuedWrite> running;
   // The buffer for direct writes, which bypass the page cache.
@@ -167,8 +167,8 @@ struct FileState {
   bool is_small_batch =
       false;  // the running batch is small, so its sync time is reported to InlineSyncPolicy
   Instant sync_started_at;
-  Instant sync_seen_at;    // the last time when the sync was known to be unfinished
-  Duration sync_duration;  // see env::File::last_sync_time()
+  Instant sync_last_pending_at;  // the last time when the sync was known to be unfinished
+  Duration sync_duration;        // see env::File::last_sync_time()
 };
 
 class IoEngine {
@@ -193,14 +193,14 @@ class IoEngine {
 
  protected:
   // Adds the file's queued writes to the counters, and returns their total size.
-  size_t count(const FileState& file);
+  size_t count_queued_writes(const FileState& file);
 
   Counters counters_;
 };
 
 // Creates an engine that uses pwritev and fdatasync at the end of each iteration of the event loop.
 // Every sync blocks the loop.
-[[nodiscard]] std::shared_ptr<IoEngine> make_plain_engine(Loop& loop);
+[[nodiscard]] std::shared_ptr<IoEngine> make_blocking_engine(Loop& loop);
 // Creates an engine that syncs asynchronously through io_uring. It uses direct writes where
 // possible, and otherwise pwritev followed by an asynchronous fdatasync. If `allow_inline_sync` is
 // true, syncs that are expected to be short (see InlineSyncPolicy) run synchronously on the event
@@ -232,7 +232,7 @@ class BackgroundThread {
     Done done;
   };
 
-  void begin();
+  void start_thread();
   void worker_loop();
   void run_task(Task& task);
 

@@ -43,12 +43,12 @@ constexpr size_t kTlsWriteBytes = 256 * 1024;
 
 }  // namespace
 
-PeerLink::PeerLink(LinkOptions options, Socket socket, bool dialled)
+PeerLink::PeerLink(LinkOptions options, Socket socket, bool is_outbound)
     : options_(std::move(options)),
       delegate_(&options_.delegate),
       socket_(std::move(socket)),
       resolver_(options_.loop.context()),
-      dialled_(dialled) {}
+      is_outbound_(is_outbound) {}
 
 // The destructor only frees memory, because the link is already closed. It may run as late as the
 // destruction of the event loop's context.
@@ -64,15 +64,16 @@ void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
     connect({asio::ip::tcp::endpoint(address, port)});
     return;
   }
-  using Found = asio::ip::tcp::resolver::results_type;
-  resolver_.async_resolve(host, std::to_string(port),
-                          [self = shared_from_this()](const error_code& error, const Found& found) {
-                            if (error) {
-                              self->close_and_notify(CloseReason::kBroken);
-                              return;
-                            }
-                            self->connect(Endpoints(found.begin(), found.end()));
-                          });
+  using ResolverResults = asio::ip::tcp::resolver::results_type;
+  resolver_.async_resolve(
+      host, std::to_string(port),
+      [self = shared_from_this()](const error_code& error, const ResolverResults& found) {
+        if (error) {
+          self->close_and_notify(CloseReason::kBroken);
+          return;
+        }
+        self->connect(Endpoints(found.begin(), found.end()));
+      });
 }
 
 void PeerLink::start_deadline(Duration timeout) {
@@ -102,7 +103,7 @@ void PeerLink::connect(const Endpoints& endpoints) {
 
 void PeerLink::accept(login::Budget& login_budget) {
   ticket_ = login_budget.admit(address(), [this] { close_and_notify(CloseReason::kTimeout); });
-  metered_.set_ticket(ticket_);
+  metered_socket_.set_ticket(ticket_);
   on_connected();
 }
 
@@ -114,11 +115,11 @@ void PeerLink::on_connected() {
   ::setsockopt(socket_.native_handle(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytesMax,
                sizeof(kUnsentBytesMax));
   if (options_.tls == nullptr) {
-    begin();
-  } else if (dialled_) {
+    begin_hello_exchange();
+  } else if (is_outbound_) {
     handshake();
   } else {
-    metered_.await_input([self = shared_from_this()](const error_code& error) {
+    metered_socket_.await_input([self = shared_from_this()](const error_code& error) {
       if (error) {
         return self->close_and_notify(CloseReason::kBroken);
       }
@@ -128,12 +129,12 @@ void PeerLink::on_connected() {
 }
 
 void PeerLink::handshake() {
-  tls_.emplace(metered_, *options_.tls);
+  tls_.emplace(metered_socket_, *options_.tls);
   tls_->async_handshake(
-      dialled_ ? asio::ssl::stream_base::client : asio::ssl::stream_base::server,
+      is_outbound_ ? asio::ssl::stream_base::client : asio::ssl::stream_base::server,
       [self = shared_from_this()](const error_code& error) {
         if (!error) {
-          self->begin();
+          self->begin_hello_exchange();
           return;
         }
         // Only an error from the TLS library counts as a TLS failure. If the
@@ -144,21 +145,21 @@ void PeerLink::handshake() {
       });
 }
 
-void PeerLink::begin() {
+void PeerLink::begin_hello_exchange() {
   if (state_ == State::kClosed) {
     return;
   }
   state_ = State::kHandshaking;
   // The dialling node sends its identity first. The accepting node verifies it before replying.
-  if (dialled_) {
+  if (is_outbound_) {
     send_hello();
   }
   read();
 }
 
-void PeerLink::send_hello(const std::string& other) {
+void PeerLink::send_hello(const std::string& duplicate_address) {
   Hello hello = options_.hello;
-  hello.duplicate_address = other.substr(0, kHelloAddressBytesMax);
+  hello.duplicate_address = duplicate_address.substr(0, kHelloAddressBytesMax);
   queue(OutgoingFrame{{}, 0, Buffer::adopt(encode(hello))});
   flush();
 }
@@ -201,8 +202,8 @@ bool PeerLink::read_hello() {
     close_and_notify(CloseReason::kRefused);
     return false;
   }
-  const size_t waiting = receive_buffer_.unread().size();
-  if (waiting < kHelloBytes || waiting < hello_bytes(receive_buffer_.unread())) {
+  const size_t unread_bytes = receive_buffer_.unread().size();
+  if (unread_bytes < kHelloBytes || unread_bytes < hello_bytes(receive_buffer_.unread())) {
     return false;
   }
   const std::optional<Hello> hello = decode_hello(receive_buffer_.unread());
@@ -218,7 +219,7 @@ bool PeerLink::read_hello() {
   if (state_ == State::kClosed) {
     return false;  // a callback in on_hello() closed this link
   }
-  if (!dialled_ && refusal != CloseReason::kDuplicateId) {
+  if (!is_outbound_ && refusal != CloseReason::kDuplicateId) {
     send_hello();  // reply even when refusing, so that the dialling side sees the mismatch too
   }
   if (refusal.has_value()) {
@@ -245,7 +246,7 @@ void PeerLink::deliver_frames() {
   while (state_ == State::kUp) {
     switch (receive_buffer_.next(frame)) {
       case FrameBuffer::ParseStatus::kFrame: delegate_->on_frame(*this, frame); break;
-      case FrameBuffer::ParseStatus::kMore: read(); return;
+      case FrameBuffer::ParseStatus::kNeedMoreData: read(); return;
       case FrameBuffer::ParseStatus::kOversized: close_and_notify(CloseReason::kOversized); return;
       case FrameBuffer::ParseStatus::kCorrupt: close_and_notify(CloseReason::kCorrupt); return;
     }
@@ -260,9 +261,10 @@ void PeerLink::deliver_frames() {
 
 std::string PeerLink::address() const {
   error_code ignored;
-  const asio::ip::tcp::endpoint end = socket_.remote_endpoint(ignored);
-  const std::string host = end.address().to_string();
-  return (end.address().is_v6() ? "[" + host + "]" : host) + ":" + std::to_string(end.port());
+  const asio::ip::tcp::endpoint endpoint = socket_.remote_endpoint(ignored);
+  const std::string host = endpoint.address().to_string();
+  return (endpoint.address().is_v6() ? "[" + host + "]" : host) + ":" +
+         std::to_string(endpoint.port());
 }
 
 bool PeerLink::is_certified_as(NodeId node) {
@@ -272,7 +274,7 @@ bool PeerLink::is_certified_as(NodeId node) {
 void PeerLink::push(std::string frame, SendPriority priority) {
   ASSERT(state_ == State::kUp);
   const Buffer buffer = Buffer::adopt(std::move(frame));
-  if (buffer.size() <= kPartBytes || priority == SendPriority::kFirst) {
+  if (buffer.size() <= kPartBytes || priority == SendPriority::kUrgent) {
     queue(OutgoingFrame{frame_header(buffer.view()), kFrameHeaderBytes, buffer, priority});
     return;
   }
@@ -289,7 +291,7 @@ void PeerLink::queue(OutgoingFrame outgoing) {
   has_sent_ = true;
   queued_bytes_ += outgoing.size();
   auto position = outgoing_.end();
-  if (outgoing.priority == SendPriority::kFirst) {
+  if (outgoing.priority == SendPriority::kUrgent) {
     // Insert the urgent frame before the first ordinary frame, but never before the handshake
     // message (hello) or before a frame that is partly sent.
     position = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
@@ -305,11 +307,11 @@ void PeerLink::flush() {
   if (tls_.has_value()) {
     flush_tls();
   } else {
-    flush_plain();
+    flush_plaintext();
   }
 }
 
-void PeerLink::flush_plain() {
+void PeerLink::flush_plaintext() {
   while (!outgoing_.empty() && !writing_ && state_ != State::kClosed) {
     std::array<iovec, kVectorsPerWrite> iovecs;
     size_t count = 0;
@@ -398,7 +400,7 @@ void PeerLink::tick(int silent_ticks_max) {
     silent_ticks_ = 0;
     is_confirmed_ = true;
   } else if (++silent_ticks_ >= silent_ticks_max) {
-    close_and_notify(CloseReason::kSilent);
+    close_and_notify(CloseReason::kIdleTimeout);
     return;
   }
   if (!std::exchange(has_sent_, false) && outgoing_.empty()) {
@@ -443,7 +445,7 @@ namespace ssl = boost::asio::ssl;
 namespace {
 
 bool is_certificate_for(X509* certificate, NodeId node) {
-  const auto names = [certificate](uint32_t number) {
+  const auto is_issued_for = [certificate](uint32_t number) {
     const std::string name = "node-" + std::to_string(number);
     return ::X509_check_host(certificate, name.data(), name.size(),
                              X509_CHECK_FLAG_ALWAYS_CHECK_SUBJECT | X509_CHECK_FLAG_NO_WILDCARDS,
@@ -451,7 +453,7 @@ bool is_certificate_for(X509* certificate, NodeId node) {
   };
   // A machine may run several server processes, with node numbers such as 7, 1007 and 2007. They
   // all use the certificate of node 7.
-  return names(node.value()) || names(node.value() % limits::kProcessNumberStep);
+  return is_issued_for(node.value()) || is_issued_for(node.value() % limits::kProcessNodeIdStride);
 }
 
 }  // namespace
@@ -465,8 +467,8 @@ Result<std::shared_ptr<ssl::context>> make_tls_context(const TlsFiles& files) {
   SSL_CTX_set_session_cache_mode(context->native_handle(), SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context->native_handle(), 0);
   boost::system::error_code error;
-  const auto make_error = [&error](const std::string& what, const std::string& file) {
-    return Status(Code::kInvalidArgument, what + " " + file + ": " + error.message());
+  const auto make_error = [&error](const std::string& file_kind, const std::string& file) {
+    return Status(Code::kInvalidArgument, file_kind + " " + file + ": " + error.message());
   };
   context->set_verify_mode(ssl::verify_peer | ssl::verify_fail_if_no_peer_cert, error);
   if (!error) {

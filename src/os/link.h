@@ -45,7 +45,7 @@ enum class CloseReason : uint8_t {
   kDuplicateId,  // two processes claim the same node number
   kTls,          // the handshake failed
   kTimeout,      // no hello in time
-  kSilent,       // nothing was received for too long
+  kIdleTimeout,  // nothing was received for too long
   kCorrupt,
   kOversized,
 };
@@ -58,7 +58,7 @@ class LinkDelegate {
   [[nodiscard]] virtual std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) = 0;
   virtual void on_up(PeerLink& link) = 0;
   virtual void on_frame(PeerLink& link, std::string_view frame) = 0;
-  virtual void on_closed(PeerLink& link, CloseReason end) = 0;
+  virtual void on_closed(PeerLink& link, CloseReason reason) = 0;
 };
 
 class PeerLink final : public std::enable_shared_from_this<PeerLink> {
@@ -75,7 +75,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
     Duration hello_timeout;
   };
 
-  PeerLink(LinkOptions options, Socket socket, bool dialled);
+  PeerLink(LinkOptions options, Socket socket, bool is_outbound);
   ~PeerLink();
 
   // Connects to host:port. The link is refused unless the node there identifies itself as `peer`.
@@ -88,12 +88,12 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void close_and_notify(CloseReason reason);
 
   // Sends the handshake message (hello), which identifies this node and precedes all frames. A
-  // non-empty `other` tells the peer that it is rejected because another process already uses its
-  // node number. `other` is the address of that process.
-  void send_hello(const std::string& other = {});
-  // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
-  // pushed with kFirst.
-  enum class SendPriority : uint8_t { kFifoOrder, kFirst };
+  // non-empty `duplicate_address` tells the peer that it is rejected because another process
+  // already uses its node number. `duplicate_address` is the address of that process.
+  void send_hello(const std::string& duplicate_address = {});
+  // With kUrgent, a frame is queued ahead of all waiting frames, except earlier ones that were also
+  // pushed with kUrgent.
+  enum class SendPriority : uint8_t { kFifoOrder, kUrgent };
   void push(std::string frame, SendPriority priority = SendPriority::kFifoOrder);
   // Writes the queued frames. Never invokes a LinkDelegate callback.
   void flush();
@@ -102,7 +102,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void tick(int silent_ticks_max);
 
   [[nodiscard]] bool is_up() const { return state_ == State::kUp; }
-  [[nodiscard]] bool dialled() const { return dialled_; }
+  [[nodiscard]] bool is_outbound() const { return is_outbound_; }
   [[nodiscard]] NodeId peer() const { return peer_; }
   [[nodiscard]] uint64_t peer_process_id() const { return peer_process_id_; }
   // "host:port" of the other end.
@@ -128,7 +128,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void connect(const Endpoints& endpoints);
   void on_connected();
   void handshake();
-  void begin();
+  void begin_hello_exchange();
   void read();
   void on_read(const boost::system::error_code& error, size_t size);
   [[nodiscard]] bool read_hello();
@@ -136,7 +136,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   void deliver_frames();
   void close_socket();
   void queue(OutgoingFrame outgoing);
-  void flush_plain();
+  void flush_plaintext();
   void flush_tls();
   void on_sent(size_t size);
 
@@ -145,9 +145,9 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   Socket socket_;
   boost::asio::ip::tcp::resolver resolver_;
   std::shared_ptr<login::Ticket> ticket_;  // null if this node has dialled
-  login::MeteredSocket metered_{socket_};
+  login::MeteredSocket metered_socket_{socket_};
   std::optional<boost::asio::ssl::stream<login::MeteredSocket&>> tls_;
-  const bool dialled_;
+  const bool is_outbound_;
   State state_ = State::kConnecting;
   NodeId peer_;
   uint64_t peer_process_id_ = 0;

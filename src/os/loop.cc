@@ -126,24 +126,24 @@ void Loop::turn() {
   run_phase(Phase::kSubmit);
   run_phase(Phase::kSend);
   const Instant sent_at = clock_.now();
-  counters_.busy = counters_.busy + (sent_at - begin);
+  counters_.busy_time = counters_.busy_time + (sent_at - begin);
   const bool has_disk_work = has_deferred(Phase::kDisk);
   run_phase(Phase::kDisk);
   non_input_time_ = (has_disk_work ? clock_.now() : sent_at) - input_done_at;
-  yield_if_asked();
+  yield_if_requested();
 }
 
 void Loop::poll_input(Instant begin) {
   input_deadline_ = begin + kInputTimeMax;
   const Duration client_time = std::clamp(non_input_time_, kClientInputTimeMin, kInputTimeMax);
   client_deadline_ = begin + client_time;  // frames from peers extend it
-  const Duration yielded_time =
+  const Duration time_ceded_to_step_phase =
       client_time - std::clamp(non_input_time_, kStepDelayMin, kInputTimeMax);
   for (int i = 0; i < kHandlersPerTurn && reactor_->context.poll_one() > 0; ++i) {
     ++counters_.handlers;
     const Instant now = clock_.now();
     if (now >= std::min(client_deadline_, input_deadline_) ||
-        (now + yielded_time >= client_deadline_ && has_deferred(Phase::kStep))) {
+        (now + time_ceded_to_step_phase >= client_deadline_ && has_deferred(Phase::kStep))) {
       break;
     }
   }
@@ -193,7 +193,7 @@ void Loop::run_phase(Phase phase) {
   running_.clear();
 }
 
-void Loop::yield_if_asked() {
+void Loop::yield_if_requested() {
   if (!std::exchange(yield_requested_, false)) {
     return;
   }
@@ -228,7 +228,7 @@ bool Loop::is_idle() const {
 }
 
 void Loop::wait() {
-  if (options_.spin > Duration() && worth_spinning() && spin()) {
+  if (options_.spin_time > Duration() && worth_spinning() && spin()) {
     return;
   }
   arm_alarm();
@@ -266,7 +266,7 @@ bool Loop::spin() {
     return false;
   }
   ++counters_.spins;
-  const Instant end = std::min(clock_.now() + options_.spin, timers_.next());
+  const Instant end = std::min(clock_.now() + options_.spin_time, timers_.next());
   bool found = false;
   do {
     const size_t handlers = reactor_->context.poll_one();
@@ -369,16 +369,16 @@ struct SignalWatcher::SignalWaiter : std::enable_shared_from_this<SignalWaiter> 
 };
 
 SignalWatcher::SignalWatcher(Loop& loop, std::initializer_list<int> signals, Callback callback)
-    : watch_(std::make_shared<SignalWaiter>(loop, std::move(callback))) {
+    : waiter_(std::make_shared<SignalWaiter>(loop, std::move(callback))) {
   for (const int signal : signals) {
-    watch_->set.add(signal);
+    waiter_->set.add(signal);
   }
-  watch_->wait();
+  waiter_->wait();
 }
 
 SignalWatcher::~SignalWatcher() {
-  watch_->active = false;
-  watch_->set.cancel();
+  waiter_->active = false;
+  waiter_->set.cancel();
 }
 
 void ignore_broken_pipes() { std::signal(SIGPIPE, SIG_IGN); }

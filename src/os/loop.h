@@ -10,7 +10,7 @@
 //   send         the frames queued in this turn, with one system call per peer
 //   disk         blocking disk work: one write and one sync
 //   yield        if env::Timer::request_yield() was called
-//   wait         if nothing is due: polls for Options::spin, and then sleeps in the kernel
+//   wait         if nothing is due: polls for Options::spin_time, and then sleeps in the kernel
 //
 // This order holds no matter in which order the work was queued. As a result, the disk works while
 // frames are sent, no frame waits for a blocking sync, and all writes of a turn share one sync.
@@ -100,13 +100,13 @@ class TimerQueue {
  private:
   struct Key {
     Instant when;
-    uint64_t number;
+    uint64_t sequence;
     uint32_t slot;
     bool operator<(const Key& other) const {
       if (when != other.when) {
         return when < other.when;
       }
-      return number < other.number;
+      return sequence < other.sequence;
     }
   };
   struct Slot {
@@ -196,7 +196,7 @@ class Loop final : public env::Timer {
     // tens of microseconds on a virtual machine. A polling loop yields its CPU to waiting threads.
     // Only one loop per process polls at a time. A loop polls less often if it keeps finding no
     // input.
-    Duration spin = {};
+    Duration spin_time = {};
     // If set, the loop is shared: other threads may call try_run_inline(). The function must give
     // the new context a reactor that waits inside run_unlocked(). A shared loop must be created,
     // run and destroyed on one thread.
@@ -213,7 +213,7 @@ class Loop final : public env::Timer {
     uint64_t wakes = 0;  // how often post() had to wake the sleeping loop
     // The time that the loop has spent working, as a measure of its load. Blocking disk writes are
     // not counted, because their duration does not grow with the load.
-    Duration busy;
+    Duration busy_time;
   };
 
   Loop() : Loop(Options{}) {}
@@ -305,7 +305,7 @@ class Loop final : public env::Timer {
   // Blocks until there is input, a timer is due or a callback is posted.
   void wait();
   [[nodiscard]] bool spin();
-  void yield_if_asked();
+  void yield_if_requested();
   [[nodiscard]] bool yield();
   [[nodiscard]] bool worth_spinning();
   void arm_alarm();
@@ -356,7 +356,7 @@ class SignalWatcher {
 
  private:
   struct SignalWaiter;
-  std::shared_ptr<SignalWaiter> watch_;
+  std::shared_ptr<SignalWaiter> waiter_;
 };
 
 void ignore_broken_pipes();

@@ -258,7 +258,7 @@ TEST(Loop, a_timer_in_the_past_that_restarts_itself_does_not_starve_the_rest) {
 }
 
 TEST(Loop, a_spinning_loop_serves_posts_and_timers) {
-  Loop loop(Loop::Options{.spin = Duration::micros(200)});
+  Loop loop(Loop::Options{.spin_time = Duration::micros(200)});
   int done = 0;
   std::thread other([&] {
     for (int i = 0; i < 50; ++i) {

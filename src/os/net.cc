@@ -71,7 +71,7 @@ class Net::Core final : public LinkDelegate {
   [[nodiscard]] std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) override;
   void on_up(PeerLink& link) override;
   void on_frame(PeerLink& link, std::string_view frame) override;
-  void on_closed(PeerLink& link, CloseReason end) override;
+  void on_closed(PeerLink& link, CloseReason reason) override;
 
   struct Peer {
     std::string address;             // empty if the peer is only known from its own connection
@@ -110,13 +110,13 @@ class Net::Core final : public LinkDelegate {
   void dial_later(NodeId id, Peer& peer, Duration pause);
   void redial(NodeId id, Peer& peer);
   void dial(NodeId id);
-  void close_all_of(Peer& peer);
+  void close_peer_links(Peer& peer);
   [[nodiscard]] std::optional<CloseReason> check_hello(PeerLink& link, const Hello& hello) const;
-  [[nodiscard]] bool newer_wins(const PeerLink& older, const PeerLink& newer,
-                                const Hello& hello) const;
+  [[nodiscard]] bool should_keep_newer(const PeerLink& older, const PeerLink& newer,
+                                       const Hello& hello) const;
   [[nodiscard]] std::shared_ptr<PeerLink> take_handshaking(PeerLink& link);
   void close_all_links();
-  void count(CloseReason end);
+  void count_close_reason(CloseReason reason);
   void notify_link_state(NodeId peer, bool up);
   void flush();
   void tick();
@@ -139,7 +139,7 @@ Net::Core::~Core() {
   loop_.cancel(tick_timer_);
   loop_.cancel(accept_timer_);
   for (auto& [id, peer] : peers_) {
-    close_all_of(peer);
+    close_peer_links(peer);
   }
   for (const std::shared_ptr<PeerLink>& link : handshaking_) {
     link->close();
@@ -256,12 +256,12 @@ void Net::Core::set_peer(NodeId id, const std::string& address) {
 void Net::Core::remove_peer(NodeId id) {
   const auto found = peers_.find(id);
   if (found != peers_.end()) {
-    close_all_of(found->second);
+    close_peer_links(found->second);
     peers_.erase(found);
   }
 }
 
-void Net::Core::close_all_of(Peer& peer) {
+void Net::Core::close_peer_links(Peer& peer) {
   loop_.cancel(std::exchange(peer.redial_timer, env::TimerId::kNone));
   for (std::shared_ptr<PeerLink>* link : {&peer.link, &peer.dialing}) {
     if (*link != nullptr) {
@@ -305,7 +305,7 @@ std::optional<CloseReason> Net::Core::check_hello(PeerLink& link, const Hello& h
       hello.cluster_id == options_.cluster_id || hello.cluster_id == 0 || options_.cluster_id == 0;
   const bool is_expected_node = !hello.from.none() && hello.from != options_.self &&
                                 (hello.to.none() || hello.to == options_.self) &&
-                                (!link.dialled() || hello.from == link.peer());
+                                (!link.is_outbound() || hello.from == link.peer());
   if (hello.version != kWireVersion || !same_cluster || !is_expected_node) {
     return CloseReason::kRefused;
   }
@@ -320,10 +320,11 @@ std::optional<CloseReason> Net::Core::check_hello(PeerLink& link, const Hello& h
 
 // Two nodes can get a second connection, for example if both dial at once. Decides which to keep.
 // Both ends reach the same decision.
-bool Net::Core::newer_wins(const PeerLink& older, const PeerLink& newer, const Hello& hello) const {
-  const bool same_dialler = older.dialled() == newer.dialled();
-  const bool lower_dialled = newer.dialled() == (options_.self < hello.from);
-  return same_dialler || lower_dialled;
+bool Net::Core::should_keep_newer(const PeerLink& older, const PeerLink& newer,
+                                  const Hello& hello) const {
+  const bool same_dialler = older.is_outbound() == newer.is_outbound();
+  const bool is_dialled_by_lower_id = newer.is_outbound() == (options_.self < hello.from);
+  return same_dialler || is_dialled_by_lower_id;
 }
 
 std::shared_ptr<PeerLink> Net::Core::take_handshaking(PeerLink& link) {
@@ -358,12 +359,12 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
   // A second process claims this peer's node number. Keep the link to the first process, and send
   // the first process's address to the second.
   if (older != nullptr && older->peer_process_id() != hello.process_id) {
-    if (!link.dialled()) {
+    if (!link.is_outbound()) {
       link.send_hello(older->address());
     }
     return CloseReason::kDuplicateId;
   }
-  if (older != nullptr && !newer_wins(*older, link, hello)) {
+  if (older != nullptr && !should_keep_newer(*older, link, hello)) {
     return CloseReason::kDuplicate;
   }
   if (older != nullptr) {
@@ -371,7 +372,7 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
     ++counters_.links_down;
     older->close();
   }
-  if (link.dialled()) {
+  if (link.is_outbound()) {
     peer.link = std::exchange(peer.dialing, nullptr);
   } else {
     peer.link = take_handshaking(link);
@@ -395,8 +396,8 @@ void Net::Core::on_frame(PeerLink& link, std::string_view frame) {
   }
 }
 
-void Net::Core::on_closed(PeerLink& link, CloseReason end) {
-  count(end);
+void Net::Core::on_closed(PeerLink& link, CloseReason reason) {
+  count_close_reason(reason);
   if (take_handshaking(link) != nullptr) {
     return;
   }
@@ -424,15 +425,15 @@ void Net::Core::on_closed(PeerLink& link, CloseReason end) {
   }
 }
 
-void Net::Core::count(CloseReason end) {
-  switch (end) {
+void Net::Core::count_close_reason(CloseReason reason) {
+  switch (reason) {
     case CloseReason::kBroken:
     case CloseReason::kTimeout: return;
     case CloseReason::kRefused: ++counters_.refused_hello; return;
     case CloseReason::kDuplicate: ++counters_.links_replaced; return;
     case CloseReason::kDuplicateId: ++counters_.refused_duplicate_ids; return;
     case CloseReason::kTls: ++counters_.refused_tls; return;
-    case CloseReason::kSilent: ++counters_.idle_timeouts; return;
+    case CloseReason::kIdleTimeout: ++counters_.idle_timeouts; return;
     case CloseReason::kCorrupt: ++counters_.corrupt; return;
     case CloseReason::kOversized: ++counters_.oversized; return;
   }
@@ -450,7 +451,7 @@ const Net::Core::Peer* Net::Core::rejecting_peer() const {
 
 void Net::Core::notify_link_state(NodeId peer, bool up) {
   if (handler_ != nullptr) {
-    handler_->on_link(peer, up);
+    handler_->on_link_state_change(peer, up);
   }
 }
 
@@ -461,12 +462,12 @@ bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority priori
     return false;
   }
   if (frame.empty() || frame.size() > limits::kFrameBytesMax) {
-    ++counters_.dropped_size;
+    ++counters_.dropped_bad_size;
     return false;
   }
   const std::shared_ptr<PeerLink>& link = found->second.link;
   if (link->queued_bytes() + frame.size() > limits::kPeerQueueBytesMax) {
-    ++counters_.dropped_full;
+    ++counters_.dropped_queue_full;
     return false;
   }
   link->push(std::move(frame), priority);
@@ -559,7 +560,7 @@ bool Net::send(NodeId peer, std::string frame) {
 }
 
 bool Net::send_urgent(NodeId peer, std::string frame) {
-  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kFirst);
+  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kUrgent);
 }
 
 size_t Net::queued_bytes(NodeId peer) const {

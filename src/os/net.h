@@ -61,8 +61,8 @@ class Net final : public env::Net {
     uint64_t bytes_received = 0;
     uint64_t writes = 0;           // system calls or TLS writes
     uint64_t dropped_no_link = 0;  // frames dropped because the peer was not connected
-    uint64_t dropped_full = 0;
-    uint64_t dropped_size = 0;  // empty or oversized frames
+    uint64_t dropped_queue_full = 0;
+    uint64_t dropped_bad_size = 0;  // empty or oversized frames
     uint64_t links_up = 0;
     uint64_t links_down = 0;
     uint64_t links_replaced = 0;         // duplicate connections that were closed

@@ -253,7 +253,7 @@ TEST(Net, the_queue_towards_a_peer_that_does_not_read_is_bounded) {
   EXPECT_GE(sent, 60);
   station.on_loop([&](Net& net) {
     EXPECT_LE(net.queued_bytes(NodeId(2)), limits::kPeerQueueBytesMax);
-    EXPECT_EQ(net.counters().dropped_full, 1u);
+    EXPECT_EQ(net.counters().dropped_queue_full, 1u);
   });
 }
 
@@ -296,7 +296,7 @@ TEST(Net, empty_oversized_and_unroutable_frames_are_refused_and_counted) {
   EXPECT_TRUE(a.send(NodeId(2), std::string(limits::kFrameBytesMax, 'x')));
   EXPECT_TRUE(wait_until([&] { return b.frames(NodeId(1)).size() == 1; }));
   EXPECT_EQ(a.counters().dropped_no_link, 1u);
-  EXPECT_EQ(a.counters().dropped_size, 2u);
+  EXPECT_EQ(a.counters().dropped_bad_size, 2u);
 }
 
 TEST(Net, addresses_that_cannot_be_used_are_refused) {

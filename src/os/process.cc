@@ -188,8 +188,10 @@ Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples)
   ::unlink(path.c_str());
   RETURN_IF_ERROR(times);
   std::sort(times->begin(), times->end());
-  const auto at = [&](size_t per_mille) { return (*times)[times->size() * per_mille / 1000]; };
-  return SyncLatencyStats{samples, at(500), at(900), at(990)};
+  const auto quantile = [&](size_t per_mille) {
+    return (*times)[times->size() * per_mille / 1000];
+  };
+  return SyncLatencyStats{samples, quantile(500), quantile(900), quantile(990)};
 }
 
 Result<DiskSpace> disk_space(const std::string& directory) {

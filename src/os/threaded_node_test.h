@@ -73,7 +73,7 @@ class ThreadedNode final : public env::NetHandler {
       net_->send(from, "echo " + std::string(frame));
     }
   }
-  void on_link(NodeId peer, bool up) override {
+  void on_link_state_change(NodeId peer, bool up) override {
     const std::lock_guard lock(mutex_);
     if (up) {
       ++ups_[peer];

@@ -60,10 +60,10 @@ int sync_blocking(const FileState& file) {
 
 class UringEngine final : public IoEngine, public std::enable_shared_from_this<UringEngine> {
  public:
-  UringEngine(Loop& loop, int completions, bool allow_inline_sync)
+  UringEngine(Loop& loop, int completion_fd, bool allow_inline_sync)
       : loop_(loop),
         allow_inline_sync_(allow_inline_sync),
-        completions_(loop.context(), completions) {}
+        completion_eventfd_(loop.context(), completion_fd) {}
   ~UringEngine() override {
     if (ring_ready_) {
       close();
@@ -78,25 +78,25 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
       return;
     }
     scheduled_.push_back(file);
-    defer_run();
+    defer_batch_start();
   }
   void close() override;
 
  private:
   using Files = std::vector<std::shared_ptr<FileState>>;
 
-  void defer_run();
-  void run();
+  void defer_batch_start();
+  void start_scheduled_batches();
   // Starts the file's next batch of writes. `is_only_file` is true if no other file waits for the
   // disk; only then may the sync block the loop.
-  void start(const std::shared_ptr<FileState>& file, bool is_only_file);
+  void start_batch(const std::shared_ptr<FileState>& file, bool is_only_file);
   void sync_inline(const std::shared_ptr<FileState>& file);
   void submit_sync(const std::shared_ptr<FileState>& file);
   void note_direct_write(const std::shared_ptr<FileState>& file);
   void submit();
   // Moves what the kernel has completed from in_flight_ to finished_.
   void reap_completions();
-  void complete(FileState& file, int result);
+  void complete_sync(FileState& file, int result);
   // Runs the callbacks of all finished batches, and schedules writes that were queued meanwhile.
   void run_callbacks();
   void await_completions();
@@ -107,18 +107,18 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
   Loop& loop_;
   const bool allow_inline_sync_;
   InlineSyncPolicy inline_sync_policy_;
-  asio::posix::stream_descriptor completions_;
-  uint64_t completion_count_ = 0;
+  asio::posix::stream_descriptor completion_eventfd_;
+  uint64_t eventfd_read_buffer_ = 0;
   io_uring ring_{};
   bool ring_ready_ = false;
   bool closed_ = false;
-  bool deferred_ = false;
-  bool unsubmitted_ = false;
+  bool is_start_deferred_ = false;
+  bool has_unsubmitted_ = false;
   env::TimerId poll_timer_ = env::TimerId::kNone;
   Files scheduled_;
   Files in_flight_;
   Files finished_;
-  std::weak_ptr<FileState> last_direct_;
+  std::weak_ptr<FileState> last_direct_file_;
 };
 
 Status UringEngine::prepare() {
@@ -127,9 +127,10 @@ Status UringEngine::prepare() {
     return errno_status("io_uring", -rc);
   }
   ring_ready_ = true;
-  const int registered = ::io_uring_register_eventfd(&ring_, completions_.native_handle());
-  if (registered < 0) {
-    return errno_status("io_uring eventfd", -registered);
+  const int register_result =
+      ::io_uring_register_eventfd(&ring_, completion_eventfd_.native_handle());
+  if (register_result < 0) {
+    return errno_status("io_uring eventfd", -register_result);
   }
   await_completions();
   return {};
@@ -137,8 +138,8 @@ Status UringEngine::prepare() {
 
 void UringEngine::await_completions() {
   // The handler holds the engine weakly: it must not keep the ring of a closed disk alive.
-  completions_.async_read_some(
-      asio::buffer(&completion_count_, sizeof(completion_count_)),
+  completion_eventfd_.async_read_some(
+      asio::buffer(&eventfd_read_buffer_, sizeof(eventfd_read_buffer_)),
       [this, weak = weak_from_this()](boost::system::error_code error, size_t) {
         const std::shared_ptr<UringEngine> self = weak.lock();
         if (error || self == nullptr || closed_) {
@@ -168,45 +169,45 @@ void UringEngine::poll_completions() {
     return;
   }
   const Instant now = loop_.clock().now();
-  if (eventfd_t count = 0; ::eventfd_read(completions_.native_handle(), &count) == 0) {
+  if (eventfd_t count = 0; ::eventfd_read(completion_eventfd_.native_handle(), &count) == 0) {
     reap_completions();
   }
   for (const std::shared_ptr<FileState>& file : in_flight_) {
-    file->sync_seen_at = now;
+    file->sync_last_pending_at = now;
   }
   arm_poll_timer();
   run_callbacks();
 }
 
-void UringEngine::defer_run() {
-  if (std::exchange(deferred_, true)) {
+void UringEngine::defer_batch_start() {
+  if (std::exchange(is_start_deferred_, true)) {
     return;
   }
   loop_.defer(Loop::Phase::kSubmit, [weak = weak_from_this()] {
     if (const std::shared_ptr<UringEngine> self = weak.lock(); self != nullptr) {
-      self->run();
+      self->start_scheduled_batches();
     }
   });
 }
 
-void UringEngine::run() {
-  deferred_ = false;
+void UringEngine::start_scheduled_batches() {
+  is_start_deferred_ = false;
   Files files;
   files.swap(scheduled_);
   for (const std::shared_ptr<FileState>& file : files) {
     file->scheduled = false;
-    start(file, files.size() == 1 && in_flight_.empty());
+    start_batch(file, files.size() == 1 && in_flight_.empty());
   }
   submit();
   arm_poll_timer();
   run_callbacks();
 }
 
-void UringEngine::start(const std::shared_ptr<FileState>& file, bool is_only_file) {
+void UringEngine::start_batch(const std::shared_ptr<FileState>& file, bool is_only_file) {
   if (closed_ || !file->open || file->queued.empty()) {
     return;
   }
-  const size_t bytes = count(*file);
+  const size_t bytes = count_queued_writes(*file);
   if (file->prepare_direct_batch()) {
     note_direct_write(file);
   } else if (!file->write_batch()) {
@@ -214,7 +215,7 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool is_only_fil
     return;
   }
   ++counters_.syncs;
-  file->sync_started_at = file->sync_seen_at = loop_.clock().now();
+  file->sync_started_at = file->sync_last_pending_at = loop_.clock().now();
   file->is_small_batch = InlineSyncPolicy::is_small_batch(bytes);
   // A short sync is cheaper as a blocking call than through the ring (see InlineSyncPolicy). But do
   // not block while network messages wait to be sent, because the sync would delay them.
@@ -230,12 +231,12 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool is_only_fil
 // file, the log has moved to a new segment, so the previous file's aligned buffer is freed.
 void UringEngine::note_direct_write(const std::shared_ptr<FileState>& file) {
   ++counters_.direct_writes;
-  const std::shared_ptr<FileState> previous_file = last_direct_.lock();
+  const std::shared_ptr<FileState> previous_file = last_direct_file_.lock();
   if (previous_file != file) {
     if (previous_file != nullptr && !previous_file->is_direct_write) {
       previous_file->direct_writer.release();
     }
-    last_direct_ = file;
+    last_direct_file_ = file;
   }
 }
 
@@ -243,8 +244,8 @@ void UringEngine::sync_inline(const std::shared_ptr<FileState>& file) {
   ++counters_.syncs_in_loop;
   int result = 0;
   loop_.run_unlocked([&] { result = sync_blocking(*file); });
-  file->sync_seen_at = loop_.clock().now();
-  complete(*file, result);
+  file->sync_last_pending_at = loop_.clock().now();
+  complete_sync(*file, result);
   finished_.push_back(file);
 }
 
@@ -271,18 +272,18 @@ void UringEngine::submit_sync(const std::shared_ptr<FileState>& file) {
   ::io_uring_sqe_set_data(entry, file.get());
   file->syncing = true;
   in_flight_.push_back(file);
-  unsubmitted_ = true;
+  has_unsubmitted_ = true;
 }
 
 void UringEngine::submit() {
-  if (!unsubmitted_) {
+  if (!has_unsubmitted_) {
     return;
   }
   if (::io_uring_submit(&ring_) >= 0) {
-    unsubmitted_ = ::io_uring_sq_ready(&ring_) > 0;
+    has_unsubmitted_ = ::io_uring_sq_ready(&ring_) > 0;
   }
-  if (unsubmitted_) {
-    defer_run();  // the kernel is short of memory for now; the entries wait in the ring
+  if (has_unsubmitted_) {
+    defer_batch_start();  // the kernel is short of memory for now; the entries wait in the ring
   }
 }
 
@@ -297,19 +298,19 @@ void UringEngine::reap_completions() {
       ++index;
     }
     ASSERT(index < in_flight_.size(), "io_uring completed a request that is not in flight");
-    complete(*in_flight_[index], result);
+    complete_sync(*in_flight_[index], result);
     finished_.push_back(std::move(in_flight_[index]));
     in_flight_[index] = std::move(in_flight_.back());
     in_flight_.pop_back();
   }
 }
 
-void UringEngine::complete(FileState& file, int result) {
+void UringEngine::complete_sync(FileState& file, int result) {
   if (result == -EINTR || result == -EAGAIN) {
     result = sync_blocking(file);
   }
-  const Instant ended = std::min(loop_.clock().now(), file.sync_seen_at + kPollInterval);
-  file.sync_duration = ended - file.sync_started_at;
+  const Instant end_time = std::min(loop_.clock().now(), file.sync_last_pending_at + kPollInterval);
+  file.sync_duration = end_time - file.sync_started_at;
   counters_.sync_latency.record(file.sync_duration);
   if (file.is_small_batch) {
     inline_sync_policy_.record_sync_time(file.sync_duration);
@@ -369,17 +370,17 @@ void UringEngine::close() {
   in_flight_.clear();
   finished_.clear();
   boost::system::error_code ignored;
-  completions_.close(ignored);
+  completion_eventfd_.close(ignored);
 }
 
 }  // namespace
 
 Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool allow_inline_sync) {
-  const int completions = ::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-  if (completions < 0) {
+  const int completion_fd = ::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+  if (completion_fd < 0) {
     return errno_status("eventfd", errno);
   }
-  const auto engine = std::make_shared<UringEngine>(loop, completions, allow_inline_sync);
+  const auto engine = std::make_shared<UringEngine>(loop, completion_fd, allow_inline_sync);
   RETURN_IF_ERROR(engine->prepare());
   return std::shared_ptr<IoEngine>(engine);
 }

@@ -15,9 +15,9 @@ namespace {
 
 // The initial size of the receive buffer. It lets a single read fetch a whole batch of messages
 // from many Raft groups.
-constexpr size_t kTypicalSizeBytes = 256 * 1024;
+constexpr size_t kInitialFrameBufferBytes = 256 * 1024;
 // A buffer that has grown beyond this size is replaced by one of the initial size once it is empty.
-constexpr size_t kKeptBytesMax = 2 * 1024 * 1024;
+constexpr size_t kRetainedCapacityMax = 2 * 1024 * 1024;
 // If less than this is free at the end of the buffer, the unread bytes are moved to the front or
 // the buffer is enlarged, so that reads do not become tiny.
 constexpr size_t kFreeSpaceBytesMin = 16 * 1024;
@@ -72,7 +72,7 @@ std::optional<Hello> decode_hello(std::string_view bytes) {
   const uint32_t magic = in.u32();
   Hello hello;
   hello.version = in.u16();
-  const size_t other_bytes = in.u16();
+  const size_t address_bytes = in.u16();
   hello.cluster_id = in.u64();
   hello.process_id = in.u64();
   hello.from = NodeId(in.u32());
@@ -80,10 +80,10 @@ std::optional<Hello> decode_hello(std::string_view bytes) {
   if (magic != kHelloMagic || in.u32() != crc32c(bytes.substr(0, kHelloBytes - 4))) {
     return std::nullopt;
   }
-  if (other_bytes > kHelloAddressBytesMax || in.remaining() < other_bytes) {
+  if (address_bytes > kHelloAddressBytesMax || in.remaining() < address_bytes) {
     return std::nullopt;
   }
-  hello.duplicate_address = in.raw(other_bytes);
+  hello.duplicate_address = in.raw(address_bytes);
   return hello;
 }
 
@@ -99,27 +99,27 @@ FrameHeader frame_header(std::string_view bytes, FragmentKind fragment_kind) {
 }
 
 FrameBuffer::FrameBuffer()
-    : bytes_(std::make_unique_for_overwrite<char[]>(kTypicalSizeBytes)),
-      capacity_(kTypicalSizeBytes) {}
+    : bytes_(std::make_unique_for_overwrite<char[]>(kInitialFrameBufferBytes)),
+      capacity_(kInitialFrameBufferBytes) {}
 
 std::span<char> FrameBuffer::writable_space() {
-  if (assembled_) {
+  if (has_assembled_frame_) {
     std::string().swap(fragments_);
-    assembled_ = false;
+    has_assembled_frame_ = false;
   }
   if (begin_ == end_) {
     begin_ = end_ = 0;
-    if (capacity_ > kKeptBytesMax) {
-      bytes_ = std::make_unique_for_overwrite<char[]>(kTypicalSizeBytes);
-      capacity_ = kTypicalSizeBytes;
+    if (capacity_ > kRetainedCapacityMax) {
+      bytes_ = std::make_unique_for_overwrite<char[]>(kInitialFrameBufferBytes);
+      capacity_ = kInitialFrameBufferBytes;
     }
   } else if (capacity_ - end_ < kFreeSpaceBytesMin) {
-    make_room();
+    compact_or_grow();
   }
   return {bytes_.get() + end_, capacity_ - end_};
 }
 
-void FrameBuffer::make_room() {
+void FrameBuffer::compact_or_grow() {
   const size_t buffered = end_ - begin_;
   if (capacity_ - buffered < std::max(kFreeSpaceBytesMin, capacity_ / 4)) {
     const size_t capacity = capacity_ * 2;
@@ -147,25 +147,25 @@ void FrameBuffer::consume(size_t size) {
 FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
   while (end_ - begin_ >= kFrameHeaderBytes) {
     Reader in(unread());
-    const uint32_t field = in.u32();
+    const uint32_t size_field = in.u32();
     const uint32_t crc = in.u32();
-    const uint32_t size = field & kSizeMask;
-    const uint32_t fragment_kind = field & ~kSizeMask;
+    const uint32_t size = size_field & kSizeMask;
+    const uint32_t fragment_kind = size_field & ~kSizeMask;
     if (size > limits::kFrameBytesMax || fragment_kind == kInvalidFragmentKind) {
       return ParseStatus::kOversized;
     }
     if (in.remaining() < size) {
-      return ParseStatus::kMore;
+      return ParseStatus::kNeedMoreData;
     }
     const std::string_view bytes = in.raw(size);
-    if (frame_crc(unread().substr(0, sizeof(field)), bytes) != crc) {
+    if (frame_crc(unread().substr(0, sizeof(size_field)), bytes) != crc) {
       return ParseStatus::kCorrupt;
     }
     begin_ += kFrameHeaderBytes + size;
     if (fragment_kind != static_cast<uint32_t>(FragmentKind::kWhole)) {
       const bool last = fragment_kind == static_cast<uint32_t>(FragmentKind::kLastPart);
       const ParseStatus status = add_fragment(bytes, last, frame);
-      if (status != ParseStatus::kMore) {
+      if (status != ParseStatus::kNeedMoreData) {
         return status;
       }
     } else if (size > 0) {
@@ -173,12 +173,12 @@ FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
       return ParseStatus::kFrame;
     }
   }
-  return ParseStatus::kMore;
+  return ParseStatus::kNeedMoreData;
 }
 
 FrameBuffer::ParseStatus FrameBuffer::add_fragment(std::string_view bytes, bool last,
                                                    std::string_view& frame) {
-  if (std::exchange(assembled_, false)) {
+  if (std::exchange(has_assembled_frame_, false)) {
     fragments_.clear();
   }
   if (fragments_.size() + bytes.size() > limits::kFrameBytesMax) {
@@ -189,9 +189,9 @@ FrameBuffer::ParseStatus FrameBuffer::add_fragment(std::string_view bytes, bool 
   }
   fragments_.append(bytes);
   if (!last) {
-    return ParseStatus::kMore;
+    return ParseStatus::kNeedMoreData;
   }
-  assembled_ = true;
+  has_assembled_frame_ = true;
   frame = fragments_;
   return ParseStatus::kFrame;
 }

@@ -67,7 +67,7 @@ enum class FragmentKind : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3
 // value of a size field, so a false size cannot cause a large allocation.
 class FrameBuffer {
  public:
-  enum class ParseStatus : uint8_t { kFrame, kMore, kOversized, kCorrupt };
+  enum class ParseStatus : uint8_t { kFrame, kNeedMoreData, kOversized, kCorrupt };
 
   FrameBuffer();
 
@@ -80,15 +80,15 @@ class FrameBuffer {
   [[nodiscard]] std::string_view unread() const { return {bytes_.get() + begin_, end_ - begin_}; }
   void consume(size_t size);
 
-  // Extracts the next frame. With kFrame, `frame` is valid until the next call; kMore means that
-  // more bytes are needed. After kOversized or kCorrupt the frame boundaries are lost, and the
+  // Extracts the next frame. With kFrame, `frame` is valid until the next call; kNeedMoreData means
+  // that more bytes are needed. After kOversized or kCorrupt the frame boundaries are lost, and the
   // connection must be closed.
   [[nodiscard]] ParseStatus next(std::string_view& frame);
   // True if the buffer contains at least the header of another frame.
   [[nodiscard]] bool has_frame_header() const { return end_ - begin_ >= kFrameHeaderBytes; }
 
  private:
-  void make_room();
+  void compact_or_grow();
   [[nodiscard]] ParseStatus add_fragment(std::string_view bytes, bool last,
                                          std::string_view& frame);
 
@@ -97,7 +97,7 @@ class FrameBuffer {
   size_t begin_ = 0;
   size_t end_ = 0;
   std::string fragments_;
-  bool assembled_ = false;  // fragments_ holds a frame that was already returned
+  bool has_assembled_frame_ = false;  // fragments_ holds a frame that was already returned
 };
 
 }  // namespace quorate::os

@@ -127,7 +127,7 @@ TEST(Wire, a_declared_frame_size_allocates_nothing_and_is_refused_above_the_limi
   std::string header = framed(std::string(limits::kFrameBytesMax, 'x')).substr(0, 8);
   feed(buffer, header);
   std::string_view frame;
-  EXPECT_EQ(buffer.next(frame), ParseStatus::kMore);
+  EXPECT_EQ(buffer.next(frame), ParseStatus::kNeedMoreData);
   EXPECT_LT(buffer.writable_space().size(), 1024u * 1024u);
   FrameBuffer other;
   const auto size = static_cast<uint32_t>(limits::kFrameBytesMax + 1);
@@ -141,7 +141,7 @@ TEST(Wire, a_frame_of_maximum_size_is_parsed_and_its_buffer_is_freed) {
   FrameBuffer buffer;
   std::string_view frame;
   for (size_t at = 0; at < stream.size();) {
-    ASSERT_EQ(buffer.next(frame), ParseStatus::kMore);
+    ASSERT_EQ(buffer.next(frame), ParseStatus::kNeedMoreData);
     at += feed(buffer, std::string_view(stream).substr(at));
   }
   ASSERT_EQ(buffer.next(frame), ParseStatus::kFrame);
@@ -168,7 +168,7 @@ TEST(Wire, fragmented_frames_are_reassembled_with_other_frames_between_them) {
     while ((step = buffer.next(frame)) == ParseStatus::kFrame) {
       frames.emplace_back(frame);
     }
-    ASSERT_EQ(step, ParseStatus::kMore);
+    ASSERT_EQ(step, ParseStatus::kNeedMoreData);
   }
   EXPECT_EQ(frames, (std::vector<std::string>{"word", "long and longer", "next", "end"}));
 }
@@ -178,9 +178,9 @@ TEST(Wire, fragments_whose_total_size_exceeds_the_limit_are_refused) {
   const std::string part = framed_as(FragmentKind::kPart, std::string(1024 * 1024, 'x'));
   size_t parts = 0;
   std::string_view frame;
-  ParseStatus step = ParseStatus::kMore;
-  for (; step == ParseStatus::kMore && parts < 100; ++parts) {
-    for (size_t at = 0; at < part.size() && step == ParseStatus::kMore;) {
+  ParseStatus step = ParseStatus::kNeedMoreData;
+  for (; step == ParseStatus::kNeedMoreData && parts < 100; ++parts) {
+    for (size_t at = 0; at < part.size() && step == ParseStatus::kNeedMoreData;) {
       at += feed(buffer, std::string_view(part).substr(at));
       step = buffer.next(frame);
     }
@@ -197,8 +197,8 @@ TEST(Wire, arbitrary_bytes_are_handled_safely) {
   for (int round = 0; round < 2'000; ++round) {
     FrameBuffer buffer;
     std::string_view frame;
-    ParseStatus step = ParseStatus::kMore;
-    for (int i = 0; i < 10 && step == ParseStatus::kMore; ++i) {
+    ParseStatus step = ParseStatus::kNeedMoreData;
+    for (int i = 0; i < 10 && step == ParseStatus::kNeedMoreData; ++i) {
       std::string bytes = random_bytes(prng, prng.below(40));
       std::fill(bytes.begin(), bytes.begin() + static_cast<long>(bytes.size() / 2), '\0');
       feed(buffer, bytes);

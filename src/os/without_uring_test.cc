@@ -39,7 +39,7 @@ TEST(Disk, disk_writes_fall_back_to_plain_system_calls_if_io_uring_is_forbidden)
     }
     Loop loop;
     Result<std::unique_ptr<Disk>> disk = Disk::open(loop, root);
-    if (!disk.ok() || (*disk)->engine() != Disk::EngineKind::kPlain) {
+    if (!disk.ok() || (*disk)->engine() != Disk::EngineKind::kBlocking) {
       ::_exit(1);
     }
     Result<std::unique_ptr<env::File>> file = (*disk)->open("f", env::OpenMode::kCreate);

@@ -336,7 +336,7 @@ TEST(heartbeat_rounds, round_numbers_always_increase_and_never_overstate_their_s
 TEST(read_queue, a_read_is_confirmed_by_its_own_round_or_a_later_one) {
   ReadQueue queue;
   EXPECT_TRUE(queue.add(1, NodeId(), Index(5)));
-  EXPECT_TRUE(queue.wants_round());
+  EXPECT_TRUE(queue.needs_heartbeat_round());
   queue.assign_round(10);
   EXPECT_TRUE(queue.add(2, NodeId(), Index(6)));
   EXPECT_TRUE(queue.take_confirmed(9).empty());

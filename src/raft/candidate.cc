@@ -60,7 +60,7 @@ bool Node::Core::may_campaign() const {
   const bool voter = is_voter(configs.newest(), options.id) ||
                      (configs.newest_index() > commit && is_voter(configs.at(commit), options.id));
   return voter && !is_campaign_disabled && is_log_intact() &&
-         (incoming_snapshot == nullptr || !incoming_snapshot->last);
+         (incoming_snapshot == nullptr || !incoming_snapshot->is_installing);
 }
 
 // Returns true if the log is intact: no entry is unreadable (a hole), and none may be missing at

@@ -288,7 +288,7 @@ void Cluster::serve_snapshot(uint32_t id, const SnapshotReadRequest& read) {
       read.offset > disk.image.size()) {
     return replica.node->on_snapshot_read_failed(read.peer, now);
   }
-  SnapshotPiece piece;
+  SnapshotChunk piece;
   piece.snapshot = disk.snapshot;
   piece.offset = read.offset;
   piece.data = Buffer::copy(std::string_view(disk.image).substr(read.offset, read.bytes_max));

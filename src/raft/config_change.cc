@@ -32,7 +32,7 @@ std::vector<NodeId> set_union_of(const std::vector<NodeId>& a, const std::vector
   return union_nodes;
 }
 
-size_t difference(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
+size_t symmetric_difference_size(const std::vector<NodeId>& a, const std::vector<NodeId>& b) {
   std::vector<NodeId> difference_nodes;
   std::set_symmetric_difference(a.begin(), a.end(), b.begin(), b.end(),
                                 std::back_inserter(difference_nodes));
@@ -227,7 +227,7 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   }
   // If at most one voter is added or removed, every old majority overlaps every new majority. A
   // larger change needs a joint configuration, which requires both majorities.
-  const bool joint = change.joint || difference(config.voters, next.voters) > 1;
+  const bool joint = change.joint || symmetric_difference_size(config.voters, next.voters) > 1;
   const Status status = check_result(next);
   if (!status.ok()) {
     return status;
@@ -314,11 +314,11 @@ void ConfigHistory::reset(Index base, Config config) {
 
 // Recomputes the configurations in entries_ from position `first` on, by applying each change to
 // the configuration before it. An invalid change leaves the configuration as it was. An element is
-// skipped if its log entry contained the resulting configuration (`is_explicit`).
+// skipped if its log entry contained the resulting configuration (`is_config_from_entry`).
 void ConfigHistory::replay(size_t first) {
   ASSERT(first > 0 && first <= entries_.size());
   for (size_t i = first; i < entries_.size(); ++i) {
-    if (entries_[i].is_explicit) {
+    if (entries_[i].is_config_from_entry) {
       continue;
     }
     Result<Config> next = apply_change(entries_[i - 1].config, entries_[i].change);
@@ -336,36 +336,37 @@ void ConfigHistory::add(const Entry& entry) {
   if (!change.ok()) {
     return;
   }
-  const auto at = std::find_if(entries_.begin(), entries_.end(),
-                               [&](const ConfigEntry& step) { return step.index >= entry.index; });
+  const auto at = std::find_if(
+      entries_.begin(), entries_.end(),
+      [&](const ConfigEntry& config_entry) { return config_entry.index >= entry.index; });
   // If the entry was lost on disk and has been fetched again from a peer, its configuration may
   // still be in the list.
   if (at != entries_.end() && at->index == entry.index) {
     return;
   }
   std::optional<Config> result = decode_config_result(entry.payload.view());
-  const bool is_explicit = result.has_value();
+  const bool is_config_from_entry = result.has_value();
   const auto added =
       entries_.insert(at, ConfigEntry{entry.index, *std::move(change),
-                                      std::move(result).value_or(Config()), is_explicit});
+                                      std::move(result).value_or(Config()), is_config_from_entry});
   replay(static_cast<size_t>(added - entries_.begin()));
 }
 
 bool ConfigHistory::truncate(Index last) {
-  const size_t before = entries_.size();
+  const size_t old_size = entries_.size();
   while (entries_.size() > 1 && entries_.back().index > last) {
     entries_.pop_back();
   }
-  return entries_.size() != before;
+  return entries_.size() != old_size;
 }
 
 void ConfigHistory::compact(Index base) {
   // Keep the newest configuration at or before `base`, because it is the snapshot's configuration.
-  size_t kept = 0;
-  while (kept + 1 < entries_.size() && entries_[kept + 1].index <= base) {
-    ++kept;
+  size_t first_kept = 0;
+  while (first_kept + 1 < entries_.size() && entries_[first_kept + 1].index <= base) {
+    ++first_kept;
   }
-  entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(kept));
+  entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(first_kept));
 }
 
 void ConfigHistory::rebase(Index base, Config config) {

@@ -30,10 +30,10 @@
 namespace quorate::raft {
 
 // A read for which a follower has asked the leader for a read index. `context` is the caller's id
-// for the read. Responses are matched by `number`, because a retry has the same `context` and must
-// not receive the response to the first attempt.
+// for the read. Responses are matched by `request_id`, because a retry has the same `context` and
+// must not receive the response to the first attempt.
 struct ForwardedRead {
-  uint64_t number = 0;
+  uint64_t request_id = 0;
   uint64_t context = 0;
   Instant deadline;
 };
@@ -48,7 +48,7 @@ struct Follower {
       false;  // true if the unsent ReadIndexRequest must not be served from a lease
   // The sequence number of the ReadIndexRequest that is queued but not yet sent, or zero if there
   // is none. New reads share that request until it is sent.
-  uint64_t unsent_read_request = 0;
+  uint64_t unsent_read_request_id = 0;
   // The leader numbers its heartbeat broadcasts ("rounds"). This is the first such number that this
   // process has received from the leader, or zero.
   uint64_t first_round = 0;
@@ -108,7 +108,7 @@ struct IncomingSnapshot {
   uint64_t offset = 0;   // the next expected byte
   bool writing = false;  // true while a chunk is being written to disk
   // True if the last chunk is being written. The snapshot then replaces the state machine.
-  bool last = false;
+  bool is_installing = false;
 };
 
 // A peer's request for copies of entries that are damaged on its own disk. The request waits here
@@ -157,7 +157,7 @@ struct Node::Core {
   void take_ready_state(ReadyState& ready_state);
   void take_last_entry(ReadyState& ready_state);
   [[nodiscard]] bool take_commit(Index& index);
-  void save_state(ReadyState& ready_state);
+  void take_hard_state(ReadyState& ready_state);
   [[nodiscard]] bool is_fast_path_allowed() const;
   [[nodiscard]] Index appliable_index() const;
   void on_persisted(const PersistPoint& point);
@@ -195,11 +195,11 @@ struct Node::Core {
   [[nodiscard]] bool log_matches(const Append& append) const;
   void distrust_leader(NodeId leader);
   [[nodiscard]] bool lacks_committed(const Append& append) const;
-  [[nodiscard]] bool contradicts(Index index, Term new_term) const;
+  [[nodiscard]] bool contradicts_committed(Index index, Term new_term) const;
   void accept_append(Append& append);
   void reject_append(NodeId from, const Append& append);
   void acknowledge(Index index, uint64_t round);
-  void follow_commit(Index leader_commit);
+  void follow_leader_commit(Index leader_commit);
   void on_heartbeat(NodeId from, const Heartbeat& heartbeat);
   void on_read_index_answer(NodeId from, const ReadIndexAnswer& ack);
   [[nodiscard]] Status request_read_index(uint64_t context, ReadKind kind);
@@ -240,14 +240,14 @@ struct Node::Core {
   void maybe_commit();
   void release_uncommitted_bytes(Index last);
   template <class ValueOf>
-  [[nodiscard]] uint64_t quorum_with_own(uint64_t own_value, ValueOf&& of) const;
+  [[nodiscard]] uint64_t quorum_value_with_self(uint64_t own_value, ValueOf&& value_of) const;
 
   // ---- leader.cc: replication -------------------------------------------------------------------
   [[nodiscard]] Progress* find_peer(NodeId node);
   [[nodiscard]] const Progress* find_peer(NodeId node) const;
   [[nodiscard]] Status check_can_propose(size_t bytes) const;
-  [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp at, Buffer payload);
-  void append_as_leader(EntryKind kind, Stamp at, Buffer payload);
+  [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp timestamp, Buffer payload);
+  void append_as_leader(EntryKind kind, Stamp timestamp, Buffer payload);
   [[nodiscard]] bool needs_replication(const Progress& peer) const;
   [[nodiscard]] Index last_unsendable() const;
   void replicate_to_all();
@@ -265,30 +265,30 @@ struct Node::Core {
   void on_link(NodeId peer, bool up);
 
   // ---- node.cc: membership ----------------------------------------------------------------------
-  [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp at);
+  [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp timestamp);
   void on_config_changed();
   void sync_peers();
   void leave_joint_when_committed();
   void step_down_if_removed();
   [[nodiscard]] Status transfer_leadership(NodeId target);
-  void advance_transfer();
+  void maybe_send_timeout_now();
   void send_timeout_now(NodeId target);
 
   // ---- node.cc: snapshots -----------------------------------------------------------------------
   void replicate_snapshot(Progress& peer);
-  void repeat_chunk(Progress& peer);
+  void maybe_resend_chunk(Progress& peer);
   void note_chunk_time(Progress& peer, Duration elapsed) const;
-  void send_piece(Progress& peer, SnapshotPiece piece);
-  void on_snapshot_read(NodeId peer, SnapshotPiece piece);
+  void send_snapshot_chunk(Progress& peer, SnapshotChunk chunk);
+  void on_snapshot_read(NodeId peer, SnapshotChunk chunk);
   void on_snapshot_read_failed(NodeId peer);
   void on_snapshot_answer(Progress& peer, const SnapshotAnswer& ack);
-  void on_snapshot(NodeId from, SnapshotPiece& piece);
+  void on_snapshot(NodeId from, SnapshotChunk& chunk);
   [[nodiscard]] bool has_hole_ahead(Index last) const;
   void answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool done);
   void on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next);
   void on_snapshot_installed(const SnapshotMeta& meta);
   void on_snapshot_failed(const SnapshotMeta& meta);
-  void abort_incoming_snapshot();
+  void drop_obsolete_snapshot();
   void on_compacted(const SnapshotMeta& meta);
 
   // ---- node.cc: descriptions and invariants -----------------------------------------------------
@@ -299,15 +299,15 @@ struct Node::Core {
   Term term;
   Index commit;
   Index applied;
-  Index commit_reported;  // the commit index last reported in a Ready, for the caller to apply
-  Index commit_saved;     // the commit index in the last hard state
-  Instant now;            // the latest time passed to any call
-  Stamp stamp;            // timestamp of the newest entry seen
+  Index commit_reported;   // the commit index last reported in a Ready, for the caller to apply
+  Index commit_saved;      // the commit index in the last hard state
+  Instant now;             // the latest time passed to any call
+  Stamp newest_timestamp;  // timestamp of the newest entry seen
   // Each Ready has a sequence number. These fields identify, in order: the last Ready handed out,
   // the Ready that contained the current term and vote, and the last Ready that is durable.
   uint64_t ready_number = 0;
   uint64_t hard_state_ready_number = 0;
-  uint64_t persisted_number = 0;
+  uint64_t persisted_ready_number = 0;
   uint64_t change_count = 0;  // see Node::change_count()
   std::unique_ptr<IncomingSnapshot> incoming_snapshot;
   std::unique_ptr<Ready> pending_ready;  // allocated on first use
@@ -352,8 +352,8 @@ struct Node::Core {
   // The original value of Options::inflight_bytes_max. It is saved here because set_timing() raises
   // the value in `options` when the round-trip time is long.
   size_t base_inflight_bytes;
-  uint64_t last_read_request = 0;
-  uint64_t context_max = 0;  // the largest read context so far; a larger one is not a retry
+  uint64_t last_read_request_id = 0;
+  uint64_t max_read_context = 0;  // the largest read context so far; a larger one is not a retry
   std::vector<PendingRepair> pending_repairs;
   SmallVector<NodeId, 1> disconnected_peers;  // nodes whose link is down
 };

@@ -57,7 +57,7 @@ void Node::Core::note_leader_contact(Follower& follower) {
 void Node::Core::on_append(NodeId from, Append& append) {
   // While a snapshot is being loaded into the state machine (receiving->last), the log must not
   // change: entries committed now would be applied to a state that is about to be overwritten.
-  if (diverged || (incoming_snapshot != nullptr && incoming_snapshot->last) ||
+  if (diverged || (incoming_snapshot != nullptr && incoming_snapshot->is_installing) ||
       !is_well_ordered(append, term)) {
     return;
   }
@@ -95,16 +95,17 @@ bool Node::Core::lacks_committed(const Append& append) const {
   if (append.previous > commit) {
     return false;
   }
-  return contradicts(append.previous, append.previous_term) ||
-         std::any_of(append.entries.begin(), append.entries.end(),
-                     [this](const Entry& entry) { return contradicts(entry.index, entry.term); });
+  return contradicts_committed(append.previous, append.previous_term) ||
+         std::any_of(append.entries.begin(), append.entries.end(), [this](const Entry& entry) {
+           return contradicts_committed(entry.index, entry.term);
+         });
 }
 
 // Returns true if the leader's entry at `index`, whose term is `entry_term`, differs from the entry
 // that this replica has committed there. If the local entry is compacted, its term was at most the
 // snapshot's term, so only a higher `entry_term` proves a conflict. If the local log has unreadable
 // entries (holes), the result is always false, because their recorded terms may be guesses.
-bool Node::Core::contradicts(Index index, Term entry_term) const {
+bool Node::Core::contradicts_committed(Index index, Term entry_term) const {
   // A leader that has compacted an entry no longer knows its term, and sends zero instead.
   const bool is_known = entry_term != Term() || index == Index();
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
@@ -154,7 +155,7 @@ void Node::Core::accept_append(Append& append) {
   }
   auto& follower = std::get<Follower>(role);
   follower.matched = std::max(follower.matched, std::min(matched, log.last()));
-  follow_commit(append.commit);
+  follow_leader_commit(append.commit);
   acknowledge(follower.matched, append.round);
   maybe_clear_suspect();
 }
@@ -196,7 +197,7 @@ void Node::Core::acknowledge(Index index, uint64_t round) {
   output().after_persist.push_back(std::move(answer));
 }
 
-void Node::Core::follow_commit(Index leader_commit) {
+void Node::Core::follow_leader_commit(Index leader_commit) {
   auto& follower = std::get<Follower>(role);
   follower.leader_commit = std::max(follower.leader_commit, leader_commit);
   commit_to(std::min(follower.leader_commit, follower.matched));
@@ -212,8 +213,8 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& heartbeat) {
   }
   auto& follower = std::get<Follower>(role);
   highest_priority = heartbeat.highest_priority;
-  if (incoming_snapshot == nullptr || !incoming_snapshot->last) {
-    follow_commit(heartbeat.commit);
+  if (incoming_snapshot == nullptr || !incoming_snapshot->is_installing) {
+    follow_leader_commit(heartbeat.commit);
   }
   if (heartbeat.round > 0 && follower.first_round == 0) {
     follower.first_round = heartbeat.round;
@@ -221,7 +222,7 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& heartbeat) {
   follower.is_quorum_confirmed |=
       follower.first_round > 0 && heartbeat.confirmed_round > follower.first_round;
   maybe_clear_suspect();
-  abort_incoming_snapshot();
+  drop_obsolete_snapshot();
   // With `heartbeat.quiet`, the leader announces that the group is idle and that heartbeats will
   // stop. This follower stops its election timer only if it has stored and applied everything.
   // Otherwise it responds as usual, so that the leader sees the lag and resumes its heartbeats.
@@ -272,12 +273,12 @@ Status Node::Core::request_read_index(uint64_t context, ReadKind kind) {
   const bool needs_quorum = kind == ReadKind::kQuorum;
   // All reads that arrive before the next Ready is taken share one request to the leader. This is
   // linearizable because the request is sent after all of them have arrived.
-  if (follower->unsent_read_request == 0 || follower->unsent_read_needs_quorum != needs_quorum) {
-    follower->unsent_read_request = ++last_read_request;
+  if (follower->unsent_read_request_id == 0 || follower->unsent_read_needs_quorum != needs_quorum) {
+    follower->unsent_read_request_id = ++last_read_request_id;
     follower->unsent_read_needs_quorum = needs_quorum;
-    send(make_message(follower->leader, ReadIndexRequest{last_read_request, needs_quorum}));
+    send(make_message(follower->leader, ReadIndexRequest{last_read_request_id, needs_quorum}));
   }
-  follower->reads.push_back({follower->unsent_read_request, context, now + timeout_max});
+  follower->reads.push_back({follower->unsent_read_request_id, context, now + timeout_max});
   return Status::success();
 }
 
@@ -287,14 +288,14 @@ void Node::Core::on_read_index_answer(NodeId from, const ReadIndexAnswer& answer
     return;
   }
   std::erase_if(follower->reads, [&](const ForwardedRead& read) {
-    if (read.number != answer.number) {
+    if (read.request_id != answer.request_id) {
       return false;
     }
     output().reads.push_back({read.context, answer.index, !answer.refused});
     return true;
   });
-  if (incoming_snapshot == nullptr || !incoming_snapshot->last) {
-    follow_commit(answer.commit);
+  if (incoming_snapshot == nullptr || !incoming_snapshot->is_installing) {
+    follow_leader_commit(answer.commit);
   }
 }
 
@@ -353,7 +354,7 @@ void Node::Core::on_repair(NodeId from, const RepairRequest& request) {
     return;
   }
   if (first >= log.first_cached()) {
-    Entries entries = log.copy(first, options.append_bytes_max);
+    Entries entries = log.copy_entries(first, options.append_bytes_max);
     entries.truncate(last - first + 1);
     return answer_repair(from, std::move(entries));
   }

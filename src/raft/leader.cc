@@ -37,7 +37,7 @@ void Node::Core::become_leader() {
   }
   output().role_changed = true;
   // The no-op commits the entries of earlier terms (section 8 of the Raft paper).
-  append_as_leader(EntryKind::kNoop, stamp, Buffer());
+  append_as_leader(EntryKind::kNoop, newest_timestamp, Buffer());
   leader.last_activity_at = backdated_activity_time();
   update_confirmed_round();
 }
@@ -133,10 +133,10 @@ void Node::Core::begin_append_round() {
 
 // A heartbeat with round zero only carries the commit index and gets no response.
 void Node::Core::send_heartbeat(Progress& peer, uint64_t round, bool quiet) {
-  int largest = INT32_MIN;
+  int max_peer_priority = INT32_MIN;
   for (const Progress& other : leader_state().peers) {
     if (is_voter(configs.newest(), other.node)) {
-      largest = std::max(largest, other.priority);
+      max_peer_priority = std::max(max_peer_priority, other.priority);
     }
   }
   Heartbeat heartbeat;
@@ -150,25 +150,25 @@ void Node::Core::send_heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   heartbeat.round = round;
   heartbeat.confirmed_round = peer.suspect ? leader_state().confirmed_round : 0;
-  heartbeat.highest_priority = largest;
+  heartbeat.highest_priority = max_peer_priority;
   heartbeat.quiet = quiet;
   peer.commit_sent = commit;
   send(make_message(peer.node, heartbeat));
 }
 
 void Node::Core::record_round_ack(Progress& peer, uint64_t round) {
-  if (round > peer.round && round <= leader_state().rounds.newest()) {
-    peer.round = round;
+  if (round > peer.acked_round && round <= leader_state().rounds.newest()) {
+    peer.acked_round = round;
     update_confirmed_round();
   }
 }
 
 // Returns the largest value that a quorum has reached, such as a log index or a round number.
-// `own_value` is the leader's value and `of(peer)` a follower's. A suspect follower, which may have
-// lost entries, counts as zero. There is a fast path for the common case that the leader is a voter
-// and the configuration is not joint (Leader::is_simple_quorum).
+// `own_value` is the leader's value and `value_of(peer)` a follower's. A suspect follower, which
+// may have lost entries, counts as zero. There is a fast path for the common case that the leader
+// is a voter and the configuration is not joint (Leader::is_simple_quorum).
 template <class ValueOf>
-uint64_t Node::Core::quorum_with_own(uint64_t own_value, ValueOf&& of) const {
+uint64_t Node::Core::quorum_value_with_self(uint64_t own_value, ValueOf&& value_of) const {
   if (!leader_state().is_simple_quorum) {
     return quorum_value(configs.newest(), [&](NodeId node) -> uint64_t {
       const Progress* peer = find_peer(node);
@@ -178,7 +178,7 @@ uint64_t Node::Core::quorum_with_own(uint64_t own_value, ValueOf&& of) const {
       if (peer == nullptr || peer->suspect) {
         return 0;
       }
-      return of(*peer);
+      return value_of(*peer);
     });
   }
   std::array<uint64_t, limits::kReplicasMax> values;
@@ -186,7 +186,7 @@ uint64_t Node::Core::quorum_with_own(uint64_t own_value, ValueOf&& of) const {
   values[count++] = own_value;
   for (const Progress& peer : leader_state().peers) {
     if (peer.is_voter) {
-      values[count++] = peer.suspect ? 0 : of(peer);
+      values[count++] = peer.suspect ? 0 : value_of(peer);
     }
   }
   return majority_value(std::span(values.data(), count));
@@ -196,8 +196,8 @@ uint64_t Node::Core::quorum_with_own(uint64_t own_value, ValueOf&& of) const {
 // reads.
 void Node::Core::update_confirmed_round() {
   Leader& leader = leader_state();
-  const uint64_t quorum_result =
-      quorum_with_own(leader.rounds.newest(), [](const Progress& peer) { return peer.round; });
+  const uint64_t quorum_result = quorum_value_with_self(
+      leader.rounds.newest(), [](const Progress& peer) { return peer.acked_round; });
   const uint64_t round = std::min(quorum_result, leader.rounds.newest());
   leader.confirmed_round = round;
   Duration safe_lease;
@@ -217,11 +217,11 @@ void Node::Core::update_confirmed_round() {
 }
 
 Instant Node::Core::quorum_contact_time() const {
-  const auto number = [](Instant last_contact) {
+  const auto to_nanos = [](Instant last_contact) {
     return static_cast<uint64_t>(std::max<int64_t>(last_contact.nanos(), 0));
   };
-  const uint64_t quorum_result =
-      quorum_with_own(number(now), [&](const Progress& peer) { return number(peer.last_contact); });
+  const uint64_t quorum_result = quorum_value_with_self(
+      to_nanos(now), [&](const Progress& peer) { return to_nanos(peer.last_contact); });
   return Instant::from_nanos(
       static_cast<int64_t>(std::min(quorum_result, static_cast<uint64_t>(now.nanos()))));
 }
@@ -241,13 +241,13 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& ack)
   } else if (peer.state == ProgressState::kProbe) {
     repeat_probe(peer);
   } else if (peer.state == ProgressState::kSnapshot) {
-    repeat_chunk(peer);
-  } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
+    maybe_resend_chunk(peer);
+  } else if (peer.match == peer.match_at_last_heartbeat && peer.match < peer.next.previous()) {
     // The follower has made no progress since the last heartbeat, so an append may be lost. Send an
     // empty append. If the follower lacks entries, it rejects this append, which triggers a resend.
     send_append(peer, {});
   }
-  peer.heartbeat_match = peer.match;
+  peer.match_at_last_heartbeat = peer.match;
   replication_due = replication_due || needs_replication(peer);
   if (leader.quiet && (ack.durable < log.last() || ack.applied < log.last())) {
     wake();
@@ -312,10 +312,10 @@ bool Node::Core::is_lease_valid(Instant at) const {
 // index is at least `leader->first`, the first entry of this term: once that entry is applied, all
 // earlier entries are too.
 Status Node::Core::read(uint64_t context, ReadKind kind) {
-  if (context <= context_max) {
+  if (context <= max_read_context) {
     cancel_read(context);
   }
-  context_max = std::max(context_max, context);
+  max_read_context = std::max(max_read_context, context);
   auto* leader = std::get_if<Leader>(&role);
   if (leader == nullptr) {
     return request_read_index(context, kind);
@@ -351,7 +351,7 @@ void Node::Core::cancel_read(uint64_t context) {
 
 void Node::Core::on_read_index(NodeId from, const ReadIndexRequest& request) {
   auto* leader = std::get_if<Leader>(&role);
-  const PendingRead read{request.number, from,
+  const PendingRead read{request.request_id, from,
                          leader == nullptr ? Index() : std::max(commit, leader->term_first_index),
                          0};
   if (leader == nullptr) {
@@ -381,7 +381,7 @@ void Node::Core::answer_read(const PendingRead& read, bool ok) {
     output().reads.push_back({read.context, read.index, ok});
     return;
   }
-  send(make_message(read.from, ReadIndexAnswer{.number = read.context,
+  send(make_message(read.from, ReadIndexAnswer{.request_id = read.context,
                                                .index = read.index,
                                                .commit = ok ? commit : Index(),
                                                .refused = !ok}));
@@ -418,8 +418,8 @@ void Node::Core::step_leader(const Message& message) {
 void Node::Core::maybe_commit() {
   // Like a follower, the leader counts towards the quorum only with its durable entries.
   const Index own_value = MUTANT(ack_before_persist) ? log.last() : log.durable();
-  const uint64_t quorum_result =
-      quorum_with_own(own_value.value(), [](const Progress& peer) { return peer.match.value(); });
+  const uint64_t quorum_result = quorum_value_with_self(
+      own_value.value(), [](const Progress& peer) { return peer.match.value(); });
   const Index index = std::min(Index(quorum_result), log.last());
   if (index <= commit) {
     return;
@@ -499,21 +499,21 @@ Status Node::Core::check_can_propose(size_t bytes) const {
   return Status::success();
 }
 
-Result<Index> Node::Core::propose(EntryKind kind, Stamp at, Buffer payload) {
+Result<Index> Node::Core::propose(EntryKind kind, Stamp timestamp, Buffer payload) {
   RETURN_IF_ERROR(check_can_propose(payload.size()));
   if (kind == EntryKind::kConfig) {
     return Status(Code::kInvalidArgument, "a configuration must be proposed with propose_config");
   }
-  append_as_leader(kind, at, std::move(payload));
+  append_as_leader(kind, timestamp, std::move(payload));
   return log.last();
 }
 
-void Node::Core::append_as_leader(EntryKind kind, Stamp at, Buffer payload) {
+void Node::Core::append_as_leader(EntryKind kind, Stamp timestamp, Buffer payload) {
   Leader& leader = leader_state();
   if (leader.quiet) {
     wake();
   }
-  Entry entry{log.last().next(), term, kind, at, std::move(payload)};
+  Entry entry{log.last().next(), term, kind, timestamp, std::move(payload)};
   leader.uncommitted_bytes += entry_size(entry);
   leader.last_activity_at = now;
   append(std::move(entry));
@@ -557,7 +557,7 @@ void Node::Core::replicate_to(Progress& peer) {
       output().log_reads.push_back({peer.node, peer.next, last, options.append_bytes_max});
       return;
     }
-    send_append(peer, log.copy(peer.next, options.append_bytes_max));
+    send_append(peer, log.copy_entries(peer.next, options.append_bytes_max));
   }
   if (peer.state == ProgressState::kSnapshot) {
     replicate_snapshot(peer);
@@ -625,7 +625,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   }
   replication_due = replication_due || needs_replication(peer);
   if (has_advanced) {
-    advance_transfer();
+    maybe_send_timeout_now();
     maybe_commit();
   }
 }
@@ -641,7 +641,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 bool Node::Core::propose_single(SingleAppend& append, AppendRecipients& followers,
                                 ReadyState& ready_state) {
   auto* const leader = std::get_if<Leader>(&role);
-  if (leader == nullptr || leader->quiet || leader->reads.wants_round() ||
+  if (leader == nullptr || leader->quiet || leader->reads.needs_heartbeat_round() ||
       !is_fast_path_allowed() || !check_can_propose(append.payload.size()).ok()) {
     return false;
   }
@@ -684,7 +684,7 @@ bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadySta
   this->append(
       {append.previous.next(), term, EntryKind::kCommand, append.timestamp, append.payload});
   follower->matched = log.last();
-  follow_commit(append.commit);
+  follow_leader_commit(append.commit);
   take_last_entry(ready_state);
   return true;
 }

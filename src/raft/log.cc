@@ -26,7 +26,7 @@ bool overlaps(const LogHole& hole, Index first, Index last) {
 
 size_t entry_size(const Entry& entry) { return entry.payload.size() + kEntryOverheadBytes; }
 
-RestoredState made_consistent(RestoredState restored) {
+RestoredState reconcile_restored_state(RestoredState restored) {
   const Index base = restored.snapshot.index;
   restored.last = std::max(restored.last, base);
   std::vector<TermRun>& runs = restored.terms;
@@ -114,7 +114,7 @@ const Entry* Log::find(Index index) const {
   return &entries_[head_ + (index - first_cached())];
 }
 
-Entries Log::copy(Index first, size_t bytes_max) const {
+Entries Log::copy_entries(Index first, size_t bytes_max) const {
   ASSERT(first >= first_cached() && first <= last_);
   const size_t skipped = first - first_cached();
   const auto begin = entries_.begin() + static_cast<std::ptrdiff_t>(head_ + skipped);
@@ -157,8 +157,8 @@ void Log::truncate(Index last_kept) {
   // different entries by then.
   submitted_ = std::min(submitted_, last_kept);
   persisted_ = std::min(persisted_, last_kept);
-  for (PersistMark& point : persist_marks_) {
-    point.last = std::min(point.last, last_kept);
+  for (PersistMark& mark : persist_marks_) {
+    mark.last = std::min(mark.last, last_kept);
   }
   cut_holes_after(last_kept);
 }
@@ -189,8 +189,8 @@ void Log::reset(Index base, Term term) {
   base_ = last_ = submitted_ = persisted_ = base;
   term_runs_.clear();
   term_runs_.push_back({base, term});
-  for (PersistMark& point : persist_marks_) {
-    point.last = base;
+  for (PersistMark& mark : persist_marks_) {
+    mark.last = base;
   }
   holes_.clear();
   repairs_.clear();
@@ -231,39 +231,39 @@ void Log::evict(Index applied, size_t bytes_max) {
   }
 }
 
-void Log::take_unwritten(uint64_t number, Entries& entries) {
+void Log::take_unwritten(uint64_t ready_number, Entries& entries) {
   entries.clear();
   // Repaired entries (repaired_entries_), which were lost on disk and resent by a peer, are written
   // first. New entries wait for the next Ready, because the entries of one Ready must be
   // contiguous.
   if (!repaired_entries_.empty()) {
-    return take_repaired(number, entries);
+    return take_repaired(ready_number, entries);
   }
   if (submitted_ < last_) {
     ASSERT(submitted_.next() >= first_cached(), "unpersisted entries must stay in memory");
     const size_t skipped = submitted_.next() - first_cached();
     entries.assign(entries_.begin() + static_cast<std::ptrdiff_t>(head_ + skipped), entries_.end());
-    mark_submitted(number);
+    mark_submitted(ready_number);
   }
 }
 
-void Log::take_last_entry(uint64_t number) {
+void Log::take_last_entry(uint64_t ready_number) {
   ASSERT(submitted_.next() == last_ && repaired_entries_.empty());
-  mark_submitted(number);
+  mark_submitted(ready_number);
 }
 
-void Log::mark_submitted(uint64_t number) {
+void Log::mark_submitted(uint64_t ready_number) {
   submitted_ = last_;
   if (persist_marks_.size() >= kPersistMarksMax) {
-    persist_marks_.back() = {number, submitted_};
+    persist_marks_.back() = {ready_number, submitted_};
   } else {
-    persist_marks_.push_back({number, submitted_});
+    persist_marks_.push_back({ready_number, submitted_});
   }
 }
 
 // Puts repaired entries (lost on disk, then resent by a peer) into `entries`, to be written again.
 // Only the first contiguous range is taken; other ranges wait for the next Ready.
-void Log::take_repaired(uint64_t number, Entries& entries) {
+void Log::take_repaired(uint64_t ready_number, Entries& entries) {
   size_t count = 1;
   while (count < repaired_entries_.size() &&
          repaired_entries_[count].index == repaired_entries_[count - 1].index.next()) {
@@ -274,20 +274,20 @@ void Log::take_repaired(uint64_t number, Entries& entries) {
   repaired_entries_.erase(repaired_entries_.begin(), end);
   for (HoleRepair& repair : repairs_) {
     if (repair.index >= entries.front().index && repair.index <= entries.back().index) {
-      repair.number = number;
+      repair.ready_number = ready_number;
     }
   }
 }
 
-void Log::on_persisted(uint64_t number) {
+void Log::on_persisted(uint64_t ready_number) {
   size_t done = 0;
-  while (done < persist_marks_.size() && persist_marks_[done].number <= number) {
+  while (done < persist_marks_.size() && persist_marks_[done].ready_number <= ready_number) {
     persisted_ = std::max(persisted_, std::min(persist_marks_[done].last, submitted_));
     ++done;
   }
   persist_marks_.drop_front(done);
   std::erase_if(repairs_, [&](const HoleRepair& repair) {
-    return repair.number != 0 && repair.number <= number;
+    return repair.ready_number != 0 && repair.ready_number <= ready_number;
   });
 }
 

@@ -37,11 +37,11 @@ namespace quorate::raft {
 //   Terms never decrease along a log, so such entries come from a log that the snapshot replaced.
 // - If there is a gap between the snapshot and the log, or the log ends before the saved commit
 //   index, entries were lost. `tail_suspect` is then set, which keeps the replica from voting.
-[[nodiscard]] RestoredState made_consistent(RestoredState restored);
+[[nodiscard]] RestoredState reconcile_restored_state(RestoredState restored);
 
 class Log {
  public:
-  // REQUIRES: made_consistent() has made the recovered state `restored` consistent.
+  // REQUIRES: reconcile_restored_state() has made the recovered state `restored` consistent.
   explicit Log(const RestoredState& restored);
 
   [[nodiscard]] Index base() const { return base_; }
@@ -57,7 +57,7 @@ class Log {
   [[nodiscard]] Index first_cached() const;
   [[nodiscard]] size_t cached_bytes() const { return cached_bytes_; }
   // Returns cached entries from `first` on, up to `bytes_max`, but at least one.
-  [[nodiscard]] Entries copy(Index first, size_t bytes_max) const;
+  [[nodiscard]] Entries copy_entries(Index first, size_t bytes_max) const;
 
   // REQUIRES: entry.index == last + 1, entry.term >= last_term.
   void append(Entry entry);
@@ -78,12 +78,13 @@ class Log {
     return submitted_ < last_ || !repaired_entries_.empty();
   }
   // Fills `entries` with the next batch to write to disk: either one contiguous range of lost
-  // entries that peers have resent, or all new entries. Pass `number` to on_persisted() afterwards.
-  void take_unwritten(uint64_t number, Entries& entries);
+  // entries that peers have resent, or all new entries. Pass `ready_number` to on_persisted()
+  // afterwards.
+  void take_unwritten(uint64_t ready_number, Entries& entries);
   // Like take_unwritten(), but copies nothing. REQUIRES: only the newest entry remains to be
   // written, and the caller already has a copy of it.
-  void take_last_entry(uint64_t number);
-  void on_persisted(uint64_t number);
+  void take_last_entry(uint64_t ready_number);
+  void on_persisted(uint64_t ready_number);
   [[nodiscard]] Index persisted() const { return persisted_; }
   [[nodiscard]] Index submitted() const { return submitted_; }
   // Returns the last index through which the log is on disk without a hole, and so survives a
@@ -111,12 +112,13 @@ class Log {
 
  private:
   struct PersistMark {
-    uint64_t number;
+    uint64_t ready_number;
     Index last;
   };
   struct HoleRepair {
     Index index;
-    uint64_t number;  // the number of the Ready that writes the repaired entry; zero if none yet
+    uint64_t
+        ready_number;  // the number of the Ready that writes the repaired entry; zero if none yet
   };
 
   [[nodiscard]] size_t cached_count() const { return entries_.size() - head_; }
@@ -124,8 +126,8 @@ class Log {
   void drop_front(size_t count);
   void cut_holes_after(Index last_kept);
   void cut_holes_through(Index base);
-  void take_repaired(uint64_t number, Entries& entries);
-  void mark_submitted(uint64_t number);
+  void take_repaired(uint64_t ready_number, Entries& entries);
+  void mark_submitted(uint64_t ready_number);
 
   Index base_;
   Index last_;
@@ -133,9 +135,10 @@ class Log {
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // One PersistMark for each disk write in progress (see take_unwritten()). When write `number`
-  // completes, the log is durable through index `last`. There are usually few points, so they are
-  // stored inline. That saves a cache miss per group when a node loops over many groups.
+  // One PersistMark for each disk write in progress (see take_unwritten()). When write
+  // `ready_number` completes, the log is durable through index `last`. There are usually few
+  // points, so they are stored inline. That saves a cache miss per group when a node loops over
+  // many groups.
   SmallVector<PersistMark, 2> persist_marks_;
   // The terms of all entries from base_ on, run-length encoded.
   SmallVector<TermRun, 2> term_runs_;

@@ -86,10 +86,10 @@ TEST(log, copies_at_least_one_entry_and_as_many_as_fit) {
     log.append(entry(i, 1, std::string(100, 'x')));
   }
   const size_t each = entry_size(entry(1, 1, std::string(100, 'x')));
-  EXPECT_EQ(log.copy(Index(1), 1).size(), 1u);
-  EXPECT_EQ(log.copy(Index(1), each).size(), 1u);
-  EXPECT_EQ(log.copy(Index(1), 2 * each).size(), 2u);
-  EXPECT_EQ(log.copy(Index(3), 100 * each).size(), 2u);
+  EXPECT_EQ(log.copy_entries(Index(1), 1).size(), 1u);
+  EXPECT_EQ(log.copy_entries(Index(1), each).size(), 1u);
+  EXPECT_EQ(log.copy_entries(Index(1), 2 * each).size(), 2u);
+  EXPECT_EQ(log.copy_entries(Index(3), 100 * each).size(), 2u);
 }
 
 TEST(log, each_entry_is_handed_to_storage_once_and_is_durable_when_acknowledged) {
@@ -248,7 +248,7 @@ TEST(recovery, recovery_reconciles_the_log_with_the_snapshot_and_the_commit_inde
     restored.hard_state.commit = Index(row.commit);
     restored.last = Index(row.last);
     restored.terms = row.terms;
-    const RestoredState after = made_consistent(restored);
+    const RestoredState after = reconcile_restored_state(restored);
     const Log log(after);
     log.check_invariants();
     EXPECT_EQ(log.last().value(), row.last_after) << row.what;

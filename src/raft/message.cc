@@ -3,8 +3,8 @@
 //
 // An encoded message consists of its kind, a varint bit mask that says which fields are nonzero,
 // and then those fields in the order of their bits. The meaning of a bit depends on the kind of
-// message; see fields(). Entries are contiguous, so only the first carries its index, and a term is
-// written only where it changes. An append of one entry has about 30 bytes of overhead.
+// message; see visit_fields(). Entries are contiguous, so only the first carries its index, and a
+// term is written only where it changes. An append of one entry has about 30 bytes of overhead.
 #include "raft/message.h"
 
 #include <algorithm>
@@ -65,13 +65,13 @@ uint64_t zigzag_decode(uint64_t value) { return (value >> 1) ^ (~(value & 1) + 1
 // Large enough for everything before the first payload: kind, mask, six terms or indexes, context,
 // offset, the count and first index of the entries, and the first entry's kind, term, timestamp and
 // length.
-using Fields = FixedBufferWriter<1 + 13 * 10 + 1 + 3 * 10>;
+using FieldBuffer = FixedBufferWriter<1 + 13 * 10 + 1 + 3 * 10>;
 
-void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
+void encode_entries(const Entries& entries, FieldBuffer& out, std::string& bytes) {
   out.varint(entries.size());
   out.id(entries.front().index);
   Term term;
-  uint64_t at = 0;
+  uint64_t previous_micros = 0;
   Index index = entries.front().index;
   for (const Entry& entry : entries) {
     ASSERT(entry.index == index, "the entries of a message must be contiguous");
@@ -81,12 +81,12 @@ void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
       out.id(entry.term);
     }
     const auto stamp = static_cast<uint64_t>(entry.timestamp.micros());
-    out.varint(zigzag_encode(stamp - at));
+    out.varint(zigzag_encode(stamp - previous_micros));
     out.varint(entry.payload.size());
     out.move_to(bytes);
     bytes.append(entry.payload.view());
     term = entry.term;
-    at = stamp;
+    previous_micros = stamp;
     ++index;
   }
 }
@@ -124,7 +124,7 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
   }
   entries.reserve(count);
   Term term;
-  uint64_t at = 0;
+  uint64_t previous_micros = 0;
   while (entries.size() < count && in.ok()) {
     Entry entry = decode_entry(in, frame);
     if (entry.term.none()) {
@@ -133,8 +133,8 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
     if (entry.term.none()) {
       in.fail();
     }
-    at += static_cast<uint64_t>(entry.timestamp.micros());
-    entry.timestamp = Stamp::from_micros(static_cast<int64_t>(at));
+    previous_micros += static_cast<uint64_t>(entry.timestamp.micros());
+    entry.timestamp = Stamp::from_micros(static_cast<int64_t>(previous_micros));
     entry.index = index;
     term = entry.term;
     ++index;
@@ -145,31 +145,33 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
 
 // ---- the fields of each kind -------------------------------------------------------------------
 //
-// fields(io, message) calls io(bit, field) for each field, in the order of the bits. A flag that is
-// stored only in the mask takes no bytes, so it may be visited out of order.
+// visit_fields(io, message) calls io(bit, field) for each field, in the order of the bits. A flag
+// that is stored only in the mask takes no bytes, so it may be visited out of order.
 
 template <class T, class Kind>
 concept SameMessage = std::same_as<std::remove_const_t<T>, Kind>;
 
-void fields(auto& io, SameMessage<PreVoteRequest> auto& request) {
+void visit_fields(auto& io, SameMessage<PreVoteRequest> auto& request) {
   io(kIndex, request.last);
   io(kLogTerm, request.last_term);
 }
-void fields(auto& io, SameMessage<PreVoteAnswer> auto& answer) { io(kReject, answer.refused); }
-void fields(auto& io, SameMessage<VoteRequest> auto& request) {
+void visit_fields(auto& io, SameMessage<PreVoteAnswer> auto& answer) {
+  io(kReject, answer.refused);
+}
+void visit_fields(auto& io, SameMessage<VoteRequest> auto& request) {
   io(kIndex, request.last);
   io(kLogTerm, request.last_term);
   io(kFlag, request.is_transfer);
 }
-void fields(auto& io, SameMessage<VoteAnswer> auto& answer) { io(kReject, answer.refused); }
-void fields(auto& io, SameMessage<Append> auto& append) {
+void visit_fields(auto& io, SameMessage<VoteAnswer> auto& answer) { io(kReject, answer.refused); }
+void visit_fields(auto& io, SameMessage<Append> auto& append) {
   io(kIndex, append.previous);
   io(kLogTerm, append.previous_term);
   io(kCommit, append.commit);
   io(kContext, append.round);
   io(kEntries, append.entries);
 }
-void fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
+void visit_fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
   io(kReject, answer.refused);
   io(kIndex, answer.refused ? answer.previous : answer.matched);
   io(kHintIndex, answer.hint);
@@ -177,7 +179,7 @@ void fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
   io(kContext, answer.round);
   io(kFlag, answer.suspect);
 }
-void fields(auto& io, SameMessage<Heartbeat> auto& heartbeat) {
+void visit_fields(auto& io, SameMessage<Heartbeat> auto& heartbeat) {
   io(kIndex, heartbeat.confirmed_round);
   io(kLogTerm, heartbeat.commit_term);
   io(kCommit, heartbeat.commit);
@@ -185,7 +187,7 @@ void fields(auto& io, SameMessage<Heartbeat> auto& heartbeat) {
   io(kOffset, heartbeat.highest_priority);
   io(kFlag, heartbeat.quiet);
 }
-void fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
+void visit_fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
   io(kIndex, answer.durable);
   io(kCommit, answer.applied);
   io(kHintIndex, answer.matched);
@@ -194,37 +196,39 @@ void fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
   io(kReject, answer.suspect);
   io(kFlag, answer.vote_unreliable);
 }
-void fields(auto& io, SameMessage<ReadIndexRequest> auto& request) {
-  io(kContext, request.number);
+void visit_fields(auto& io, SameMessage<ReadIndexRequest> auto& request) {
+  io(kContext, request.request_id);
   io(kFlag, request.needs_quorum);
 }
-void fields(auto& io, SameMessage<ReadIndexAnswer> auto& answer) {
+void visit_fields(auto& io, SameMessage<ReadIndexAnswer> auto& answer) {
   io(kIndex, answer.index);
   io(kCommit, answer.commit);
-  io(kContext, answer.number);
+  io(kContext, answer.request_id);
   io(kReject, answer.refused);
 }
-void fields(auto&, SameMessage<TimeoutNow> auto&) {}
-void fields(auto& io, SameMessage<InstallSnapshot> auto& snapshot) {
-  auto& piece = *snapshot.piece;
-  io(kContext, piece.checksum);
-  io(kOffset, piece.offset);
-  io(kFlag, piece.last);
-  io(kSnapshotMeta, piece.snapshot);
-  io(kData, piece.data);
+void visit_fields(auto&, SameMessage<TimeoutNow> auto&) {}
+void visit_fields(auto& io, SameMessage<InstallSnapshot> auto& snapshot) {
+  auto& chunk = *snapshot.chunk;
+  io(kContext, chunk.checksum);
+  io(kOffset, chunk.offset);
+  io(kFlag, chunk.last);
+  io(kSnapshotMeta, chunk.snapshot);
+  io(kData, chunk.data);
 }
-void fields(auto& io, SameMessage<SnapshotAnswer> auto& answer) {
+void visit_fields(auto& io, SameMessage<SnapshotAnswer> auto& answer) {
   io(kIndex, answer.index);
   io(kContext, answer.suspect);
   io(kOffset, answer.offset);
   io(kReject, answer.failed);
   io(kFlag, answer.installed);
 }
-void fields(auto& io, SameMessage<RepairRequest> auto& request) {
+void visit_fields(auto& io, SameMessage<RepairRequest> auto& request) {
   io(kIndex, request.first);
   io(kHintIndex, request.last);
 }
-void fields(auto& io, SameMessage<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
+void visit_fields(auto& io, SameMessage<RepairAnswer> auto& answer) {
+  io(kEntries, answer.entries);
+}
 
 // Builds the field mask of a message, in which each nonzero field has its bit set.
 class FieldMaskBuilder {
@@ -251,7 +255,7 @@ class FieldMaskBuilder {
 // `out`, which is flushed to the result, `bytes`, before each variable-length field.
 class FieldWriter {
  public:
-  FieldWriter(uint32_t bits, Fields& out, std::string& bytes)
+  FieldWriter(uint32_t bits, FieldBuffer& out, std::string& bytes)
       : bits_(bits), out_(out), bytes_(bytes) {}
 
   template <class Value>
@@ -289,7 +293,7 @@ class FieldWriter {
   }
 
   uint32_t bits_;
-  Fields& out_;
+  FieldBuffer& out_;
   std::string& bytes_;
 };
 
@@ -319,7 +323,8 @@ class FieldReader {
   }
   void skip_numbers_before(FieldBit field) {
     const uint32_t unused = bits_ & (field - 1) & (kReject - 1);
-    for (uint32_t left = unused; left != 0; left &= left - 1) {
+    for (uint32_t remaining_bits = unused; remaining_bits != 0;
+         remaining_bits &= remaining_bits - 1) {
       in_.varint();
     }
     bits_ ^= unused;
@@ -354,7 +359,7 @@ class FieldReader {
 
 // Sets `body` to an empty message of the given kind. Returns false if the kind is unknown.
 template <class... Kinds>
-bool begin(uint8_t kind, std::variant<Kinds...>& body) {
+bool emplace_body(uint8_t kind, std::variant<Kinds...>& body) {
   return ((Kinds::kKind == kind && (body.template emplace<Kinds>(), true)) || ...);
 }
 
@@ -365,13 +370,13 @@ void encode(const Message& message, std::string& bytes) {
       [&](const auto& body) {
         FieldMaskBuilder mask;
         mask(kTerm, message.term);
-        fields(mask, body);
-        Fields out;
+        visit_fields(mask, body);
+        FieldBuffer out;
         out.u8(body.kKind);
         out.varint(mask.bits());
         FieldWriter writer(mask.bits(), out, bytes);
         writer(kTerm, message.term);
-        fields(writer, body);
+        visit_fields(writer, body);
         out.move_to(bytes);
       },
       message.body);
@@ -382,12 +387,12 @@ Result<Message> decode_message(const Buffer& frame) {
   Message message;
   const uint8_t kind = in.u8();
   const uint64_t bits = in.varint();
-  if (!begin(kind, message.body) || bits > kAllFields) {
+  if (!emplace_body(kind, message.body) || bits > kAllFields) {
     return Status(Code::kCorrupted, "cannot decode the raft message");
   }
   FieldReader reader(static_cast<uint32_t>(bits), in, frame);
   reader(kTerm, message.term);
-  std::visit([&](auto& body) { fields(reader, body); }, message.body);
+  std::visit([&](auto& body) { visit_fields(reader, body); }, message.body);
   reader.skip_numbers_before(kReject);
   if (!in.done()) {
     return Status(Code::kCorrupted, "the raft message is truncated or has trailing bytes");
@@ -423,7 +428,7 @@ Message to_message(const AppendAck& answer) {
   return {NodeId(), NodeId(), answer.term, std::move(body)};
 }
 
-void encode_head(const SingleAppend& append, MessageHeaderBuffer& out) {
+void encode_header(const SingleAppend& append, MessageHeaderBuffer& out) {
   const uint32_t bits = kTerm | bit_if(!append.previous.none(), kIndex) |
                         bit_if(!append.previous_term.none(), kLogTerm) |
                         bit_if(!append.commit.none(), kCommit) |

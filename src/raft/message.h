@@ -106,14 +106,14 @@ struct HeartbeatAnswer {
 // A follower's request for a read index: the log index that it must apply before it serves a read.
 struct ReadIndexRequest {
   static constexpr uint8_t kKind = 9;
-  uint64_t number = 0;        // chosen by the follower and echoed in the response
+  uint64_t request_id = 0;    // chosen by the follower and echoed in the response
   bool needs_quorum = false;  // the leader must confirm with a quorum, even if it has a lease
   bool operator==(const ReadIndexRequest&) const = default;
 };
 
 struct ReadIndexAnswer {
   static constexpr uint8_t kKind = 10;
-  uint64_t number = 0;
+  uint64_t request_id = 0;
   Index index = {};   // the follower must apply this index before it serves the read
   Index commit = {};  // the leader's commit index
   bool refused = false;
@@ -154,7 +154,7 @@ class Boxed {
 
 struct InstallSnapshot {
   static constexpr uint8_t kKind = 12;
-  Boxed<SnapshotPiece> piece;
+  Boxed<SnapshotChunk> chunk;
   bool operator==(const InstallSnapshot&) const = default;
 };
 
@@ -241,7 +241,7 @@ struct AppendAck {
 // A fixed-size buffer for an encoded message without its payload. The payload comes last on the
 // wire, so the caller can append it separately.
 using MessageHeaderBuffer = FixedBufferWriter<96>;
-void encode_head(const SingleAppend& append, MessageHeaderBuffer& out);
+void encode_header(const SingleAppend& append, MessageHeaderBuffer& out);
 void encode(const AppendAck& answer, MessageHeaderBuffer& out);
 // These return false if the bytes are any other message. Use decode_message() then.
 [[nodiscard]] bool decode(std::string_view bytes, const Buffer& frame, SingleAppend& append);

@@ -39,8 +39,8 @@ Entries some_entries(Prng& random) {
   return entries;
 }
 
-SnapshotPiece any_piece(Prng& random) {
-  SnapshotPiece piece;
+SnapshotChunk any_piece(Prng& random) {
+  SnapshotChunk piece;
   piece.snapshot = {Index(any_number(random)), Term(any_number(random)), Config()};
   piece.snapshot.config.voters = some_nodes(random, 1);
   piece.snapshot.config.learners = some_nodes(random, 10);
@@ -113,7 +113,7 @@ TEST(message_codec, every_message_round_trips) {
 TEST(message_codec, the_encoding_of_every_message_type_is_stable_across_releases) {
   const Entry entry{Index(8), Term(3), EntryKind::kCommand, Stamp::from_micros(5),
                     Buffer::copy("set")};
-  SnapshotPiece piece{{Index(7), Term(3), Config()}, 300, Buffer::copy("image"), true, 77};
+  SnapshotChunk piece{{Index(7), Term(3), Config()}, 300, Buffer::copy("image"), true, 77};
   piece.snapshot.config.voters = {NodeId(1), NodeId(2)};
   const std::pair<Message::Body, const char*> rows[] = {
       {PreVoteRequest{Index(7), Term(3)}, "0107040703"},
@@ -170,7 +170,7 @@ TEST(message_codec, the_fast_path_encodes_the_same_bytes_as_the_general_path) {
     std::string bytes;
     encode(to_message(append), bytes);
     MessageHeaderBuffer head;
-    encode_head(append, head);
+    encode_header(append, head);
     EXPECT_EQ(std::string(head.view()) + std::string(append.payload.view()), bytes);
     SingleAppend decoded;
     const Buffer frame = Buffer::adopt(bytes);

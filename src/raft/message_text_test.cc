@@ -59,7 +59,7 @@ std::string fields(const ReadIndexAnswer& answer) {
 }
 std::string fields(const TimeoutNow&) { return ""; }
 std::string fields(const InstallSnapshot& snapshot) {
-  const SnapshotPiece& piece = *snapshot.piece;
+  const SnapshotChunk& piece = *snapshot.chunk;
   return field("index", piece.snapshot.index) + field("offset", piece.offset) +
          field("bytes", piece.data.size()) + mark("last", piece.last);
 }

@@ -23,49 +23,49 @@ Overloaded(Functions...) -> Overloaded<Functions...>;  // a deduction guide, for
 constexpr Duration kChunkTimeoutMax = Duration::seconds(60);
 constexpr uint8_t kChunkDoublingsMax = 4;
 
-std::string number(uint64_t value) { return std::to_string(value); }
+std::string to_text(uint64_t value) { return std::to_string(value); }
 template <class Tag, class Rep>
-std::string number(StrongInteger<Tag, Rep> value) {
+std::string to_text(StrongInteger<Tag, Rep> value) {
   return std::to_string(value.value());
 }
 
-std::string list(const std::vector<NodeId>& nodes) {
+std::string join_node_ids(const std::vector<NodeId>& nodes) {
   std::string out;
   for (const NodeId node : nodes) {
     if (!out.empty()) {
       out += " ";
     }
-    out += number(node);
+    out += to_text(node);
   }
   return out;
 }
 
 std::string render(const Config& config) {
-  std::string out = "voters {" + list(config.voters) + "}";
-  const auto part = [&](const char* name, const std::vector<NodeId>& nodes) {
+  std::string out = "voters {" + join_node_ids(config.voters) + "}";
+  const auto append_node_list = [&](const char* name, const std::vector<NodeId>& nodes) {
     if (!nodes.empty()) {
-      out += std::string(" ") + name + " {" + list(nodes) + "}";
+      out += std::string(" ") + name + " {" + join_node_ids(nodes) + "}";
     }
   };
-  part("outgoing", config.outgoing);
-  part("learners", config.learners);
-  part("learners_next", config.learners_next);
+  append_node_list("outgoing", config.outgoing);
+  append_node_list("learners", config.learners);
+  append_node_list("learners_next", config.learners_next);
   return out;
 }
 
 std::string render(const Progress& peer) {
-  std::string out = "\n  " + number(peer.node) + ": ";
+  std::string out = "\n  " + to_text(peer.node) + ": ";
   switch (peer.state) {
     case ProgressState::kProbe: out += "probe"; break;
     case ProgressState::kReplicate: out += "replicate"; break;
     case ProgressState::kSnapshot: out += "snapshot"; break;
   }
-  out += " match " + number(peer.match) + " next " + number(peer.next);
+  out += " match " + to_text(peer.match) + " next " + to_text(peer.next);
   if (peer.inflight.messages() > 0) {
-    out += " inflight " + number(uint64_t{peer.inflight.messages()});
+    out += " inflight " + to_text(uint64_t{peer.inflight.messages()});
   }
   if (peer.state == ProgressState::kSnapshot) {
-    out += " offset " + number(peer.snapshot_offset);
+    out += " offset " + to_text(peer.snapshot_offset);
   }
   if (peer.is_paused) {
     out += " waiting";
@@ -77,7 +77,7 @@ std::string render(const Progress& peer) {
 }
 
 std::string render(const LogHole& hole) {
-  return " hole " + number(hole.first) + ".." + number(hole.last);
+  return " hole " + to_text(hole.first) + ".." + to_text(hole.last);
 }
 
 const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
@@ -116,7 +116,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
   for (const Entry& entry : restored.configs) {
     if (entry.index > log.base() && entry.index <= log.last()) {
       configs.add(entry);
-      stamp = std::max(stamp, entry.timestamp);
+      newest_timestamp = std::max(newest_timestamp, entry.timestamp);
     }
   }
   // After a restart, a replica refuses to vote for one election timeout, because a leader may still
@@ -127,7 +127,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
   }
   // A follower numbers its ReadIndex requests. Start at a random number, so that a response from
   // before a restart matches no new request.
-  last_read_request = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
+  last_read_request_id = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
   if (log.has_holes()) {
     repair_at = start;
   }
@@ -185,8 +185,9 @@ bool Node::Core::handle_message_term(const Message& message) {
     reply_to_stale_term(message);
     return false;
   }
-  const auto* const ack = message.as<PreVoteAnswer>();
-  if (message.as<PreVoteRequest>() != nullptr || (ack != nullptr && !ack->refused)) {
+  const auto* const pre_vote_answer = message.as<PreVoteAnswer>();
+  if (message.as<PreVoteRequest>() != nullptr ||
+      (pre_vote_answer != nullptr && !pre_vote_answer->refused)) {
     return true;  // a pre-vote carries a term that has not begun
   }
   if (const auto* const request = message.as<VoteRequest>()) {
@@ -199,14 +200,15 @@ bool Node::Core::handle_message_term(const Message& message) {
     become_follower(message.term, NodeId());
     return true;
   }
-  const bool is_leader = message.as<Append>() != nullptr || message.as<Heartbeat>() != nullptr ||
-                         message.as<InstallSnapshot>() != nullptr;
+  const bool is_from_leader = message.as<Append>() != nullptr ||
+                              message.as<Heartbeat>() != nullptr ||
+                              message.as<InstallSnapshot>() != nullptr;
   // A non-member, such as a removed node, must not make this replica adopt a higher term.
-  if (!is_leader && !is_member(configs.newest(), message.from)) {
+  if (!is_from_leader && !is_member(configs.newest(), message.from)) {
     return false;
   }
-  become_follower(message.term, is_leader ? message.from : NodeId());
-  return ack == nullptr;
+  become_follower(message.term, is_from_leader ? message.from : NodeId());
+  return pre_vote_answer == nullptr;
 }
 
 // Responds to a message of an older term, so that the sender learns this replica's term. If the
@@ -223,7 +225,8 @@ void Node::Core::reply_to_stale_term(const Message& message) {
           [&](const InstallSnapshot&) { send(make_message(to, SnapshotAnswer{.failed = true})); },
           [&](const PreVoteRequest&) { send(make_message(to, PreVoteAnswer{.refused = true})); },
           [&](const ReadIndexRequest& request) {
-            send(make_message(to, ReadIndexAnswer{.number = request.number, .refused = true}));
+            send(make_message(to,
+                              ReadIndexAnswer{.request_id = request.request_id, .refused = true}));
           },
           [&](const VoteAnswer&) { note_late_vote(); },
           [](const auto&) {},
@@ -253,7 +256,7 @@ void Node::Core::step_role(Message& message) {
                  },
                  [&](InstallSnapshot& snapshot) {
                    if (accept_leader(from)) {
-                     on_snapshot(from, *snapshot.piece);
+                     on_snapshot(from, *snapshot.chunk);
                    }
                  },
                  [&](const AppendAnswer&) { step_leader(message); },
@@ -272,11 +275,11 @@ void Node::Core::set_term(Term new_term) {
   state_dirty = true;
 }
 
-void Node::Core::become_follower(Term at, NodeId new_leader) {
-  ASSERT(at >= term);
+void Node::Core::become_follower(Term new_term, NodeId new_leader) {
+  ASSERT(new_term >= term);
   leave_role();
-  if (at > term) {
-    set_term(at);
+  if (new_term > term) {
+    set_term(new_term);
   }
   role.emplace<Follower>().leader = new_leader;
   output().role_changed = true;
@@ -361,7 +364,7 @@ void Node::Core::wake() {
 // ---- log and commit, whatever the role ---------------------------------------------------------
 
 void Node::Core::append(Entry entry) {
-  stamp = std::max(stamp, entry.timestamp);
+  newest_timestamp = std::max(newest_timestamp, entry.timestamp);
   if (entry.kind != EntryKind::kConfig) {
     return log.append(std::move(entry));
   }
@@ -435,7 +438,7 @@ bool Node::Core::is_quiet() const {
 // ---- the public interface ----------------------------------------------------------------------
 
 Node::Node(const Options& options, RestoredState restored, Instant now)
-    : core_(std::make_unique<Core>(options, made_consistent(std::move(restored)), now)) {}
+    : core_(std::make_unique<Core>(options, reconcile_restored_state(std::move(restored)), now)) {}
 
 Node::~Node() = default;
 
@@ -449,14 +452,14 @@ void Node::tick(Instant now) {
   core_->tick();
 }
 
-Result<Index> Node::propose(EntryKind kind, Stamp at, Buffer payload, Instant now) {
+Result<Index> Node::propose(EntryKind kind, Stamp timestamp, Buffer payload, Instant now) {
   core_->advance_time(now);
-  return core_->propose(kind, at, std::move(payload));
+  return core_->propose(kind, timestamp, std::move(payload));
 }
 
-Result<Index> Node::propose_config(const ConfigChange& change, Stamp at, Instant now) {
+Result<Index> Node::propose_config(const ConfigChange& change, Stamp timestamp, Instant now) {
   core_->advance_time(now);
-  return core_->propose_config(change, at);
+  return core_->propose_config(change, timestamp);
 }
 
 Status Node::transfer_leadership(NodeId target, Instant now) {
@@ -555,9 +558,9 @@ void Node::on_log_read(NodeId peer, Index first, Entries entries, Instant now) {
   core_->on_log_read(peer, first, std::move(entries));
 }
 
-void Node::on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now) {
+void Node::on_snapshot_read(NodeId peer, SnapshotChunk chunk, Instant now) {
   core_->advance_time(now);
-  core_->on_snapshot_read(peer, std::move(piece));
+  core_->on_snapshot_read(peer, std::move(chunk));
 }
 
 void Node::on_snapshot_read_failed(NodeId peer, Instant now) {
@@ -647,10 +650,10 @@ Index Node::first_hole() const {
   return core_->log.intact_through().next();
 }
 void Node::prefetch() const {
-  constexpr size_t kLineBytes = 64;
+  constexpr size_t kCacheLineBytes = 64;
   const auto* const begin = static_cast<const char*>(static_cast<const void*>(core_.get()));
   const auto* const end = static_cast<const char*>(static_cast<const void*>(&core_->configs));
-  for (const char* at = begin; at < end; at += kLineBytes) {
+  for (const char* at = begin; at < end; at += kCacheLineBytes) {
     __builtin_prefetch(at);
   }
 }
@@ -690,7 +693,7 @@ Ready& Node::Core::output() {
 }
 
 bool Node::Core::is_vote_durable() const {
-  return !state_dirty && persisted_number >= hard_state_ready_number;
+  return !state_dirty && persisted_ready_number >= hard_state_ready_number;
 }
 
 void Node::Core::send(Message&& message) {
@@ -734,7 +737,7 @@ void Ready::clear() {
 
 void Node::Core::take_ready(Ready& ready) {
   if (auto* leader = std::get_if<Leader>(&role)) {
-    if (leader->reads.wants_round()) {
+    if (leader->reads.needs_heartbeat_round()) {
       begin_heartbeat_round();
     } else if (appends_replace_heartbeat()) {
       begin_append_round();
@@ -743,7 +746,7 @@ void Node::Core::take_ready(Ready& ready) {
   }
   replication_due = false;
   if (auto* follower = std::get_if<Follower>(&role)) {
-    follower->unsent_read_request = 0;
+    follower->unsent_read_request_id = 0;
   }
   ready.clear();
   if (std::exchange(may_have_output, false)) {
@@ -779,7 +782,7 @@ void Node::Core::take_ready_state(ReadyState& ready_state) {
 void Node::Core::take_last_entry(ReadyState& ready_state) {
   ++ready_number;
   log.take_last_entry(ready_number);
-  save_state(ready_state);
+  take_hard_state(ready_state);
   take_ready_state(ready_state);
 }
 
@@ -804,25 +807,25 @@ bool Node::Core::is_fast_path_allowed() const {
 // or if this replica is not the leader. Such entries may fill only 1/16 of the cache, so that new
 // entries reuse memory that is still in the CPU cache.
 void Node::Core::evict_cached_entries() {
-  constexpr size_t kFew = 16;
+  constexpr size_t kSmallCacheDivisor = 16;
   const size_t max = is_quiet() ? 0 : options.cached_bytes_max;
-  if (max > 0 && log.cached_bytes() <= max / kFew) {
+  if (max > 0 && log.cached_bytes() <= max / kSmallCacheDivisor) {
     return;
   }
-  Index committed_durable = applied;
+  Index fully_replicated = applied;
   if (const auto* leader = std::get_if<Leader>(&role)) {
     for (const Progress& peer : leader->peers) {
-      committed_durable = std::min(committed_durable, peer.match);
+      fully_replicated = std::min(fully_replicated, peer.match);
     }
   }
-  log.evict(committed_durable, max / kFew);
+  log.evict(fully_replicated, max / kSmallCacheDivisor);
   log.evict(applied, max);
 }
 
 // Returns the highest index that may be applied. Applying stops before an unreadable entry, and
 // pauses while a snapshot replaces the state machine.
 Index Node::Core::appliable_index() const {
-  if (incoming_snapshot != nullptr && incoming_snapshot->last) {
+  if (incoming_snapshot != nullptr && incoming_snapshot->is_installing) {
     return commit_reported;
   }
   return std::min(commit, log.last_readable_after(commit_reported));
@@ -835,7 +838,7 @@ Index Node::Core::appliable_index() const {
 void Node::Core::take_persist_work(Ready& ready) {
   log.take_unwritten(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
-    save_state(ready);
+    take_hard_state(ready);
   }
   if (state_dirty) {
     state_dirty = false;
@@ -849,7 +852,7 @@ void Node::Core::take_persist_work(Ready& ready) {
 
 // The commit index is capped at the last durable entry before it is saved. So if recovery finds a
 // commit index beyond the end of the log, it knows that entries were lost.
-void Node::Core::save_state(ReadyState& ready_state) {
+void Node::Core::take_hard_state(ReadyState& ready_state) {
   if (state_dirty || commit != commit_saved) {
     ready_state.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
     commit_saved = ready_state.hard_state->commit;
@@ -857,12 +860,12 @@ void Node::Core::save_state(ReadyState& ready_state) {
 }
 
 void Node::Core::on_persisted(const PersistPoint& point) {
-  ASSERT(point.number <= ready_number);
-  if (point.number <= persisted_number) {
+  ASSERT(point.ready_number <= ready_number);
+  if (point.ready_number <= persisted_ready_number) {
     return;
   }
-  persisted_number = point.number;
-  log.on_persisted(point.number);
+  persisted_ready_number = point.ready_number;
+  log.on_persisted(point.ready_number);
   if (may_have_output) {
     // Update the durable index in the queued heartbeat responses. They are sent after the
     // acknowledgements of this write, so an older value would make the leader think that entries
@@ -895,14 +898,14 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 // A change is refused until the previous one is committed, because two concurrent changes could
 // produce two disjoint majorities. It is also refused until the leader has committed an entry of
 // its own term, because an uncommitted change of an earlier leader may exist on another node.
-Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp at) {
+Result<Index> Node::Core::propose_config(const ConfigChange& change, Stamp timestamp) {
   RETURN_IF_ERROR(check_can_propose(0));
   if (!has_committed_in_term() || configs.newest_index() > commit) {
     return Status(Code::kUnavailable, "another membership change is not yet committed");
   }
   const Result<Config> next = apply_change(configs.newest(), change);
   RETURN_IF_ERROR(next);
-  append_as_leader(EntryKind::kConfig, at, Buffer::adopt(encode(change, *next)));
+  append_as_leader(EntryKind::kConfig, timestamp, Buffer::adopt(encode(change, *next)));
   return log.last();
 }
 
@@ -953,7 +956,8 @@ void Node::Core::leave_joint_when_committed() {
       leader_state().transfer.target.none()) {
     const ConfigChange leave_change;
     const Result<Config> next = apply_change(configs.newest(), leave_change);
-    append_as_leader(EntryKind::kConfig, stamp, Buffer::adopt(encode(leave_change, *next)));
+    append_as_leader(EntryKind::kConfig, newest_timestamp,
+                     Buffer::adopt(encode(leave_change, *next)));
   }
 }
 
@@ -996,13 +1000,13 @@ Status Node::Core::transfer_leadership(NodeId target) {
   leader->transfer = {target, now + timeout_max, false};
   leader->last_activity_at = now;
   replication_due = true;
-  advance_transfer();
+  maybe_send_timeout_now();
   return Status::success();
 }
 
 // Sends TimeoutNow once the target of the leadership transfer has the whole log. The target can
 // catch up because proposals are refused during a transfer.
-void Node::Core::advance_transfer() {
+void Node::Core::maybe_send_timeout_now() {
   LeaderTransfer& transfer = leader_state().transfer;
   if (transfer.target.none() || transfer.timeout_now_sent) {
     return;
@@ -1069,7 +1073,7 @@ void Node::Core::note_chunk_time(Progress& peer, Duration elapsed) const {
 // Resends a snapshot chunk whose response has timed out. The cause may be a slow link or a busy
 // follower, which resending makes worse. So the timeout is twice the time that the last chunk took,
 // and doubles with each retry.
-void Node::Core::repeat_chunk(Progress& peer) {
+void Node::Core::maybe_resend_chunk(Progress& peer) {
   peer.chunk_timeout = std::max(peer.chunk_timeout, timeout_max);
   const Duration waited = now - peer.chunk_sent_at;
   if (peer.is_paused && waited >= peer.chunk_timeout) {
@@ -1078,30 +1082,30 @@ void Node::Core::repeat_chunk(Progress& peer) {
   }
 }
 
-void Node::Core::send_piece(Progress& peer, SnapshotPiece piece) {
-  send(make_message(peer.node, InstallSnapshot{Boxed(std::move(piece))}));
+void Node::Core::send_snapshot_chunk(Progress& peer, SnapshotChunk chunk) {
+  send(make_message(peer.node, InstallSnapshot{Boxed(std::move(chunk))}));
 }
 
-void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
+void Node::Core::on_snapshot_read(NodeId node, SnapshotChunk chunk) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
   if (peer == nullptr || peer->state != ProgressState::kSnapshot ||
-      piece.offset != peer->snapshot_offset) {
+      chunk.offset != peer->snapshot_offset) {
     return;
   }
-  if (piece.snapshot.index < last_unsendable()) {
+  if (chunk.snapshot.index < last_unsendable()) {
     // This snapshot is too old to send: the entries that follow it are compacted or withheld, so
     // the follower could not catch up after installing it.
     return on_snapshot_read_failed(node);
   }
   if (peer->snapshot_index.none()) {
-    peer->snapshot_index = piece.snapshot.index;
+    peer->snapshot_index = chunk.snapshot.index;
   }
-  if (peer->snapshot_index != piece.snapshot.index) {
+  if (peer->snapshot_index != chunk.snapshot.index) {
     peer->become_snapshot();
     replication_due = true;
     return;
   }
-  send_piece(*peer, std::move(piece));
+  send_snapshot_chunk(*peer, std::move(chunk));
 }
 
 // Aborts the snapshot transfer to a follower. After the follower's next heartbeat response, the
@@ -1133,7 +1137,7 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& ack) {
     (void)peer.acknowledge(MUTANT(snapshot_index_off) ? ack.index.next() : ack.index);
     peer.become_probe();
     replication_due = true;
-    advance_transfer();
+    maybe_send_timeout_now();
     return maybe_commit();
   }
   // Ignore duplicate responses, which a resent chunk causes.
@@ -1150,16 +1154,16 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& ack) {
 
 // ---- follower ----------------------------------------------------------------------------------
 
-void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
-  const SnapshotMeta& meta = piece.snapshot;
+void Node::Core::on_snapshot(NodeId from, SnapshotChunk& chunk) {
+  const SnapshotMeta& meta = chunk.snapshot;
   if (meta.index.none() || meta.term.none() || meta.term > term || !is_well_formed(meta.config) ||
-      (incoming_snapshot != nullptr && incoming_snapshot->last)) {
+      (incoming_snapshot != nullptr && incoming_snapshot->is_installing)) {
     return;
   }
   if (diverged) {
     return;
   }
-  if (contradicts(meta.index, meta.term)) {
+  if (contradicts_committed(meta.index, meta.term)) {
     return distrust_leader(from);
   }
   if (meta.index <= std::min(commit, log.durable())) {
@@ -1172,7 +1176,7 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return on_snapshot_failed(meta);
   }
   if (incoming_snapshot == nullptr || incoming_snapshot->snapshot != meta) {
-    if (piece.offset != 0) {
+    if (chunk.offset != 0) {
       return answer_snapshot(meta, 0, false);
     }
     incoming_snapshot = std::make_unique<IncomingSnapshot>();
@@ -1181,12 +1185,12 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
   if (incoming_snapshot->writing) {
     return;
   }
-  if (piece.offset != incoming_snapshot->offset) {
+  if (chunk.offset != incoming_snapshot->offset) {
     return answer_snapshot(meta, incoming_snapshot->offset, false);
   }
   incoming_snapshot->writing = true;
-  incoming_snapshot->last = piece.last;
-  output().snapshot_writes.push_back(std::move(piece));
+  incoming_snapshot->is_installing = chunk.last;
+  output().snapshot_writes.push_back(std::move(chunk));
 }
 
 // Returns true if an unreadable range of entries (a hole) begins after `applied` and at or before
@@ -1210,7 +1214,7 @@ void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool
 
 void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next) {
   if (incoming_snapshot == nullptr || incoming_snapshot->snapshot != meta ||
-      incoming_snapshot->last) {
+      incoming_snapshot->is_installing) {
     return;
   }
   incoming_snapshot->writing = false;
@@ -1219,7 +1223,7 @@ void Node::Core::on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_n
 }
 
 void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
-  ASSERT(incoming_snapshot != nullptr && incoming_snapshot->last &&
+  ASSERT(incoming_snapshot != nullptr && incoming_snapshot->is_installing &&
          incoming_snapshot->snapshot == meta);
   ASSERT(meta.index > applied, "an installed snapshot must be ahead of the applied index");
   incoming_snapshot.reset();
@@ -1254,8 +1258,8 @@ void Node::Core::on_snapshot_failed(const SnapshotMeta& meta) {
 
 // Abandons a partial snapshot if the log has caught up with it. This happens when a new leader
 // sends entries instead; the remaining chunks will never arrive.
-void Node::Core::abort_incoming_snapshot() {
-  if (incoming_snapshot != nullptr && !incoming_snapshot->last &&
+void Node::Core::drop_obsolete_snapshot() {
+  if (incoming_snapshot != nullptr && !incoming_snapshot->is_installing &&
       incoming_snapshot->snapshot.index <= std::min(commit, log.durable())) {
     incoming_snapshot.reset();
   }
@@ -1279,16 +1283,16 @@ void Node::Core::on_compacted(const SnapshotMeta& meta) {
 // each peer of a leader.
 
 std::string Node::Core::describe_self() const {
-  std::string text = number(options.id) + ": " + name_of(role) + " term " + number(term);
+  std::string text = to_text(options.id) + ": " + name_of(role) + " term " + to_text(term);
   if (!vote.none()) {
-    text += " vote " + number(vote);
+    text += " vote " + to_text(vote);
   }
   if (std::holds_alternative<Follower>(role) && !known_leader().none()) {
-    text += " leader " + number(known_leader());
+    text += " leader " + to_text(known_leader());
   }
-  text += " log " + number(log.base()) + ".." + number(log.last()) + " term " +
-          number(log.last_term()) + " durable " + number(log.durable()) + " commit " +
-          number(commit) + " applied " + number(applied);
+  text += " log " + to_text(log.base()) + ".." + to_text(log.last()) + " term " +
+          to_text(log.last_term()) + " durable " + to_text(log.durable()) + " commit " +
+          to_text(commit) + " applied " + to_text(applied);
   for (const LogHole& hole : log.holes()) {
     text += render(hole);
   }
@@ -1312,7 +1316,7 @@ std::string Node::describe() const {
   std::string text = core_->describe_self();
   if (const auto* leader = std::get_if<Leader>(&core_->role)) {
     if (!leader->transfer.target.none()) {
-      text += " transfer to " + number(leader->transfer.target);
+      text += " transfer to " + to_text(leader->transfer.target);
     }
     for (const Progress& peer : leader->peers) {
       text += render(peer);

@@ -57,8 +57,9 @@ class Node {
   // The next three functions fail with kNotLeader unless this replica leads. A proposal fails with
   // kResourceExhausted while too many bytes are uncommitted or a leadership transfer is in
   // progress.
-  [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp at, Buffer payload, Instant now);
-  [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp at, Instant now);
+  [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp timestamp, Buffer payload, Instant now);
+  [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp timestamp,
+                                             Instant now);
   [[nodiscard]] Status transfer_leadership(NodeId target, Instant now);
   // True while a leadership transfer is in progress. Proposals are refused until it has succeeded
   // or timed out.
@@ -94,7 +95,7 @@ class Node {
   // disk (LogReadRequest). This function delivers them. There may be fewer than requested. If there
   // are none, a leader sends the peer a snapshot instead.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
-  void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
+  void on_snapshot_read(NodeId peer, SnapshotChunk chunk, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
   void on_snapshot_written(const SnapshotMeta& meta, uint64_t offset_next, Instant now);
   void on_snapshot_installed(const SnapshotMeta& meta, Instant now);
@@ -125,9 +126,9 @@ class Node {
   // the group has no other work. Each is a shortcut for the general functions that its comment
   // names. If the shortcut does not apply, the function changes nothing and returns false.
   //
-  // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
-  // function sets the other fields. The caller must then send `append` to each of `followers` at
-  // once, and write its entry to the log.
+  // Replaces propose() and take_ready(). The caller sets `append.timestamp` and `append.payload`,
+  // and this function sets the other fields. The caller must then send `append` to each of
+  // `followers` at once, and write its entry to the log.
   [[nodiscard]] bool propose_single(SingleAppend& append, AppendRecipients& followers,
                                     ReadyState& ready_state, Instant now);
   // The fast path for step() and take_ready() with a SingleAppend. The caller must write the entry

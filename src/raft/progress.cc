@@ -118,15 +118,16 @@ bool Progress::may_append(const Options& options) const {
 }
 
 uint64_t HeartbeatRounds::begin(Instant now) {
-  const auto at = static_cast<uint64_t>(std::max<int64_t>(now.nanos(), 1));
-  newest_ = std::max(at, newest_ + 1);
-  max_offset_ = std::max(max_offset_, newest_ - at);
+  const auto now_nanos = static_cast<uint64_t>(std::max<int64_t>(now.nanos(), 1));
+  newest_ = std::max(now_nanos, newest_ + 1);
+  max_round_skew_nanos_ = std::max(max_round_skew_nanos_, newest_ - now_nanos);
   return newest_;
 }
 
 Instant HeartbeatRounds::sent_at(uint64_t round) const {
   ASSERT(round <= newest_);
-  return Instant::from_nanos(static_cast<int64_t>(round) - static_cast<int64_t>(max_offset_));
+  return Instant::from_nanos(static_cast<int64_t>(round) -
+                             static_cast<int64_t>(max_round_skew_nanos_));
 }
 
 bool ReadQueue::add(uint64_t context, NodeId from, Index index) {
@@ -134,7 +135,7 @@ bool ReadQueue::add(uint64_t context, NodeId from, Index index) {
     return false;
   }
   reads_.push_back({context, from, index, 0});
-  ++unassigned_;
+  ++reads_without_round_;
   return true;
 }
 
@@ -144,22 +145,22 @@ void ReadQueue::cancel(uint64_t context) {
   });
   if (retried != reads_.end()) {
     if (retried->round == 0) {
-      --unassigned_;
+      --reads_without_round_;
     }
     reads_.erase(retried);
   }
 }
 
 void ReadQueue::assign_round(uint64_t round) {
-  ASSERT(unassigned_ <= reads_.size());
-  for (size_t i = reads_.size() - unassigned_; i < reads_.size(); ++i) {
+  ASSERT(reads_without_round_ <= reads_.size());
+  for (size_t i = reads_.size() - reads_without_round_; i < reads_.size(); ++i) {
     reads_[i].round = round;
   }
-  unassigned_ = 0;
+  reads_without_round_ = 0;
 }
 
 std::vector<PendingRead> ReadQueue::take_confirmed(uint64_t round) {
-  const size_t assigned = reads_.size() - unassigned_;
+  const size_t assigned = reads_.size() - reads_without_round_;
   size_t count = 0;
   while (count < assigned && reads_[count].round <= round) {
     ++count;
@@ -168,13 +169,13 @@ std::vector<PendingRead> ReadQueue::take_confirmed(uint64_t round) {
     return take_all();
   }
   const auto end = reads_.begin() + static_cast<std::ptrdiff_t>(count);
-  std::vector<PendingRead> done(reads_.begin(), end);
+  std::vector<PendingRead> confirmed_reads(reads_.begin(), end);
   reads_.erase(reads_.begin(), end);
-  return done;
+  return confirmed_reads;
 }
 
 std::vector<PendingRead> ReadQueue::take_all() {
-  unassigned_ = 0;
+  reads_without_round_ = 0;
   return std::exchange(reads_, {});
 }
 

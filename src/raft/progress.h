@@ -64,10 +64,10 @@ struct Progress {
   Index next;                   // the next entry to send
   Index commit_sent;            // the newest commit index sent
   Instant last_contact;         // time of the last response in this term
-  uint64_t round = 0;           // the newest heartbeat round that the follower has answered
+  uint64_t acked_round = 0;     // the newest heartbeat round that the follower has answered
   Inflight inflight;
-  Index applied;          // the applied index that the follower last reported
-  Index heartbeat_match;  // `match` at the last heartbeat response, to detect stalls
+  Index applied;                  // the applied index that the follower last reported
+  Index match_at_last_heartbeat;  // `match` at the last heartbeat response, to detect stalls
   int priority = 0;
   // The index of the snapshot being sent. Zero until its first chunk has been read.
   Index snapshot_index;
@@ -99,8 +99,9 @@ struct Progress {
 //
 // A round is one broadcast of heartbeats. Its number is its start time in nanoseconds. Responses
 // echo the number, so the leader can count its lease from the start of the round. If two rounds
-// start at the same instant, the second number is increased to keep it unique. `max_offset_` is the
-// largest such increase so far; sent_at() subtracts it, so that a lease never starts too late.
+// start at the same instant, the second number is increased to keep it unique.
+// `max_round_skew_nanos_` is the largest such increase so far; sent_at() subtracts it, so that a
+// lease never starts too late.
 //
 // The caller identifies each read by a number, its `context`. A retry with the same number replaces
 // the earlier read and records the current commit index, so that it cannot return stale data.
@@ -115,7 +116,7 @@ class HeartbeatRounds {
 
  private:
   uint64_t newest_ = 0;
-  uint64_t max_offset_ = 0;
+  uint64_t max_round_skew_nanos_ = 0;
 };
 
 struct PendingRead {
@@ -140,13 +141,14 @@ class ReadQueue {
   // of `round`.
   [[nodiscard]] std::vector<PendingRead> take_confirmed(uint64_t round);
   [[nodiscard]] std::vector<PendingRead> take_all();
-  [[nodiscard]] bool wants_round() const { return unassigned_ > 0; }
+  [[nodiscard]] bool needs_heartbeat_round() const { return reads_without_round_ > 0; }
   [[nodiscard]] bool empty() const { return reads_.empty(); }
   [[nodiscard]] size_t size() const { return reads_.size(); }
 
  private:
   std::vector<PendingRead> reads_;
-  size_t unassigned_ = 0;  // the number of reads at the end of reads_ that have no round yet
+  size_t reads_without_round_ =
+      0;  // the number of reads at the end of reads_ that have no round yet
 };
 
 }  // namespace quorate::raft

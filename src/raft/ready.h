@@ -50,12 +50,12 @@ struct SnapshotReadRequest {
 // A request to store a received piece of a snapshot. For every piece but the last, the caller then
 // calls on_snapshot_written(). For the last piece, the caller verifies the snapshot, makes it
 // durable, restores the state machine, and calls on_snapshot_installed().
-using SnapshotWriteRequest = SnapshotPiece;
+using SnapshotWriteRequest = SnapshotChunk;
 
 struct PersistPoint {
-  uint64_t number = 0;  // the Ready's sequence number
-  Index last;           // last entry that is durable once this point is reached
-  Term term;            // the term of the replica when the Ready was taken
+  uint64_t ready_number = 0;  // the Ready's sequence number
+  Index last;                 // last entry that is durable once this point is reached
+  Term term;                  // the term of the replica when the Ready was taken
 };
 
 // The nodes that an append is sent to.

@@ -257,7 +257,7 @@ class RaftScript : public quorate::testing::TranscriptInterpreter {
 
   // Without arguments, delivers until the network is idle. Otherwise, only what is in flight now.
   std::string deliver(const Line& line) {
-    if (!line.has_arg(0) && !line.has("count")) {
+    if (!line.has_arg(0) && !line.has_option("count")) {
       cluster_.run_until_idle();
       return "";
     }
@@ -374,10 +374,10 @@ class RaftScript : public quorate::testing::TranscriptInterpreter {
     cluster_.crash(id(line));
     Disk& disk = cluster_.at(id(line)).durable;
     disk.suspect = line.has_arg(1) && line.arg(1) == "suspect";
-    if (line.has("cut")) {
+    if (line.has_option("cut")) {
       disk.log.erase(disk.log.upper_bound(line.option_number("cut")), disk.log.end());
     }
-    if (line.has("lost")) {
+    if (line.has_option("lost")) {
       const std::string range = line.option("lost");
       const size_t dash = range.find('-');
       const uint64_t first = parse_number(range.substr(0, dash));

@@ -327,7 +327,7 @@ TEST_F(PitfallTest, an_acknowledgement_of_a_replaced_entry_does_not_count_for_th
 // No leader sends such a message, but it must not crash the process.
 TEST_F(PitfallTest, a_snapshot_with_term_zero_is_ignored) {
   isolate(3);
-  SnapshotPiece piece;
+  SnapshotChunk piece;
   piece.snapshot = {Index(100), Term(), node(3).config()};
   piece.data = Buffer::copy("100|");
   piece.last = true;

@@ -88,13 +88,13 @@ struct SnapshotMeta {
 };
 
 // A chunk of a snapshot that starts at byte `offset`. `last` is true for the final chunk.
-struct SnapshotPiece {
+struct SnapshotChunk {
   SnapshotMeta snapshot;
   uint64_t offset = 0;
   Buffer data;
   bool last = false;
   uint32_t checksum = 0;  // the whole snapshot's checksum, set in the last piece; 0 if unknown
-  bool operator==(const SnapshotPiece&) const = default;
+  bool operator==(const SnapshotChunk&) const = default;
 };
 
 // A range of entries with the same term: those from `first` up to the next TermRun. A log has few

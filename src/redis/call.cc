@@ -37,7 +37,7 @@ constexpr std::string_view kKeyPermissionError =
 constexpr std::string_view kCommandDenied =
     "ERR The user executing the script can't run this command or subcommand";
 constexpr std::string_view kEmptyKey = "ERR a key must not be empty";
-constexpr std::string_view kSeveralPartitions =
+constexpr std::string_view kMultiplePartitionsError =
     "ERR this keyspace has several partitions, and a script only sees one of them";
 constexpr std::string_view kCrossPartitionPublishError =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
@@ -45,8 +45,8 @@ constexpr std::string_view kCrossPartitionPublishError =
 
 // Returns `error` as a Status if it is a limit error, and ok otherwise. A limit error comes from a
 // limit of Quorate that Redis does not have, and rolls back the whole script or transaction (see
-// BatchContext::limit). A command that rejects input which Redis accepts must use an error listed
-// here.
+// BatchContext::limit_error). A command that rejects input which Redis accepts must use an error
+// listed here.
 //
 // The error EXISTS is a limit error only if a unique index was violated, and not if the client's
 // own condition, such as NX, has failed.
@@ -54,7 +54,7 @@ Status limit_status_of(std::string_view error) {
   const Status status = parse_error(error);
   const bool is_limit = status.code() == Code::kTooLarge || status.code() == Code::kQuotaExceeded ||
                         status.reason() == Reason::kNotUnique || error == kEmptyKey ||
-                        error == kSeveralPartitions || error == kCrossPartitionPublishError ||
+                        error == kMultiplePartitionsError || error == kCrossPartitionPublishError ||
                         error == kClockSkewed;
   if (is_limit) {
     return status;
@@ -109,18 +109,18 @@ void invoke_command(BatchContext& context, const Command& command, Arguments arg
   Call call(context, command, arguments, reply);
   call.maybe_yield(4);
   if (context.store != nullptr && (command.flags & kWrite) != 0) {
-    context.store->note_write(!may_grow(command));
+    context.store->note_write(!may_grow_state(command));
   }
   command.function(call);
-  Call::require_ok(context.limit);
-  call.require_reply_room();
+  Call::require_ok(context.limit_error);
+  call.require_reply_within_limit();
   // Only the leader runs a script, and the log gets the commands that changed data. Record this
   // command for that purpose, unless it is itself a command like EVAL (kSpeculative), whose nested
   // commands have been recorded already.
   if (context.effects != nullptr && !is_speculative && context.view.revision() != revision) {
     add_effect(context, arguments);
   }
-  if (context.store != nullptr && command.may_change()) {
+  if (context.store != nullptr && command.may_change_state()) {
     call.charge_changes();
     Call::require_ok(context.store->commit());
   }
@@ -133,11 +133,11 @@ std::string_view access_error(const ClientAccess& access, const Command& command
     return kCommandDenied;
   }
   if ((command.flags & kAllKeys) != 0) {
-    if (!access.has_rights(command.may_change() ? rights::kWrite : rights::kRead, {})) {
+    if (!access.has_rights(command.may_change_state() ? rights::kWrite : rights::kRead, {})) {
       return kKeyPermissionError;
     }
     if (!access.has_all_slots()) {
-      return kSeveralPartitions;
+      return kMultiplePartitionsError;
     }
   }
   KeyUses uses;
@@ -150,12 +150,12 @@ std::string_view access_error(const ClientAccess& access, const Command& command
         (slot_of(use.key) >= access.first_slot && slot_of(use.key) < access.end_slot)) {
       continue;
     }
-    if (command.group != kMessageGroup) {
+    if (command.group != kPubsubCommandGroup) {
       return "ERR Script attempted to access a non local key in a cluster node";
     }
     // A channel's messages are ordered by the group that owns its hash slot. This is another group,
     // and a message published here could overtake earlier ones, so refuse it.
-    if (command.may_change()) {
+    if (command.may_change_state()) {
       return kCrossPartitionPublishError;
     }
   }
@@ -190,12 +190,12 @@ Outcome execute(BatchContext& context, Arguments arguments, ReplyWriter& reply) 
 Outcome execute(BatchContext& context, const Command& command, Arguments arguments,
                 ReplyWriter& reply) {
   const ReplyWriter::Savepoint savepoint = reply.savepoint();
-  const size_t effects = context.effects == nullptr ? 0 : context.effects->size();
+  const size_t effects_size = context.effects == nullptr ? 0 : context.effects->size();
   const DbIndex effects_db = context.effects_db;
   const DbIndex db = context.db;
   const LookupCounters lookups = context.lookups;
   const uint64_t temporary_bytes = context.temporary_bytes;
-  const bool may_change = context.store != nullptr && command.may_change();
+  const bool may_change = context.store != nullptr && command.may_change_state();
   if (may_change) {
     context.store->begin();
   }
@@ -203,7 +203,7 @@ Outcome execute(BatchContext& context, const Command& command, Arguments argumen
   try {
     invoke_command(context, command, arguments, reply);
     context.temporary_bytes = temporary_bytes;
-    charge_reply(context, reply.weight() - savepoint.weight);
+    charge_reply(context, reply.charged_bytes() - savepoint.charged_bytes);
     return Outcome::kDone;
   } catch (CommandAborted& thrown) {
     aborted = std::move(thrown);  // undo() may yield, so it must run outside the catch block
@@ -213,7 +213,7 @@ Outcome execute(BatchContext& context, const Command& command, Arguments argumen
     context.store->undo();
   }
   if (context.effects != nullptr) {
-    context.effects->resize(effects);
+    context.effects->resize(effects_size);
   }
   if (aborted.outcome != Outcome::kDone) {
     context.lookups = lookups;  // hits and misses are counted when the command is retried
@@ -221,10 +221,10 @@ Outcome execute(BatchContext& context, const Command& command, Arguments argumen
   context.effects_db = effects_db;
   context.db = db;
   context.temporary_bytes = temporary_bytes;
-  charge_reply(context, reply.weight() - savepoint.weight);
+  charge_reply(context, reply.charged_bytes() - savepoint.charged_bytes);
   reply.roll_back_to(savepoint);
-  if (context.limit.ok()) {
-    context.limit = limit_status_of(aborted.error);
+  if (context.limit_error.ok()) {
+    context.limit_error = limit_status_of(aborted.error);
   }
   if (!aborted.error.empty()) {
     reply.error(aborted.error);
@@ -232,41 +232,41 @@ Outcome execute(BatchContext& context, const Command& command, Arguments argumen
   return aborted.outcome;
 }
 
-Outcome Call::run(Arguments words, ReplyWriter& out) noexcept {
+Outcome Call::run_nested(Arguments words, ReplyWriter& out) noexcept {
   std::string error;
-  const Command* const inner = find_command(words, error);
-  if (inner != nullptr && !MUTANT(scripts_have_all_rights)) {
-    error = access_error(context.access, *inner, words);
+  const Command* const nested_command = find_command(words, error);
+  if (nested_command != nullptr && !MUTANT(scripts_have_all_rights)) {
+    error = access_error(context.access, *nested_command, words);
   }
-  if (inner != nullptr && error.empty()) {
-    error = level_error(*inner, words, context.level);
+  if (nested_command != nullptr && error.empty()) {
+    error = level_error(*nested_command, words, context.level);
   }
-  const bool is_counted = inner != nullptr && (inner->flags & kInternal) == 0;
+  const bool is_counted = nested_command != nullptr && (nested_command->flags & kInternal) == 0;
   if (!error.empty()) {
     if (is_counted && (error == kKeyPermissionError || error == kCommandDenied)) {
-      ++script_calls_of(context, *inner, words).denied;
+      ++script_calls_of(context, *nested_command, words).denied;
     }
-    if (context.limit.ok()) {
-      context.limit = limit_status_of(error);
+    if (context.limit_error.ok()) {
+      context.limit_error = limit_status_of(error);
     }
     out.error(error);
     return Outcome::kDone;
   }
-  if (is_destructive(inner->flags) &&
-      std::ranges::count(context.destructive_commands, inner->name) == 0) {
-    context.destructive_commands.push_back(inner->name);
+  if (is_destructive(nested_command->flags) &&
+      std::ranges::count(context.destructive_commands, nested_command->name) == 0) {
+    context.destructive_commands.push_back(nested_command->name);
   }
   // Nested commands never block, and cannot be run again by themselves.
   const bool may_block = std::exchange(context.may_block, false);
   const bool defers_large_reply = std::exchange(context.defers_large_reply, false);
   const bool is_nested = std::exchange(context.is_nested, true);
   const size_t begin = out.out().size();
-  const Outcome outcome = execute(context, *inner, words, out);
+  const Outcome outcome = execute(context, *nested_command, words, out);
   context.is_nested = is_nested;
   context.may_block = may_block;
   context.defers_large_reply = defers_large_reply;
   if (is_counted) {
-    ScriptCallCount& calls = script_calls_of(context, *inner, words);
+    ScriptCallCount& calls = script_calls_of(context, *nested_command, words);
     ++calls.executed;
     if (out.out()[begin] == '-') {
       ++calls.failed;
@@ -281,15 +281,15 @@ bool ClientAccess::has_rights(uint8_t rights, std::string_view name) const {
       rights &= static_cast<uint8_t>(~grant.rights);
     }
   }
-  return !is_limited || rights == 0;
+  return !is_restricted_to_grants || rights == 0;
 }
 
-void help(Call& call, std::string_view name, std::span<const Command> subcommands) {
+void write_help_reply(Call& call, std::string_view name, std::span<const Command> subcommands) {
   call.reply.array(1 + 2 * subcommands.size());
   call.reply.simple(std::string(name) + " <subcommand> [<argument> ...]. Subcommands are:");
-  for (const Command& each : subcommands) {
-    call.reply.simple(upper_case(each.name));
-    call.reply.simple("    " + std::string(each.summary));
+  for (const Command& subcommand : subcommands) {
+    call.reply.simple(upper_case(subcommand.name));
+    call.reply.simple("    " + std::string(subcommand.summary));
   }
 }
 
@@ -312,7 +312,7 @@ std::string error_text(const Status& status) {
       return "OOM command not allowed when used memory > 'maxmemory'. Cause: " + status.message();
     default: break;
   }
-  std::string text = std::string(info_of(status.code()).resp) + " " + status.message();
+  std::string text = std::string(info_of(status.code()).resp_prefix) + " " + status.message();
   if (status.reason() != Reason::kNone) {
     text.append(" [").append(info_of(status.reason()).name).append("]");
   }
@@ -325,18 +325,18 @@ Status parse_error(std::string_view text) {
   }
   const std::string_view word = text.substr(0, text.find(' '));
   const auto codes = code_table().subspan(1);  // without kOk
-  const auto row = std::ranges::find(codes, word, &StatusCodeInfo::resp);
-  if (row == codes.end() || word.size() == text.size()) {
+  const auto code_info = std::ranges::find(codes, word, &StatusCodeInfo::resp_prefix);
+  if (code_info == codes.end() || word.size() == text.size()) {
     return Status(Code::kInvalidArgument, std::string(text));
   }
   const std::string_view message = text.substr(word.size() + 1);
   if (const size_t open = message.rfind(" ["); open != message.npos && message.ends_with(']')) {
     const Reason reason = reason_from_name(message.substr(open + 2, message.size() - open - 3));
-    if (info_of(reason).code == row->code) {
-      return Status(row->code, std::string(message.substr(0, open)), reason);
+    if (info_of(reason).code == code_info->code) {
+      return Status(code_info->code, std::string(message.substr(0, open)), reason);
     }
   }
-  return Status(row->code, std::string(message));
+  return Status(code_info->code, std::string(message));
 }
 
 int64_t Call::integer(size_t at, std::string_view error) const {
@@ -361,16 +361,16 @@ void Call::require_string_size(uint64_t bytes) {
   require(bytes <= limits::kValueBytesMax, "TOOLARGE a string has at most 8 MiB");
 }
 
-void Call::require_reply_room(size_t bytes) const {
-  if (reply.weight() + bytes <= reply.weight_max()) {
+void Call::require_reply_within_limit(size_t bytes) const {
+  if (reply.charged_bytes() + bytes <= reply.charged_bytes_max()) {
     return;
   }
   if (context.defers_large_reply && command.is_plain_read()) {
     abort_with(Outcome::kLargeReply);
   }
-  std::string limit = std::to_string(reply.weight_max() >> 20) + " MiB";
+  std::string limit = std::to_string(reply.charged_bytes_max() >> 20) + " MiB";
   std::string_view advice = paging_advice(command);
-  if (context.store != nullptr && reply.weight_max() == limits::kRedisReplyBytesMax) {
+  if (context.store != nullptr && reply.charged_bytes_max() == limits::kRedisReplyBytesMax) {
     limit += ", the limit for scripts and for requests that write";
     if (command.group == "list" && context.level >= kLevel3.number()) {
       advice = "to drain the list, repeat LPOP with a count, and neither DEL nor LTRIM it";
@@ -392,13 +392,13 @@ uint64_t Call::random() {
 }
 
 void Call::yield_now() {
-  require_reply_room();
+  require_reply_within_limit();
   if (context.steps > context.steps_max) {
     // The command has exceeded its work budget. A write fails with TOOLARGE. A read does not fail:
-    // the outcome kTooLong makes it run again on the write path. That path has a much larger
+    // the outcome kNeedsSlowPath makes it run again on the write path. That path has a much larger
     // budget, because a command there can yield to the event loop.
     require(context.store == nullptr, kTooManySteps);
-    abort_with(Outcome::kTooLong);
+    abort_with(Outcome::kNeedsSlowPath);
   }
   maybe_yield_prepaid(kStepsPerYield);
 }
@@ -413,16 +413,16 @@ void Call::maybe_yield_prepaid(uint64_t steps) {
   }
 }
 
-void Call::allocate(uint64_t bytes) {
+void Call::charge_memory(uint64_t bytes) {
   context.temporary_bytes += bytes;
-  require(context.changed_bytes + context.temporary_bytes <= context.memory_bytes_max,
+  require(context.write_memory_bytes + context.temporary_bytes <= context.memory_bytes_max,
           kTooMuchMemory);
 }
 
 void Call::charge_changes() {
-  const Store::WriteCost cost = store().collect_cost();
-  context.changed_bytes = cost.memory_bytes;
-  allocate(0);
+  const Store::WriteCost cost = store().take_write_cost();
+  context.write_memory_bytes = cost.memory_bytes;
+  charge_memory(0);
   maybe_yield(cost.steps);
 }
 
@@ -471,9 +471,9 @@ KeyEntry Call::find(std::string_view key, Type type) {
 }
 
 Store& Call::store() const {
-  ASSERT(command.may_change(), "a command that writes must be flagged as changing the state");
+  ASSERT(command.may_change_state(), "a command that writes must be flagged as changing the state");
   if (context.store == nullptr) {
-    abort_with(Outcome::kWrites);
+    abort_with(Outcome::kNeedsWrite);
   }
   return *context.store;
 }
@@ -485,7 +485,7 @@ void Call::put(DbKey db_key, const KeyEntry& key) {
     remove(db_key);
     return;
   }
-  const bool is_new = context.view.has_listeners() && !find(db_key).found;
+  const bool is_new = context.view.has_subscriptions() && !find(db_key).found;
   require_ok(store().put(db_key, key));
   if (is_new) {
     notify(KeyspaceEventClass::kNew, "new", db_key);
@@ -498,7 +498,7 @@ void Call::patch_string(std::string_view key, StringPatches patches) {
     require_string_size(patch.end());
   }
   require(key_error(key).empty(), key_error(key));
-  const bool is_new = context.view.has_listeners() && !find(key).found;
+  const bool is_new = context.view.has_subscriptions() && !find(key).found;
   require_ok(store().patch(db_key(key), patches));
   if (is_new) {
     notify(KeyspaceEventClass::kNew, "new", key);
@@ -552,7 +552,7 @@ void Call::copy(DbKey source, DbKey target) {
   }
   rows.flush();
   to.count = from.count;
-  to.fields = from.fields;
+  to.header_payload = from.header_payload;
   to.expires = from.expires;
   to.field_expiry = from.field_expiry;
   to.save();
@@ -561,7 +561,7 @@ void Call::copy(DbKey source, DbKey target) {
 // ---- other clients ------------------------------------------------------------------------------
 
 void Call::notify(KeyspaceEventClass event, std::string_view name, DbKey key) {
-  if (context.view.has_listeners()) {
+  if (context.view.has_subscriptions()) {
     redis::notify(store(), event, name, key, [this](uint64_t steps) { maybe_yield(steps); });
   }
 }

@@ -10,7 +10,7 @@
 //
 // A WorkBudget limits the work and memory of a command; exceeding it fails with TOOLARGE. Accesses
 // to keys and collections are charged to the budget automatically. In addition, a command must call
-// maybe_yield() during a long computation, and allocate() when it collects data. These charges
+// maybe_yield() during a long computation, and charge_memory() when it collects data. These charges
 // decide whether a write succeeds, so they must be the same on all replicas. They must not depend
 // on container capacities, on sizeof, or on the standard library's sort algorithm.
 #pragma once
@@ -63,16 +63,16 @@ struct ClientAccess {
     bool operator==(const Grant&) const = default;
   };
   std::string_view user = {};
-  bool is_limited = false;  // if false, `grants` is ignored and everything is allowed
+  bool is_restricted_to_grants = false;  // if false, `grants` is ignored and everything is allowed
   std::vector<Grant> grants = {};
   uint32_t first_slot = 0;
   uint32_t end_slot = kSlots;
   // The command categories that the user must not run, as bits such as rights::kDangerous
   // (base/caller.h). Only set if `user` is set.
-  uint8_t denied = 0;
+  uint8_t denied_categories = 0;
 
   [[nodiscard]] bool denies(const Command& command) const {
-    return (command.flags & kDangerous) != 0 && (denied & rights::kDangerous) != 0;
+    return (command.flags & kDangerous) != 0 && (denied_categories & rights::kDangerous) != 0;
   }
   // True if the client has all of `rights` for the key `name`. An empty name asks whether the
   // client has these rights for every key of the keyspace.
@@ -80,12 +80,12 @@ struct ClientAccess {
   [[nodiscard]] bool has_all_slots() const { return first_slot == 0 && end_slot == kSlots; }
   static void fields(auto& self, auto& io) {
     io("user", self.user);
-    io("is_limited", self.is_limited);
+    io("is_limited", self.is_restricted_to_grants);
     io("grants", self.grants);
     io("first_slot", self.first_slot);
     io("end_slot", self.end_slot);
     if (!self.user.empty()) {
-      io("denied", self.denied);
+      io("denied", self.denied_categories);
     }
   }
   bool operator==(const ClientAccess&) const = default;
@@ -140,35 +140,36 @@ struct BatchContext {
   std::string* effects = nullptr;
   ScanCursors* script_cursors = nullptr;  // in the leader's memory, so only for nested commands
 
-  bool is_nested = false;  // true while Call::run() runs a command of a script
+  bool is_nested = false;  // true while Call::run_nested() runs a command of a script
   std::optional<BlockedResult> blocked = {};
   // Holds the error if a command has hit a limit that Redis does not have, such as a quota. Redis
   // applications do not expect such an error in the middle of a script or transaction, so the whole
   // script or transaction is undone. The owner of the session must reset this field before it runs
   // the next script or transaction.
-  Status limit = {};
+  Status limit_error = {};
   uint64_t steps = 0;
   uint64_t lua_steps =
       0;  // the interpreter's own work, which is limited by time, not by the budget
-  uint64_t changed_bytes = 0;    // the store's WriteCost::memory_bytes at the last charge
-  uint64_t temporary_bytes = 0;  // allocated by the running commands
-  DbIndex effects_db = 0;        // the database that is selected at the end of `effects`
+  uint64_t write_memory_bytes = 0;  // the store's WriteCost::memory_bytes at the last charge
+  uint64_t temporary_bytes = 0;     // allocated by the running commands
+  DbIndex effects_db = 0;           // the database that is selected at the end of `effects`
   LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
   // duplicates. The audit log records them.
   std::vector<std::string_view> destructive_commands = {};
   std::vector<ScriptCallCount> script_calls = {};
-  std::string head_buffer = {};  // reused by each Collection::save()
+  std::string header_buffer = {};  // reused by each Collection::save()
 };
 
 enum class Outcome : uint8_t {
   kDone,     // the command succeeded or replied with an error
   kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
 
-  // kWrites and kTooLong only occur if a command was attempted as a read (BatchContext::store is
-  // null). No reply was written, and the caller must run the command again as a write.
-  kWrites,   // it needs to change the state
-  kTooLong,  // it needs more than BatchContext::steps_max, or an interpreter
+  // kNeedsWrite and kNeedsSlowPath only occur if a command was attempted as a read
+  // (BatchContext::store is null). No reply was written, and the caller must run the command again
+  // as a write.
+  kNeedsWrite,     // it needs to change the state
+  kNeedsSlowPath,  // it needs more than BatchContext::steps_max, or an interpreter
 
   // No reply was written, and the caller must run the read again with a higher limit for its reply.
   // See BatchContext::defers_large_reply.
@@ -180,7 +181,7 @@ enum class Outcome : uint8_t {
 [[nodiscard]] Outcome execute(BatchContext& context, const Command& command, Arguments arguments,
                               ReplyWriter& reply);
 // Writes the reply of a HELP subcommand.
-void help(Call& call, std::string_view name, std::span<const Command> subcommands);
+void write_help_reply(Call& call, std::string_view name, std::span<const Command> subcommands);
 // Returns the error text if the key name is invalid, otherwise an empty string.
 [[nodiscard]] std::string_view key_error(std::string_view key);
 // Formats a status as the text of a Redis error: "CODE message". If the status has a reason for
@@ -236,9 +237,9 @@ class Call {
   static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
   // Ends the command if its reply is over the limit, or would be with `bytes` more.
-  void require_reply_room(size_t bytes = 0) const;
-  // Aborts this command with `outcome`. Call it when run() returns an outcome other than kDone for
-  // a nested command.
+  void require_reply_within_limit(size_t bytes = 0) const;
+  // Aborts this command with `outcome`. Call it when run_nested() returns an outcome other than
+  // kDone for a nested command.
   [[noreturn]] static void abort_with(Outcome outcome);
 
   // ---- time, randomness and work ----------------------------------------------------------------
@@ -252,20 +253,20 @@ class Call {
   // may pause the command so that the event loop can serve other groups. It aborts the command if
   // the budget is used up, or if the command was told to stop.
   void maybe_yield(uint64_t steps = 1) {
-    const uint64_t before = context.steps;
+    const uint64_t previous_steps = context.steps;
     context.steps += steps;
-    if (before / kStepsPerYield != context.steps / kStepsPerYield) {
+    if (previous_steps / kStepsPerYield != context.steps / kStepsPerYield) {
       yield_now();
     }
   }
-  void maybe_yield_for(size_t bytes) { maybe_yield(1 + bytes / 256); }
+  void maybe_yield_for_bytes(size_t bytes) { maybe_yield(1 + bytes / 256); }
   // Like maybe_yield(), but charges nothing. It is for work whose exact amount may differ between
   // replicas, such as the comparisons of a sort. The caller has charged an estimate in advance.
   void maybe_yield_prepaid(uint64_t steps);
-  // Counts `bytes` of temporary data against the memory budget, until deallocate() or the end of
+  // Counts `bytes` of temporary data against the memory budget, until refund_memory() or the end of
   // the command. It allocates nothing itself, and fails the command if the budget is exceeded.
-  void allocate(uint64_t bytes);
-  void deallocate(uint64_t bytes) { context.temporary_bytes -= bytes; }
+  void charge_memory(uint64_t bytes);
+  void refund_memory(uint64_t bytes) { context.temporary_bytes -= bytes; }
   // Charges the budget for the work and memory that the store has used for changes since the last
   // call.
   void charge_changes();
@@ -291,7 +292,7 @@ class Call {
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
   // To match Redis, a write should count the keys that it only reads, and no key should be counted
   // twice.
-  void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
+  void set_lookups_to_count(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Stores a string under the key, and replaces any existing value of any type. The string must not
   // be longer than limits::kValueBytesMax, or point into a stored value. An expiry time in the past
   // removes the key.
@@ -310,7 +311,7 @@ class Call {
   void move(DbKey source, DbKey target);
   void copy(DbKey source, DbKey target);
   // Returns the store for writing. If the command is being attempted as a read, there is no store,
-  // and this aborts the command with Outcome::kWrites so that the caller can run it as a write.
+  // and this aborts the command with Outcome::kNeedsWrite so that the caller can run it as a write.
   [[nodiscard]] Store& store() const;
 
   // ---- other clients ----------------------------------------------------------------------------
@@ -328,7 +329,7 @@ class Call {
   // Runs a nested command, such as one that a script calls, with the client's rights, and appends
   // its reply or error. Never throws. If the outcome is not kDone, the caller must pass it to
   // abort_with().
-  [[nodiscard]] Outcome run(Arguments words, ReplyWriter& out) noexcept;
+  [[nodiscard]] Outcome run_nested(Arguments words, ReplyWriter& out) noexcept;
 
  private:
   static constexpr uint64_t kStepsPerYield = 256;

@@ -21,7 +21,7 @@ constexpr uint64_t kRowOverheadBytes = 16;
 constexpr size_t kBatchRowsMax = 256;
 constexpr size_t kBatchBytesMax = 64 * 1024;
 // A RowLoader sorts at most this much at a time. More rows need more searches.
-constexpr size_t kSortedBytesMax = 4 * 1024 * 1024;
+constexpr size_t kSortBufferBytesMax = 4 * 1024 * 1024;
 constexpr uint64_t kLongScanRows = 4'096;
 constexpr uint64_t kPrefetchedRows = 32;
 
@@ -70,7 +70,7 @@ bool parse_header(std::string_view value, CollectionHeader& header) {
   header.id = reader.varint();
   header.count = reader.varint();
   header.bytes = reader.varint();
-  header.fields = reader.rest();
+  header.payload = reader.rest();
   return reader.ok();
 }
 
@@ -80,7 +80,7 @@ void append_header(const CollectionHeader& header, std::string& out) {
   numbers.varint(header.count);
   numbers.varint(header.bytes);
   numbers.move_to(out);
-  out.append(header.fields);
+  out.append(header.payload);
 }
 
 std::string rows_prefix(uint64_t id) {
@@ -107,9 +107,9 @@ void for_each_field_ttl(const state::Table& table, const CollectionHeader& heade
 
 // ---- collections --------------------------------------------------------------------------------
 
-Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode open)
+Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode mode)
     : call_(call), key_(db_key), type_(type) {
-  const KeyEntry key = open == kReplace ? KeyEntry() : call.find(db_key);
+  const KeyEntry key = mode == kReplace ? KeyEntry() : call.find(db_key);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
     CollectionHeader header;
@@ -118,20 +118,20 @@ Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode open)
     id_ = header.id;
     count = header.count;
     bytes_ = header.bytes;
-    fields = header.fields;
-    // Charge the copy of `fields` to the command's memory budget. Such copies add up, because a
-    // command such as SUNION may open many keys.
-    allocate(fields.size());
-    call.maybe_yield(fields.size() / 256);
+    header_payload = header.payload;
+    // Charge the copy of `header_payload` to the command's memory budget. Such copies add up,
+    // because a command such as SUNION may open many keys.
+    charge_memory(header_payload.size());
+    call.maybe_yield(header_payload.size() / 256);
     expires = key.expires;
     field_expiry = key.field_expiry;
   }
   prefix_ = rows_prefix(id_);
 }
 
-void Collection::allocate(uint64_t bytes) {
+void Collection::charge_memory(uint64_t bytes) {
   allocated_bytes_ += bytes;
-  call_.allocate(bytes);
+  call_.charge_memory(bytes);
 }
 
 void Collection::mark_no_rows() {
@@ -146,18 +146,18 @@ bool Collection::save() {
   // A new collection may have written element records (rows) and then ended up empty. Store its key
   // even then, so that remove() below can find those rows and free them.
   if (still_exists || (!found_ && id_ != 0)) {
-    encode_fields();
-    std::string& value = call_.context.head_buffer;
+    encode_header_payload();
+    std::string& value = call_.context.header_buffer;
     value.clear();
-    value.reserve(fields.size() + 3 * sizeof(uint64_t));
-    append_header({id_, count, bytes_, fields}, value);
+    value.reserve(header_payload.size() + 3 * sizeof(uint64_t));
+    append_header({id_, count, bytes_, header_payload}, value);
     call_.put(key_,
               {.type = type_, .value = value, .expires = expires, .field_expiry = field_expiry});
   }
   if (!still_exists) {
     call_.remove(key_);
     mark_no_rows();
-    fields.clear();
+    header_payload.clear();
     invalidate_decoded_rows();
     expires = field_expiry = Stamp::never();
   }
@@ -173,7 +173,7 @@ CollectionRows::CollectionRows(Call& call, MetaRowKind meta_rows, std::string_vi
 }
 
 CollectionRows::Decoded CollectionRows::decoded() const {
-  if (owner_ == nullptr || owner_->fields.empty() || tag_.empty() ||
+  if (owner_ == nullptr || owner_->header_payload.empty() || tag_.empty() ||
       (owner_->type_ != Type::kSet && owner_->type_ != Type::kSortedSet)) {
     return nullptr;
   }
@@ -181,8 +181,9 @@ CollectionRows::Decoded CollectionRows::decoded() const {
   const Order order = tag_ == kMemberTag ? Order::kByMember : Order::kByScore;
   Decoded& cached = owner_->decoded_[static_cast<size_t>(order)];
   if (cached == nullptr) {
-    cached = std::make_shared<compact::DecodedRows>(owner_->fields, owner_->score_bytes(), order);
-    owner_->allocate(cached->bytes());
+    cached = std::make_shared<compact::DecodedRows>(owner_->header_payload, owner_->score_bytes(),
+                                                    order);
+    owner_->charge_memory(cached->bytes());
     call_->maybe_yield(2 + cached->rows().size() * (order == Order::kByMember ? 4 : 1) / 2);
   }
   call_->maybe_yield();
@@ -194,7 +195,7 @@ CollectionRows::Decoded CollectionRows::decoded() const {
 // name sorts at the same position, and is still too long to match any stored name.
 std::string CollectionRows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
-  call_->maybe_yield_for(tag_.size() + name.size());
+  call_->maybe_yield_for_bytes(tag_.size() + name.size());
   std::string key;
   key.reserve((owner_ == nullptr ? 0 : owner_->prefix_.size()) + tag_.size() + name.size());
   if (owner_ != nullptr) {
@@ -259,27 +260,27 @@ bool CollectionRows::erase(std::string_view name) const {
   return true;
 }
 
-void CollectionRows::erase_chosen(std::string_view first, const Choose& choose) const {
+void CollectionRows::erase_filtered(std::string_view first, const RowFilter& filter) const {
   const std::string prefix = key_of({});
   std::vector<state::Table::Cursor> batch;
-  for (std::string resume = key_of(first); !resume.empty(); batch.clear()) {
-    call_->maybe_yield(steps_to_seek(resume.size()));
-    state::Table::Cursor at = table().at_or_after(std::exchange(resume, {}));
+  for (std::string resume_key = key_of(first); !resume_key.empty(); batch.clear()) {
+    call_->maybe_yield(steps_to_seek(resume_key.size()));
+    state::Table::Cursor at = table().at_or_after(std::exchange(resume_key, {}));
     size_t visits = 0;
     size_t bytes = 0;
     for (; at.valid() && at.key().starts_with(prefix); at.next(), ++visits) {
       if (visits == kBatchRowsMax || bytes >= kBatchBytesMax) {
-        resume = at.key();
+        resume_key = at.key();
         break;
       }
       const std::string_view name = at.key().substr(prefix.size());
       const std::string_view value = at.record();
-      const Choice choice = choose(name, value);
-      if (choice == Choice::kStop) {
+      const FilterDecision decision = filter(name, value);
+      if (decision == FilterDecision::kStop) {
         break;
       }
       bytes += name.size() + value.size();
-      if (choice == Choice::kErase) {
+      if (decision == FilterDecision::kErase) {
         batch.push_back(at);
         owner_->bytes_ -= tag_.size() + name.size() + value.size() + kRowOverheadBytes;
       }
@@ -293,7 +294,7 @@ void CollectionRows::erase_chosen(std::string_view first, const Choose& choose) 
 }
 
 void CollectionRows::clear() const {
-  erase_chosen({}, [](std::string_view, std::string_view) { return Choice::kErase; });
+  erase_filtered({}, [](std::string_view, std::string_view) { return FilterDecision::kErase; });
 }
 
 uint64_t CollectionRows::rank(std::string_view name) const {
@@ -346,12 +347,12 @@ CollectionRows::Cursor CollectionRows::at_rank(uint64_t rank) const {
   if (const Decoded decoded_rows = decoded()) {
     return {*call_, decoded_rows, rank};
   }
-  const uint64_t place = table().rank(key_of({})) + std::min<uint64_t>(rank, table().size());
-  return {*call_, key_of({}), table().at_rank(place)};
+  const uint64_t table_rank = table().rank(key_of({})) + std::min<uint64_t>(rank, table().size());
+  return {*call_, key_of({}), table().at_rank(table_rank)};
 }
 
 CollectionRows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
-    : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
+    : call_(&call), cursor_(at), key_(std::move(prefix)), prefix_size_(key_.size()) {
   load_row();
   call.maybe_yield(steps_to_seek(key_.size()));
 }
@@ -369,15 +370,15 @@ void CollectionRows::Cursor::move_to(uint64_t rank) {
 }
 
 void CollectionRows::Cursor::load_row() {
-  const std::string_view key = at_.valid() ? at_.key() : std::string_view();
-  is_valid_ = key.starts_with({key_.data(), prefix_});
+  const std::string_view key = cursor_.valid() ? cursor_.key() : std::string_view();
+  is_valid_ = key.starts_with({key_.data(), prefix_size_});
   if (is_valid_) {
     key_.assign(key);
     if (key_.size() > charged_bytes_) {
-      call_->allocate(key_.size() - std::exchange(charged_bytes_, key_.size()));
+      call_->charge_memory(key_.size() - std::exchange(charged_bytes_, key_.size()));
     }
     revision_ = call_->context.view.revision();
-    call_->maybe_yield(kLookupSteps + (key_.size() + at_.record().size()) / 256);
+    call_->maybe_yield(kLookupSteps + (key_.size() + cursor_.record().size()) / 256);
   }
 }
 
@@ -387,7 +388,7 @@ std::string_view CollectionRows::Cursor::value() const {
   }
   const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
-    return at_.record();
+    return cursor_.record();
   }
   return view.table().find(key_).value();
 }
@@ -400,14 +401,14 @@ void CollectionRows::Cursor::next() {
   const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
     if (++steps_ >= kLongScanRows && steps_ % kPrefetchedRows == 0) {
-      prefetch_rows_after(at_);
+      prefetch_rows_after(cursor_);
     }
-    at_.next();
+    cursor_.next();
   } else {
-    // A change has invalidated at_. Seek to the smallest key after the current one.
+    // A change has invalidated cursor_. Seek to the smallest key after the current one.
     call_->maybe_yield(steps_to_seek_again(key_.size()));
     key_.push_back('\0');
-    at_ = view.table().at_or_after(key_);
+    cursor_ = view.table().at_or_after(key_);
   }
   load_row();
 }
@@ -419,10 +420,10 @@ void CollectionRows::Cursor::previous() {
   }
   const StoreView& view = call_->context.view;
   if (revision_ == view.revision()) {
-    at_.previous();
+    cursor_.previous();
   } else {
     call_->maybe_yield(steps_to_seek_again(key_.size()));
-    at_ = view.table().before(key_);
+    cursor_ = view.table().before(key_);
   }
   load_row();
 }
@@ -435,7 +436,7 @@ void RowLoader::add(RowBuffer::NameParts name, std::string_view value) {
     name_bytes += part.size();
   }
   rows_.prepare_write(name_bytes, value.size());
-  rows_.call_->maybe_yield_for(name_bytes);
+  rows_.call_->maybe_yield_for_bytes(name_bytes);
   rows_.owner_->bytes_ += rows_.tag_.size() + name_bytes + value.size() + kRowOverheadBytes;
   const bool is_first = prefix_.empty();
   if (is_first) {
@@ -444,7 +445,7 @@ void RowLoader::add(RowBuffer::NameParts name, std::string_view value) {
   buffer_.add(prefix_, name, value);
   // The first row is written at once, so that no other collection can get the same id.
   if (is_first || (buffer_.is_sorted() && buffer_.size() == kBatchRowsMax) ||
-      buffer_.bytes() >= kSortedBytesMax) {
+      buffer_.bytes() >= kSortBufferBytesMax) {
     flush();
   }
 }
@@ -470,25 +471,25 @@ void RowLoader::flush() {
 
 std::optional<std::string_view> AscendingLookup::find(const CollectionRows& rows,
                                                       std::string_view name) {
-  if (!may_step_) {
+  if (!scans_sequentially_) {
     return rows.find(name);
   }
-  if (at_ == nullptr) {
-    at_ = std::make_unique<CollectionRows::Cursor>(rows.at_or_after(name));
+  if (cursor_ == nullptr) {
+    cursor_ = std::make_unique<CollectionRows::Cursor>(rows.at_or_after(name));
   }
-  rows.call_->maybe_yield_for(name.size());
-  for (uint64_t steps = 0; at_->valid(); ++steps) {
-    const int order = at_->name().compare(name);
+  rows.call_->maybe_yield_for_bytes(name.size());
+  for (uint64_t steps = 0; cursor_->valid(); ++steps) {
+    const int order = cursor_->name().compare(name);
     if (order == 0) {
-      return at_->value();
+      return cursor_->value();
     }
     if (order > 0) {
       break;
     }
     if (steps < kStepsMax) {
-      at_->next();
+      cursor_->next();
     } else {
-      *at_ = rows.at_or_after(name);
+      *cursor_ = rows.at_or_after(name);
     }
   }
   return std::nullopt;

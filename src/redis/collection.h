@@ -53,12 +53,12 @@ class CollectionRows {
   bool put(std::string_view name, std::string_view value) const;
   // Returns true if the row existed.
   bool erase(std::string_view name) const;
-  // Visits the rows from `first` on, and erases those that `choose` selects. For many rows, this is
-  // several times as fast as erase(). `choose` must not change the store. REQUIRES: these are
+  // Visits the rows from `first` on, and erases those that `filter` selects. For many rows, this is
+  // several times as fast as erase(). `filter` must not change the store. REQUIRES: these are
   // stored rows of a collection.
-  enum class Choice : uint8_t { kKeep, kErase, kStop };
-  using Choose = std::function<Choice(std::string_view name, std::string_view value)>;
-  void erase_chosen(std::string_view first, const Choose& choose) const;
+  enum class FilterDecision : uint8_t { kKeep, kErase, kStop };
+  using RowFilter = std::function<FilterDecision(std::string_view name, std::string_view value)>;
+  void erase_filtered(std::string_view first, const RowFilter& filter) const;
   void clear() const;
   // rank() returns the number of rows that sort before `name`, and size() the number of all rows.
   // Neither is cached: both search the table.
@@ -74,7 +74,7 @@ class CollectionRows {
     // Returns the name of the current row. The view is valid until the cursor moves.
     [[nodiscard]] std::string_view name() const {
       if (decoded_ == nullptr) {
-        return std::string_view(key_).substr(prefix_);
+        return std::string_view(key_).substr(prefix_size_);
       }
       return decoded_->rows()[rank_].name;
     }
@@ -94,11 +94,11 @@ class CollectionRows {
     Call* call_;
     Decoded decoded_;    // the copy that is read if the collection is compact; otherwise null
     uint64_t rank_ = 0;  // the position in decoded_
-    state::Table::Cursor at_;
-    uint64_t steps_ = 0;     // how often next() has advanced at_
-    uint64_t revision_ = 0;  // at_ is only valid while the store has this revision
+    state::Table::Cursor cursor_;
+    uint64_t steps_ = 0;     // how often next() has advanced cursor_
+    uint64_t revision_ = 0;  // cursor_ is only valid while the store has this revision
     std::string key_;
-    size_t prefix_ = 0;
+    size_t prefix_size_ = 0;
     // The size of key_ that is already accounted for. If key_ grows larger, the growth is charged
     // to the command's memory budget.
     size_t charged_bytes_ = 128;
@@ -129,7 +129,7 @@ class CollectionRows {
   std::string tag_;  // for metadata rows: the whole prefix
 };
 
-// True if erase_chosen() visits all rows in less time than erase() needs for `erased` of them.
+// True if erase_filtered() visits all rows in less time than erase() needs for `erased` of them.
 [[nodiscard]] constexpr bool is_worth_a_scan(uint64_t erased, uint64_t rows) {
   return erased >= rows / 4;
 }
@@ -156,7 +156,7 @@ class AscendingLookup {
  public:
   AscendingLookup() = default;
   AscendingLookup(uint64_t names, uint64_t rows)
-      : may_step_(rows > compact::kCountMax && rows / kStepsMax <= names) {}
+      : scans_sequentially_(rows > compact::kCountMax && rows / kStepsMax <= names) {}
 
   // Like rows.find(). REQUIRES: each call has the same `rows`, which do not change.
   [[nodiscard]] std::optional<std::string_view> find(const CollectionRows& rows,
@@ -165,37 +165,37 @@ class AscendingLookup {
  private:
   static constexpr uint64_t kStepsMax = 4;  // as expensive as a search
 
-  bool may_step_ = false;
-  std::unique_ptr<CollectionRows::Cursor> at_;
+  bool scans_sequentially_ = false;
+  std::unique_ptr<CollectionRows::Cursor> cursor_;
 };
 
 class Collection {
  public:
   enum OpenMode : uint8_t {
-    kAsItIs,   // fails if the key has another type; a missing key is an empty collection
-    kReplace,  // starts empty and without TTL; save() replaces the key of any type
+    kKeepExisting,  // fails if the key has another type; a missing key is an empty collection
+    kReplace,       // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
-  Collection(Call& call, DbKey key, Type type, OpenMode open = kAsItIs);
-  Collection(Call& call, std::string_view key, Type type, OpenMode open = kAsItIs)
-      : Collection(call, call.db_key(key), type, open) {}
+  Collection(Call& call, DbKey key, Type type, OpenMode mode = kKeepExisting);
+  Collection(Call& call, std::string_view key, Type type, OpenMode mode = kKeepExisting)
+      : Collection(call, call.db_key(key), type, mode) {}
   Collection(const Collection&) = delete;
   Collection& operator=(const Collection&) = delete;
-  virtual ~Collection() { call_.deallocate(allocated_bytes_); }
+  virtual ~Collection() { call_.refund_memory(allocated_bytes_); }
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::string_view key() const { return key_.key; }
   // The size of the whole collection, as quotas count it: the header under its key, plus the table
   // records (rows) with its elements.
-  [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
+  [[nodiscard]] uint64_t bytes() const { return bytes_ + header_payload.size(); }
   [[nodiscard]] CollectionRows rows(std::string_view tag) { return {call_, *this, tag}; }
   // Writes the collection's header (the head) under its key. Call save() after changing rows or the
   // public fields below, but not if nothing has changed, because watchers would be notified. If
   // `count` is 0, save() deletes the key and returns false. An empty stream is not deleted.
   bool save();
 
-  uint64_t count = 0;  // the number of elements, maintained by the subclass
-  std::string fields;  // the type-specific part of the head
+  uint64_t count = 0;          // the number of elements, maintained by the subclass
+  std::string header_payload;  // the type-specific part of the head
   Stamp expires = Stamp::never();
   Stamp field_expiry = Stamp::never();  // see KeyEntry::field_expiry
 
@@ -208,17 +208,17 @@ class Collection {
   void mark_no_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
-  // A small set is packed into `fields`, and CollectionRows reads it from a cached, decoded copy.
-  // This drops the copy. Call it after each change of `fields`.
+  // A small set is packed into `header_payload`, and CollectionRows reads it from a cached, decoded
+  // copy. This drops the copy. Call it after each change of `header_payload`.
   void invalidate_decoded_rows() { decoded_ = {}; }
 
  private:
   friend class CollectionRows;
   friend class RowLoader;
   // save() calls this hook before writing the head. A subclass overrides the hook to encode its own
-  // member variables into `fields`.
-  virtual void encode_fields() {}
-  void allocate(uint64_t bytes);
+  // member variables into `header_payload`.
+  virtual void encode_header_payload() {}
+  void charge_memory(uint64_t bytes);
 
   Call& call_;
   const DbKey key_;

@@ -25,14 +25,14 @@ class CommandIndex {
          {string_commands(), key_commands(), bit_commands(), hyperloglog_commands(),
           hash_commands(), hash_ttl_commands(), set_commands(), sort_commands(), list_commands(),
           sorted_set_commands(), geo_commands(), stream_commands(), script_commands(),
-          message_commands(), server_commands(), versioned_commands()}) {
+          pubsub_commands(), server_commands(), versioned_commands()}) {
       for (const Command& command : family) {
         const size_t slot = slot_of(command.name);
         ASSERT(slots_[slot] == nullptr, "duplicate command name");
-        slots_[slot] = all_.emplace_back(&command);
+        slots_[slot] = commands_.emplace_back(&command);
       }
     }
-    ASSERT(all_.size() < kSlotCount / 2);
+    ASSERT(commands_.size() < kSlotCount / 2);
   }
 
   [[nodiscard]] const Command* find(std::string_view name) const {
@@ -41,7 +41,7 @@ class CommandIndex {
     }
     return slots_[slot_of(name)];
   }
-  [[nodiscard]] std::span<const Command* const> all() const { return all_; }
+  [[nodiscard]] std::span<const Command* const> all() const { return commands_; }
 
  private:
   static constexpr size_t kSlotCount = 1024;
@@ -63,12 +63,12 @@ class CommandIndex {
   }
 
   std::array<const Command*, kSlotCount> slots_{};
-  std::vector<const Command*> all_;
+  std::vector<const Command*> commands_;
 };
 
 inline const CommandIndex& command_index() {
-  static const CommandIndex kDirectory;
-  return kDirectory;
+  static const CommandIndex kCommandIndex;
+  return kCommandIndex;
 }
 
 // Quotes a word for an error message. Redis formats the word as a C string, so we also cut it at
@@ -86,36 +86,38 @@ const Command* find_command(std::string_view name) { return command_index().find
 const Command* find_command(Arguments arguments, std::string& error) {
   const Command* const command = find_command(arguments.front());
   if (command == nullptr) {
-    error = unknown_command(arguments);
+    error = unknown_command_error(arguments);
     return nullptr;
   }
   if (!has_arity(command->arity, arguments)) {
-    error = wrong_arity(command->name);
+    error = wrong_arity_error(command->name);
     return nullptr;
   }
   if (command->subcommands.empty()) {
     return command;
   }
-  for (const Command& each : command->subcommands) {
-    if (equals_ignore_case(arguments[1], each.name)) {
-      if (has_arity(each.arity, arguments)) {
-        return &each;
+  for (const Command& subcommand : command->subcommands) {
+    if (equals_ignore_case(arguments[1], subcommand.name)) {
+      if (has_arity(subcommand.arity, arguments)) {
+        return &subcommand;
       }
-      error = wrong_arity(std::string(command->name) + "|" + std::string(each.name));
+      error = wrong_arity_error(std::string(command->name) + "|" + std::string(subcommand.name));
       return nullptr;
     }
   }
-  error = unknown_subcommand(arguments);
+  error = unknown_subcommand_error(arguments);
   return nullptr;
 }
 
 std::string level_error(const Command& command, Arguments arguments, uint8_t active_level) {
-  const uint8_t needed = command.level.of(arguments);
-  if (needed <= active_level) {
+  const uint8_t required_level = command.level.required_for(arguments);
+  if (required_level <= active_level) {
     return {};
   }
-  const std::string_view part = command.level.number() > active_level ? "'" : "an option of '";
-  return "ERR " + state::not_finalized_error(std::string(part).append(command.name) + "'", needed);
+  const std::string_view subject_prefix =
+      command.level.number() > active_level ? "'" : "an option of '";
+  return "ERR " + state::not_finalized_error(std::string(subject_prefix).append(command.name) + "'",
+                                             required_level);
 }
 
 // Returns the name of the first command or subcommand that does not exist at format level `level`.
@@ -141,10 +143,10 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
       return quote_truncated(name, kQuotedBytesMax);
     }
     if (!command->subcommands.empty() && count > 1) {
-      const auto is_named = [&](const Command& each) {
-        return equals_ignore_case(subcommand, each.name) && each.level.number() <= level;
+      const auto matches_subcommand = [&](const Command& candidate) {
+        return equals_ignore_case(subcommand, candidate.name) && candidate.level.number() <= level;
       };
-      if (std::ranges::none_of(command->subcommands, is_named)) {
+      if (std::ranges::none_of(command->subcommands, matches_subcommand)) {
         return quote_truncated(std::string(command->name).append(" ").append(subcommand),
                                kQuotedBytesMax);
       }
@@ -153,11 +155,11 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
   return std::nullopt;
 }
 
-std::string wrong_arity(std::string_view name) {
+std::string wrong_arity_error(std::string_view name) {
   return "ERR wrong number of arguments for '" + std::string(name) + "' command";
 }
 
-std::string unknown_command(Arguments arguments) {
+std::string unknown_command_error(Arguments arguments) {
   std::string arguments_text;
   for (size_t at = 1; at < arguments.size() && arguments_text.size() < kQuotedBytesMax; ++at) {
     arguments_text += quote_truncated(arguments[at], kQuotedBytesMax - arguments_text.size()) + " ";
@@ -166,7 +168,7 @@ std::string unknown_command(Arguments arguments) {
          ", with args beginning with: " + arguments_text;
 }
 
-std::string unknown_subcommand(Arguments arguments) {
+std::string unknown_subcommand_error(Arguments arguments) {
   return "ERR unknown subcommand " + quote_truncated(arguments[1], kQuotedBytesMax) + ". Try " +
          upper_case(arguments[0]) + " HELP.";
 }
@@ -202,34 +204,34 @@ uint64_t padding_bytes(uint64_t size, uint64_t offset) {
 
 }  // namespace
 
-uint64_t copied_up_to_byte(Arguments arguments, uint64_t size) {
+uint64_t setrange_padding_bytes(Arguments arguments, uint64_t size) {
   return padding_bytes(size, parse_offset(arguments[2]));
 }
 
-uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
+uint64_t setbit_padding_bytes(Arguments arguments, uint64_t size) {
   return padding_bytes(size, parse_offset(arguments[2]) / 8);
 }
 
-CopyEstimator Command::copied_bytes() const {
+CopyEstimator Command::copy_estimator() const {
   static constexpr std::string_view kNonStringGroups[] = {"list",   "hash", "set",   "sorted-set",
                                                           "stream", "geo",  "pubsub"};
   if (keys.copy_estimator != nullptr) {
     return keys.copy_estimator;
   }
-  const bool copies =
-      may_change() && std::ranges::find(kNonStringGroups, group) == std::end(kNonStringGroups);
-  return copies ? all_copied : nothing_copied;
+  const bool copies_value = may_change_state() && std::ranges::find(kNonStringGroups, group) ==
+                                                      std::end(kNonStringGroups);
+  return copies_value ? all_copied : nothing_copied;
 }
 
 void Command::add_keys(Arguments arguments, KeyUses& uses) const {
-  if (keys.find != nullptr) {
-    return keys.find(arguments, uses);
+  if (keys.find_keys != nullptr) {
+    return keys.find_keys(arguments, uses);
   }
-  uint8_t needed = kReadWrite;
+  uint8_t required_rights = kReadWrite;
   if ((flags & kWrite) == 0) {
-    needed = rights::kRead;
-  } else if ((flags & kBlind) != 0) {
-    needed = rights::kWrite;
+    required_rights = rights::kRead;
+  } else if ((flags & kBlindWrite) != 0) {
+    required_rights = rights::kWrite;
   }
   const auto count = static_cast<int>(arguments.size());
   const int last = std::min(keys.last < 0 ? count + keys.last : keys.last, count - 1);
@@ -237,11 +239,11 @@ void Command::add_keys(Arguments arguments, KeyUses& uses) const {
     uses.reserve(arguments.size());  // growing to a million keys would block the event loop longer
   }
   for (int at = keys.first; at > 0 && at <= last; at += keys.step) {
-    uses.push_back({arguments[static_cast<size_t>(at)], needed});
+    uses.push_back({arguments[static_cast<size_t>(at)], required_rights});
   }
 }
 
-void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses) {
+void add_numkeys_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses) {
   int64_t count = 0;
   if (at < arguments.size() && state::parse_int64(arguments[at], count) && count > 0 &&
       static_cast<uint64_t>(count) < arguments.size() - at) {
@@ -265,15 +267,15 @@ void append_command(Arguments arguments, std::string& out) {
 // This is flattened because it runs several times for each command. In a unity build, GCC reaches
 // its limit on inlining before it gets here, and then calls even string_view::substr().
 [[gnu::flatten]] bool read_command(Reader& reader, std::vector<std::string_view>& words,
-                                   size_t kept) {
+                                   size_t prefix_words) {
   if (reader.remaining() == 0) {
     return false;
   }
-  words.resize(kept + reader.count(1));
-  for (std::string_view& word : std::span(words).subspan(kept)) {
+  words.resize(prefix_words + reader.count(1));
+  for (std::string_view& word : std::span(words).subspan(prefix_words)) {
     word = reader.bytes();
   }
-  if (words.size() == kept) {
+  if (words.size() == prefix_words) {
     reader.fail();
   }
   return reader.ok();

@@ -39,20 +39,20 @@ enum CommandFlag : uint32_t {
 
   // The remaining flags do not exist in Redis.
   //
-  // kBlind: the reply reveals no stored value, so a client needs no read permission.
-  kBlind = 1u << 13,
-  kAllKeys = 1u << 14,     // needs permission for all keys of the keyspace: KEYS, FLUSHDB
-  kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
+  // kBlindWrite: the reply reveals no stored value, so a client needs no read permission.
+  kBlindWrite = 1u << 13,
+  kAllKeys = 1u << 14,           // needs permission for all keys of the keyspace: KEYS, FLUSHDB
+  kRunsInEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
   // An internal command, which clients cannot call. Its name begins with an underscore.
   kInternal = 1u << 16,
   // The command depends on Lua or libm, so replicas might compute different results. Only the
   // leader runs the command, and the log stores the resulting write commands (speculative
-  // execution). The command must therefore make all its changes through Call::run().
+  // execution). The command must therefore make all its changes through Call::run_nested().
   kSpeculative = 1u << 17,
   // These tell a connection how to route the command.
-  kRunsLua = 1u << 18,      // only the leader can run it, even if it only reads
-  kStopsScript = 1u << 19,  // is served even while a script is running: SCRIPT KILL
-  kPut = 1u << 20,          // SET: without options, it can be sent as the faster kv::Put
+  kRunsLua = 1u << 18,           // only the leader can run it, even if it only reads
+  kStopsScript = 1u << 19,       // is served even while a script is running: SCRIPT KILL
+  kConvertibleToPut = 1u << 20,  // SET: without options, it can be sent as the faster kv::Put
   // The command may read keys that are not among its arguments, as SORT_RO does with BY or GET. The
   // client's rights (ClientAccess) must be sent along, so that those keys can be checked.
   kReadsOtherKeys = 1u << 21,
@@ -60,8 +60,8 @@ enum CommandFlag : uint32_t {
   kDangerous = 1u << 23,  // a grant can deny it (rights::kDangerous): KEYS, FLUSHALL
   kFirstFrontendFlag = 1u << 24,
 };
-inline constexpr uint32_t kStore = kWrite | kDenyOom;
-inline constexpr uint32_t kStoreFast = kStore | kFast;
+inline constexpr uint32_t kWriteDenyOom = kWrite | kDenyOom;
+inline constexpr uint32_t kWriteDenyOomFast = kWriteDenyOom | kFast;
 inline constexpr uint32_t kReadFast = kReadOnly | kFast;
 
 // True for a command that removes all keys or all scripts. The audit log records it.
@@ -118,13 +118,13 @@ using CopyEstimator = uint64_t (*)(Arguments arguments, uint64_t size);
 // Estimates the bytes copied by a command such as SET, which copies the old value only if the
 // option GET is given. The options begin at argument kFirstOption.
 template <size_t kFirstOption>
-[[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
+[[nodiscard]] uint64_t copied_if_get_option(Arguments arguments, uint64_t size) {
   return has_option(arguments, kFirstOption, "get") ? size : 0;
 }
 // These estimate how many bytes SETRANGE and SETBIT write to pad the string with zeros, up to
 // the offset in their second argument.
-[[nodiscard]] uint64_t copied_up_to_byte(Arguments arguments, uint64_t size);
-[[nodiscard]] uint64_t copied_up_to_bit(Arguments arguments, uint64_t size);
+[[nodiscard]] uint64_t setrange_padding_bytes(Arguments arguments, uint64_t size);
+[[nodiscard]] uint64_t setbit_padding_bytes(Arguments arguments, uint64_t size);
 
 // Describes which arguments of a command are keys, as in the reply of Redis's COMMAND.
 struct KeyPositions {
@@ -132,29 +132,29 @@ struct KeyPositions {
   int last = 0;   // negative: counted from the end
   int step = 0;
   // An optional function that appends each key of the command, and the rights needed on that key,
-  // to `uses`. Set `find` if the key positions depend on other arguments, or if the keys need
+  // to `uses`. Set `find_keys` if the key positions depend on other arguments, or if the keys need
   // different rights. The function must tolerate any arguments of the right arity; the command
   // itself rejects malformed arguments.
-  void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
+  void (*find_keys)(Arguments arguments, KeyUses& uses) = nullptr;
   CopyEstimator copy_estimator = nullptr;  // null: see Command::copied()
   // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
   // little more memory, for example for the name of a new key. A node at its memory limit still
   // accepts such a command, until it has also used up its memory reserve.
-  bool uses_reserve = false;
+  bool uses_memory_reserve = false;
 
   [[nodiscard]] constexpr KeyPositions with_copy_estimator(CopyEstimator estimate) const {
-    return {first, last, step, find, estimate, uses_reserve};
+    return {first, last, step, find_keys, estimate, uses_memory_reserve};
   }
-  [[nodiscard]] constexpr KeyPositions using_reserve() const {
-    return {first, last, step, find, copy_estimator, true};
+  [[nodiscard]] constexpr KeyPositions using_memory_reserve() const {
+    return {first, last, step, find_keys, copy_estimator, true};
   }
 };
 inline constexpr KeyPositions kNoKey = {};
 inline constexpr KeyPositions kOneKey = {1, 1, 1};
 inline constexpr KeyPositions kEachKey = {1, -1, 1};
-// A helper for KeyPositions::find, for arguments of the form "numkeys key [key ...]" as in EVAL.
-// `at` is the position of numkeys.
-void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
+// A helper for KeyPositions::find_keys, for arguments of the form "numkeys key [key ...]" as in
+// EVAL. `at` is the position of numkeys.
+void add_numkeys_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
 // The format level (state::kFormatLevel) of the release that added a command or an option.
 // It has no default constructor, so a row of the table that omits its level does not compile.
@@ -164,27 +164,27 @@ class FormatLevel {
   // tolerate any arguments of the right arity.
   using LevelFromOptions = uint8_t (*)(Arguments arguments);
 
-  constexpr explicit FormatLevel(uint8_t number, LevelFromOptions of_options = nullptr)
-      : number_(number), of_options_(of_options) {}
+  constexpr explicit FormatLevel(uint8_t number, LevelFromOptions level_from_options = nullptr)
+      : number_(number), level_from_options_(level_from_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
   // level that a call's options need. The command must treat them as unknown while
   // BatchContext::level is lower, so that old and new replicas both reject them until the cluster
   // is upgraded.
-  [[nodiscard]] constexpr FormatLevel with(LevelFromOptions options) const {
+  [[nodiscard]] constexpr FormatLevel with_option_levels(LevelFromOptions options) const {
     return FormatLevel(number_, options);
   }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
-  [[nodiscard]] uint8_t of(Arguments arguments) const {
-    if (of_options_ == nullptr) {
+  [[nodiscard]] uint8_t required_for(Arguments arguments) const {
+    if (level_from_options_ == nullptr) {
       return number_;
     }
-    return std::max(number_, of_options_(arguments));
+    return std::max(number_, level_from_options_(arguments));
   }
 
  private:
   uint8_t number_;
-  LevelFromOptions of_options_;
+  LevelFromOptions level_from_options_;
 };
 // A format level is a version of the command set. Once a level is released, its commands must never
 // change, because old and new replicas must execute them identically. A new command or option
@@ -212,23 +212,25 @@ struct Command {
   void (*function)(Call& call) = nullptr;     // null if there are subcommands
   std::span<const Command> subcommands = {};  // named without the parent: "create"
 
-  [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
+  [[nodiscard]] bool may_change_state() const { return (flags & (kWrite | kMayReplicate)) != 0; }
   // True if the command neither changes the state nor runs a script.
-  [[nodiscard]] bool is_plain_read() const { return !may_change() && (flags & kRunsLua) == 0; }
+  [[nodiscard]] bool is_plain_read() const {
+    return !may_change_state() && (flags & kRunsLua) == 0;
+  }
   // Appends the keys that this call uses, and the rights that it needs on them, to `uses`.
   // REQUIRES: the arguments match the arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
   // Returns the function that estimates how many bytes the command copies, by which a node
   // throttles expensive commands. This is `keys.copied` if it is set. By default, a write that can
   // apply to a string is assumed to copy the whole string, and any other command to copy nothing.
-  [[nodiscard]] CopyEstimator copied_bytes() const;
+  [[nodiscard]] CopyEstimator copy_estimator() const;
 };
 
 // True if the command may make the state larger: it has kDenyOom, or it is a script that may write.
 // A node that is short of memory refuses such commands. Unlike in Redis, LMOVE and similar commands
 // are exempt, because workers need them to drain a queue.
-[[nodiscard]] constexpr bool may_grow(const Command& command) {
-  if (command.keys.uses_reserve) {
+[[nodiscard]] constexpr bool may_grow_state(const Command& command) {
+  if (command.keys.uses_memory_reserve) {
     return false;
   }
   constexpr uint32_t kScript = kSpeculative | kMayReplicate;
@@ -273,16 +275,16 @@ class CommandFinder {
   }
   return count == arity;
 }
-[[nodiscard]] std::string wrong_arity(std::string_view name);
-[[nodiscard]] std::string unknown_command(Arguments arguments);
-[[nodiscard]] std::string unknown_subcommand(Arguments arguments);
+[[nodiscard]] std::string wrong_arity_error(std::string_view name);
+[[nodiscard]] std::string unknown_command_error(Arguments arguments);
+[[nodiscard]] std::string unknown_subcommand_error(Arguments arguments);
 
 // Encodes a command for the log: the number of words as a varint, then each word with its length.
 void append_command(Arguments arguments, std::string& out);
 // Decodes the next command that append_command() has written. Returns false at the end of the
 // input, or if it is corrupt; reader.ok() tells which. The command replaces all but the first
-// `kept` words.
+// `prefix_words` words.
 [[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words,
-                                size_t kept = 0);
+                                size_t prefix_words = 0);
 
 }  // namespace quorate::redis

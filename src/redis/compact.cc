@@ -27,7 +27,7 @@ uint64_t header_of(std::string_view member) {
 }  // namespace
 
 bool MemberIterator::next() {
-  offset_ = fields_.size() - reader_.remaining();
+  offset_ = encoded_members_.size() - reader_.remaining();
   header_ = reader_.varint();
   text_ = reader_.raw(is_integer() ? 0 : header_ / 2);
   score_ = reader_.raw(score_bytes_);
@@ -53,17 +53,17 @@ std::string_view MemberIterator::member() {
   return {digits_, std::to_chars(digits_, std::end(digits_), number).ptr};
 }
 
-void append(std::string& fields, std::string_view member) {
+void append(std::string& encoded_members, std::string_view member) {
   const uint64_t header = header_of(member);
-  Writer(fields).varint(header);
+  Writer(encoded_members).varint(header);
   if (header % 2 == 0) {
-    fields.append(member);
+    encoded_members.append(member);
   }
 }
 
-void insert(std::string& fields, std::string_view member, std::string_view score) {
-  size_t offset = fields.size();
-  for (MemberIterator at(fields, score.size()); !score.empty() && at.next();) {
+void insert(std::string& encoded_members, std::string_view member, std::string_view score) {
+  size_t offset = encoded_members.size();
+  for (MemberIterator at(encoded_members, score.size()); !score.empty() && at.next();) {
     const int order = at.score().compare(score);
     if (order > 0 || (order == 0 && at.member() > member)) {
       offset = at.offset();
@@ -72,15 +72,15 @@ void insert(std::string& fields, std::string_view member, std::string_view score
   }
   std::string encoded;
   append(encoded, member);
-  fields.insert(offset, encoded.append(score));
+  encoded_members.insert(offset, encoded.append(score));
 }
 
-DecodedRows::DecodedRows(std::string_view fields, size_t score_bytes, Order order) {
+DecodedRows::DecodedRows(std::string_view encoded_members, size_t score_bytes, Order order) {
   const size_t value_bytes = order == Order::kByMember ? score_bytes : 0;
   std::vector<size_t> ends;
   ends.reserve(kCountMax);
-  bytes_.reserve(2 * fields.size());
-  for (MemberIterator at(fields, score_bytes); at.next(); ends.push_back(bytes_.size())) {
+  bytes_.reserve(2 * encoded_members.size());
+  for (MemberIterator at(encoded_members, score_bytes); at.next(); ends.push_back(bytes_.size())) {
     if (order == Order::kByMember) {
       append_member_row(at.member(), bytes_);
       bytes_.append(at.score());

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The compact encoding of a small set or sorted set. Like a listpack in Redis, it stores all
-// members in the key's own value (Collection::fields), instead of in separate table records.
+// members in the key's own value (Collection::header_payload), instead of in separate table
+// records.
 //
 //   fields = per member: the member, and in a sorted set its score (8 bytes, see Score::bytes())
 //   member = (length * 2) varint, bytes; or for an integer (its zigzag encoding * 2 + 1) varint
@@ -24,13 +25,13 @@ namespace quorate::redis::compact {
 inline constexpr uint64_t kCountMax = 128;
 inline constexpr size_t kBytesMax = 2 * 1024;
 
-// Iterates over encoded members. The views that it returns are valid until `fields` changes or the
-// iterator moves.
+// Iterates over encoded members. The views that it returns are valid until `encoded_members`
+// changes or the iterator moves.
 class MemberIterator {
  public:
   // `score_bytes` is the size of the score after each member: 0 for a plain set.
-  MemberIterator(std::string_view fields, size_t score_bytes)
-      : fields_(fields), reader_(fields), score_bytes_(score_bytes) {}
+  MemberIterator(std::string_view encoded_members, size_t score_bytes)
+      : encoded_members_(encoded_members), reader_(encoded_members), score_bytes_(score_bytes) {}
 
   // Moves to the next member; the first call moves to the first member. Returns false at the end.
   [[nodiscard]] bool next();
@@ -39,15 +40,17 @@ class MemberIterator {
 
   [[nodiscard]] std::string_view member();
   // True if the member is stored as an integer. member() then points to text in a buffer of the
-  // iterator, instead of into `fields`.
+  // iterator, instead of into `encoded_members`.
   [[nodiscard]] bool is_integer() const { return header_ % 2 == 1; }
   [[nodiscard]] std::string_view score() const { return score_; }
-  // The byte range of `fields` that the current member and its score occupy.
+  // The byte range of `encoded_members` that the current member and its score occupy.
   [[nodiscard]] size_t offset() const { return offset_; }
-  [[nodiscard]] size_t size() const { return fields_.size() - reader_.remaining() - offset_; }
+  [[nodiscard]] size_t size() const {
+    return encoded_members_.size() - reader_.remaining() - offset_;
+  }
 
  private:
-  const std::string_view fields_;
+  const std::string_view encoded_members_;
   Reader reader_;
   const size_t score_bytes_;
   size_t offset_ = 0;
@@ -58,10 +61,10 @@ class MemberIterator {
 };
 
 // Appends one encoded member, without a score.
-void append(std::string& fields, std::string_view member);
-// Adds a member to the encoded set `fields`. `score` is empty unless the set is a sorted set.
-// REQUIRES: the set does not contain the member yet.
-void insert(std::string& fields, std::string_view member, std::string_view score);
+void append(std::string& encoded_members, std::string_view member);
+// Adds a member to the encoded set `encoded_members`. `score` is empty unless the set is a sorted
+// set. REQUIRES: the set does not contain the member yet.
+void insert(std::string& encoded_members, std::string_view member, std::string_view score);
 
 // A copy of a compact set, decoded into sorted records (rows) like those of a large set. Commands
 // that iterate or need ranks read this copy through redis::CollectionRows, so the same code works
@@ -69,7 +72,7 @@ void insert(std::string& fields, std::string_view member, std::string_view score
 class DecodedRows {
  public:
   enum class Order : uint8_t { kByMember, kByScore };
-  DecodedRows(std::string_view fields, size_t score_bytes, Order order);
+  DecodedRows(std::string_view encoded_members, size_t score_bytes, Order order);
   DecodedRows(const DecodedRows&) = delete;
   DecodedRows& operator=(const DecodedRows&) = delete;
 

@@ -29,12 +29,12 @@ class ScanCursors {
 
   // Sets the number of the next cursor. A node uses a different number after each restart, so that
   // a client's old cursor is not mistaken for a new one.
-  void set_next_cursor(uint64_t cursor) { next_ = cursor; }
+  void set_next_cursor(uint64_t cursor) { next_cursor_ = cursor; }
   // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
   // SCAN.
-  [[nodiscard]] uint64_t remember(uint64_t connection, std::string position);
+  [[nodiscard]] uint64_t create_cursor(uint64_t connection, std::string position);
   // Returns the position of a cursor, which counts as used from then on.
-  [[nodiscard]] std::optional<std::string> find(uint64_t cursor);
+  [[nodiscard]] std::optional<std::string> use_cursor(uint64_t cursor);
 
  private:
   struct Entry {
@@ -47,9 +47,9 @@ class ScanCursors {
 
   const size_t open_bytes_max_;
   size_t open_bytes_ = 0;
-  uint64_t next_ = 1;
+  uint64_t next_cursor_ = 1;
   std::map<uint64_t, Entry> entries_;
-  std::deque<uint64_t> used_;  // in the order of their first use
+  std::deque<uint64_t> used_cursors_;  // in the order of their first use
   std::map<uint64_t, std::set<uint64_t>> open_by_connection_;
   // The rank and the oldest open cursor of each connection. The first one is evicted next.
   std::set<std::pair<int64_t, uint64_t>> eviction_order_;

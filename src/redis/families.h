@@ -23,7 +23,7 @@ namespace quorate::redis {
 [[nodiscard]] std::span<const Command> geo_commands();
 [[nodiscard]] std::span<const Command> stream_commands();
 [[nodiscard]] std::span<const Command> script_commands();
-[[nodiscard]] std::span<const Command> message_commands();
+[[nodiscard]] std::span<const Command> pubsub_commands();
 [[nodiscard]] std::span<const Command> server_commands();
 
 }  // namespace quorate::redis

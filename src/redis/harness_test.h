@@ -40,7 +40,7 @@ class Harness {
                body);
     const uint64_t digest = leader.digest();
     const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
-    if (leader.effort_of(body) == state::ExecutionMode::kSpeculative) {
+    if (leader.execution_mode_of(body) == state::ExecutionMode::kSpeculative) {
       state::SpeculationResult result;
       leader.begin_speculation();
       leader.speculate(body, context, result);

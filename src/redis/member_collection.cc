@@ -12,7 +12,7 @@
 namespace quorate::redis {
 namespace {
 
-constexpr uint64_t kPackedCountMax = 128;
+constexpr uint64_t kListpackEntriesMax = 128;
 // The maximum `count` argument of commands such as SRANDMEMBER. Each element takes at least six
 // bytes in RESP, so a larger count would exceed the size limit of a reply.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
@@ -35,16 +35,16 @@ void append_member_row(std::string_view member, std::string& out) {
   out.append(member);
 }
 
-compact::MemberIterator MemberCollection::scan() const {
+compact::MemberIterator MemberCollection::iterate_compact() const {
   call().maybe_yield(1 + count / 8);
-  return {fields, score_bytes()};
+  return {header_payload, score_bytes()};
 }
 
 std::optional<std::string_view> MemberCollection::find(std::string_view member) const {
   if (has_rows()) {
     return members.find(member_row(member));
   }
-  compact::MemberIterator at = scan();
+  compact::MemberIterator at = iterate_compact();
   if (!at.find(member)) {
     return std::nullopt;
   }
@@ -52,13 +52,13 @@ std::optional<std::string_view> MemberCollection::find(std::string_view member) 
 }
 
 void MemberCollection::put(std::string_view member, std::string_view score,
-                           std::optional<std::string_view> old) {
-  if (old.has_value() && has_rows()) {
-    order.erase(std::string(*old).append(member));
+                           std::optional<std::string_view> old_score) {
+  if (old_score.has_value() && has_rows()) {
+    score_index.erase(std::string(*old_score).append(member));
     return put_rows(member, score);
   }
-  if (old.has_value()) {
-    erase(member, *old);
+  if (old_score.has_value()) {
+    erase(member, *old_score);
   }
   if (has_rows()) {
     ++count;
@@ -72,20 +72,20 @@ void MemberCollection::put(std::string_view member, std::string_view score,
 
 bool MemberCollection::try_add_compact(std::string_view member, std::string_view score) {
   if (has_rows() || count >= compact::kCountMax ||
-      fields.size() + member.size() + score.size() >= compact::kBytesMax) {
+      header_payload.size() + member.size() + score.size() >= compact::kBytesMax) {
     return false;
   }
   ++count;
   invalidate_decoded_rows();
   call().maybe_yield(2 + count / 8);
-  compact::insert(fields, member, score);
+  compact::insert(header_payload, member, score);
   return true;
 }
 
 void MemberCollection::put_rows(std::string_view member, std::string_view score) const {
   members.put(member_row(member), score);
   if (!score.empty()) {
-    order.put(std::string(score).append(member), {});
+    score_index.put(std::string(score).append(member), {});
   }
 }
 
@@ -93,10 +93,10 @@ void MemberCollection::erase(std::string_view member, std::string_view score) {
   if (has_rows()) {
     members.erase(member_row(member));
     if (!score.empty()) {
-      order.erase(std::string(score).append(member));
+      score_index.erase(std::string(score).append(member));
     }
-  } else if (compact::MemberIterator at = scan(); at.find(member)) {
-    fields.erase(at.offset(), at.size());
+  } else if (compact::MemberIterator at = iterate_compact(); at.find(member)) {
+    header_payload.erase(at.offset(), at.size());
     invalidate_decoded_rows();
   }
   --count;
@@ -108,7 +108,7 @@ void MemberLoader::add(std::string_view member, std::string_view score) {
   }
   if (!set_.has_rows()) {
     set_.invalidate_decoded_rows();
-    const std::string encoded = std::exchange(set_.fields, {});
+    const std::string encoded = std::exchange(set_.header_payload, {});
     for (compact::MemberIterator at(encoded, set_.score_bytes()); at.next();) {
       add_rows(at.member(), at.score());
     }
@@ -122,30 +122,31 @@ void MemberLoader::add_rows(std::string_view member, std::string_view score) {
   append_member_hash(member, hash);
   members_.add({hash, member}, score);
   if (!score.empty()) {
-    order_.add({score, member}, {});
+    score_index_.add({score, member}, {});
   }
 }
 
 void MemberLoader::flush() {
   members_.flush();
-  order_.flush();
+  score_index_.flush();
 }
 
-GlobPattern::GlobPattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
+GlobPattern::GlobPattern(Call& call, std::string_view text)
+    : call_(&call), pattern_bytes_(text.size()) {
   if (text != "*") {
     glob_ = Glob::compile(text);
     Call::require(glob_.has_value(), kPatternTooLong);
-    call.maybe_yield(steps_to_compile(bytes_));
+    call.maybe_yield(steps_to_compile(pattern_bytes_));
   }
 }
 
 bool GlobPattern::matches(std::string_view name) const {
-  call_->maybe_yield(steps_to_match(bytes_, name.size()));
+  call_->maybe_yield(steps_to_match(pattern_bytes_, name.size()));
   return !glob_.has_value() || glob_->matches(name);
 }
 
 // Redis parses a cursor with strtoul(), which accepts a sign and an empty string.
-uint64_t scan_cursor(const Call& call, size_t at) {
+uint64_t parse_scan_cursor(const Call& call, size_t at) {
   std::string_view text = call[at];
   const bool is_negative = text.size() > 1 && text.front() == '-';
   text.remove_prefix(is_negative || (text.size() > 1 && text.front() == '+') ? 1 : 0);
@@ -154,7 +155,7 @@ uint64_t scan_cursor(const Call& call, size_t at) {
   return is_negative ? -cursor : cursor;
 }
 
-ScanOptions scan_options(Call& call, size_t at, bool has_type) {
+ScanOptions parse_scan_options(Call& call, size_t at, bool has_type) {
   ScanOptions options{GlobPattern(call, "*")};
   for (; at < call.size(); at += 2) {
     if (call.is_keyword(at, "count")) {
@@ -174,28 +175,30 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
   return options;
 }
 
-bool is_packed(Collection& collection) {
-  bool fits = collection.count <= kPackedCountMax;
+bool fits_in_listpack(Collection& collection) {
+  bool fits = collection.count <= kListpackEntriesMax;
   for (CollectionRows::Cursor at = collection.rows(kMemberTag).first(); fits && at.valid();
        at.next()) {
-    fits = std::max(member_of(at.name()).size(), at.value().size()) <= kPackedBytesMax;
+    fits = std::max(member_of(at.name()).size(), at.value().size()) <= kListpackValueBytesMax;
   }
   return fits;
 }
 
 void scan_members(Call& call, Collection& collection, const ScanReplyCallback& write) {
-  const uint64_t cursor = scan_cursor(call, 2);
-  const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
+  const uint64_t cursor = parse_scan_cursor(call, 2);
+  const ScanOptions options = parse_scan_options(call, collection.found() ? 3 : call.size(), false);
   const bool is_set = call.command.name == "sscan";  // Redis 7.0 never stores a set as a listpack
-  const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
+  const uint64_t page_size =
+      !is_set && fits_in_listpack(collection) ? kListpackEntriesMax : options.count;
   const CollectionRows rows = collection.rows(kMemberTag);
   std::string begin;
   append_big_endian(cursor, begin, sizeof(uint32_t));
   // The reply begins with the next cursor, so find the end of the page first. The cursor is a
   // member's hash, so a page must not end between two members with the same hash.
   const uint64_t first = rows.rank(begin);
-  const CollectionRows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
-  const bool has_more = last.valid() && first + max < collection.count;
+  const CollectionRows::Cursor last =
+      rows.at_rank(first + std::min(page_size, collection.count + 1) - 1);
+  const bool has_more = last.valid() && first + page_size < collection.count;
   const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
   call.reply.array(2);
   call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
@@ -211,12 +214,12 @@ void scan_members(Call& call, Collection& collection, const ScanReplyCallback& w
 }
 
 std::vector<uint64_t> random_ranks(Call& call, uint64_t size, int64_t count) {
-  const uint64_t wanted =
+  const uint64_t sample_size =
       count < 0 ? -static_cast<uint64_t>(count) : std::min(static_cast<uint64_t>(count), size);
-  Call::require(size == 0 || wanted <= kRandomCountMax,
+  Call::require(size == 0 || sample_size <= kRandomCountMax,
                 "TOOLARGE the response would be too large; ask for less");
-  std::vector<uint64_t> ranks(size == 0 ? 0 : wanted);
-  if (count >= 0 && wanted == size) {
+  std::vector<uint64_t> ranks(size == 0 ? 0 : sample_size);
+  if (count >= 0 && sample_size == size) {
     std::iota(ranks.begin(), ranks.end(), 0);
     return ranks;
   }

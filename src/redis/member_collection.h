@@ -21,7 +21,7 @@ namespace quorate::redis {
 inline constexpr std::string_view kMemberTag = "m";
 // A sorted set has a second row for each member, to keep the members in score order. The name of
 // that row is this tag, the score, and the member.
-inline constexpr std::string_view kOrderTag = "s";
+inline constexpr std::string_view kScoreIndexTag = "s";
 
 // Convert between a member and the name of its row.
 [[nodiscard]] std::string member_row(std::string_view member);
@@ -40,13 +40,14 @@ class MemberCollection : public Collection {
   // Returns the member's encoded score, or nullopt if it is not in the set. The view is valid until
   // the next change.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view member) const;
-  // `old` must be the member's current score, or nullopt if the member is new.
-  void put(std::string_view member, std::string_view score, std::optional<std::string_view> old);
+  // `old_score` must be the member's current score, or nullopt if the member is new.
+  void put(std::string_view member, std::string_view score,
+           std::optional<std::string_view> old_score);
   // REQUIRES: the member has this score.
   void erase(std::string_view member, std::string_view score);
 
   const CollectionRows members = rows(kMemberTag);
-  const CollectionRows order = rows(kOrderTag);
+  const CollectionRows score_index = rows(kScoreIndexTag);
 
  private:
   friend class MemberLoader;
@@ -55,7 +56,7 @@ class MemberCollection : public Collection {
   void put_rows(std::string_view member, std::string_view score) const;
   // Returns an iterator over a small set that is stored in one value (compact.h). Reading all of
   // its members counts against the command's work limit.
-  [[nodiscard]] compact::MemberIterator scan() const;
+  [[nodiscard]] compact::MemberIterator iterate_compact() const;
 };
 
 // Adds many new members to a set or sorted set, which must not be used otherwise until flush().
@@ -72,7 +73,7 @@ class MemberLoader {
 
   MemberCollection& set_;
   RowLoader members_{set_.members};
-  RowLoader order_{set_.order};
+  RowLoader score_index_{set_.score_index};
 };
 
 // A client's glob pattern. Compiling and matching count against the command's work limit
@@ -82,21 +83,22 @@ class GlobPattern {
   GlobPattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
-  // These return the cost of compiling a pattern and of matching a name against it. `bytes` is the
-  // pattern's length. The unit is the "step", in which WorkBudget limits the work of a command.
-  [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
-  [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
-    return name_bytes * (1 + bytes / 64) / 32;
+  // These return the cost of compiling a pattern and of matching a name against it. `pattern_bytes`
+  // is the pattern's length. The unit is the "step", in which WorkBudget limits the work of a
+  // command.
+  [[nodiscard]] static uint64_t steps_to_compile(size_t pattern_bytes) { return 4 * pattern_bytes; }
+  [[nodiscard]] static uint64_t steps_to_match(size_t pattern_bytes, size_t name_bytes) {
+    return name_bytes * (1 + pattern_bytes / 64) / 32;
   }
 
  private:
   Call* call_;
-  size_t bytes_;
+  size_t pattern_bytes_;
   std::optional<Glob> glob_;  // none: everything matches
 };
 
 // Parses the scan cursor at this argument position.
-[[nodiscard]] uint64_t scan_cursor(const Call& call, size_t at);
+[[nodiscard]] uint64_t parse_scan_cursor(const Call& call, size_t at);
 struct ScanOptions {
   GlobPattern pattern;
   uint64_t count = 10;
@@ -105,13 +107,13 @@ struct ScanOptions {
 };
 // Parses the scan options MATCH and COUNT from argument `at` on, and TYPE if `has_type` is true.
 // NOVALUES is accepted for HSCAN, but the caller must check for that option itself.
-[[nodiscard]] ScanOptions scan_options(Call& call, size_t at, bool has_type);
+[[nodiscard]] ScanOptions parse_scan_options(Call& call, size_t at, bool has_type);
 
 // True if the collection is small enough for Redis to store it as a listpack. Redis then returns
 // all of it in one scan page, but splits larger collections into pages. Applications rely on both
 // behaviours.
-[[nodiscard]] bool is_packed(Collection& collection);
-inline constexpr size_t kPackedBytesMax = 64;
+[[nodiscard]] bool fits_in_listpack(Collection& collection);
+inline constexpr size_t kListpackValueBytesMax = 64;
 
 using MemberReplyCallback = std::function<void(std::string_view member, std::string_view value)>;
 // scan_members() writes the whole reply of SSCAN, HSCAN or ZSCAN. It calls `write` for each member,

@@ -20,8 +20,8 @@ std::string subscriptions_prefix(const StoreView& view, SubscriptionKind kind) {
 // Calls visit(channel or pattern, count) for each subscription to `name`, or for all subscriptions
 // if no name is given.
 template <class Visit>
-void each_subscription(const StoreView& view, SubscriptionKind kind, const std::string_view* name,
-                       Visit&& visit) {
+void for_each_subscription(const StoreView& view, SubscriptionKind kind,
+                           const std::string_view* name, Visit&& visit) {
   std::string prefix = subscriptions_prefix(view, kind);
   const size_t begin = prefix.size();
   if (name != nullptr) {
@@ -35,7 +35,8 @@ void each_subscription(const StoreView& view, SubscriptionKind kind, const std::
 
 uint64_t count_subscribers(const StoreView& view, SubscriptionKind kind, std::string_view channel) {
   uint64_t sum = 0;
-  each_subscription(view, kind, &channel, [&](std::string_view, uint64_t count) { sum += count; });
+  for_each_subscription(view, kind, &channel,
+                        [&](std::string_view, uint64_t count) { sum += count; });
   return sum;
 }
 
@@ -63,7 +64,7 @@ uint64_t count_receivers(Call& call, std::string_view channel) {
   const StoreView& view = call.context.view;
   call.maybe_yield(2 * kSeekSteps + channel.size() / 32);
   uint64_t sum = count_subscribers(view, SubscriptionKind::kChannel, channel);
-  each_subscription(
+  for_each_subscription(
       view, SubscriptionKind::kPattern, nullptr, [&](std::string_view pattern, uint64_t count) {
         call.maybe_yield(2 + pattern.size() / 32);
         if (channel.starts_with(literal_prefix(pattern))) {
@@ -91,7 +92,7 @@ void publish(Call& call) {
   const uint64_t receivers = kIsSharded ? count_subscribers(view, SubscriptionKind::kShard, call[1])
                                         : count_receivers(call, call[1]);
   if (receivers > 0) {
-    call.store().emit(call[1], call[2], kIsSharded);
+    call.store().publish_message(call[1], call[2], kIsSharded);
   }
   call.reply.integer(static_cast<int64_t>(receivers));
 }
@@ -104,7 +105,7 @@ void list_channels(Call& call) {
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   std::optional<std::string_view> last;
   size_t count = 0;
-  each_subscription(call.context.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
+  for_each_subscription(call.context.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
     call.maybe_yield();
     if (std::exchange(last, channel) != channel && pattern.matches(channel)) {
       call.reply.bulk(channel);
@@ -115,7 +116,7 @@ void list_channels(Call& call) {
 }
 
 template <SubscriptionKind kKind>
-void count_channels(Call& call) {
+void pubsub_numsub(Call& call) {
   call.reply.array(2 * (call.size() - 2));
   for (const std::string_view channel : call.arguments.subspan(2)) {
     call.maybe_yield(kSeekSteps + channel.size() / 32);
@@ -126,31 +127,33 @@ void count_channels(Call& call) {
 void count_patterns(Call& call) {
   std::optional<std::string_view> last;
   int64_t count = 0;
-  each_subscription(call.context.view, SubscriptionKind::kPattern, nullptr,
-                    [&](std::string_view pattern, uint64_t) {
-                      call.maybe_yield();
-                      if (std::exchange(last, pattern) != pattern) {
-                        ++count;
-                      }
-                    });
+  for_each_subscription(call.context.view, SubscriptionKind::kPattern, nullptr,
+                        [&](std::string_view pattern, uint64_t) {
+                          call.maybe_yield();
+                          if (std::exchange(last, pattern) != pattern) {
+                            ++count;
+                          }
+                        });
   call.reply.integer(count);
 }
 
-void pubsub_help(Call& call) { help(call, "PUBSUB", find_command("pubsub")->subcommands); }
+void pubsub_help(Call& call) {
+  write_help_reply(call, "PUBSUB", find_command("pubsub")->subcommands);
+}
 
 // The internal command `_subscribe listener kind name count`. A node process (the listener) reports
 // that `count` of its clients are subscribed to the channel or pattern `name`.
 void set_subscribers(Call& call) {
-  uint64_t listener = 0;
+  uint64_t process_id = 0;
   uint64_t count = 0;
-  Call::require(parse_whole_number(call[1], listener) && parse_whole_number(call[4], count),
+  Call::require(parse_whole_number(call[1], process_id) && parse_whole_number(call[4], count),
                 kNotAnInteger);
   Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
   check_channel(call[3]);
   const CollectionRows rows(call, MetaRowKind::kSubscriptions, call[2]);
   std::string name;
   Writer(name).bytes(call[3]);
-  append_big_endian(listener, name);
+  append_big_endian(process_id, name);
   std::string value;
   Writer(value).varint(std::min<uint64_t>(count, UINT32_MAX));
   if (count == 0) {
@@ -162,11 +165,11 @@ void set_subscribers(Call& call) {
   call.reply.integer(static_cast<int64_t>(call.context.view.revision()));
 }
 
-void channel_key(Arguments arguments, KeyUses& uses) {
+void add_publish_channel_key(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kWrite});
 }
 
-void channel_keys(Arguments arguments, KeyUses& uses) {
+void add_channel_argument_keys(Arguments arguments, KeyUses& uses) {
   for (const std::string_view channel : arguments.subspan(2)) {
     uses.push_back({channel, rights::kRead});
   }
@@ -174,35 +177,36 @@ void channel_keys(Arguments arguments, KeyUses& uses) {
 
 // PUBSUB CHANNELS reveals the names of all channels, so it needs read permission for all names. The
 // empty key means "all names".
-void all_channel_keys(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
+void add_all_channels_key(Arguments, KeyUses& uses) { uses.push_back({"", rights::kRead}); }
 
 constexpr uint32_t kLoadingOrStaleFlags = kLoading | kStale;
-constexpr KeyPositions kAllChannelKeys = {.find = all_channel_keys};
-constexpr KeyPositions kCounted = {.find = channel_keys};
+constexpr KeyPositions kAllChannelKeys = {.find_keys = add_all_channels_key};
+constexpr KeyPositions kChannelArgumentKeys = {.find_keys = add_channel_argument_keys};
 
-constexpr Command kPubsub[] = {
-    {"channels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kMessageGroup, "2.8.0", kLevel1,
+constexpr Command kPubsubSubcommands[] = {
+    {"channels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kPubsubCommandGroup, "2.8.0", kLevel1,
      "Lists the channels that have subscribers.", list_channels<SubscriptionKind::kChannel>},
-    {"shardchannels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kMessageGroup, "7.0.0", kLevel1,
-     "Lists the shard channels that have subscribers.", list_channels<SubscriptionKind::kShard>},
-    {"numsub", -2, kLoadingOrStaleFlags, kCounted, kMessageGroup, "2.8.0", kLevel1,
-     "Counts the subscribers of channels.", count_channels<SubscriptionKind::kChannel>},
-    {"shardnumsub", -2, kLoadingOrStaleFlags, kCounted, kMessageGroup, "7.0.0", kLevel1,
-     "Counts the subscribers of shard channels.", count_channels<SubscriptionKind::kShard>},
-    {"numpat", 2, kLoadingOrStaleFlags, kNoKey, kMessageGroup, "2.8.0", kLevel1,
+    {"shardchannels", -2, kLoadingOrStaleFlags, kAllChannelKeys, kPubsubCommandGroup, "7.0.0",
+     kLevel1, "Lists the shard channels that have subscribers.",
+     list_channels<SubscriptionKind::kShard>},
+    {"numsub", -2, kLoadingOrStaleFlags, kChannelArgumentKeys, kPubsubCommandGroup, "2.8.0",
+     kLevel1, "Counts the subscribers of channels.", pubsub_numsub<SubscriptionKind::kChannel>},
+    {"shardnumsub", -2, kLoadingOrStaleFlags, kChannelArgumentKeys, kPubsubCommandGroup, "7.0.0",
+     kLevel1, "Counts the subscribers of shard channels.", pubsub_numsub<SubscriptionKind::kShard>},
+    {"numpat", 2, kLoadingOrStaleFlags, kNoKey, kPubsubCommandGroup, "2.8.0", kLevel1,
      "Counts the patterns that have subscribers.", count_patterns},
-    {"help", 2, kLoadingOrStaleFlags, kNoKey, kMessageGroup, "6.2.0", kLevel1,
+    {"help", 2, kLoadingOrStaleFlags, kNoKey, kPubsubCommandGroup, "6.2.0", kLevel1,
      "Lists the subcommands.", pubsub_help},
 };
 
 constexpr uint32_t kPublishFlags = kLoadingOrStaleFlags | kFast | kMayReplicate;
 
-constexpr Command kMessageCommands[] = {
+constexpr Command kPubsubCommands[] = {
     {"publish",
      3,
      kPublishFlags,
-     {.find = channel_key},
-     kMessageGroup,
+     {.find_keys = add_publish_channel_key},
+     kPubsubCommandGroup,
      "2.0.0",
      kLevel1,
      "Sends a message to the subscribers of a channel on all nodes.",
@@ -210,23 +214,23 @@ constexpr Command kMessageCommands[] = {
     {"spublish",
      3,
      kPublishFlags,
-     {1, 1, 1, channel_key},
-     kMessageGroup,
+     {1, 1, 1, add_publish_channel_key},
+     kPubsubCommandGroup,
      "7.0.0",
      kLevel1,
      "Sends a message to the subscribers of a shard channel.",
      publish<true>},
-    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", kLevel1,
-     "Shows the subscriptions of all nodes.", nullptr, kPubsub},
-    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", kLevel1, "",
+    {"pubsub", -2, 0, kNoKey, kPubsubCommandGroup, "2.8.0", kLevel1,
+     "Shows the subscriptions of all nodes.", nullptr, kPubsubSubcommands},
+    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kPubsubCommandGroup, "", kLevel1, "",
      set_subscribers},
 };
 
 }  // namespace
 
-std::span<const Command> message_commands() { return kMessageCommands; }
+std::span<const Command> pubsub_commands() { return kPubsubCommands; }
 
-uint64_t listener_of(std::string_view table_key) {
+uint64_t subscriber_process_id_of(std::string_view table_key) {
   return read_big_endian(table_key.substr(table_key.size() - sizeof(uint64_t)));
 }
 
@@ -249,7 +253,7 @@ void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey
     channel.append(std::to_string(db_key.db)).append("__:").append(subject);
     charge(4 * kSeekSteps + channel.size() / 32);
     if (may_have_receivers(store, channel)) {
-      store.emit(channel, message, false);
+      store.publish_message(channel, message, false);
     }
   };
   if (has_flag('K')) {

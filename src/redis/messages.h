@@ -21,15 +21,15 @@ namespace quorate::redis {
 // The command category (Command::group) of the Pub/Sub commands. These commands are routed by
 // channel name, as if it were a key. The channel's hash slot selects the Raft group that publishes
 // its messages.
-inline constexpr std::string_view kMessageGroup = "pubsub";
+inline constexpr std::string_view kPubsubCommandGroup = "pubsub";
 
 enum class SubscriptionKind : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
 
 // The settings of a keyspace that CONFIG SET changes.
 inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
-inline constexpr std::string_view kPopsSetting = "pops";
-inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
-inline constexpr std::string_view kFenceLifetimeSetting = "fence-lifetime";  // in seconds
+inline constexpr std::string_view kPopDeliverySetting = "pops";
+inline constexpr std::string_view kEvictionPolicySetting = "maxmemory-policy";
+inline constexpr std::string_view kFenceTtlSetting = "fence-lifetime";  // in seconds
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const StoreView& view, std::string_view name);
 
@@ -39,6 +39,6 @@ void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey
             const std::function<void(uint64_t steps)>& charge);
 // Each subscription is stored as a row whose key ends with the id of the subscribed node process
 // (the listener). Returns that id.
-[[nodiscard]] uint64_t listener_of(std::string_view table_key);
+[[nodiscard]] uint64_t subscriber_process_id_of(std::string_view table_key);
 
 }  // namespace quorate::redis

@@ -23,8 +23,8 @@ namespace {
 using Words = std::vector<std::string>;
 
 std::string path_of(const std::string& folder, int level, const std::string& suffix) {
-  return quorate::testing::in_tree(QUORATE_TESTDATA + folder + "level" + std::to_string(level) +
-                                   suffix);
+  return quorate::testing::repository_path(QUORATE_TESTDATA + folder + "level" +
+                                           std::to_string(level) + suffix);
 }
 
 // One line of a recorded log.
@@ -166,7 +166,7 @@ class Recorder final : private state::AnswerSink {
                                 .body = body,
                                 .level = level_};
     state::SpeculationResult result;
-    if (machine_.effort_of(command.service, body) == state::ExecutionMode::kSpeculative) {
+    if (machine_.execution_mode_of(command.service, body) == state::ExecutionMode::kSpeculative) {
       machine_.speculate(command, {Stamp::from_millis(millis_), index_.next()}, result);
       machine_.end_speculation(nullptr);
       command.body = result.command;
@@ -245,7 +245,7 @@ void expect_coverage(const std::vector<Entry>& log, int level) {
     covered += entry.writes + ",";
   }
   const auto check = [&](const Command& spec, const std::string& name) {
-    EXPECT_TRUE(!spec.may_change() || spec.level.number() != level ||
+    EXPECT_TRUE(!spec.may_change_state() || spec.level.number() != level ||
                 covered.find("," + name + ",") != covered.npos)
         << "no entry in the log of level " << level << " changes the state with " << name;
   };
@@ -259,7 +259,7 @@ void expect_coverage(const std::vector<Entry>& log, int level) {
 }
 
 TEST(replay, the_recorded_log_of_each_format_level_covers_its_writes_and_replays_identically) {
-  for (int level = state::kFirstLevel; level <= state::kFormatLevel; ++level) {
+  for (int level = state::kBaselineLevel; level <= state::kFormatLevel; ++level) {
     const std::vector<Entry> log = log_of(level);
     expect_coverage(log, level);
     const state::Registry registry = registry_with_kv();
@@ -310,8 +310,9 @@ TEST(levels, a_replica_halts_at_an_unknown_redis_command_or_format_version) {
     EXPECT_EQ(halt_at(kv::RedisBatch{.kind = kind, .commands = unknown}),
               why + "'future' at format level 1");
   }
-  EXPECT_EQ(halt_at(kv::RedisBatch{.kind = Kind::kAtomic, .commands = known, .otherwise = unknown}),
-            why + "'future' at format level 1");
+  EXPECT_EQ(
+      halt_at(kv::RedisBatch{.kind = Kind::kAtomic, .commands = known, .else_commands = unknown}),
+      why + "'future' at format level 1");
   EXPECT_EQ(halt_at(kv::Fenced{{verb::DomainId(), "l", Token(1)},
                                kv::RedisBatch{.commands = "\2\6xgroup\1x"}}),
             why + "'xgroup x' at format level 1");
@@ -323,7 +324,8 @@ TEST(levels, a_replica_halts_at_an_unknown_redis_command_or_format_version) {
 
 TEST(levels, the_error_for_an_inactive_command_or_option_names_the_finalize_command) {
   const auto of_options = [](Arguments words) -> uint8_t { return words.size() > 1 ? 8 : 0; };
-  const Command command{"new", -1, kWrite, kNoKey, "", "", FormatLevel(7).with(of_options), ""};
+  const Command command{
+      "new", -1, kWrite, kNoKey, "", "", FormatLevel(7).with_option_levels(of_options), ""};
   const std::string_view words[] = {"new", "option"};
   const std::string advice =
       ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade finalize'";

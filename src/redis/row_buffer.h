@@ -36,14 +36,15 @@ class RowBuffer {
 
  private:
   struct Row {
-    uint64_t head;  // the eight bytes after the prefix, which decide most comparisons
+    uint64_t abbreviated_key;  // the eight bytes after the prefix, which decide most comparisons
     const char* begin;
     uint32_t name_bytes;
     uint32_t value_bytes;
 
     [[nodiscard]] std::string_view name() const { return {begin, name_bytes}; }
     bool operator<(const Row& other) const {
-      return head != other.head ? head < other.head : name() < other.name();
+      return abbreviated_key != other.abbreviated_key ? abbreviated_key < other.abbreviated_key
+                                                      : name() < other.name();
     }
   };
 

@@ -31,19 +31,19 @@ constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
 // A fixed overhead that is added to the size of each script or function when the size limits are
 // checked. It keeps clients from storing a huge number of tiny scripts.
-constexpr uint64_t kMetaRowBytes = 256;
+constexpr uint64_t kMetaRowOverheadBytes = 256;
 constexpr size_t kHashDigits = 40;
-constexpr size_t kAgeBytes = sizeof(uint64_t);
+constexpr size_t kSequenceBytes = sizeof(uint64_t);
 constexpr size_t kShebangBytesMax = 4096;
 constexpr char kNoSuchScript[] = "NOSCRIPT No matching script. Please use EVAL.";
 constexpr char kMetaRowsAreFull[] =
     "OOM the sources of a keyspace have at most 64 MiB; remove some";
 
-using Texts = std::vector<std::string_view>;
+using StringList = std::vector<std::string_view>;
 
-Interpreter& interpreter_of(const Call& call) {
+Interpreter& require_interpreter(const Call& call) {
   if (call.context.interpreter == nullptr) {
-    Call::abort_with(Outcome::kTooLong);
+    Call::abort_with(Outcome::kNeedsSlowPath);
   }
   return *call.context.interpreter;
 }
@@ -51,10 +51,10 @@ Interpreter& interpreter_of(const Call& call) {
 // Only the leader runs Lua; followers receive the resulting write commands. So a command such as
 // EVAL must store its script through an internal write command such as `_script`. This runs such a
 // command, and returns its error text, or "" on success.
-std::string run_nested_write(Call& call, const Texts& words) {
+std::string run_nested_write(Call& call, const StringList& words) {
   std::string text;
   ReplyWriter reply(text, 2);
-  if (const Outcome outcome = call.run(words, reply); outcome != Outcome::kDone) {
+  if (const Outcome outcome = call.run_nested(words, reply); outcome != Outcome::kDone) {
     Call::abort_with(outcome);
   }
   if (!text.starts_with('-')) {
@@ -63,7 +63,7 @@ std::string run_nested_write(Call& call, const Texts& words) {
   return text.substr(1, text.size() - 3);
 }
 
-void run_nested_write_or_fail(Call& call, const Texts& words) {
+void run_nested_write_or_fail(Call& call, const StringList& words) {
   const std::string error = run_nested_write(call, words);
   Call::require(error.empty(), error);
 }
@@ -90,7 +90,7 @@ void clear_meta_rows(Call& call, MetaRowKind meta_rows) {
   }
 }
 
-void require_at_most(const Call& call, size_t words) {
+void require_max_arguments(const Call& call, size_t words) {
   Call::require(call.size() <= words, "ERR unknown subcommand or wrong number of arguments for '" +
                                           std::string(call[1]) + "'. Try FUNCTION HELP.");
 }
@@ -98,7 +98,7 @@ void require_at_most(const Call& call, size_t words) {
 template <MetaRowKind kMetaRows>
 void flush_sources(Call& call) {
   if (kMetaRows == MetaRowKind::kFunctions) {
-    require_at_most(call, 3);
+    require_max_arguments(call, 3);
   }
   Call::require(
       call.size() == 2 ||
@@ -109,8 +109,8 @@ void flush_sources(Call& call) {
   call.reply.ok();
 }
 
-Texts split_at(std::string_view text, std::string_view separators) {
-  Texts parts;
+StringList split_at(std::string_view text, std::string_view separators) {
+  StringList parts;
   for (size_t at = 0; (at = text.find_first_not_of(separators, at)) != text.npos;) {
     parts.push_back(text.substr(at, text.find_first_of(separators, at) - at));
     at += parts.back().size();
@@ -119,10 +119,10 @@ Texts split_at(std::string_view text, std::string_view separators) {
 }
 
 // Strips the "#!" line and returns its words. The newline stays, to preserve line numbers.
-Texts consume_shebang(std::string_view& source, std::string_view error) {
+StringList consume_shebang(std::string_view& source, std::string_view error) {
   const size_t end = source.substr(0, kShebangBytesMax).find('\n');
   Call::require(end != source.npos, error);
-  const Texts words = split_at(source.substr(0, end), " \t\r");
+  const StringList words = split_at(source.substr(0, end), " \t\r");
   source.remove_prefix(end);
   return words;
 }
@@ -132,7 +132,7 @@ std::optional<uint8_t> parse_flags(std::string_view& source) {
   if (!source.starts_with("#!")) {
     return std::nullopt;
   }
-  const Texts words = consume_shebang(source, "ERR Invalid script shebang");
+  const StringList words = consume_shebang(source, "ERR Invalid script shebang");
   if (words[0] != "#!lua") {
     Call::fail("ERR Unexpected engine in script shebang: " + std::string(words[0]));
   }
@@ -178,7 +178,7 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   }
   // A SELECT inside the script must not affect the caller.
   const DbIndex db = call.context.db;
-  interpreter_of(call).run(call, invocation);
+  require_interpreter(call).run(call, invocation);
   call.context.db = db;
 }
 
@@ -194,14 +194,14 @@ bool may_cache(Call& call, std::string_view source) {
 
 void eval(Call& call) {
   Interpreter::Invocation invocation = invocation_of(call);
-  const std::string hash = interpreter_of(call).hash_of(call[1]);
+  const std::string hash = require_interpreter(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
   const std::optional<uint8_t> flags = parse_flags(invocation.source.code);
   if (!CollectionRows(call, MetaRowKind::kScripts, "s").find(hash).has_value() &&
       may_cache(call, call[1])) {
-    interpreter_of(call).compile(call, invocation.source);
+    require_interpreter(call).compile(call, invocation.source);
     run_nested_write(call, {"_script", hash, call[1], "eval"});
-    call.context.limit = {};  // the script runs even if there is no room to cache it
+    call.context.limit_error = {};  // the script runs even if there is no room to cache it
   }
   run_invocation(call, invocation, flags);
 }
@@ -215,13 +215,13 @@ void evalsha(Call& call) {
   const std::optional<std::string_view> row =
       CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   Call::require(row.has_value(), kNoSuchScript);
-  invocation.source = {hash, row->substr(kAgeBytes)};
+  invocation.source = {hash, row->substr(kSequenceBytes)};
   const std::optional<uint8_t> flags = parse_flags(invocation.source.code);
   run_invocation(call, invocation, flags);
 }
 
 void find_script_keys(Arguments arguments, KeyUses& uses) {
-  add_counted_keys(arguments, 2, 0, uses);
+  add_numkeys_keys(arguments, 2, 0, uses);
 }
 
 // ---- scripts ------------------------------------------------------------------------------------
@@ -229,9 +229,9 @@ void find_script_keys(Arguments arguments, KeyUses& uses) {
 void erase_script(Call& call, const std::string& hash) {
   const CollectionRows sources(call, MetaRowKind::kScripts, "s");
   if (const std::optional<std::string_view> row = sources.find(hash)) {
-    const std::string age(row->substr(0, kAgeBytes));
-    update_total_bytes(call, MetaRowKind::kScripts, 0, row->size() + kMetaRowBytes);
-    CollectionRows(call, MetaRowKind::kScripts, "a").erase(age);
+    const std::string sequence(row->substr(0, kSequenceBytes));
+    update_total_bytes(call, MetaRowKind::kScripts, 0, row->size() + kMetaRowOverheadBytes);
+    CollectionRows(call, MetaRowKind::kScripts, "a").erase(sequence);
     sources.erase(hash);
   }
 }
@@ -241,8 +241,8 @@ void erase_script(Call& call, const std::string& hash) {
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
-  const CollectionRows ages(call, MetaRowKind::kScripts, "a");
-  const uint64_t bytes = kAgeBytes + call[2].size() + kMetaRowBytes;
+  const CollectionRows eviction_order(call, MetaRowKind::kScripts, "a");
+  const uint64_t bytes = kSequenceBytes + call[2].size() + kMetaRowOverheadBytes;
   if (call.size() > 4) {
     const CollectionRows users(call, MetaRowKind::kScripts, "u");
     const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
@@ -253,30 +253,30 @@ void put_script(Call& call) {
   // Make room for the new script by evicting scripts that EVAL has cached, oldest first.
   for (uint64_t added = bytes;
        update_total_bytes(call, MetaRowKind::kScripts, added, 0) > kMetaRowsBytesMax;) {
-    const CollectionRows::Cursor oldest = ages.first();
+    const CollectionRows::Cursor oldest = eviction_order.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
     erase_script(call, std::string(oldest.value()));
     added = 0;
   }
   std::string row = encode_u64(0);
   if (call.is_keyword(3, "eval")) {
-    const CollectionRows::Cursor newest = ages.last();
+    const CollectionRows::Cursor newest = eviction_order.last();
     row = encode_u64(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
-    ages.put(row, call[1]);
+    eviction_order.put(row, call[1]);
   }
   CollectionRows(call, MetaRowKind::kScripts, "s").put(call[1], row.append(call[2]));
   call.reply.ok();
 }
 
 void load_script(Call& call) {
-  const std::string hash = interpreter_of(call).hash_of(call[2]);
+  const std::string hash = require_interpreter(call).hash_of(call[2]);
   const std::optional<std::string_view> row =
       CollectionRows(call, MetaRowKind::kScripts, "s").find(hash);
   if (!row.has_value() || read_big_endian(*row) != 0) {
     std::string_view code = call[2];
     parse_flags(code);
-    interpreter_of(call).compile(call, {hash, code});
-    Texts words = {"_script", hash, call[2], "load"};
+    require_interpreter(call).compile(call, {hash, code});
+    StringList words = {"_script", hash, call[2], "load"};
     if (const ClientAccess& access = call.context.access; !access.has_rights(rights::kWrite, {})) {
       words.push_back(access.user);
     }
@@ -297,7 +297,7 @@ void script_exists(Call& call) {
   }
 }
 
-void reply_not_busy(Call&) { Call::fail("NOTBUSY No scripts in execution right now."); }
+void fail_no_running_script(Call&) { Call::fail("NOTBUSY No scripts in execution right now."); }
 
 // ---- functions ----------------------------------------------------------------------------------
 
@@ -312,9 +312,9 @@ enum LibraryArgumentIndex : size_t {
 };
 constexpr size_t kWordsPerFunction = 3;
 
-Texts words_of_library(std::string_view row) {
+StringList words_of_library(std::string_view row) {
   Reader reader(row);
-  Texts words;
+  StringList words;
   const bool is_valid = read_command(reader, words);
   ASSERT(is_valid, "cannot decode a stored function library");
   return words;
@@ -326,17 +326,18 @@ bool erase_library(Call& call, std::string_view name) {
   if (row.empty()) {
     return false;
   }
-  const Texts words = words_of_library(row);
+  const StringList words = words_of_library(row);
   for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
     CollectionRows(call, MetaRowKind::kFunctions, "f").erase(lower_case(words[at]));
   }
-  update_total_bytes(call, MetaRowKind::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
+  update_total_bytes(call, MetaRowKind::kFunctions, 0,
+                     row.size() + words.size() * kMetaRowOverheadBytes);
   return libraries.erase(name);
 }
 
 // The internal command `_no_libraries`, which deletes all function libraries of this partition for
-// FUNCTION RESTORE with FLUSH. RESTORE cannot call FUNCTION FLUSH, because Call::run() refuses that
-// command if the keyspace has several partitions.
+// FUNCTION RESTORE with FLUSH. RESTORE cannot call FUNCTION FLUSH, because Call::run_nested()
+// refuses that command if the keyspace has several partitions.
 void erase_libraries(Call& call) {
   clear_meta_rows(call, MetaRowKind::kFunctions);
   call.reply.ok();
@@ -350,8 +351,8 @@ void put_library(Call& call) {
   append_command(call.arguments, row);
   CollectionRows(call, MetaRowKind::kFunctions, "l").put(call[kLibraryName], row);
   Call::require(
-      update_total_bytes(call, MetaRowKind::kFunctions, row.size() + call.size() * kMetaRowBytes,
-                         0) <= kMetaRowsBytesMax,
+      update_total_bytes(call, MetaRowKind::kFunctions,
+                         row.size() + call.size() * kMetaRowOverheadBytes, 0) <= kMetaRowsBytesMax,
       kMetaRowsAreFull);
   for (size_t at = kFirstFunction; at < call.size(); at += kWordsPerFunction) {
     for (const std::string_view name : {call[at], call[kLibraryName]}) {
@@ -370,7 +371,7 @@ void put_library(Call& call) {
 
 std::string_view parse_library_name(std::string_view& source) {
   Call::require(source.starts_with("#!"), "ERR Missing library metadata");
-  const Texts words = consume_shebang(source, "ERR Invalid library metadata");
+  const StringList words = consume_shebang(source, "ERR Invalid library metadata");
   std::optional<std::string_view> name;
   for (const std::string_view word : std::span(words).subspan(1)) {
     if (!equals_ignore_case(word.substr(0, 5), "name=")) {
@@ -400,16 +401,16 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
   if (!replaces && CollectionRows(call, MetaRowKind::kFunctions, "l").find(name).has_value()) {
     Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
   }
-  const std::string hash = interpreter_of(call).hash_of(source);
-  std::vector<std::string> described;
-  for (const Interpreter::Function& function : interpreter_of(call).load(call, {hash, code})) {
-    described.push_back(function.name);
-    described.emplace_back(1, static_cast<char>(function.flags));
-    described.push_back(function.description.has_value() ? "+" + *function.description : "");
+  const std::string hash = require_interpreter(call).hash_of(source);
+  std::vector<std::string> function_words;
+  for (const Interpreter::Function& function : require_interpreter(call).load(call, {hash, code})) {
+    function_words.push_back(function.name);
+    function_words.emplace_back(1, static_cast<char>(function.flags));
+    function_words.push_back(function.description.has_value() ? "+" + *function.description : "");
   }
-  Call::require(!described.empty(), "ERR No functions registered");
-  Texts words = {"_library", name, hash, source};
-  words.insert(words.end(), described.begin(), described.end());
+  Call::require(!function_words.empty(), "ERR No functions registered");
+  StringList words = {"_library", name, hash, source};
+  words.insert(words.end(), function_words.begin(), function_words.end());
   run_nested_write_or_fail(call, words);
   return name;
 }
@@ -434,7 +435,7 @@ void fcall(Call& call) {
   Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
   Reader reader(row->substr(1));
   const std::string function(reader.bytes());
-  const Texts words = words_of_library(
+  const StringList words = words_of_library(
       CollectionRows(call, MetaRowKind::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
@@ -442,7 +443,7 @@ void fcall(Call& call) {
   run_invocation(call, invocation, static_cast<uint8_t>(row->front()));
 }
 
-void describe_library(const Texts& words, bool with_code, ReplyWriter& reply) {
+void describe_library(const StringList& words, bool with_code, ReplyWriter& reply) {
   reply.map(with_code ? 4 : 3);
   reply.field("library_name", words[kLibraryName]);
   reply.field("engine", "LUA");
@@ -499,7 +500,7 @@ void list_libraries(Call& call) {
   call.reply.insert_array_header(savepoint, count);
 }
 
-void count_functions(Call& call) {
+void function_stats(Call& call) {
   call.reply.map(2);
   call.reply.bulk("running_script");
   call.reply.null();
@@ -524,13 +525,13 @@ void dump_libraries(Call& call) {
 
 void restore_libraries(Call& call) {
   constexpr char kBadDumpPayloadError[] = "ERR DUMP payload version or checksum are wrong";
-  require_at_most(call, 4);
+  require_max_arguments(call, 4);
   Call::require(call.size() == 3 || call.is_keyword(3, "append") || call.is_keyword(3, "replace") ||
                     call.is_keyword(3, "flush"),
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
   const std::string_view sources = call[2].substr(std::min(call[2].size(), sizeof(uint64_t)));
   Call::require(call[2].starts_with(encode_u64(crc32c(sources))), kBadDumpPayloadError);
-  interpreter_of(call);
+  require_interpreter(call);
   if (call.is_keyword(3, "flush")) {
     run_nested_write_or_fail(call, {"_no_libraries"});
   }
@@ -542,13 +543,17 @@ void restore_libraries(Call& call) {
   call.reply.ok();
 }
 
-void help_script(Call& call) { help(call, "SCRIPT", find_command("script")->subcommands); }
-void help_function(Call& call) { help(call, "FUNCTION", find_command("function")->subcommands); }
+void help_script(Call& call) {
+  write_help_reply(call, "SCRIPT", find_command("script")->subcommands);
+}
+void help_function(Call& call) {
+  write_help_reply(call, "FUNCTION", find_command("function")->subcommands);
+}
 
-constexpr uint32_t kRuns = kNoScript | kSpeculative | kRunsLua | kMayReplicate | kStale;
+constexpr uint32_t kEvalFlags = kNoScript | kSpeculative | kRunsLua | kMayReplicate | kStale;
 constexpr uint32_t kReadOnlyEvalFlags = kNoScript | kSpeculative | kRunsLua | kReadOnly | kStale;
-constexpr uint32_t kScriptAdminFlags = kNoScript | kMayReplicate | kEveryGroup;
-constexpr KeyPositions kScriptKeys = {.find = find_script_keys};
+constexpr uint32_t kScriptAdminFlags = kNoScript | kMayReplicate | kRunsInEveryGroup;
+constexpr KeyPositions kScriptKeys = {.find_keys = find_script_keys};
 
 constexpr Command kScriptSubcommands[] = {
     {"exists", -3, kNoScript, kNoKey, "scripting", "2.6.0", kLevel1,
@@ -557,7 +562,7 @@ constexpr Command kScriptSubcommands[] = {
      "Removes all scripts.", flush_sources<MetaRowKind::kScripts>},
     {"help", 2, kStale, kNoKey, "scripting", "5.0.0", kLevel1, "Shows this text.", help_script},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "2.6.0", kLevel1,
-     "Stops the running script, and undoes it.", reply_not_busy},
+     "Stops the running script, and undoes it.", fail_no_running_script},
     {"load", 3, kScriptAdminFlags | kSpeculative, kNoKey, "scripting", "2.6.0", kLevel1,
      "Stores a script, and returns its hash.", load_script},
 };
@@ -571,7 +576,7 @@ constexpr Command kFunctionSubcommands[] = {
      "Removes all libraries.", flush_sources<MetaRowKind::kFunctions>},
     {"help", 2, kStale, kNoKey, "scripting", "7.0.0", kLevel1, "Shows this text.", help_function},
     {"kill", 2, kNoScript | kAllowBusy | kStopsScript, kNoKey, "scripting", "7.0.0", kLevel1,
-     "Stops the running function, and undoes it.", reply_not_busy},
+     "Stops the running function, and undoes it.", fail_no_running_script},
     {"list", -2, kNoScript | kAllKeys, kNoKey, "scripting", "7.0.0", kLevel1,
      "Describes the libraries.", list_libraries},
     {"load", -3, kScriptAdminFlags | kAllKeys | kSpeculative, kNoKey, "scripting", "7.0.0", kLevel1,
@@ -579,18 +584,19 @@ constexpr Command kFunctionSubcommands[] = {
     {"restore", -3, kScriptAdminFlags | kAllKeys | kDangerous | kSpeculative, kNoKey, "scripting",
      "7.0.0", kLevel1, "Stores the libraries of a DUMP.", restore_libraries},
     {"stats", 2, kNoScript | kAllowBusy, kNoKey, "scripting", "7.0.0", kLevel1,
-     "Counts libraries and functions.", count_functions},
+     "Counts libraries and functions.", function_stats},
 };
 
 constexpr Command kScriptCommands[] = {
-    {"eval", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel1, "Runs a Lua script.", eval},
+    {"eval", -3, kEvalFlags, kScriptKeys, "scripting", "2.6.0", kLevel1, "Runs a Lua script.",
+     eval},
     {"eval_ro", -3, kReadOnlyEvalFlags | kMayReplicate, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Runs a read-only Lua script.", eval},
-    {"evalsha", -3, kRuns, kScriptKeys, "scripting", "2.6.0", kLevel1,
+    {"evalsha", -3, kEvalFlags, kScriptKeys, "scripting", "2.6.0", kLevel1,
      "Runs a cached Lua script by its SHA-1 hash.", evalsha},
     {"evalsha_ro", -3, kReadOnlyEvalFlags, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Runs a cached read-only Lua script by its SHA-1 hash.", evalsha},
-    {"fcall", -3, kRuns, kScriptKeys, "scripting", "7.0.0", kLevel1,
+    {"fcall", -3, kEvalFlags, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Calls a Lua function that was loaded with FUNCTION LOAD.", fcall},
     {"fcall_ro", -3, kReadOnlyEvalFlags, kScriptKeys, "scripting", "7.0.0", kLevel1,
      "Calls a read-only Lua function that was loaded with FUNCTION LOAD.", fcall},

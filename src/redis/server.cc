@@ -11,7 +11,7 @@ namespace quorate::redis {
 namespace {
 
 void ping(Call& call) {
-  Call::require(call.size() <= 2, wrong_arity("ping"));
+  Call::require(call.size() <= 2, wrong_arity_error("ping"));
   if (call.size() == 1) {
     call.reply.simple("PONG");
   } else {
@@ -29,19 +29,20 @@ void server_time(Call& call) {
 
 void select_db(Call& call) {
   const int64_t db = call.integer(1);
-  Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
+  Call::require(db >= 0 && db < kDatabaseCount, "ERR DB index is out of range");
   call.context.db = static_cast<DbIndex>(db);
   call.reply.ok();
 }
 
 // Validates the flags of notify-keyspace-events, and returns them in Redis's canonical order.
-std::string normalize_event_flags(std::string_view given) {
-  constexpr std::string_view kAll = "g$lshzxetd";
-  const auto has_flag = [&](char flag) { return given.find(flag) != std::string_view::npos; };
-  Call::require(given.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
+std::string normalize_event_flags(std::string_view input_flags) {
+  constexpr std::string_view kAllEventClasses = "g$lshzxetd";
+  const auto has_flag = [&](char flag) { return input_flags.find(flag) != std::string_view::npos; };
+  Call::require(input_flags.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
                 "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
                 "Invalid event class character. Use 'Ag$lshzxeKEtdn'.");
-  const bool has_all = has_flag('A') || std::all_of(kAll.begin(), kAll.end(), has_flag);
+  const bool has_all =
+      has_flag('A') || std::all_of(kAllEventClasses.begin(), kAllEventClasses.end(), has_flag);
   std::string flags = has_all ? "A" : "";
   for (const char flag : std::string_view(has_all ? "nKE" : "g$lshzxetdnKE")) {
     flags.append(has_flag(flag) ? 1 : 0, flag);
@@ -50,19 +51,19 @@ std::string normalize_event_flags(std::string_view given) {
 }
 
 std::string require_one_of(Call& call, std::initializer_list<std::string_view> values) {
-  std::string listed;
+  std::string allowed_values;
   for (const std::string_view value : values) {
     if (call.is_keyword(2, value)) {
       return std::string(value);
     }
-    listed.append(listed.empty() ? "" : ", ").append(value);
+    allowed_values.append(allowed_values.empty() ? "" : ", ").append(value);
   }
   Call::fail("ERR CONFIG SET failed (possibly related to argument '" + std::string(call[1]) +
-             "') - argument(s) must be one of the following: " + listed);
+             "') - argument(s) must be one of the following: " + allowed_values);
 }
 
 // The largest value is ten years, like verb::kFenceLifetimeMax.
-std::string require_fence_lifetime(Call& call) {
+std::string parse_fence_ttl(Call& call) {
   constexpr int64_t kSecondsMax = int64_t{3'650} * 24 * 3'600;
   constexpr std::string_view kError =
       "ERR CONFIG SET failed (possibly related to argument 'fence-lifetime') - argument must be "
@@ -73,7 +74,7 @@ std::string require_fence_lifetime(Call& call) {
 }
 
 uint8_t level_of_setting(Arguments arguments) {
-  return (arguments[1] == kFenceLifetimeSetting ? kLevel3 : kLevel1).number();
+  return (arguments[1] == kFenceTtlSetting ? kLevel3 : kLevel1).number();
 }
 
 // The internal command `_set name value`, by which CONFIG SET changes a setting of the keyspace.
@@ -81,12 +82,12 @@ void put_setting(Call& call) {
   std::string value;
   if (call[1] == kNotifySetting) {
     value = normalize_event_flags(call[2]);
-  } else if (call[1] == kPopsSetting) {
+  } else if (call[1] == kPopDeliverySetting) {
     value = require_one_of(call, {"held", "once"});
-  } else if (call[1] == kFenceLifetimeSetting && call.context.level >= kLevel3.number()) {
-    value = require_fence_lifetime(call);
+  } else if (call[1] == kFenceTtlSetting && call.context.level >= kLevel3.number()) {
+    value = parse_fence_ttl(call);
   } else {
-    Call::require(call[1] == kPolicySetting, kSyntaxError);
+    Call::require(call[1] == kEvictionPolicySetting, kSyntaxError);
     value = require_one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
                                   "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
   }
@@ -99,18 +100,19 @@ void get_setting(Call& call) {
   call.reply.bulk(CollectionRows(call, MetaRowKind::kSettings).find(call[1]).value_or(""));
 }
 
-constexpr uint32_t kAlways = kFast | kLoading | kStale;
+constexpr uint32_t kAlwaysAllowedFlags = kFast | kLoading | kStale;
 
 constexpr Command kServerCommands[] = {
     {"ping", -1, kFast, kNoKey, "connection", "1.0.0", kLevel1, "Returns PONG, or its argument.",
      ping},
-    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", kLevel1, "Returns its argument.", echo},
-    {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel1,
+    {"echo", 2, kAlwaysAllowedFlags, kNoKey, "connection", "1.0.0", kLevel1,
+     "Returns its argument.", echo},
+    {"select", 2, kAlwaysAllowedFlags | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel1,
      "Selects a database, from 0 to 15.", select_db},
-    {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel1, "Returns the time of the cluster.",
-     server_time},
-    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel1.with(level_of_setting), "",
-     put_setting},
+    {"time", 1, kAlwaysAllowedFlags, kNoKey, "server", "2.6.0", kLevel1,
+     "Returns the time of the cluster.", server_time},
+    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "",
+     kLevel1.with_option_levels(level_of_setting), "", put_setting},
     {"_get", 2, kInternal, kNoKey, "server", "", kLevel1, "", get_setting},
 };
 

@@ -41,13 +41,13 @@ inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list",
 
 // The number of a Redis database, as in SELECT. Each keyspace has its own 16 databases.
 using DbIndex = uint8_t;
-inline constexpr DbIndex kDatabases = 16;
+inline constexpr DbIndex kDatabaseCount = 16;
 
 struct CollectionHeader {
   uint64_t id = 0;
   uint64_t count = 0;  // the number of elements
   uint64_t bytes = 0;
-  std::string_view fields = {};
+  std::string_view payload = {};
 };
 // Parses the value that is stored under a collection's key. Returns false if it is malformed.
 [[nodiscard]] bool parse_header(std::string_view value, CollectionHeader& header);
@@ -71,11 +71,11 @@ struct KeyEntry {
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
   // StoreView::find() sets the next six fields, and Store::put() ignores them.
-  uint64_t version = 0;   // the number of changes since the key was created
-  uint64_t created = 0;   // the revision at which the key was created
-  uint64_t modified = 0;  // the revision of the last change
-  uint64_t bytes = 0;     // the size of a string, or of a collection with all its rows
-  uint64_t count = 0;     // the elements of a collection
+  uint64_t version = 0;          // the number of changes since the key was created
+  uint64_t create_revision = 0;  // the revision at which the key was created
+  uint64_t mod_revision = 0;     // the revision of the last change
+  uint64_t bytes = 0;            // the size of a string, or of a collection with all its rows
+  uint64_t count = 0;            // the elements of a collection
   bool was_decompressed = false;
   // For a hash, the earliest expiry time of any hash field. Store::put() saves it with the key.
   Stamp field_expiry = Stamp::never();
@@ -141,11 +141,11 @@ class StoreView {
   // Pub/Sub message.
   [[nodiscard]] virtual uint64_t revision() const = 0;
   // False if the group has no subscriptions at all.
-  [[nodiscard]] virtual bool has_listeners() const = 0;
+  [[nodiscard]] virtual bool has_subscriptions() const = 0;
   // Returns the key's LFU counter, as for OBJECT FREQ, or UINT8_MAX for a missing key. The counter
   // differs between replicas, so it must not influence a write. REQUIRES: an LFU policy is set.
   [[nodiscard]] virtual uint8_t frequency_of(DbKey) const { return 0; }
-  [[nodiscard]] virtual CardinalityCache& cardinalities() const = 0;
+  [[nodiscard]] virtual CardinalityCache& cardinality_cache() const = 0;
 };
 
 // Extends StoreView with write operations. Strings passed to these operations may point into
@@ -175,7 +175,8 @@ class Store : public StoreView {
   virtual void insert_rows(std::span<const state::Table::Entry> rows) = 0;
   virtual void erase_rows(std::span<const state::Table::Cursor> rows) = 0;
   // Publishes a message to the subscribers on all nodes.
-  virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
+  virtual void publish_message(std::string_view channel, std::string_view message,
+                               bool is_sharded) = 0;
   // Has the followers apply this command without delay, because a client at one of them waits.
   virtual void wake_followers() = 0;
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
@@ -200,7 +201,7 @@ class Store : public StoreView {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
     uint64_t memory_bytes = 0;  // old values and growth since the outermost begin()
   };
-  [[nodiscard]] virtual WriteCost collect_cost() = 0;
+  [[nodiscard]] virtual WriteCost take_write_cost() = 0;
 };
 
 }  // namespace quorate::redis

@@ -25,8 +25,8 @@ constexpr TtlOption kTtlOptions[] = {{"ex", RequestedTtl::Kind::kRelative, 1'000
 // syntax error is reported, even if it comes later. SET does the same.
 class KvOptionParser {
  public:
-  KvOptionParser(Arguments arguments, uint32_t accepted, KvCommandOptions& options)
-      : arguments_(arguments), accepted_(accepted), options_(options) {}
+  KvOptionParser(Arguments arguments, uint32_t accepted_options, KvCommandOptions& options)
+      : arguments_(arguments), accepted_options_(accepted_options), options_(options) {}
 
   std::string parse(size_t at) {
     while (at < arguments_.size()) {
@@ -44,11 +44,12 @@ class KvOptionParser {
  private:
   // A command takes at most one TTL and one condition.
   [[nodiscard]] bool accepts_ttl() const {
-    return (accepted_ & KvCommandOptions::kTtl) != 0 &&
+    return (accepted_options_ & KvCommandOptions::kTtl) != 0 &&
            options_.ttl.kind == RequestedTtl::Kind::kNone;
   }
   [[nodiscard]] bool accepts_condition(uint32_t option) const {
-    return (accepted_ & option) != 0 && options_.condition.kind == WriteCondition::Kind::kNone;
+    return (accepted_options_ & option) != 0 &&
+           options_.condition.kind == WriteCondition::Kind::kNone;
   }
 
   bool parse_flag(std::string_view word) {
@@ -58,10 +59,11 @@ class KvOptionParser {
       options_.condition = {WriteCondition::Kind::kPresent};
     } else if (equals_ignore_case(word, "keepttl") && accepts_ttl()) {
       options_.ttl = {RequestedTtl::Kind::kKeep};
-    } else if (equals_ignore_case(word, "get") && (accepted_ & KvCommandOptions::kPrevious) != 0) {
+    } else if (equals_ignore_case(word, "get") &&
+               (accepted_options_ & KvCommandOptions::kReturnPrevious) != 0) {
       options_.with_previous = true;
     } else if (equals_ignore_case(word, "novalue") &&
-               (accepted_ & KvCommandOptions::kNoValue) != 0) {
+               (accepted_options_ & KvCommandOptions::kNoValue) != 0) {
       options_.with_value = false;
     } else {
       return false;
@@ -86,7 +88,7 @@ class KvOptionParser {
     if (equals_ignore_case(word, "ifversion")) {
       options_.condition = {WriteCondition::Kind::kVersion};
     } else if (equals_ignore_case(word, "ifrevision")) {
-      options_.condition = {WriteCondition::Kind::kModified};
+      options_.condition = {WriteCondition::Kind::kModRevision};
     } else {
       return false;
     }
@@ -111,7 +113,7 @@ class KvOptionParser {
   }
 
   const Arguments arguments_;
-  const uint32_t accepted_;
+  const uint32_t accepted_options_;
   KvCommandOptions& options_;
   std::string number_error_;
 };
@@ -131,8 +133,8 @@ Status WriteCondition::check(const KeyEntry& key) const {
       return key.found ? Status(Code::kAlreadyExists, "the key exists") : Status();
     case Kind::kPresent: return key.found ? Status() : Status(Reason::kNoSuchKey);
     case Kind::kVersion: return require(key.version == number, "the key has another version");
-    case Kind::kModified:
-      return require(key.modified == number, "the key was changed at another revision");
+    case Kind::kModRevision:
+      return require(key.mod_revision == number, "the key was changed at another revision");
     case Kind::kValue:
       return require(key.found && key.type == Type::kString && key.value == value,
                      "the key has another value");
@@ -150,9 +152,9 @@ Stamp RequestedTtl::expiry(Stamp now, Stamp current) const {
   return Stamp::never();
 }
 
-std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
+std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted_options,
                              KvCommandOptions& options) {
-  return KvOptionParser(arguments, accepted, options).parse(at);
+  return KvOptionParser(arguments, accepted_options, options).parse(at);
 }
 
 std::string parse_kv_mput(Arguments arguments, Arguments& pairs, KvCommandOptions& options) {
@@ -193,11 +195,11 @@ std::string check_kv_keys(const KeyUses& uses) {
   return {};
 }
 
-void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t more,
+void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t extra_pairs,
                    ReplyWriter& reply) {
   const bool is_collection = key.type != Type::kString;
   const bool with_type = with_value || is_collection;
-  reply.map((name.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + more);
+  reply.map((name.empty() ? 0 : 1) + (with_type ? 2 : 0) + 4 + extra_pairs);
   if (!name.empty()) {
     reply.field("key", name);
   }
@@ -210,8 +212,8 @@ void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, 
     reply.field("type", name_of(key.type));
   }
   reply.field("version", key.version);
-  reply.field("revision", key.modified);
-  reply.field("created", key.created);
+  reply.field("revision", key.mod_revision);
+  reply.field("created", key.create_revision);
   reply.field("expires", key.expires == Stamp::never() ? -1 : key.expires.millis());
 }
 

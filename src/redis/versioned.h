@@ -21,14 +21,14 @@ namespace quorate::redis {
 struct WriteCondition {
   enum class Kind : uint8_t {
     kNone = 0,
-    kAbsent = 1,    // fails with already_exists
-    kPresent = 2,   // fails with not_found
-    kVersion = 3,   // this kind and the next two fail with precondition_failed
-    kModified = 4,  // compares the revision of the key's last change
+    kAbsent = 1,       // fails with already_exists
+    kPresent = 2,      // fails with not_found
+    kVersion = 3,      // this kind and the next two fail with precondition_failed
+    kModRevision = 4,  // compares the revision of the key's last change
     kValue = 5,
   };
   Kind kind = Kind::kNone;
-  uint64_t number = 0;  // the version for kVersion, the revision for kModified
+  uint64_t number = 0;  // the version for kVersion, the revision for kModRevision
   std::string_view value = {};
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
@@ -64,8 +64,8 @@ struct KvCommandOptions {
     kTtl = 1u << 0,        // EX seconds, PX milliseconds, EXAT seconds, PXAT milliseconds, KEEPTTL
     kIfAbsent = 1u << 1,   // NX
     kIfMatches = 1u << 2,  // XX, IFVERSION n, IFREVISION n, IFVALUE value
-    kPrevious = 1u << 3,   // GET
-    kNoValue = 1u << 4,    // NOVALUE
+    kReturnPrevious = 1u << 3,  // GET
+    kNoValue = 1u << 4,         // NOVALUE
   };
   RequestedTtl ttl = {};
   WriteCondition condition = {};
@@ -77,8 +77,8 @@ struct KvCommandOptions {
 // returns the error text, or an empty string on success.
 //
 // Parses the options from position `at` to the end.
-[[nodiscard]] std::string parse_kv_options(Arguments arguments, size_t at, uint32_t accepted,
-                                           KvCommandOptions& options);
+[[nodiscard]] std::string parse_kv_options(Arguments arguments, size_t at,
+                                           uint32_t accepted_options, KvCommandOptions& options);
 // KV.MPUT count key value [key value ...] [options]: `pairs` receives the keys and values.
 [[nodiscard]] std::string parse_kv_mput(Arguments arguments, Arguments& pairs,
                                         KvCommandOptions& options);
@@ -88,8 +88,9 @@ struct KvCommandOptions {
 [[nodiscard]] std::string check_kv_keys(const KeyUses& uses);
 
 // Writes a key's value, version, revisions and expiry as a map. The field "key" is left out if
-// `name` is empty. The map's size includes `more` additional pairs, which the caller must append.
-void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t more,
+// `name` is empty. The map's size includes `extra_pairs` additional pairs, which the caller must
+// append.
+void write_kv_item(std::string_view name, const KeyEntry& key, bool with_value, size_t extra_pairs,
                    ReplyWriter& reply);
 // Writes the reply of KV.GET, which is null for a missing key. `staleness_millis` says how far the
 // replica may be behind the leader, or is -1 if that is unknown.

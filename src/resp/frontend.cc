@@ -15,7 +15,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
       context_({deps.kv, deps.keyspaces, deps.services, deps.clock, deps.timer, deps.topology,
                 server_, table_}) {
   context_.version = std::move(options.version);
-  context_.process = options.process;
+  context_.process_id = options.process_id;
   context_.syncs_writes = options.syncs_writes;
   context_.process_stats = std::move(options.process_stats);
   context_.set_memory_limit = std::move(options.set_memory_limit);
@@ -27,8 +27,8 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   context_.is_always_cluster = options.is_always_cluster;
   context_.is_sentinel = !options.sentinel_names.empty();
   context_.sentinel.set_names(std::move(options.sentinel_names));
-  context_.on_slow = [this](Connection& connection, Duration time, std::string_view commands,
-                            size_t count) {
+  context_.on_slow_request = [this](Connection& connection, Duration time,
+                                    std::string_view commands, size_t count) {
     context_.slow_log.add_batch(client_of(connection), time, commands, count);
   };
   context_.on_script_calls = [this](const redis::ScriptCallCount& calls) {
@@ -51,7 +51,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   // A SCAN cursor is the number of a position that this process stores. Start at a pseudo-random
   // number, so that a cursor of another process is unlikely to be mistaken for one of ours. Cursors
   // stay below 2^53, because some clients store them in a double.
-  context_.cursors.set_next_cursor((mix64(wall ^ options.process) >> 12) + 1);
+  context_.cursors.set_next_cursor((mix64(wall ^ options.process_id) >> 12) + 1);
   server_.set_session_factory(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });
 }
@@ -70,7 +70,7 @@ void Frontend::drain(UniqueFunction<void()> done) {
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }
 
-std::string Frontend::list_clients() { return clients_for_peer(context_); }
+std::string Frontend::list_clients() { return client_list_for_peer(context_); }
 
 Result<uint16_t> Frontend::listen(const listener::ListenOptions& options) {
   context_.host = options.address;

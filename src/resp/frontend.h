@@ -32,7 +32,7 @@ class Frontend {
     ServerOptions server;
     listener::Authenticator* authenticator = nullptr;  // null if access control is off
     std::string version;
-    uint64_t process = 0;
+    uint64_t process_id = 0;
     bool syncs_writes = true;                          // for WAITAOF
     std::function<ProcessStats()> process_stats = {};  // for INFO; may be empty
     SetMemoryLimitCallback set_memory_limit = {};      // for CONFIG SET; may be empty
@@ -62,7 +62,7 @@ class Frontend {
   // A client may continue a SCAN at another process, which then asks this one what the cursor
   // means. Returns the scan position, or an empty string if this process does not know the cursor.
   [[nodiscard]] std::string find_cursor(uint64_t cursor) {
-    return context_.cursors.find(cursor).value_or("");
+    return context_.cursors.use_cursor(cursor).value_or("");
   }
   [[nodiscard]] Server& server() { return server_; }
   [[nodiscard]] Context& context() { return context_; }

@@ -46,8 +46,8 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
     held_.push_back({{}, std::string(query.body), query, std::move(done)});
     run();
   }
-  state::LocalReadView read_here(GroupId group, state::ServiceId service,
-                                 state::ReadMode mode) override {
+  state::LocalReadView read_local(GroupId group, state::ServiceId service,
+                                  state::ReadMode mode) override {
     const bool is_copy_enough =
         mode.consistency == state::Consistency::kEventual ||
         (mode.consistency == state::Consistency::kBounded && mode.staleness_bound >= kStaleness);
@@ -80,7 +80,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
                    group_of_slot(8192)}};
     return view;
   }
-  [[nodiscard]] bool leads(GroupId) override { return led; }
+  [[nodiscard]] bool is_leader_of(GroupId) override { return led; }
 
   // Serves `count` of the held requests, starting with the oldest or the newest.
   void release(size_t count, bool from_back = false) {
@@ -258,7 +258,7 @@ struct HarnessOf {
   }
   // Sends an inline command, and returns the replies that arrive without any timer.
   std::string ask(std::string_view line, const std::string& name = "a") {
-    return peer(name).ask(std::string(line) + "\r\n");
+    return peer(name).round_trip(std::string(line) + "\r\n");
   }
   // Advances time, and runs the event loop until it is idle.
   void run(Duration time = {}) {
@@ -282,7 +282,7 @@ struct HarnessOf {
   Metrics metrics;
   Frontend frontend{
       {loop, clock, timer, kv, keyspaces, services.apis, groups, Services::families(), &metrics},
-      {.server = {}, .version = "1.2.3", .process = 77, .process_stats = [] {
+      {.server = {}, .version = "1.2.3", .process_id = 77, .process_stats = [] {
          return ProcessStats{uint64_t{3} << 19, Duration::millis(1'500), Duration::micros(20),
                              uint64_t{1} << 20};
        }}};

@@ -145,16 +145,16 @@ class ScriptOf final : public testing::TranscriptInterpreter {
         bytes.starts_with("array ") && parser.next(bytes) == Parser::Outcome::kCommand) {
       bytes = command_of({parser.arguments().begin() + 1, parser.arguments().end()});
     }
-    const std::string replies = shown(peer.ask(bytes));
+    const std::string replies = shown(peer.round_trip(bytes));
     if (!replies.empty()) {
       return replies;
     }
-    return peer.wire().closed ? "(closed)" : "(nothing)";
+    return peer.socket().closed ? "(closed)" : "(nothing)";
   }
   std::string received() {
     std::string all;
     for (const auto& [name, peer] : rig_.peers) {
-      const std::string text = shown(peer->hear());
+      const std::string text = shown(peer->receive());
       all += text.empty() ? "" : (rig_.peers.size() > 1 ? name + ": " : "") + text + "\n";
     }
     return all.empty() ? "(nothing)" : all;

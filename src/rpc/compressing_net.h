@@ -42,7 +42,9 @@ class CompressingNet final : public env::Net, private env::NetHandler {
 
   // A frame that fails to decompress is passed on unchanged, and the handler rejects it as damaged.
   void on_frame(NodeId from, std::string_view frame) override;
-  void on_link(NodeId peer, bool up) override { handler_->on_link(peer, up); }
+  void on_link_state_change(NodeId peer, bool up) override {
+    handler_->on_link_state_change(peer, up);
+  }
   [[nodiscard]] ZstdContexts& contexts();
 
   env::Net& net_;

@@ -69,7 +69,7 @@ class Mirror final : public env::Net, public env::NetHandler {
   }
   size_t queued_bytes(NodeId) const override { return 0; }
   void on_frame(NodeId, std::string_view frame) override { arrived = frame; }
-  void on_link(NodeId, bool) override {}
+  void on_link_state_change(NodeId, bool) override {}
 
   env::NetHandler* above = nullptr;
   std::string on_wire;

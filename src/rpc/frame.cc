@@ -95,72 +95,73 @@ constexpr size_t kReserveBytesMax = limits::kFrameBytesTarget + 4 * 1024;
 }  // namespace
 
 Outbox::OpenFrame& Outbox::open_frame_for(NodeId peer) {
-  if (last_ >= peers_.size() || peers_[last_].peer != peer) {
-    const auto position =
-        std::lower_bound(peers_.begin(), peers_.end(), peer,
-                         [](const OpenFrame& open, NodeId id) { return open.peer < id; });
-    last_ = static_cast<size_t>(position - peers_.begin());
+  if (last_peer_index_ >= peers_.size() || peers_[last_peer_index_].peer != peer) {
+    const auto position = std::lower_bound(
+        peers_.begin(), peers_.end(), peer,
+        [](const OpenFrame& open_frame, NodeId id) { return open_frame.peer < id; });
+    last_peer_index_ = static_cast<size_t>(position - peers_.begin());
     if (position == peers_.end() || position->peer != peer) {
       peers_.insert(position, OpenFrame{peer, {}, 1, 0, 0});
     }
   }
-  OpenFrame& open = peers_[last_];
-  if (open.frame.empty()) {
-    open.frame.reserve(std::min(open.typical_bytes, kReserveBytesMax));
-    begin_frame(open.frame);
+  OpenFrame& open_frame = peers_[last_peer_index_];
+  if (open_frame.frame.empty()) {
+    open_frame.frame.reserve(std::min(open_frame.typical_bytes, kReserveBytesMax));
+    begin_frame(open_frame.frame);
   }
-  return open;
+  return open_frame;
 }
 
-uint64_t Outbox::on_item_added(OpenFrame& open, size_t start) {
-  const size_t item_bytes = open.frame.size() - start;
+uint64_t Outbox::on_item_added(OpenFrame& open_frame, size_t start) {
+  const size_t item_bytes = open_frame.frame.size() - start;
   if (kFrameHeaderBytes + item_bytes > limits::kFrameBytesMax) {
-    open.frame.resize(start);
-    --open.items;
+    open_frame.frame.resize(start);
+    --open_frame.items;
     ++counters_.items_oversized;
     return 0;
   }
-  if (open.frame.size() > limits::kFrameBytesMax) {
+  if (open_frame.frame.size() > limits::kFrameBytesMax) {
     // The item fits only into a frame of its own, so send the earlier items first.
-    const std::string item = open.frame.substr(start);
-    open.frame.resize(start);
-    --open.items;
-    send(open);
-    begin_frame(open.frame);
-    open.frame.append(item);
-    open.items = 1;
+    const std::string item = open_frame.frame.substr(start);
+    open_frame.frame.resize(start);
+    --open_frame.items;
+    send(open_frame);
+    begin_frame(open_frame.frame);
+    open_frame.frame.append(item);
+    open_frame.items = 1;
   }
-  const uint64_t number = open.number;
-  if (open.frame.size() >= limits::kFrameBytesTarget) {
-    send(open);
+  const uint64_t number = open_frame.number;
+  if (open_frame.frame.size() >= limits::kFrameBytesTarget) {
+    send(open_frame);
   }
   return number;
 }
 
 void Outbox::flush() {
-  for (OpenFrame& open : peers_) {
-    if (open.items > 0) {
-      send(open);
+  for (OpenFrame& open_frame : peers_) {
+    if (open_frame.items > 0) {
+      send(open_frame);
     }
   }
 }
 
-void Outbox::send(OpenFrame& open) {
-  ASSERT(open.items > 0 && open.frame.size() <= limits::kFrameBytesMax);
-  open.typical_bytes = std::max(open.frame.size(), open.typical_bytes - open.typical_bytes / 8);
+void Outbox::send(OpenFrame& open_frame) {
+  ASSERT(open_frame.items > 0 && open_frame.frame.size() <= limits::kFrameBytesMax);
+  open_frame.typical_bytes =
+      std::max(open_frame.frame.size(), open_frame.typical_bytes - open_frame.typical_bytes / 8);
   ++counters_.frames;
-  counters_.items += std::exchange(open.items, 0);
-  counters_.bytes += open.frame.size();
-  open.total_bytes += open.frame.size();
-  const uint64_t number = open.number++;
-  std::string frame = std::exchange(open.frame, std::string());
-  const bool accepted = priority_ == SendPriority::kFirst
-                            ? net_.send_urgent(open.peer, std::move(frame))
-                            : net_.send(open.peer, std::move(frame));
+  counters_.items += std::exchange(open_frame.items, 0);
+  counters_.bytes += open_frame.frame.size();
+  open_frame.total_bytes += open_frame.frame.size();
+  const uint64_t number = open_frame.number++;
+  std::string frame = std::exchange(open_frame.frame, std::string());
+  const bool accepted = priority_ == SendPriority::kUrgent
+                            ? net_.send_urgent(open_frame.peer, std::move(frame))
+                            : net_.send(open_frame.peer, std::move(frame));
   if (!accepted) {
     ++counters_.frames_dropped;
     if (on_drop_) {
-      on_drop_(open.peer, number);
+      on_drop_(open_frame.peer, number);
     }
   }
 }

@@ -35,10 +35,10 @@ enum class ItemKind : uint8_t {
   kHeartbeat = 4,  // the sender is alive (heartbeat.h); group 0
   kBootstrap =
       5,  // the sender's stage in founding the cluster (node/replica/bootstrapper.h); group 0
-  kRemoved = 6,  // the receiver was permanently removed; empty; group 0
-  kState = 7,    // the leader's state digest, for a follower to compare (node/replica/group.h)
-  kCache = 8,    // leases and invalidations of cached answers (coherence/messages.h); group 0
-  kTiming = 9,   // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
+  kRemoved = 6,      // the receiver was permanently removed; empty; group 0
+  kStateDigest = 7,  // the leader's state digest, for a follower to compare (node/replica/group.h)
+  kCache = 8,        // leases and invalidations of cached answers (coherence/messages.h); group 0
+  kTiming = 9,       // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
 };
 
 inline constexpr uint8_t kFrameVersion = 1;
@@ -106,9 +106,9 @@ class Outbox {
   // it must not use the outbox.
   using DropHandler = UniqueFunction<void(NodeId peer, uint64_t frame)>;
 
-  // The send priority of this outbox. With kFirst, its frames are sent before the frames that
+  // The send priority of this outbox. With kUrgent, its frames are sent before the frames that
   // already wait in the network's send queue.
-  enum class SendPriority : uint8_t { kFifoOrder, kFirst };
+  enum class SendPriority : uint8_t { kFifoOrder, kUrgent };
 
   explicit Outbox(env::Net& net, SendPriority priority = SendPriority::kFifoOrder)
       : net_(net), priority_(priority) {}
@@ -120,22 +120,22 @@ class Outbox {
   // from 1 for each peer, or 0 if the item is too large for any frame.
   template <class Write>
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, Write&& write) {
-    OpenFrame& open = open_frame_for(peer);
-    const size_t start = open.frame.size();
-    const size_t item_offset = begin_item(open.frame, kind, group);
-    std::forward<Write>(write)(open.frame);
-    end_item(open.frame, item_offset);
-    ++open.items;
-    return on_item_added(open, start);
+    OpenFrame& open_frame = open_frame_for(peer);
+    const size_t start = open_frame.frame.size();
+    const size_t item_offset = begin_item(open_frame.frame, kind, group);
+    std::forward<Write>(write)(open_frame.frame);
+    end_item(open_frame.frame, item_offset);
+    ++open_frame.items;
+    return on_item_added(open_frame, start);
   }
   // Like add() above, for an item whose bytes are `head` followed by `body`.
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, std::string_view head,
                std::string_view body) {
-    OpenFrame& open = open_frame_for(peer);
-    const size_t start = open.frame.size();
-    append_item(open.frame, kind, group, head, body);
-    ++open.items;
-    return on_item_added(open, start);
+    OpenFrame& open_frame = open_frame_for(peer);
+    const size_t start = open_frame.frame.size();
+    append_item(open_frame.frame, kind, group, head, body);
+    ++open_frame.items;
+    return on_item_added(open_frame, start);
   }
   // Sends the collected items.
   void flush();
@@ -143,7 +143,7 @@ class Outbox {
   // True if no item was added since the last flush.
   [[nodiscard]] bool empty() const {
     return std::none_of(peers_.begin(), peers_.end(),
-                        [](const OpenFrame& open) { return open.items > 0; });
+                        [](const OpenFrame& open_frame) { return open_frame.items > 0; });
   }
   // The number of the frame that would contain the next item for this peer.
   [[nodiscard]] uint64_t open_frame_number(NodeId peer) { return open_frame_for(peer).number; }
@@ -153,7 +153,7 @@ class Outbox {
     uint64_t total;
     uint64_t queued;
   };
-  [[nodiscard]] SendProgress progress(NodeId peer) {
+  [[nodiscard]] SendProgress send_progress(NodeId peer) {
     return {open_frame_for(peer).total_bytes, net_.queued_bytes(peer)};
   }
   void set_drop_handler(DropHandler handler) { on_drop_ = std::move(handler); }
@@ -174,13 +174,13 @@ class Outbox {
   [[nodiscard]] OpenFrame& open_frame_for(NodeId peer);
   // Called after an item was appended at offset `start`. Sends the frame if it is full, and returns
   // the number of the frame that contains the item, or 0 if the item was too large.
-  uint64_t on_item_added(OpenFrame& open, size_t start);
-  void send(OpenFrame& open);
+  uint64_t on_item_added(OpenFrame& open_frame, size_t start);
+  void send(OpenFrame& open_frame);
 
   env::Net& net_;
   const SendPriority priority_;
   std::vector<OpenFrame> peers_;  // sorted by peer
-  size_t last_ = 0;               // index of the last peer looked up
+  size_t last_peer_index_ = 0;    // index of the last peer looked up
   DropHandler on_drop_;
   Counters counters_;
 };

@@ -176,11 +176,16 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
     size_t lost;
   };
   const Row rows[] = {
-      {10, 7, LivenessChange::kReturned, true, 0},  {60, 7, LivenessChange::kSame, true, 0},
-      {160, 0, LivenessChange::kSame, true, 0},     {161, 0, LivenessChange::kSame, false, 1},
-      {170, 0, LivenessChange::kSame, false, 0},    {180, 7, LivenessChange::kReturned, true, 0},
-      {281, 7, LivenessChange::kReturned, true, 0}, {290, 8, LivenessChange::kRestarted, true, 0},
-      {500, 0, LivenessChange::kSame, false, 1},    {510, 9, LivenessChange::kRestarted, true, 0},
+      {10, 7, LivenessChange::kBecameAlive, true, 0},
+      {60, 7, LivenessChange::kStillAlive, true, 0},
+      {160, 0, LivenessChange::kStillAlive, true, 0},
+      {161, 0, LivenessChange::kStillAlive, false, 1},
+      {170, 0, LivenessChange::kStillAlive, false, 0},
+      {180, 7, LivenessChange::kBecameAlive, true, 0},
+      {281, 7, LivenessChange::kBecameAlive, true, 0},
+      {290, 8, LivenessChange::kRestarted, true, 0},
+      {500, 0, LivenessChange::kStillAlive, false, 1},
+      {510, 9, LivenessChange::kRestarted, true, 0},
   };
   for (const Row& row : rows) {
     if (row.incarnation != 0) {
@@ -197,14 +202,14 @@ TEST(Liveness, a_malformed_heartbeat_is_ignored) {
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
   EXPECT_FALSE(liveness.is_alive(NodeId(2), at(0)));
   EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5) + "more of a later version", at(0)),
-            LivenessChange::kReturned);
+            LivenessChange::kBecameAlive);
 }
 
 TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   const NodeId peer(2);
   LivenessTracker liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);
-  EXPECT_EQ(liveness.on_heartbeat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_heartbeat(peer, beat(7, 3), at(0)), LivenessChange::kBecameAlive);
   EXPECT_EQ(liveness.take_timed_out(at(500)).size(), 1u);
   EXPECT_EQ(liveness.level_of(peer), 3);
   EXPECT_EQ(liveness.on_heartbeat(peer, beat(8, 2), at(600)), LivenessChange::kRestarted);
@@ -213,8 +218,8 @@ TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
 
 TEST(Liveness, a_forgotten_peer_is_not_reported_as_lost) {
   LivenessTracker liveness(Duration::millis(100), 1, 0);
-  EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
-  EXPECT_EQ(liveness.on_heartbeat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5), at(0)), LivenessChange::kBecameAlive);
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(3), beat(5), at(0)), LivenessChange::kBecameAlive);
   liveness.remove_peer(NodeId(2));
   EXPECT_EQ(liveness.take_timed_out(at(1000)), (std::vector<NodeId>{NodeId(3)}));
 }

@@ -26,10 +26,10 @@
 namespace quorate::rpc {
 
 enum class LivenessChange : uint8_t {
-  kSame,       // the peer was already known to be alive
-  kReturned,   // the first heartbeat, or the first after the peer was lost
-  kRestarted,  // the peer has restarted since its last heartbeat
-  kMalformed,  // the heartbeat was invalid and is ignored
+  kStillAlive,   // the peer was already known to be alive
+  kBecameAlive,  // the first heartbeat, or the first after the peer was lost
+  kRestarted,    // the peer has restarted since its last heartbeat
+  kMalformed,    // the heartbeat was invalid and is ignored
 };
 
 class LivenessTracker {
@@ -37,8 +37,8 @@ class LivenessTracker {
   static constexpr size_t kHeartbeatBytes = sizeof(uint64_t) + sizeof(uint8_t);
 
   // A peer is lost when no heartbeat comes from it for `timeout`.
-  LivenessTracker(Duration timeout, uint64_t incarnation, uint8_t level)
-      : timeout_(timeout), incarnation_(incarnation), level_(level) {}
+  LivenessTracker(Duration timeout, uint64_t incarnation, uint8_t format_level)
+      : timeout_(timeout), incarnation_(incarnation), format_level_(format_level) {}
 
   void write_heartbeat(std::string& out) const;
   [[nodiscard]] LivenessChange on_heartbeat(NodeId from, std::string_view bytes, Instant now);
@@ -56,16 +56,16 @@ class LivenessTracker {
 
  private:
   struct Peer {
-    Instant last_heard_at;
+    Instant last_received_at;
     uint64_t incarnation = 0;
-    uint8_t level = 0;
+    uint8_t format_level = 0;
     bool timed_out = false;
     Duration timeout;
   };
 
   const Duration timeout_;
   const uint64_t incarnation_;
-  const uint8_t level_;
+  const uint8_t format_level_;
   std::map<NodeId, Peer> peers_;
 };
 
@@ -114,7 +114,7 @@ class RoundTripTimes {
 
   struct Peer {
     uint64_t peer_timestamp = 0;  // the peer's newest timestamp, on its own clock
-    Instant last_heard_at;
+    Instant last_received_at;
     PeerSettings peer_settings;
     Duration min_rtt = kNoSample;  // the smallest sample since `period_start`
     Duration previous_min_rtt = kNoSample;

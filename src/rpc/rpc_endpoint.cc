@@ -67,7 +67,7 @@ void RpcEndpoint::call(NodeId peer, std::string_view request, Duration timeout, 
   if (request.size() > kItemBytesMax - kCallHeaderBytes) {
     return refuse(std::move(done), Code::kTooLarge, "the request does not fit into a frame");
   }
-  if (pending_.size() >= limits::kCallsMax) {
+  if (pending_.size() >= limits::kOutgoingRpcsMax) {
     return refuse(std::move(done), Code::kResourceExhausted, "too many pending calls to peers");
   }
   const CallId key{peer, next_id_++};
@@ -100,12 +100,12 @@ void RpcEndpoint::on_request(NodeId from, std::string_view bytes) {
     ++counters_.malformed;
     return;
   }
-  if (!deduplicator_of(from).try_mark(id)) {
+  if (!deduplicator_of(from).try_mark_seen(id)) {
     ++counters_.duplicates;
     return;
   }
   size_t& open_requests = open_requests_[from];
-  if (open_requests >= limits::kServedCallsMax || !handler_) {
+  if (open_requests >= limits::kIncomingRpcsPerPeerMax || !handler_) {
     ++counters_.refused;
     write_answer(
         from, id,
@@ -157,7 +157,7 @@ void RpcEndpoint::on_answer(NodeId from, std::string_view bytes) {
 void RpcEndpoint::on_link_up(NodeId peer) {
   const auto deduplicator = deduplicators_.find(peer);
   if (deduplicator != deduplicators_.end()) {
-    deduplicator->second->begin_link();
+    deduplicator->second->on_reconnect();
   }
 }
 

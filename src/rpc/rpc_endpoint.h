@@ -49,10 +49,10 @@ class RequestDeduplicator {
   static constexpr uint64_t kWindow = 65'536;
 
   // Called when the peer has reconnected. It may have restarted, so its next id may be anything.
-  void begin_link() { is_new_link_ = true; }
+  void on_reconnect() { is_new_link_ = true; }
 
   // Marks the id as served. Returns false if it is a duplicate or too old.
-  [[nodiscard]] bool try_mark(uint64_t id) {
+  [[nodiscard]] bool try_mark_seen(uint64_t id) {
     const bool is_new_link = std::exchange(is_new_link_, false);
     const bool is_newer = static_cast<int64_t>(id - newest_) > 0;
     const bool is_in_window = !is_newer && newest_ - id < kWindow;

@@ -240,17 +240,17 @@ TEST_F(RpcEndpointTest, a_restarted_process_ignores_responses_to_its_predecessor
 }
 
 TEST_F(RpcEndpointTest, too_many_open_calls_are_refused) {
-  for (size_t i = 0; i < limits::kCallsMax; ++i) {
+  for (size_t i = 0; i < limits::kOutgoingRpcsMax; ++i) {
     call("");
   }
-  EXPECT_EQ(caller_.calls.pending(), limits::kCallsMax);
+  EXPECT_EQ(caller_.calls.pending(), limits::kOutgoingRpcsMax);
   call("one too many");
   timer_.run_deferred();
   EXPECT_EQ(results_, (Strings{"resource_exhausted"}));
   deliver_requests();
-  EXPECT_EQ(answers_.size(), limits::kServedCallsMax);
+  EXPECT_EQ(answers_.size(), limits::kIncomingRpcsPerPeerMax);
   deliver_answers();
-  EXPECT_EQ(results_.size(), 1 + limits::kCallsMax - limits::kServedCallsMax);
+  EXPECT_EQ(results_.size(), 1 + limits::kOutgoingRpcsMax - limits::kIncomingRpcsPerPeerMax);
   EXPECT_EQ(results_.back(), "resource_exhausted");
 }
 
@@ -315,19 +315,19 @@ TEST(request_deduplication, call_ids_are_accepted_once_in_any_order_and_reset_fo
   const auto served = std::make_unique<RequestDeduplicator>();
   const uint64_t base = UINT64_MAX - 10;  // the ids wrap around
   for (const uint64_t id : {base, base + 2, base + 1, base + 20}) {
-    EXPECT_TRUE(served->try_mark(id));
-    EXPECT_FALSE(served->try_mark(id));
+    EXPECT_TRUE(served->try_mark_seen(id));
+    EXPECT_FALSE(served->try_mark_seen(id));
   }
-  EXPECT_TRUE(served->try_mark(base + 20 + RequestDeduplicator::kWindow));
-  EXPECT_FALSE(served->try_mark(base + 20)) << "older than the window: never served";
-  EXPECT_TRUE(served->try_mark(base + 21)) << "still inside of it";
-  EXPECT_TRUE(served->try_mark(base / 2)) << "another process";
-  EXPECT_FALSE(served->try_mark(base / 2));
-  EXPECT_FALSE(served->try_mark(base / 4)) << "older still";
-  served->begin_link();
-  EXPECT_TRUE(served->try_mark(base / 4))
+  EXPECT_TRUE(served->try_mark_seen(base + 20 + RequestDeduplicator::kWindow));
+  EXPECT_FALSE(served->try_mark_seen(base + 20)) << "older than the window: never served";
+  EXPECT_TRUE(served->try_mark_seen(base + 21)) << "still inside of it";
+  EXPECT_TRUE(served->try_mark_seen(base / 2)) << "another process";
+  EXPECT_FALSE(served->try_mark_seen(base / 2));
+  EXPECT_FALSE(served->try_mark_seen(base / 4)) << "older still";
+  served->on_reconnect();
+  EXPECT_TRUE(served->try_mark_seen(base / 4))
       << "one whose numbers begin below those of the one before";
-  EXPECT_FALSE(served->try_mark(base / 4));
+  EXPECT_FALSE(served->try_mark_seen(base / 4));
 }
 
 std::string request_of(uint64_t id) {

@@ -24,28 +24,28 @@
 
 namespace quorate::server {
 
-void CatchUpTracker::start_checks(const std::vector<GroupId>& groups, Instant due) {
+void CatchUpTracker::start_checks(const std::vector<GroupId>& groups, Instant deadline) {
   for (const GroupId group : groups) {
-    LagCheck& check = lag_checks_.try_emplace(group, LagCheck{due}).first->second;
-    check.due = std::min(check.due, due);
+    LagCheck& check = lag_checks_.try_emplace(group, LagCheck{deadline}).first->second;
+    check.deadline = std::min(check.deadline, deadline);
   }
 }
 
 size_t CatchUpTracker::count_lagging(Instant now) {
   // Stop tracking a replica once it is gone, has applied the log index that its leader reported, or
   // is a learner. A learner may lag without harm, because it is not part of any quorum.
-  std::erase_if(lag_checks_, [this](const auto& each) {
-    const auto& [id, check] = each;
+  std::erase_if(lag_checks_, [this](const auto& entry) {
+    const auto& [id, check] = entry;
     const node::Group* const group = std::as_const(node_).group(id);
     return group == nullptr || meta::contains(group->raft().config().learners, node_.id()) ||
-           (check.target.has_value() && group->applied() >= *check.target);
+           (check.target_index.has_value() && group->applied() >= *check.target_index);
   });
   size_t count = 0;
   for (auto& [id, check] : lag_checks_) {
     if (!std::exchange(check.is_index_requested, true)) {
       request_read_index(id);
     }
-    if (check.due <= now) {
+    if (check.deadline <= now) {
       ++count;
     }
   }
@@ -64,7 +64,7 @@ void CatchUpTracker::request_read_index(GroupId group) {
                 if (lag_checks_.contains(group)) {
                   LagCheck& check = lag_checks_.at(group);
                   check.is_index_requested = status.ok();
-                  check.target = status.ok() ? std::optional(origin.index) : std::nullopt;
+                  check.target_index = status.ok() ? std::optional(origin.index) : std::nullopt;
                 }
               }));
 }
@@ -118,7 +118,7 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
   status.active = peer.active;
   status.learner = peer.learner;
   status.snapshotting = peer.snapshotting;
-  status.match = peer.match;
+  status.match_index = peer.match;
   status.lag_entries = last > peer.match ? last - peer.match : 0;
   return status;
 }
@@ -143,15 +143,15 @@ void fill_from_replica(const node::Group& group, NodeId self, http::GroupStatus&
   }
   status.commit = view.commit;
   status.applied = view.applied;
-  status.first = view.first;
-  status.last = view.last;
-  status.pending = view.pending;
+  status.first_index = view.first_index;
+  status.last_index = view.last_index;
+  status.pending_requests = view.pending_requests;
   status.memory_bytes = view.machine_bytes;
   status.digest = view.digest;
-  status.damaged = view.has_holes;
+  status.damaged = view.has_log_holes;
   for (const raft::PeerView& peer : view.peers) {
     if (peer.node != self) {
-      status.peers.push_back(peer_status(peer, view.last));
+      status.peers.push_back(peer_status(peer, view.last_index));
     }
   }
 }
@@ -169,31 +169,34 @@ uint64_t entries_to_apply(const node::Node& node) {
 std::set<NodeId> find_badly_connected(const node::Node& node) {
   const node::Peers& peers = node.peers();
   std::set<NodeId> found = {node.id()};
-  node::HeartbeatReport best = peers.report_of(node.id());
+  node::HeartbeatReport best_connected_report = peers.report_of(node.id());
   for (const NodeId peer : peers.all()) {
     if (peers.is_alive(peer)) {
       found.insert(peer);
-      best.live_peers = std::max(best.live_peers, peers.report_of(peer).live_peers);
+      best_connected_report.live_peers =
+          std::max(best_connected_report.live_peers, peers.report_of(peer).live_peers);
     }
   }
-  std::erase_if(found, [&](NodeId id) { return !peers.report_of(id).reaches_fewer_than(best); });
+  std::erase_if(found, [&](NodeId id) {
+    return !peers.report_of(id).has_fewer_live_peers_than(best_connected_report);
+  });
   return found;
 }
 
 Result<http::PlannedMoveCounts> planned_moves_of(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
-  http::PlannedMoveCounts changed;
+  http::PlannedMoveCounts counts;
   if (const auto* added = std::get_if<meta::AddNodeResult>(&*answer)) {
-    changed.node = added->node;
-    changed.generation = added->generation;
-  } else if (const auto* placed = std::get_if<meta::PlacementResult>(&*answer)) {
-    changed.replicas_to_move = placed->replicas_moved;
-    changed.leaders_to_move = placed->leaders_moved;
-    changed.generation = placed->generation;
-  } else if (const auto* done = std::get_if<meta::EmptyResult>(&*answer)) {
-    changed.generation = done->generation;
+    counts.node = added->node;
+    counts.map_generation = added->generation;
+  } else if (const auto* placement_result = std::get_if<meta::PlacementResult>(&*answer)) {
+    counts.replicas_to_move = placement_result->replicas_moved;
+    counts.leaders_to_move = placement_result->leaders_moved;
+    counts.map_generation = placement_result->generation;
+  } else if (const auto* empty_result = std::get_if<meta::EmptyResult>(&*answer)) {
+    counts.map_generation = empty_result->generation;
   }
-  return changed;
+  return counts;
 }
 
 }  // namespace
@@ -220,7 +223,7 @@ std::string NodeAdmin::cluster_id() const {
   const meta::ClusterMap* const cluster_map = map();
   char text[17] = {};
   if (cluster_map != nullptr) {
-    std::snprintf(text, sizeof(text), "%016" PRIx64, cluster_map->settings.identity);
+    std::snprintf(text, sizeof(text), "%016" PRIx64, cluster_map->settings.cluster_nonce);
   }
   return text;
 }
@@ -252,26 +255,26 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
   const meta::ClusterMap* cluster_map = map();
   if (cluster_map == nullptr) {  // not bootstrapped yet: list the configured nodes
     for (const ClusterNode& node : deps_.config.cluster_nodes) {
-      http::NodeStatus row;
-      row.id = NodeId(node.id);
-      row.state = "unknown";
-      row.raft_address = node.raft.text();
-      row.http_address = node.http ? node.http->text() : "";
-      status.nodes.push_back(row);
+      http::NodeStatus node_status;
+      node_status.id = NodeId(node.id);
+      node_status.state = "unknown";
+      node_status.raft_address = node.raft.text();
+      node_status.http_address = node.http ? node.http->text() : "";
+      status.nodes.push_back(node_status);
     }
   } else {
     for (const meta::Node& node : cluster_map->nodes) {
-      http::NodeStatus row;
-      row.id = node.id;
-      row.state = std::string(meta::name_of(node.state));
-      row.raft_address = node.addresses.raft;
-      row.http_address = node.addresses.http;
-      row.resp_address = node.addresses.resp;
-      row.zone = node.site.zone;
-      row.host = node.site.host;
-      row.evicted = node.evicted;
-      row.weight = node.weight;
-      status.nodes.push_back(row);
+      http::NodeStatus node_status;
+      node_status.id = node.id;
+      node_status.state = std::string(meta::name_of(node.state));
+      node_status.raft_address = node.addresses.raft;
+      node_status.http_address = node.addresses.http;
+      node_status.resp_address = node.addresses.resp;
+      node_status.zone = node.location.zone;
+      node_status.host = node.location.host;
+      node_status.evicted = node.evicted;
+      node_status.weight = node.weight;
+      status.nodes.push_back(node_status);
     }
   }
   for (http::NodeStatus& node : status.nodes) {
@@ -279,7 +282,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     node.alive = node.id == deps_.node.id() || deps_.node.peers().is_alive(node.id);
     if (node.alive) {
       const NodeSample* const node_sample =
-          view_ == nullptr ? nullptr : view_->latest_sample(node.id);
+          metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(node.id);
       if (node.id == status.node) {
         node.version = status.version;
       } else if (node_sample != nullptr) {
@@ -294,10 +297,10 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
         return std::find(members.begin(), members.end(), node.id) != members.end();
       };
       if (group.leader == node.id) {
-        ++node.leaders;
+        ++node.leader_count;
       }
       if (contains_node(group.voters) || contains_node(group.learners)) {
-        ++node.replicas;
+        ++node.replica_count;
       }
     }
   }
@@ -306,28 +309,30 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
 void NodeAdmin::list_groups(http::ClusterStatus& status) const {
   const meta::ClusterMap* cluster_map = map();
   for (uint32_t id = 0; id <= deps_.node.groups(); ++id) {
-    http::GroupStatus row;
-    row.id = GroupId(id);
-    if (const meta::Group* entry = cluster_map == nullptr ? nullptr : cluster_map->group(row.id)) {
-      row.slot_begin = entry->slot_begin;
-      row.slot_end = entry->slot_end;
-      row.leader = entry->reported.leader;
-      row.term = entry->reported.term;
-      row.voters = entry->reported.members.voters;
-      row.learners = entry->reported.members.learners;
+    http::GroupStatus group_status;
+    group_status.id = GroupId(id);
+    if (const meta::Group* entry =
+            cluster_map == nullptr ? nullptr : cluster_map->group(group_status.id)) {
+      group_status.slot_begin = entry->slot_begin;
+      group_status.slot_end = entry->slot_end;
+      group_status.leader = entry->reported.leader;
+      group_status.term = entry->reported.term;
+      group_status.voters = entry->reported.members.voters;
+      group_status.learners = entry->reported.members.learners;
     }
-    if (const node::Group* group = deps_.node.group(row.id)) {
-      fill_from_replica(*group, deps_.node.id(), row);
+    if (const node::Group* group = deps_.node.group(group_status.id)) {
+      fill_from_replica(*group, deps_.node.id(), group_status);
     }
     // An idle group sends no Raft heartbeats, so it does not notice that its leader or its majority
     // has failed. Use the heartbeats between nodes instead, and show no leader in those cases.
     const auto is_alive = [this](NodeId node) { return deps_.node.peers().is_alive(node); };
-    const auto alive =
-        static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), is_alive));
-    if (!row.leader.none() && (!is_alive(row.leader) || 2 * alive <= row.voters.size())) {
-      row.leader = NodeId();
+    const auto live_voter_count = static_cast<size_t>(
+        std::count_if(group_status.voters.begin(), group_status.voters.end(), is_alive));
+    if (!group_status.leader.none() &&
+        (!is_alive(group_status.leader) || 2 * live_voter_count <= group_status.voters.size())) {
+      group_status.leader = NodeId();
     }
-    status.groups.push_back(std::move(row));
+    status.groups.push_back(std::move(group_status));
   }
 }
 
@@ -357,10 +362,10 @@ http::ClusterStatus NodeAdmin::status() {
   status.identity = cluster_id();
   status.cluster_id = deps_.node.identity().cluster_id;
   const meta::ClusterMap* cluster_map = map();
-  status.has_map = cluster_map != nullptr;
-  status.generation = cluster_map == nullptr ? 0 : cluster_map->generation;
+  status.has_cluster_map = cluster_map != nullptr;
+  status.map_generation = cluster_map == nullptr ? 0 : cluster_map->generation;
   status.partitions = deps_.node.identity().partitions;
-  status.replication =
+  status.replication_factor =
       cluster_map == nullptr ? deps_.config.cluster_replication : cluster_map->settings.replication;
   status.meta_leader = leader_of(meta::kMetaGroup);
   status.uptime = deps_.clock.now() - started_at_;
@@ -401,7 +406,8 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
       continue;
     }
     ++fan_out->pending;
-    const NodeSample* const latest = view_ == nullptr ? nullptr : view_->latest_sample(node.id);
+    const NodeSample* const latest =
+        metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(node.id);
     SampleRequest request;
     if (latest != nullptr) {
       request = {latest->started_at, UINT64_MAX};  // the peer's events are not needed
@@ -428,7 +434,7 @@ void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
                     std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
     const NodeSample* const node_sample =
-        view_ == nullptr ? nullptr : view_->latest_sample(node.id);
+        metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(node.id);
     if (node_sample != nullptr && node.alive && node.id != status.node) {
       std::ranges::copy(node_sample->warnings, std::back_inserter(status.warnings));
     }
@@ -465,7 +471,7 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
     status.warnings.push_back("Node " + std::to_string(id.value()) +
                               " cannot reach all running nodes. Check the network between them.");
   }
-  if (is_lease_short()) {
+  if (is_lease_too_short()) {
     status.warnings.push_back(
         "The lease of " + std::to_string(deps_.config.lease.millis()) +
         " ms is too short for the distance between the nodes, so reads are slow and caches have "
@@ -476,7 +482,7 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
 // Returns true if a leader's read lease would expire before it can be renewed. A lease counts from
 // the moment a heartbeat is sent, so it must cover one round trip (with a margin of 20 %) plus the
 // interval until the next heartbeat.
-bool NodeAdmin::is_lease_short() const {
+bool NodeAdmin::is_lease_too_short() const {
   const Config& config = deps_.config;
   const Duration round_trip = deps_.node.round_trip();
   return config.lease_reads && round_trip > Duration() &&
@@ -503,7 +509,7 @@ bool NodeAdmin::all_processes_ready(std::string& reason) {
 
 std::string NodeAdmin::unready_reason(NodeId peer, Instant since) const {
   const NodeSample* const node_sample =
-      view_ == nullptr ? nullptr : view_->latest_sample(peer, since);
+      metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(peer, since);
   if (!deps_.node.peers().is_alive(peer)) {
     return kNoResponse;
   }
@@ -516,8 +522,8 @@ std::string NodeAdmin::unready_reason(NodeId peer, Instant since) const {
 void NodeAdmin::fill_node_readiness(http::ClusterStatus& status) {
   // A new connection between nodes may mean that a peer has restarted and lost data. So readiness
   // reports that arrived before the newest connection are ignored.
-  if (const uint64_t links = deps_.net.counters().links_up; links != links_seen_) {
-    links_seen_ = links;
+  if (const uint64_t links = deps_.net.counters().links_up; links != last_links_up_) {
+    last_links_up_ = links;
     links_changed_at_ = deps_.clock.now();
   }
   for (http::NodeStatus& node : status.nodes) {
@@ -541,34 +547,35 @@ bool NodeAdmin::is_member(const meta::ClusterMap& map, GroupId group) const {
          meta::is_member(entry->reported.members, deps_.node.id());
 }
 
-bool NodeAdmin::ready(std::string& unready_why) {
-  unready_why.clear();
+bool NodeAdmin::ready(std::string& not_ready_reason) {
+  not_ready_reason.clear();
   if (!deps_.node.failure().ok()) {
-    unready_why = "the log failed: " + deps_.node.failure().message();
+    not_ready_reason = "the log failed: " + deps_.node.failure().message();
     return false;
   }
   if (stopping_) {
-    unready_why = "the node is stopping";
+    not_ready_reason = "the node is stopping";
     return false;
   }
   if (const Duration age = deps_.node.flush_age(); age >= kHungDiskTimeout) {
-    unready_why = deps_.node.storage().is_flush_postponed()
-                      ? "the log has been waiting for a free file descriptor"
-                      : "the disk of " + deps_.config.data + " has not completed a write";
-    unready_why += " for " + std::to_string(age.millis() / 1'000) + " s";
+    not_ready_reason = deps_.node.storage().is_flush_postponed()
+                           ? "the log has been waiting for a free file descriptor"
+                           : "the disk of " + deps_.config.data + " has not completed a write";
+    not_ready_reason += " for " + std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
   if (deps_.placement.is_removed()) {
-    unready_why = "this node was removed from the cluster";
+    not_ready_reason = "this node was removed from the cluster";
     return false;
   }
-  if (const std::vector<GroupId> replaced = deps_.node.replicas().replaced(); !replaced.empty()) {
-    unready_why = "acknowledged writes were lost in group ";
+  if (const std::vector<GroupId> replaced = deps_.node.replicas().recently_replaced();
+      !replaced.empty()) {
+    not_ready_reason = "acknowledged writes were lost in group ";
     const char* prefix = "";
     for (const GroupId group : replaced) {
-      unready_why += std::exchange(prefix, ", ") + std::to_string(group.value());
+      not_ready_reason += std::exchange(prefix, ", ") + std::to_string(group.value());
     }
-    unready_why +=
+    not_ready_reason +=
         ": this node had writes that the leader lacks. Either a data directory was replaced by an "
         "older copy, or a power cut lost unsynced data; this node replaces its state with the "
         "leader's";
@@ -577,30 +584,32 @@ bool NodeAdmin::ready(std::string& unready_why) {
   if (!deps_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *deps_.node.replicas().halted().begin();
     const bool has_crashed = deps_.node.group(group)->crash_guard().halted_at() != Instant::never();
-    unready_why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
-                  (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
-                               : "; start the node with the release that the other nodes run");
+    not_ready_reason = "group " + std::to_string(group.value()) +
+                       " is halted on this node: " + reason +
+                       (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
+                                    : "; start the node with the release that the other nodes run");
     return false;
   }
-  const std::string timeout = request_timeout_reason(deps_.node, deps_.clock.now());
+  const std::string timeout_reason = request_timeout_reason(deps_.node, deps_.clock.now());
   if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedGroupTimeout) {
-    unready_why =
+    not_ready_reason =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
-    if (!timeout.empty()) {
-      unready_why += ", and " + timeout;
+    if (!timeout_reason.empty()) {
+      not_ready_reason += ", and " + timeout_reason;
     }
     return false;
   }
-  if (can_serve(unready_why)) {
-    unready_why = timeout;
-    return unready_why.empty();
+  if (can_serve(not_ready_reason)) {
+    not_ready_reason = timeout_reason;
+    return not_ready_reason.empty();
   }
   // A duplicate node number is the likely cause of any problem that can_serve() found. So if
   // another process uses this node's number, report the duplicate as the reason.
-  if (const std::string other = deps_.net.duplicate_node_address(); !other.empty()) {
-    unready_why = "node " + std::to_string(deps_.config.node) +
-                  " is already running as another process at " + other +
-                  "; stop one of the two, or give it another node number";
+  if (const std::string duplicate_address = deps_.net.duplicate_node_address();
+      !duplicate_address.empty()) {
+    not_ready_reason = "node " + std::to_string(deps_.config.node) +
+                       " is already running as another process at " + duplicate_address +
+                       "; stop one of the two, or give it another node number";
   }
   return false;
 }
@@ -608,10 +617,10 @@ bool NodeAdmin::ready(std::string& unready_why) {
 bool NodeAdmin::can_serve(std::string& reason) {
   const meta::ClusterMap* cluster_map = map();
   if (cluster_map == nullptr) {  // without the map, requests that name an object fail
-    const node::Group* const catalogue = deps_.node.group(meta::kMetaGroup);
+    const node::Group* const meta_group = deps_.node.group(meta::kMetaGroup);
     const bool is_joining =
         !deps_.config.cluster_join.empty() && deps_.clock.now() - started_at_ < kJoinGrace;
-    if (catalogue != nullptr && catalogue->raft().is_suspect() && !is_joining) {
+    if (meta_group != nullptr && meta_group->raft().is_suspect() && !is_joining) {
       reason =
           "the data directory of this node is new, but the cluster already exists: the node waits "
           "for a majority of the nodes that still have their data. Do not delete their directories";
@@ -621,8 +630,8 @@ bool NodeAdmin::can_serve(std::string& reason) {
                  ? "this node has not loaded the cluster map yet"
                  : "the cluster has not been created yet";
     const char* prefix = "; it still waits for node ";
-    for (const NodeId silent_node : deps_.node.bootstrapper().missing_members()) {
-      reason += std::exchange(prefix, ", ") + std::to_string(silent_node.value());
+    for (const NodeId missing_node : deps_.node.bootstrapper().missing_members()) {
+      reason += std::exchange(prefix, ", ") + std::to_string(missing_node.value());
     }
     return false;
   }
@@ -814,7 +823,7 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
               net.links_down);
   set_counter(metrics, "quorate_net_dropped_total",
               "Messages to other nodes dropped for lack of a link or buffer space.",
-              net.dropped_no_link + net.dropped_full + net.dropped_size);
+              net.dropped_no_link + net.dropped_queue_full + net.dropped_bad_size);
   set_counter(metrics, "quorate_net_corrupt_frames_total",
               "Links closed because of corrupted or oversized frames.",
               net.corrupt + net.oversized);
@@ -828,7 +837,7 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
 
 }  // namespace
 
-void NodeAdmin::collect() {
+void NodeAdmin::collect_metrics() {
   Metrics& metrics = deps_.metrics;
   const node::Counters& node = deps_.node.counters();
   if (certificate_expiry_.ok()) {
@@ -868,9 +877,9 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
   collect_write_stalls(deps_.node.write_stalls(), metrics);
-  collect_damage();
-  collect_layout();
-  collect_threads();
+  collect_corruption_metrics();
+  collect_cluster_metrics();
+  collect_thread_metrics();
   const wal::Stats wal = deps_.node.storage().wal().stats();
   set_counter(metrics, "quorate_wal_flushes_total", "Flushes of the write-ahead log.", wal.flushes);
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
@@ -880,8 +889,8 @@ void NodeAdmin::collect() {
   metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
   collect_net(deps_.net.counters(), metrics);
-  deps_.services.collect(metrics);
-  collect_cache(deps_.node.cache(), metrics);
+  deps_.services.collect_metrics(metrics);
+  collect_cache_metrics(deps_.node.cache(), metrics);
   metrics
       .gauge("quorate_node_clock_behind_ms",
              "How far the system clock is ahead of the cluster's common time, in milliseconds.")
@@ -896,7 +905,7 @@ void NodeAdmin::collect() {
 }
 
 // Collects the metrics for damage caused by disk or memory errors, and for failed background tasks.
-void NodeAdmin::collect_damage() {
+void NodeAdmin::collect_corruption_metrics() {
   Metrics& metrics = deps_.metrics;
   const node::Counters& node = deps_.node.counters();
   set_counter(metrics, "quorate_node_corrupt_entries_total", "Damaged log entries that were found.",
@@ -908,21 +917,21 @@ void NodeAdmin::collect_damage() {
       metrics, "quorate_node_checksum_mismatches_total",
       "Replicas whose state checksum has diverged from the leader's after matching it earlier.",
       node.checksum_mismatches);
-  for (const auto& [work, kind] : deps_.node.background_failures().kinds) {
+  for (const auto& [task_name, task_failures] : deps_.node.background_failures().by_task) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
                                        "Failures of background work that will be retried.",
-                                       {{"work", std::string(work)}});
-    counter.add(kind.count - counter.value());
+                                       {{"work", std::string(task_name)}});
+    counter.add(task_failures.count - counter.value());
   }
   metrics.gauge("quorate_node_startup_corruptions", "Damaged regions on disk found at startup.")
       .set(static_cast<int64_t>(node.startup_corruptions));
 }
 
-void NodeAdmin::collect_layout() {
+void NodeAdmin::collect_cluster_metrics() {
   Metrics& metrics = deps_.metrics;
   set_counter(metrics, "quorate_node_busy_micros_total",
               "Busy time of the event loop, excluding waits for clients and the disk.",
-              static_cast<uint64_t>(deps_.loop.counters().busy.micros()));
+              static_cast<uint64_t>(deps_.loop.counters().busy_time.micros()));
   set_gauge(metrics, "quorate_node_format_level", "The newest data format this node supports.",
             state::kFormatLevel);
   set_gauge(metrics, "quorate_cluster_format_level",
@@ -934,12 +943,12 @@ void NodeAdmin::collect_layout() {
             static_cast<uint64_t>(deps_.node.round_trip().millis()));
   set_gauge(metrics, "quorate_node_lease_too_short",
             "1 if the read lease is too short for the round trip to the farthest node.",
-            is_lease_short() ? 1 : 0);
+            is_lease_too_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
               deps_.compressing_net.saved_bytes());
 }
 
-void NodeAdmin::collect_threads() {
+void NodeAdmin::collect_thread_metrics() {
   const auto report = [this](const std::string& thread, Duration time) {
     Counter& counter = deps_.metrics.counter(
         "quorate_process_thread_cpu_micros_total",
@@ -957,12 +966,12 @@ void NodeAdmin::collect_threads() {
 void NodeAdmin::update_lag() {
   // Group leaders report which replicas of this node lag, but the reports are about a second old.
   // So CatchUpTracker verifies that those replicas still lag before the node becomes unready.
-  if (view_ != nullptr) {
-    const std::set<GroupId> lagging_groups = view_->lagging_groups(deps_.node.id());
+  if (metrics_view_ != nullptr) {
+    const std::set<GroupId> lagging_groups = metrics_view_->lagging_groups(deps_.node.id());
     catch_up_.start_checks({lagging_groups.begin(), lagging_groups.end()},
                            deps_.clock.now() + kReplicaLagGrace);
   }
-  lag_.begin(deps_.clock.now());
+  lag_.begin_poll(deps_.clock.now());
   for (const GroupId id : deps_.node.group_ids()) {
     const node::Group& group = *deps_.node.group(id);
     if (!group.is_leader()) {
@@ -975,14 +984,14 @@ void NodeAdmin::update_lag() {
 }
 
 const Metrics& NodeAdmin::metrics() {
-  collect();
-  int64_t led = 0;
+  collect_metrics();
+  int64_t leader_count = 0;
   int64_t leaderless = 0;
   uint64_t lag = 0;
   for (const GroupId id : deps_.node.group_ids()) {
     const node::Group& group = *deps_.node.group(id);
     if (group.is_leader()) {
-      ++led;
+      ++leader_count;
     }
     if (group.raft().leader().none()) {
       ++leaderless;
@@ -995,7 +1004,7 @@ const Metrics& NodeAdmin::metrics() {
   Metrics& metrics = deps_.metrics;
   metrics.gauge("quorate_node_groups", "Replicas on this node.")
       .set(static_cast<int64_t>(deps_.node.group_ids().size()));
-  metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
+  metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(leader_count);
   metrics.gauge("quorate_node_groups_leaderless", "Local replicas without a known leader.")
       .set(leaderless);
   metrics
@@ -1014,9 +1023,9 @@ const Metrics& NodeAdmin::metrics() {
       .set(ready(reason) ? 1 : 0);
   exported_metrics_ = Metrics();
   exported_metrics_.merge(metrics);
-  deps_.services.collect_objects(exported_metrics_);
-  deps_.long_commands.collect(exported_metrics_);
-  deps_.backups.collect(exported_metrics_);
+  deps_.services.collect_object_metrics(exported_metrics_);
+  deps_.long_commands.collect_metrics(exported_metrics_);
+  deps_.backups.collect_metrics(exported_metrics_);
   for (const QuorumRisk& risk : find_quorum_risks(status())) {
     exported_metrics_
         .gauge("quorate_groups_at_risk", "Groups that would stop if this zone or host failed.",

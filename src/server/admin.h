@@ -44,17 +44,17 @@ class CatchUpTracker {
   CatchUpTracker& operator=(const CatchUpTracker&) = delete;
 
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
-  // lag at the time `due` are counted by behind().
-  void start_checks(const std::vector<GroupId>& groups, Instant due);
+  // lag at the time `deadline` are counted by behind().
+  void start_checks(const std::vector<GroupId>& groups, Instant deadline);
   // Returns the number of local replicas that have not caught up by their deadline. If the log
   // index that a replica must reach is still unknown, this call requests it from the leader.
   [[nodiscard]] size_t count_lagging(Instant now);
 
  private:
   struct LagCheck {
-    Instant due;
+    Instant deadline;
     bool is_index_requested = false;
-    std::optional<Index> target = {};
+    std::optional<Index> target_index = {};
   };
 
   void request_read_index(GroupId group);
@@ -98,7 +98,7 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] std::string cluster_id() const;
   // Sets the object that holds the latest report of each other node, such as whether that node is
   // ready. `view` must stay valid as long as the NodeAdmin is used.
-  void set_view(const ClusterMetricsView& view) { view_ = &view; }
+  void set_metrics_view(const ClusterMetricsView& view) { metrics_view_ = &view; }
   // Reads the expiry time of the certificate again. Call this after the node has reloaded its
   // certificate.
   void reload_certificate_expiry();
@@ -135,7 +135,7 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] std::string unready_reason(NodeId peer, Instant since) const;
   void add_warnings(const meta::ClusterMap& map, http::ClusterStatus& status) const;
   void add_overload_warnings(http::ClusterStatus& status) const;
-  [[nodiscard]] bool is_lease_short() const;
+  [[nodiscard]] bool is_lease_too_short() const;
   // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
   // of the meta group, or while the cluster has not been created.
   [[nodiscard]] const meta::ClusterMap* map() const { return deps_.placement.map(); }
@@ -145,10 +145,10 @@ class NodeAdmin final : public http::Admin {
   void list_groups(http::ClusterStatus& status) const;
   void update_leader_uptimes(http::ClusterStatus& status);
   void propose(const meta::Command& command, Done done);
-  void collect();
-  void collect_damage();
-  void collect_layout();
-  void collect_threads();
+  void collect_metrics();
+  void collect_corruption_metrics();
+  void collect_cluster_metrics();
+  void collect_thread_metrics();
 
   Dependencies deps_;
   const Instant started_at_;
@@ -161,8 +161,8 @@ class NodeAdmin final : public http::Admin {
   // replicas are checked again after the outage.
   bool catch_up_started_ = false;
   CatchUpTracker catch_up_;
-  const ClusterMetricsView* view_ = nullptr;
-  uint64_t links_seen_ = 0;
+  const ClusterMetricsView* metrics_view_ = nullptr;
+  uint64_t last_links_up_ = 0;
   Instant links_changed_at_;
   LagMonitor lag_;
   std::map<GroupId, Leadership> leaderships_;  // the last known leader of each group

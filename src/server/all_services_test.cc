@@ -18,8 +18,8 @@ TEST(services, each_service_has_a_unique_id_and_unique_names) {
   for (const verb::ServiceInfo& service : all_services()) {
     EXPECT_TRUE(ids.insert(service.id).second) << service.name.singular;
     EXPECT_TRUE(names.insert(std::string(service.name.singular)).second) << service.name.singular;
-    EXPECT_TRUE(names.insert(std::string(service.name.text)).second) << service.name.text;
-    EXPECT_FALSE(service.name.about.empty()) << service.name.singular;
+    EXPECT_TRUE(names.insert(std::string(service.name.title)).second) << service.name.title;
+    EXPECT_FALSE(service.name.description.empty()) << service.name.singular;
     EXPECT_EQ(&service_info(service.id), &service);
     const auto number = static_cast<size_t>(service.id);
     ASSERT_LT(number, verb::kNamesOf<state::ServiceId>.size())
@@ -37,7 +37,7 @@ TEST(services, each_service_has_a_state_machine_that_starts_without_live_data) {
   for (const verb::ServiceInfo& service : all_services()) {
     const std::unique_ptr<state::AnyMachine> machine = registry.make(service.id);
     const verb::ConsoleSummary live = service.console_summary(*machine, Stamp());
-    EXPECT_EQ(live.incidents, 0u) << service.name.singular;
+    EXPECT_EQ(live.incident_version, 0u) << service.name.singular;
     for (const auto& [name, count] : live.counts) {
       EXPECT_EQ(count, 0u) << service.name.singular << " " << name;
     }

@@ -36,11 +36,11 @@ std::string handle_usage_request(const node::Node& node, std::string_view reques
 }
 
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
-                   service::cache::Caches::Usages done) {
+                   service::cache::Caches::UsageCallback done) {
   struct CacheUsageFanOut {
     std::vector<RegionUsageStats> usages;
     size_t pending;
-    service::cache::Caches::Usages done;
+    service::cache::Caches::UsageCallback done;
   };
   const auto fan_out = std::make_shared<CacheUsageFanOut>(
       CacheUsageFanOut{{local_usage(node, region)}, peers.size() + 1, std::move(done)});
@@ -71,7 +71,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
   finish_one();
 }
 
-void collect_cache(const coherence::CacheFront& front, Metrics& metrics) {
+void collect_cache_metrics(const coherence::NodeCacheApi& front, Metrics& metrics) {
   const coherence::NodeCacheStats stats = front.stats();
   coherence::RegionStats sum;
   for (const auto& [number, region] : stats.regions) {
@@ -121,10 +121,11 @@ CacheServiceHost::CacheServiceHost(service::cache::Caches& caches, node::Node& n
     : caches_(caches), redis_(environment), keyspace_binder_(node, caches.kv_api()) {
   caches_.set_front(node.cache());
   caches_.set_backing(service::cache::BackingKind::kRedis, redis_);
-  caches_.set_stats_collector([&node, peers = std::move(peers)](
-                                  kv::KeyspaceId region, service::cache::Caches::Usages done) {
-    gather_usages(node, peers(), region, std::move(done));
-  });
+  caches_.set_stats_collector(
+      [&node, peers = std::move(peers)](kv::KeyspaceId region,
+                                        service::cache::Caches::UsageCallback done) {
+        gather_usages(node, peers(), region, std::move(done));
+      });
 }
 
 void CacheServiceHost::serve_local_reads(kv::Api& kv, kv::Keyspaces& keyspaces) {

@@ -31,11 +31,11 @@ inline constexpr uint8_t kCacheStatsRequestTag = 4;
 // Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
 // sorted by node id.
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
-                   service::cache::Caches::Usages done);
+                   service::cache::Caches::UsageCallback done);
 
 // Exports the statistics of this node's cache as metrics.
 
-void collect_cache(const coherence::CacheFront& front, Metrics& metrics);
+void collect_cache_metrics(const coherence::NodeCacheApi& front, Metrics& metrics);
 
 class CacheServiceHost {
  public:
@@ -48,8 +48,8 @@ class CacheServiceHost {
   void serve_local_reads(kv::Api& kv, kv::Keyspaces& keyspaces);
   // Starts to save the write-back values that only this node has. A stopping node calls this,
   // because the next leader would not have them.
-  void save_all() { caches_.expedite_flush(); }
-  [[nodiscard]] bool is_saved() const { return caches_.is_flushed(); }
+  void flush_write_back() { caches_.expedite_flush(); }
+  [[nodiscard]] bool is_flushed() const { return caches_.is_flushed(); }
 
  private:
   service::cache::Caches& caches_;

@@ -33,8 +33,8 @@ void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
              {"what", "the node has been dead for too long; its replicas move to other nodes"}});
       }
     }
-    const bool is_expected = node.state == "active" || node.state == "draining";
-    if (!is_expected || std::exchange(peer.alive, node.alive) == node.alive) {
+    const bool should_be_alive = node.state == "active" || node.state == "draining";
+    if (!should_be_alive || std::exchange(peer.alive, node.alive) == node.alive) {
       continue;
     }
     if (node.alive) {
@@ -48,17 +48,18 @@ void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
 }
 
 void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
-  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // by old and new leader
+  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>>
+      groups_by_leader_change;  // by old and new leader
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
       continue;
     }
-    const NodeId before = std::exchange(leaders_[group.id], group.leader);
-    if (!before.none() && before != group.leader) {
-      moved[{before, group.leader}].push_back(group.id);
+    const NodeId old_leader = std::exchange(leaders_[group.id], group.leader);
+    if (!old_leader.none() && old_leader != group.leader) {
+      groups_by_leader_change[{old_leader, group.leader}].push_back(group.id);
     }
   }
-  for (const auto& [nodes, groups] : moved) {
+  for (const auto& [nodes, groups] : groups_by_leader_change) {
     log_.info("leader", {{"node", nodes.second.value()},
                          {"before", nodes.first.value()},
                          {"groups", format_groups(groups)}});
@@ -69,56 +70,63 @@ void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
 // change with each poll and would flood the log.
 void ClusterEventLogger::check_warnings(const http::ClusterStatus& status) {
   constexpr int kStablePolls = 5;
-  std::map<std::string, int> seen;
+  std::map<std::string, int> poll_counts;
   for (const std::string& warning : status.warnings) {
-    seen[warning] = std::min(warnings_[warning], kStablePolls) + 1;
-    if (seen[warning] == kStablePolls) {
+    poll_counts[warning] = std::min(warning_poll_counts_[warning], kStablePolls) + 1;
+    if (poll_counts[warning] == kStablePolls) {
       log_.warning("status", {{"what", warning}});
     }
   }
-  warnings_ = std::move(seen);
+  warning_poll_counts_ = std::move(poll_counts);
 }
 
 void ClusterEventLogger::observe(const node::Counters& counters,
-                                 const node::BackgroundFailures& retries, Instant now) {
-  if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
-      before != snapshots_installed_) {
-    log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
+                                 const node::BackgroundFailures& failures, Instant now) {
+  if (const uint64_t previous_count =
+          std::exchange(snapshots_installed_, counters.snapshots_installed);
+      previous_count != snapshots_installed_) {
+    log_.info("rebuild", {{"replicas", snapshots_installed_ - previous_count},
                           {"what", "the replicas were replaced by snapshots from their leaders"}});
   }
   if (std::exchange(checksum_mismatches_, counters.checksum_mismatches) !=
       counters.checksum_mismatches) {
     log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
   }
-  if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
-      before != slow_disk_transfers_) {
+  if (const uint64_t previous_count =
+          std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
+      previous_count != slow_disk_transfers_) {
     log_.warning(
         "slow_disk",
-        {{"groups", slow_disk_transfers_ - before},
+        {{"groups", slow_disk_transfers_ - previous_count},
          {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
-  if (flow_control_.count != counters.flow_control_pauses && now >= flow_control_.next_log_at) {
-    log_.warning("flow_control", {{"pauses", counters.flow_control_pauses - flow_control_.count},
-                                  {"follower", counters.slow_follower.value()},
-                                  {"what",
-                                   "writes are slowed down, because a follower cannot apply the "
-                                   "log fast enough; check its CPU"}});
-    flow_control_ = {counters.flow_control_pauses, now + kFailureLogInterval};
+  if (flow_control_log_throttle_.count != counters.flow_control_pauses &&
+      now >= flow_control_log_throttle_.next_log_at) {
+    log_.warning("flow_control",
+                 {{"pauses", counters.flow_control_pauses - flow_control_log_throttle_.count},
+                  {"follower", counters.slow_follower.value()},
+                  {"what",
+                   "writes are slowed down, because a follower cannot apply the "
+                   "log fast enough; check its CPU"}});
+    flow_control_log_throttle_ = {counters.flow_control_pauses, now + kFailureLogInterval};
   }
-  if (throttled_.count != counters.throttled_micros && now >= throttled_.next_log_at) {
-    log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
-                               {"what",
-                                "writes are slowed down, because the snapshots of a replica cannot "
-                                "keep up with the log"}});
-    throttled_ = {counters.throttled_micros, now + kFailureLogInterval};
+  if (write_delay_log_throttle_.count != counters.throttled_micros &&
+      now >= write_delay_log_throttle_.next_log_at) {
+    log_.warning(
+        "throttled",
+        {{"delay_ms", (counters.throttled_micros - write_delay_log_throttle_.count) / 1'000},
+         {"what",
+          "writes are slowed down, because the snapshots of a replica cannot "
+          "keep up with the log"}});
+    write_delay_log_throttle_ = {counters.throttled_micros, now + kFailureLogInterval};
   }
-  for (const auto& [work, kind] : retries.kinds) {
-    LogThrottle& log_throttle = retries_[work];
-    if (log_throttle.count != kind.count && now >= log_throttle.next_log_at) {
-      log_.warning("retry", {{"work", work},
-                             {"failures", kind.count - log_throttle.count},
-                             {"why", kind.last.message()}});
-      log_throttle = {kind.count, now + kFailureLogInterval};
+  for (const auto& [task_name, task_failures] : failures.by_task) {
+    LogThrottle& log_throttle = retry_log_throttles_[task_name];
+    if (log_throttle.count != task_failures.count && now >= log_throttle.next_log_at) {
+      log_.warning("retry", {{"work", task_name},
+                             {"failures", task_failures.count - log_throttle.count},
+                             {"why", task_failures.last_error.message()}});
+      log_throttle = {task_failures.count, now + kFailureLogInterval};
     }
   }
 }

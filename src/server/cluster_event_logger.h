@@ -27,7 +27,7 @@ class ClusterEventLogger {
   explicit ClusterEventLogger(const Logger& log) : log_(log) {}
 
   void observe(const http::ClusterStatus& status);
-  void observe(const node::Counters& counters, const node::BackgroundFailures& retries,
+  void observe(const node::Counters& counters, const node::BackgroundFailures& failures,
                Instant now);
   // A replica halts (stops applying entries) if, for example, it cannot decode an entry. Logs the
   // replicas that were halted or resumed since the last call. `halted` maps the group of each
@@ -53,13 +53,14 @@ class ClusterEventLogger {
   const Logger& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
-  std::map<std::string, int> warnings_;  // for each warning, the polls in a row that showed it
-  std::map<std::string_view, LogThrottle> retries_;
+  std::map<std::string, int>
+      warning_poll_counts_;  // for each warning, the polls in a row that showed it
+  std::map<std::string_view, LogThrottle> retry_log_throttles_;
   uint64_t snapshots_installed_ = 0;
   uint64_t checksum_mismatches_ = 0;
   uint64_t slow_disk_transfers_ = 0;
-  LogThrottle throttled_;  // counts microseconds
-  LogThrottle flow_control_;
+  LogThrottle write_delay_log_throttle_;  // counts microseconds
+  LogThrottle flow_control_log_throttle_;
   std::map<GroupId, std::string> halted_;
   std::optional<Duration> clock_offset_;  // the system clock minus the monotonic clock
 };

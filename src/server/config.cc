@@ -141,7 +141,7 @@ class ConfigFileParser {
     if (consume('[')) {
       RETURN_IF_ERROR(parse_list(setting));
     } else {
-      RETURN_IF_ERROR(value(setting));
+      RETURN_IF_ERROR(parse_value(setting));
     }
     const auto other =
         std::find_if(out_.settings.begin(), out_.settings.end(),
@@ -158,7 +158,7 @@ class ConfigFileParser {
     skip_extent_ = SkipExtent::kList;
     skip_blank(true);
     while (!consume(']')) {
-      RETURN_IF_ERROR(value(setting));
+      RETURN_IF_ERROR(parse_value(setting));
       skip_blank(true);
       if (!consume(',') && (position_ == text_.size() || text_[position_] != ']')) {
         return syntax_error("expected ',' or ']' in a list");
@@ -169,16 +169,17 @@ class ConfigFileParser {
     return Status::success();
   }
 
-  Status value(ParsedSetting& setting) {
+  Status parse_value(ParsedSetting& setting) {
     if (consume('"')) {
       return parse_quoted(setting);
     }
     const std::string text = parse_bare_word();
-    const bool number = !text.empty() && text.find_first_not_of("0123456789_") == std::string::npos;
+    const bool is_number =
+        !text.empty() && text.find_first_not_of("0123456789_") == std::string::npos;
     if (text.empty()) {
       return syntax_error("the value is missing");
     }
-    if (text != "true" && text != "false" && !number) {
+    if (text != "true" && text != "false" && !is_number) {
       return syntax_error("text needs quotes: \"" + text + "\"");
     }
     setting.values.push_back(text);
@@ -237,17 +238,17 @@ namespace {
 std::string convert_name(std::string_view name, char separator, bool upper) {
   std::string text;
   for (const char c : name) {
-    const char plain = c == '.' || c == '_' ? separator : c;
-    if (upper && plain >= 'a' && plain <= 'z') {
-      text += static_cast<char>(plain - 'a' + 'A');
+    const char mapped = c == '.' || c == '_' ? separator : c;
+    if (upper && mapped >= 'a' && mapped <= 'z') {
+      text += static_cast<char>(mapped - 'a' + 'A');
     } else {
-      text += plain;
+      text += mapped;
     }
   }
   return text;
 }
 
-std::vector<std::string> split(std::string_view text) {
+std::vector<std::string> split_list(std::string_view text) {
   std::vector<std::string> parts;
   // Split at commas, except before "http=": "1=a:1,http=b:2" is a single entry of cluster.nodes.
   while (!text.empty()) {
@@ -265,10 +266,11 @@ std::vector<std::string> split(std::string_view text) {
   return parts;
 }
 
-ParsedSetting from_text(const ConfigKeySpec& key, std::string_view text, std::string origin) {
+ParsedSetting setting_from_text(const ConfigKeySpec& key, std::string_view text,
+                                std::string origin) {
   ParsedSetting setting{std::string(key.name), {}, key.is_list, std::move(origin)};
   if (key.is_list) {
-    setting.values = split(text);
+    setting.values = split_list(text);
   } else {
     setting.values = std::vector<std::string>{std::string(text)};
   }
@@ -287,11 +289,11 @@ class SettingsCollector {
   void add(ParsedSetting setting) {
     const ConfigKeySpec* key = find_config_key(setting.name);
     if (key == nullptr) {
-      std::vector<std::string_view> known;
+      std::vector<std::string_view> known_names;
       for (const ConfigKeySpec& each : config_keys()) {
-        known.push_back(each.name);
+        known_names.push_back(each.name);
       }
-      const std::string suggestion(closest_match(setting.name, known));
+      const std::string suggestion(closest_match(setting.name, known_names));
       add_problem(setting.origin,
                   "there is no key '" + setting.name + "'" +
                       (suggestion.empty() ? "" : "; did you mean '" + suggestion + "'?"));
@@ -322,7 +324,7 @@ class SettingsCollector {
           std::find_if(config_keys().begin(), config_keys().end(),
                        [&flag](const ConfigKeySpec& each) { return flag_of(each.name) == flag; });
       if (key == config_keys().end()) {
-        unknown_flag(flag);
+        report_unknown_flag(flag);
         // Skip the unknown flag's value, so that it is not reported as a second error.
         if (!value && i + 1 < arguments.size() && !arguments[i + 1].starts_with("--")) {
           ++i;
@@ -333,7 +335,7 @@ class SettingsCollector {
         add_problem(flag, "needs a value");
         continue;
       }
-      add(from_text(*key, value ? *value : arguments[++i], flag));
+      add(setting_from_text(*key, value ? *value : arguments[++i], flag));
     }
   }
 
@@ -341,14 +343,14 @@ class SettingsCollector {
   // consensus.preset, which sets several timeouts, is applied before the settings that override it.
   void apply(Config& config) {
     for (const ConfigKeySpec& key : config_keys()) {
-      const auto at = settings_.find(key.name);
-      if (at == settings_.end()) {
+      const auto found = settings_.find(key.name);
+      if (found == settings_.end()) {
         continue;
       }
       // If a setting has no default, an empty value means "not set".
-      const ParsedSetting& setting = at->second;
-      const bool unset = !key.is_list && setting.values[0].empty() && key.default_value.empty();
-      if (const Status status = unset ? Status::success() : key.set(config, setting.values);
+      const ParsedSetting& setting = found->second;
+      const bool is_unset = !key.is_list && setting.values[0].empty() && key.default_value.empty();
+      if (const Status status = is_unset ? Status::success() : key.set(config, setting.values);
           !status.ok()) {
         add_problem(setting.origin, "'" + setting.name + "' " + status.message());
         invalid_.insert(setting.name);
@@ -369,7 +371,7 @@ class SettingsCollector {
   }
 
  private:
-  void unknown_flag(const std::string& flag) {
+  void report_unknown_flag(const std::string& flag) {
     std::vector<std::string> flags;
     for (const ConfigKeySpec& each : config_keys()) {
       flags.push_back(flag_of(each.name));
@@ -384,10 +386,10 @@ class SettingsCollector {
   std::set<std::string> invalid_;
 };
 
-SettingsCollector collect(const ConfigSources& sources) {
+SettingsCollector collect_settings(const ConfigSources& sources) {
   SettingsCollector collector;
   for (const ConfigKeySpec& key : config_keys()) {
-    collector.add(from_text(key, key.default_value, "default"));
+    collector.add(setting_from_text(key, key.default_value, "default"));
   }
   if (!sources.file_text.empty()) {
     ParsedConfigFile file = parse_config_file(sources.file_text, sources.file_name);
@@ -403,7 +405,7 @@ SettingsCollector collect(const ConfigSources& sources) {
     for (const ConfigKeySpec& key : config_keys()) {
       const std::string variable = env_variable_of(key.name);
       if (const std::optional<std::string> value = sources.environment(variable)) {
-        collector.add(from_text(key, *value, variable));
+        collector.add(setting_from_text(key, *value, variable));
       }
     }
   }
@@ -424,7 +426,7 @@ bool ports_overlap(const Address& left, uint32_t ports, const Address& right) {
 
 using Keys = std::initializer_list<std::string_view>;
 
-void check_times(const Config& config, SettingsCollector& collector) {
+void check_timeouts(const Config& config, SettingsCollector& collector) {
   constexpr std::string_view kMinKey = "consensus.election_timeout_min";
   constexpr std::string_view kMaxKey = "consensus.election_timeout_max";
   constexpr std::string_view kHeartbeat = "consensus.heartbeat_interval";
@@ -445,15 +447,16 @@ void check_times(const Config& config, SettingsCollector& collector) {
 }
 
 void check_addresses(const Config& config, SettingsCollector& collector) {
-  const auto require_distinct = [&](std::string_view left, const Address& at,
-                                    std::string_view right, const Address& other) {
+  const auto require_distinct = [&](std::string_view left, const Address& left_address,
+                                    std::string_view right, const Address& right_address) {
     if (!collector.are_valid({left, right})) {
       return;
     }
-    if (ports_overlap(at, 1, other)) {
+    if (ports_overlap(left_address, 1, right_address)) {
       collector.add_problem("config", std::string(left) + " and " + std::string(right) +
-                                          " are the same address: " + other.text());
-    } else if (right == "raft.listen" && ports_overlap(other, config.processes, at)) {
+                                          " are the same address: " + right_address.text());
+    } else if (right == "raft.listen" &&
+               ports_overlap(right_address, config.processes, left_address)) {
       collector.add_problem("config", std::string(left) +
                                           " is in the port range that starts at raft.listen, where "
                                           "each process needs one port: choose another port");
@@ -483,8 +486,8 @@ void check_processes(const Config& config, SettingsCollector& collector) {
       collector.add_problem("config", "with several processes, " + text);
     }
   };
-  require(config.node < limits::kProcessNumberStep,
-          "node must be below " + std::to_string(limits::kProcessNumberStep));
+  require(config.node < limits::kProcessNodeIdStride,
+          "node must be below " + std::to_string(limits::kProcessNodeIdStride));
   require(config.http_listen.port != 0 && config.raft_listen.port != 0 &&
               config.resp_listen.value_or(config.http_listen).port != 0,
           "no port may be 0");
@@ -500,7 +503,7 @@ void check_processes(const Config& config, SettingsCollector& collector) {
 
 // Runs the checks that involve several settings.
 void check_consistency(const Config& config, SettingsCollector& collector) {
-  check_times(config, collector);
+  check_timeouts(config, collector);
   check_addresses(config, collector);
   check_processes(config, collector);
   const auto require = [&collector](Keys keys, bool condition, const char* text) {
@@ -517,10 +520,10 @@ void check_consistency(const Config& config, SettingsCollector& collector) {
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
           "cluster.nodes and cluster.join exclude each other: set cluster.nodes to create a "
           "cluster, or cluster.join to join one");
-  const bool named =
+  const bool includes_this_node =
       std::any_of(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                   [&config](const ClusterNode& each) { return each.id == config.node; });
-  require({"node", "cluster.nodes"}, config.cluster_nodes.empty() || named,
+  require({"node", "cluster.nodes"}, config.cluster_nodes.empty() || includes_this_node,
           "cluster.nodes must name this node too");
 }
 
@@ -542,16 +545,18 @@ void find_tls_files(Config& config) {
 // Fills in the advertised addresses if none are set and the node listens on every interface. They
 // come from the node's own entry in cluster.nodes. A node without peers uses the machine's host
 // name.
-void fill_advertised(const std::string& host_name, Config& config, SettingsCollector& collector) {
+void fill_advertised_addresses(const std::string& host_name, Config& config,
+                               SettingsCollector& collector) {
   const auto own_entry =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                    [&config](const ClusterNode& each) { return each.id == config.node; });
   const auto fill = [&](const char* name, const Address& listen,
-                        std::optional<Address>& advertise_address, std::optional<Address> known) {
+                        std::optional<Address>& advertise_address,
+                        std::optional<Address> default_address) {
     if (advertise_address.has_value() || !is_wildcard(listen)) {
       return;
     }
-    advertise_address = std::move(known);
+    advertise_address = std::move(default_address);
     if (!advertise_address.has_value()) {
       collector.add_problem(
           std::string(name) + ".advertise",
@@ -568,15 +573,16 @@ void fill_advertised(const std::string& host_name, Config& config, SettingsColle
   } else if (is_single_node) {
     host = host_name;
   }
-  const auto at = [&](const Address& listen) {
+  const auto with_own_host = [&](const Address& listen) {
     return host.empty() ? std::nullopt : std::optional(Address{host, listen.port});
   };
   fill("raft", config.raft_listen, config.raft_advertise,
-       has_own_entry ? std::optional(own_entry->raft) : at(config.raft_listen));
+       has_own_entry ? std::optional(own_entry->raft) : with_own_host(config.raft_listen));
   fill("http", config.http_listen, config.http_advertise,
-       has_own_entry && own_entry->http.has_value() ? own_entry->http : at(config.http_listen));
+       has_own_entry && own_entry->http.has_value() ? own_entry->http
+                                                    : with_own_host(config.http_listen));
   if (config.resp_listen.has_value()) {
-    fill("resp", *config.resp_listen, config.resp_advertise, at(*config.resp_listen));
+    fill("resp", *config.resp_listen, config.resp_advertise, with_own_host(*config.resp_listen));
   }
   if (config.sentinel_listen.has_value() && config.resp_listen.has_value()) {
     const Address& resp =
@@ -608,8 +614,8 @@ std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& settin
     }
     return "[" + text + "]";
   }
-  const bool bare = key.type == "number" || key.type == "flag";
-  if (bare) {
+  const bool is_unquoted = key.type == "number" || key.type == "flag";
+  if (is_unquoted) {
     return setting.values[0];
   }
   return quoted(setting.values[0]);
@@ -623,13 +629,13 @@ std::string env_variable_of(std::string_view name) {
 std::string flag_of(std::string_view name) { return "--" + convert_name(name, '-', false); }
 
 Result<Config> load_config(const ConfigSources& sources) {
-  SettingsCollector collector = collect(sources);
+  SettingsCollector collector = collect_settings(sources);
   Config config;
   collector.apply(config);
   find_tls_files(config);
   check_consistency(config, collector);
   if (collector.problems().empty()) {
-    fill_advertised(sources.host_name, config, collector);
+    fill_advertised_addresses(sources.host_name, config, collector);
   }
   if (!collector.problems().empty()) {
     return Status(Code::kInvalidArgument, collector.problems());
@@ -662,10 +668,9 @@ std::vector<std::string> config_warnings(const Config& config) {
                        std::to_string(config.cluster_groups) +
                        " groups to lead: increase cluster.groups before the cluster first starts");
   }
-  const bool is_served_to_others =
-      !config.http_listen.is_loopback() ||
-      (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
-  if (!config.access_control && is_served_to_others) {
+  const bool is_exposed = !config.http_listen.is_loopback() ||
+                          (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
+  if (!config.access_control && is_exposed) {
     warnings.emplace_back(
         "access.control is off: anyone who can connect to http.listen or resp.listen can read and "
         "change everything");
@@ -679,7 +684,7 @@ std::vector<std::string> config_warnings(const Config& config) {
                        ") can impersonate a node and do everything, without a password. Set "
                        "tls.directory, or let only the other nodes reach that port");
   }
-  if (is_served_to_others) {
+  if (is_exposed) {
     warnings.emplace_back(
         "access.control is on without TLS: passwords and tokens cross the network in the clear. "
         "Set tls.directory");
@@ -720,23 +725,23 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
 }
 
 std::string show_config(const ConfigSources& sources) {
-  const SettingsCollector collector = collect(sources);
+  const SettingsCollector collector = collect_settings(sources);
   std::string text;
   std::string_view section;
   for (const ConfigKeySpec& key : config_keys()) {
     const size_t dot = key.name.find('.');
-    std::string_view own = "";
+    std::string_view key_section = "";
     if (dot != std::string_view::npos) {
-      own = key.name.substr(0, dot);
+      key_section = key.name.substr(0, dot);
     }
-    if (own != section) {
-      section = own;
+    if (key_section != section) {
+      section = key_section;
       text.append("\n[").append(section).append("]\n");
     }
     const ParsedSetting& setting = collector.settings().find(key.name)->second;
-    const std::string_view bare =
+    const std::string_view short_name =
         dot == std::string_view::npos ? key.name : key.name.substr(dot + 1);
-    text.append(bare).append(" = ").append(format_setting(key, setting));
+    text.append(short_name).append(" = ").append(format_setting(key, setting));
     text.append(setting.origin == "default" ? "" : "  # " + setting.origin).append("\n");
   }
   return text;

@@ -163,8 +163,8 @@ struct ConfigSources {
   std::string file_text;  // empty: no file
   std::string file_name;
   std::function<std::optional<std::string>(const std::string&)> environment;  // may be empty
-  std::vector<std::string> arguments;       // "--http-listen", "x:1" or "--http-listen=x:1"
-  std::vector<std::string> variables = {};  // the names of all environment variables
+  std::vector<std::string> arguments;  // "--http-listen", "x:1" or "--http-listen=x:1"
+  std::vector<std::string> env_variable_names = {};  // the names of all environment variables
   // The host name of this machine. A node advertises this name if it has no peers and listens on
   // every interface.
   std::string host_name = {};

@@ -42,9 +42,9 @@ Result<Address> read_address(std::string_view text) {
 template <Duration Config::*field>
 Status set_duration(Config& config, const SettingValues& values) {
   // This limit can be added to any time without overflow.
-  constexpr Duration kLongest = Duration::seconds(int64_t{36'500} * 86'400);
+  constexpr Duration kDurationMax = Duration::seconds(int64_t{36'500} * 86'400);
   const std::optional<Duration> duration = parse_duration(values[0], DurationSyntax::kSetting);
-  if (!duration.has_value() || *duration > kLongest) {
+  if (!duration.has_value() || *duration > kDurationMax) {
     return invalid_value("must be a duration such as 50us, 150ms, 10s, 5m or 1h");
   }
   config.*field = *duration;
@@ -52,7 +52,7 @@ Status set_duration(Config& config, const SettingValues& values) {
 }
 
 template <uint64_t Config::*field, uint64_t max>
-Status size(Config& config, const SettingValues& values) {
+Status set_size(Config& config, const SettingValues& values) {
   const std::optional<uint64_t> bytes = parse_size(values[0]);
   if (!bytes.has_value()) {
     return invalid_value("must be a size such as 65536, 64KiB, 64MiB or 1GiB");
@@ -70,11 +70,11 @@ Status set_state_memory(Config& config, const SettingValues& values) {
     config.state_memory_max = 0;
     return Status::success();
   }
-  return size<&Config::state_memory_max, uint64_t{1} << 50>(config, values);
+  return set_size<&Config::state_memory_max, uint64_t{1} << 50>(config, values);
 }
 
 template <auto field, uint64_t min, uint64_t max>
-Status count(Config& config, const SettingValues& values) {
+Status set_count(Config& config, const SettingValues& values) {
   const Result<uint64_t> value = read_count(values[0], min, max);
   RETURN_IF_ERROR(value);
   config.*field = static_cast<std::remove_reference_t<decltype(config.*field)>>(*value);
@@ -82,7 +82,7 @@ Status count(Config& config, const SettingValues& values) {
 }
 
 template <std::string Config::*field>
-Status text(Config& config, const SettingValues& values) {
+Status set_text(Config& config, const SettingValues& values) {
   config.*field = values[0];
   return Status::success();
 }
@@ -94,7 +94,7 @@ Status set_strings(Config& config, const SettingValues& values) {
 }
 
 template <bool Config::*field>
-Status flag(Config& config, const SettingValues& values) {
+Status set_flag(Config& config, const SettingValues& values) {
   if (values[0] != "true" && values[0] != "false") {
     return invalid_value("must be true or false");
   }
@@ -135,29 +135,29 @@ Status check_one_of(const std::string& value, std::initializer_list<std::string_
 // Parses a setting that is a name, such as `zone` or `host`. Only a few special characters are
 // allowed, because names appear in tables, metric labels and comma-separated lists.
 template <std::string Config::*field>
-Status name(Config& config, const SettingValues& values) {
-  const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {
+Status set_name(Config& config, const SettingValues& values) {
+  const bool is_valid_name = std::ranges::all_of(values[0], [](unsigned char c) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
   });
-  if (!is_plain || values[0].size() > limits::kNameBytesMax) {
+  if (!is_valid_name || values[0].size() > limits::kNameBytesMax) {
     return invalid_value("must be a name of up to " + std::to_string(limits::kNameBytesMax) +
                          " letters, digits, '-', '_' and '.'");
   }
   if (values[0] == "any") {
     return invalid_value("must not be 'any', which is a keyword of 'quorate cluster leaders'");
   }
-  return text<field>(config, values);
+  return set_text<field>(config, values);
 }
 
 // The names must not contain spaces or commas, because those separate the fields of Sentinel
 // messages.
 Status set_sentinel_names(Config& config, const SettingValues& values) {
-  const auto is_plain = [](const std::string& value) {
+  const auto is_valid_name = [](const std::string& value) {
     return !value.empty() && std::ranges::all_of(value, [](unsigned char c) {
       return std::isgraph(c) != 0 && c != ',';
     });
   };
-  if (values.empty() || !std::ranges::all_of(values, is_plain)) {
+  if (values.empty() || !std::ranges::all_of(values, is_valid_name)) {
     return invalid_value("must be one or more names without spaces and commas");
   }
   config.sentinel_names = values;
@@ -268,25 +268,26 @@ Status set_log_level(Config& config, const SettingValues& values) {
 
 constexpr ConfigKeySpec kKeys[] = {
     {"node", "number", "1", "The number of this node. Never reuse the number of a removed node.",
-     count<&Config::node, 1, UINT32_MAX>},
+     set_count<&Config::node, 1, UINT32_MAX>},
     {"data", "path", "data", "The directory for the persistent data of this node.", set_data},
     {"zone", "word", "",
      "The zone or region of this machine. With three zones or more, every group survives the loss "
      "of one zone.",
-     name<&Config::zone>},
+     set_name<&Config::zone>},
     {"host", "word", "",
      "Name of this node's machine. Set it if several nodes share a machine, so that a group gets "
      "at most one replica there.",
-     name<&Config::host>},
+     set_name<&Config::host>},
     {"processes", "number", "1",
      "Number of server processes to run, to use more cores. Each is a separate node: node 2 also "
      "runs nodes 1002, 2002 and so on, on consecutive Raft ports. All processes share the client "
      "ports.",
-     count<&Config::processes, 1, limits::kProcessesMax>},
-    {"pid_file", "path", "", "File for the process id. Default: none.", text<&Config::pid_file>},
+     set_count<&Config::processes, 1, limits::kProcessesMax>},
+    {"pid_file", "path", "", "File for the process id. Default: none.",
+     set_text<&Config::pid_file>},
     {"declarations", "path", "",
      "File with keyspaces and users, which the node creates or updates after it has started.",
-     text<&Config::declarations>},
+     set_text<&Config::declarations>},
     {"stop_timeout", "duration", "10s",
      "How long a stopping node waits until its leaderships have moved and its requests have "
      "finished.",
@@ -306,14 +307,14 @@ constexpr ConfigKeySpec kKeys[] = {
      "Maximum number of HTTP connections. Further ones replace a recent one, or are closed; "
      "without TLS, they get status "
      "503.",
-     count<&Config::http_connections_max, 1, 1'000'000>},
+     set_count<&Config::http_connections_max, 1, 1'000'000>},
     {"http.idle_timeout", "duration", "75s",
      "Idle connections are closed after this time. 0s: never.",
      set_duration<&Config::http_idle_timeout>},
     {"http.page", "path", "",
      "For developing the web console: a directory from which its files are read at each request. "
      "Default: the built-in console.",
-     text<&Config::http_page>},
+     set_text<&Config::http_page>},
 
     {"resp.listen", "address", "127.0.0.1:7001",
      "Address for Redis clients. Empty: the Redis protocol is off.",
@@ -325,14 +326,14 @@ constexpr ConfigKeySpec kKeys[] = {
     {"resp.connections_max", "number", "20000",
      "Maximum number of Redis connections. Further ones are closed; without TLS, they get the same "
      "error as in Redis.",
-     count<&Config::resp_connections_max, 1, 1'000'000>},
+     set_count<&Config::resp_connections_max, 1, 1'000'000>},
     {"resp.idle_timeout", "duration", "0s",
      "Idle connections are closed after this time. 0s: never.",
      set_duration<&Config::resp_idle_timeout>},
     {"resp.cluster", "flag", "false",
      "If true, even a keyspace with one partition appears as a Redis Cluster, for clients that "
      "require cluster mode. A keyspace with several partitions always does.",
-     flag<&Config::resp_cluster>},
+     set_flag<&Config::resp_cluster>},
 
     {"sentinel.listen", "address", "",
      "Address of a port that acts as a Redis Sentinel. Default: none.",
@@ -352,10 +353,10 @@ constexpr ConfigKeySpec kKeys[] = {
      set_optional_address<&Config::raft_advertise>},
     {"raft.compress", "flag", "false",
      "Compresses large messages to nodes in other zones. Saves traffic, and costs processor time.",
-     flag<&Config::raft_compress>},
+     set_flag<&Config::raft_compress>},
 
     {"cluster.id", "number", "1", "Nodes with different cluster ids refuse to talk to each other.",
-     count<&Config::cluster_id, 1, UINT64_MAX>},
+     set_count<&Config::cluster_id, 1, UINT64_MAX>},
     {"cluster.nodes", "list", "",
      "The initial nodes of a new cluster, including this one, each in the form "
      "1=host:port,http=host:port. Default: this node alone.",
@@ -366,15 +367,15 @@ constexpr ConfigKeySpec kKeys[] = {
      set_join, true},
     {"cluster.groups", "number", "12",
      "Number of Raft groups in a new cluster. Cannot be changed later.",
-     count<&Config::cluster_groups, 1, kSlots>},
+     set_count<&Config::cluster_groups, 1, kSlots>},
     {"cluster.partitions", "number", "1",
      "Number of Raft groups over which the default keyspace is sharded. With 1, a multi-key Redis "
      "command can combine any keys. Cannot be changed later.",
-     count<&Config::cluster_partitions, 1, kSlots>},
+     set_count<&Config::cluster_partitions, 1, kSlots>},
     {"cluster.replication", "number", "3",
      "Number of replicas per group in a new cluster, if there are enough nodes. Change it later "
      "with 'quorate cluster replication'.",
-     count<&Config::cluster_replication, 1, 9>},
+     set_count<&Config::cluster_replication, 1, 9>},
     {"cluster.replace_after", "duration", "10m",
      "If a node is dead for this long, the other nodes take over its replicas. 0s: never.",
      set_duration<&Config::cluster_replace_after>},
@@ -382,16 +383,16 @@ constexpr ConfigKeySpec kKeys[] = {
     {"tls.directory", "path", "",
      "Directory with ca.pem, node-N.pem and node-N.key from 'quorate certs'. Turns on TLS for "
      "clients and between nodes.",
-     text<&Config::tls_directory>},
+     set_text<&Config::tls_directory>},
     {"tls.authority", "path", "",
      "PEM file of the authority that signs the nodes' certificates, instead of ca.pem.",
-     text<&Config::tls_authority>},
+     set_text<&Config::tls_authority>},
     {"tls.certificate", "path", "",
      "PEM file with this node's certificate chain, instead of node-N.pem. It must name node-N and "
      "this machine.",
-     text<&Config::tls_certificate>},
+     set_text<&Config::tls_certificate>},
     {"tls.key", "path", "", "PEM file with the key of the certificate, instead of node-N.key.",
-     text<&Config::tls_key>},
+     set_text<&Config::tls_key>},
     {"tls.clients", "word", "optional",
      "Set to required to make clients present a certificate signed by the certificate authority. "
      "Nodes always need one to connect to each other.",
@@ -400,15 +401,15 @@ constexpr ConfigKeySpec kKeys[] = {
     {"access.control", "flag", "false",
      "Every request needs a user or token with sufficient rights. Only GET /healthz, /readyz, "
      "/docs, /openapi.json and the files of the console stay open.",
-     flag<&Config::access_control>},
+     set_flag<&Config::access_control>},
     {"access.root_token_file", "path", "",
      "File with the root token, a secret of at least 32 characters that has all rights. You need "
      "it to create the first user, and this node uses it to join a cluster.",
-     text<&Config::access_root_token_file>},
+     set_text<&Config::access_root_token_file>},
     {"access.audit_log_max", "size", "1GiB",
      "Maximum size of the audit log of each process. Above it, the oldest files are removed. "
      "Rejected requests have a quarter of it, and cannot push out changes.",
-     size<&Config::audit_log_max, uint64_t{1} << 50>},
+     set_size<&Config::audit_log_max, uint64_t{1} << 50>},
 
     {"consensus.preset", "word", "development",
      "Sets the election timeout and the leader's read lease. development and testing: timeout "
@@ -429,11 +430,11 @@ constexpr ConfigKeySpec kKeys[] = {
      set_duration<&Config::lease>},
     {"consensus.lease_reads", "flag", "true",
      "true: leaders serve linearizable reads under their lease. false: each read asks a quorum.",
-     flag<&Config::lease_reads>},
+     set_flag<&Config::lease_reads>},
     {"consensus.minority_reads", "flag", "false",
      "true: a node that is cut off from the majority serves reads of keys from its own replicas, "
      "which may be stale. false: such reads fail.",
-     flag<&Config::minority_reads>},
+     set_flag<&Config::minority_reads>},
     {"consensus.quiet_after", "duration", "5s",
      "An idle group stops its heartbeats after this time. 0s: never.",
      set_duration<&Config::quiet_after>},
@@ -448,20 +449,20 @@ constexpr ConfigKeySpec kKeys[] = {
      "Disk I/O engine: uring or plain. Use plain if the kernel does not allow io_uring.",
      set_engine},
     {"storage.segment_bytes", "size", "64MiB", "Size of each segment file of the write-ahead log.",
-     size<&Config::segment_bytes, limits::kWalSegmentBytesMax>},
+     set_size<&Config::segment_bytes, limits::kWalSegmentBytesMax>},
     {"storage.snapshot_log_bytes", "size", "64MiB",
      "A group takes a snapshot when its log has grown by this size, or by the size of its state "
      "if that is larger.",
-     size<&Config::snapshot_log_bytes, uint64_t{1} << 40>},
+     set_size<&Config::snapshot_log_bytes, uint64_t{1} << 40>},
     {"storage.snapshot_state_percent", "number", "100",
      "A group only takes a snapshot once its log has reached this percentage of the size of its "
      "state. A lower value shortens restarts but causes more disk writes.",
-     count<&Config::snapshot_state_percent, 0, 1'000>},
+     set_count<&Config::snapshot_state_percent, 0, 1'000>},
     {"storage.backup_log_max", "size", "8GiB",
      "Maximum size of the log entries that the node retains until backups and archivers have read "
      "them. Above this size, or if the disk is nearly full, unread entries are dropped, which "
      "leaves a gap in the archive.",
-     size<&Config::backup_log_max, uint64_t{1} << 50>},
+     set_size<&Config::backup_log_max, uint64_t{1} << 50>},
     {"memory.state_max", "size", "auto",
      "Memory limit for stored data. Above it, the node evicts keys or refuses writes that need "
      "more memory. auto means half of the machine's or container's RAM, and any value is capped at "
@@ -475,7 +476,7 @@ constexpr ConfigKeySpec kKeys[] = {
     {"loop.io_threads", "number", "0",
      "Number of threads in each process that read, write and encrypt for clients after their "
      "login. With 0, the event loop does this itself. Use them only if cores are idle.",
-     count<&Config::io_threads, 0, 16>},
+     set_count<&Config::io_threads, 0, 16>},
 
     {"log.level", "word", "info", "info, warning or error.", set_log_level},
 };
@@ -485,9 +486,9 @@ constexpr ConfigKeySpec kKeys[] = {
 std::span<const ConfigKeySpec> config_keys() { return kKeys; }
 
 const ConfigKeySpec* find_config_key(std::string_view name) {
-  const auto at = std::find_if(std::begin(kKeys), std::end(kKeys),
-                               [name](const ConfigKeySpec& key) { return key.name == name; });
-  return at == std::end(kKeys) ? nullptr : at;
+  const auto found = std::find_if(std::begin(kKeys), std::end(kKeys),
+                                  [name](const ConfigKeySpec& key) { return key.name == name; });
+  return found == std::end(kKeys) ? nullptr : found;
 }
 
 }  // namespace quorate::server

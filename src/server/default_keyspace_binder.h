@@ -16,9 +16,9 @@ class DefaultKeyspaceBinder {
   // `node` and `kv` must outlive this object.
   DefaultKeyspaceBinder(node::Node& node, kv::Api& kv) : node_(node), kv_(kv) {
     bind_groups();
-    node_.listeners().add_size_listener(this, [this] { bind_groups(); });
+    node_.listeners().add_group_count_listener(this, [this] { bind_groups(); });
   }
-  ~DefaultKeyspaceBinder() { node_.listeners().remove_size_listener(this); }
+  ~DefaultKeyspaceBinder() { node_.listeners().remove_group_count_listener(this); }
   DefaultKeyspaceBinder(const DefaultKeyspaceBinder&) = delete;
   DefaultKeyspaceBinder& operator=(const DefaultKeyspaceBinder&) = delete;
 

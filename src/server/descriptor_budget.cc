@@ -46,28 +46,29 @@ Status check_descriptor_limit(uint64_t limit, bool owns_process) {
 
 Result<DescriptorBudget> divide_descriptors(const Config& config,
                                             const DescriptorBudget::ProcessProfile& process) {
-  RETURN_IF_ERROR(check_descriptor_limit(process.limit, process.owns_process));
-  const uint64_t total = process.owns_process ? process.limit : process.limit / 2;
+  RETURN_IF_ERROR(check_descriptor_limit(process.descriptor_limit, process.owns_process));
+  const uint64_t total =
+      process.owns_process ? process.descriptor_limit : process.descriptor_limit / 2;
   DescriptorBudget budget;
-  budget.files = kFixedDescriptors +
-                 config.io_threads * listener::IoThreads::kDescriptorsPerThread +
-                 std::min(descriptors_for_files(config), total / 4);
+  budget.reserved_for_files = kFixedDescriptors +
+                              config.io_threads * listener::IoThreads::kDescriptorsPerThread +
+                              std::min(descriptors_for_files(config), total / 4);
   // Two nodes have two links while both are dialling.
-  budget.peers =
+  budget.reserved_for_peers =
       limits::kHandshakingLinksMax + std::min<uint64_t>(2 * limits::kNodesMax, total / 16);
-  const uint64_t clients = total - budget.files - budget.peers;
+  const uint64_t client_descriptors = total - budget.reserved_for_files - budget.reserved_for_peers;
 
   const bool has_resp = process.has_resp && config.resp_listen.has_value();
   const uint64_t resp_ports = config.sentinel_listen.has_value() ? 2 : 1;
   const uint64_t resp_wanted = has_resp ? config.resp_connections_max : 0;
   const uint64_t http_wanted = process.has_http ? config.http_connections_max : 0;
   // The ports get equal shares, but a port that wants less leaves the rest to the others.
-  const uint64_t share = (clients - http::kOperatorConnections) / (resp_ports + 1);
+  const uint64_t share = (client_descriptors - http::kReplaceableConnections) / (resp_ports + 1);
   budget.http_connections_max =
-      std::min(http_wanted, clients - resp_ports * std::min(resp_wanted, share));
+      std::min(http_wanted, client_descriptors - resp_ports * std::min(resp_wanted, share));
   budget.resp_connections_max =
-      std::min(resp_wanted, (clients - budget.http_connections_max) / resp_ports);
-  budget.is_lowered =
+      std::min(resp_wanted, (client_descriptors - budget.http_connections_max) / resp_ports);
+  budget.is_below_configured =
       budget.http_connections_max < http_wanted || budget.resp_connections_max < resp_wanted;
   return budget;
 }

@@ -18,18 +18,18 @@ namespace quorate::server {
 
 struct DescriptorBudget {
   struct ProcessProfile {
-    uint64_t limit = 0;        // the soft limit on file descriptors
-    bool owns_process = true;  // false for an embedded node, which leaves half to its host
+    uint64_t descriptor_limit = 0;  // the soft limit on file descriptors
+    bool owns_process = true;       // false for an embedded node, which leaves half to its host
     bool has_http = true;
     bool has_resp = true;
   };
 
-  uint64_t files = 0;
-  uint64_t peers = 0;
+  uint64_t reserved_for_files = 0;
+  uint64_t reserved_for_peers = 0;
   // The limit of a port that is not served is zero.
   uint64_t http_connections_max = 0;
   uint64_t resp_connections_max = 0;  // for the Redis port, and again for the Sentinel port
-  bool is_lowered = false;            // a connection limit is below the configured one
+  bool is_below_configured = false;   // a connection limit is below the configured one
 };
 
 // Fails with kPreconditionFailed if a node cannot run with so few descriptors.

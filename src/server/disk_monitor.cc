@@ -53,12 +53,12 @@ void DiskMonitor::poll(Instant now) {
   }
   const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
   const uint64_t needed =
-      reserve + (shortage_ == DiskShortage::kHere ? reserve / kHysteresisDivisor : 0);
+      reserve + (shortage_ == DiskShortage::kLocal ? reserve / kHysteresisDivisor : 0);
   if (space->free_bytes < needed) {
-    set_shortage(DiskShortage::kHere, space->free_bytes, reserve);
+    set_shortage(DiskShortage::kLocal, space->free_bytes, reserve);
     compact_log(groups, space->free_bytes, now);
   } else {
-    set_shortage(are_peers_low_on_space(groups) ? DiskShortage::kAtPeers : DiskShortage::kNone,
+    set_shortage(are_peers_low_on_space(groups) ? DiskShortage::kPeers : DiskShortage::kNone,
                  space->free_bytes, reserve);
   }
   Metrics& metrics = deps_.metrics;
@@ -78,16 +78,16 @@ void DiskMonitor::poll(Instant now) {
 uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
   std::map<GroupId, uint64_t> snapshot_bytes = snapshot_sizes(deps_.node);
   uint64_t largest = 0;
-  uint64_t growth = 0;
+  uint64_t unsnapshotted_bytes = 0;
   for (const GroupId id : groups) {
     const uint64_t bytes =
         std::max<uint64_t>(snapshot_bytes[id], deps_.node.group(id)->machine().memory_bytes());
     largest = std::max(largest, bytes);
-    growth +=
+    unsnapshotted_bytes +=
         std::min(bytes - snapshot_bytes[id], deps_.node.storage().retention().live_bytes_of(id));
   }
   const uint64_t log_reserve = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
-  return std::min(log_reserve, disk_bytes / kLogReserveDivisor) + largest + growth;
+  return std::min(log_reserve, disk_bytes / kLogReserveDivisor) + largest + unsnapshotted_bytes;
 }
 
 bool DiskMonitor::are_peers_low_on_space(const std::vector<GroupId>& groups) const {
@@ -112,11 +112,11 @@ void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint6
     refused.set(static_cast<size_t>(service.id), shortage != DiskShortage::kNone);
   }
   deps_.node.set_short_of_disk(refused);
-  deps_.node.report_short_of_disk(shortage == DiskShortage::kHere);
+  deps_.node.report_short_of_disk(shortage == DiskShortage::kLocal);
   const char* message = "writes that add data are accepted again";
-  if (shortage == DiskShortage::kHere) {
+  if (shortage == DiskShortage::kLocal) {
     message = "the disk is nearly full, so writes that add data are refused";
-  } else if (shortage == DiskShortage::kAtPeers) {
+  } else if (shortage == DiskShortage::kPeers) {
     message = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
   deps_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", message}});

@@ -35,10 +35,10 @@ class DiskMonitor {
   // second.
   void poll(Instant now);
   // True if the disk of this node is nearly full.
-  [[nodiscard]] bool is_low_on_space() const { return shortage_ == DiskShortage::kHere; }
+  [[nodiscard]] bool is_low_on_space() const { return shortage_ == DiskShortage::kLocal; }
 
  private:
-  enum class DiskShortage : uint8_t { kNone, kHere, kAtPeers };
+  enum class DiskShortage : uint8_t { kNone, kLocal, kPeers };
 
   [[nodiscard]] uint64_t reserve_bytes(const std::vector<GroupId>& groups,
                                        uint64_t disk_bytes) const;

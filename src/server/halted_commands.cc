@@ -41,9 +41,9 @@ class CommandDumpWriter {
   // Adds one line for each command that redis::append_command() has encoded.
   void add_redis_commands(std::string_view encoded) {
     for (Reader reader(encoded); reader.ok() && reader.remaining() > 0;) {
-      for (uint64_t left = reader.varint(); reader.ok() && left > 0; --left) {
+      for (uint64_t words_left = reader.varint(); reader.ok() && words_left > 0; --words_left) {
         add_quoted(reader.bytes());
-        add_text(left > 1 ? " " : "\n");
+        add_text(words_left > 1 ? " " : "\n");
       }
     }
   }

@@ -45,7 +45,7 @@ uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::Stat
   redis::CommandFinder finder;
   const redis::Command* previous = nullptr;
   redis::CopyEstimator estimator = redis::nothing_copied;
-  for (const std::string_view commands : {batch.commands, batch.otherwise}) {
+  for (const std::string_view commands : {batch.commands, batch.else_commands}) {
     for (Reader reader(commands); redis::read_command(reader, words);) {
       const redis::Command* const command = finder.find(words.front());
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
@@ -56,7 +56,7 @@ uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::Stat
       // Most commands would copy little, whether their key is missing or holds the largest
       // possible string. Skip those without looking up their keys.
       if (command != std::exchange(previous, command)) {
-        estimator = command->copied_bytes();
+        estimator = command->copy_estimator();
       }
       if (!is_parsed_for_index &&
           estimator(words, 0) + estimator(words, limits::kValueBytesMax) < kv::kLargeCopyBytes) {
@@ -103,7 +103,7 @@ class ReadSizeEstimator {
     return bytes;
   }
   uint64_t operator()(const kv::Scan& query) const {
-    const kv::Answer answer = without_values(query);
+    const kv::Answer answer = query_without_values(query);
     const auto* const page = std::get_if<kv::ScanPage>(&answer);
     uint64_t bytes = 0;
     for (size_t at = 0; page != nullptr && at < page->items.size() && bytes < byte_limit(query);
@@ -113,7 +113,7 @@ class ReadSizeEstimator {
     return bytes;
   }
   uint64_t operator()(const kv::Find& query) const {
-    const kv::Answer answer = without_values(query);
+    const kv::Answer answer = query_without_values(query);
     const auto* const found = std::get_if<kv::FindResult>(&answer);
     uint64_t bytes = 0;
     for (size_t at = 0; found != nullptr && at < found->hits.size() && bytes < byte_limit(query);
@@ -139,10 +139,10 @@ class ReadSizeEstimator {
  private:
   template <class Query>
   static uint64_t byte_limit(const Query& query) {
-    return verb::bounded(query.bytes_max, limits::kScanBytesMax);
+    return verb::effective_limit(query.bytes_max, limits::kScanBytesMax);
   }
   template <class Query>
-  [[nodiscard]] kv::Answer without_values(Query query) const {
+  [[nodiscard]] kv::Answer query_without_values(Query query) const {
     if (!query.with_values ||
         state_.usage(query.keyspace).bytes < node::HeavyCommandQueue::kHeavyBytes) {
       return Status::success();
@@ -264,7 +264,7 @@ std::optional<RedisCommandsView> redis_commands_in(const state::BatchCommand& co
   return RedisCommandsView{.name = name_of_batch(*batch),
                            .condition_keys = std::move(condition_keys),
                            .encoded = batch->commands,
-                           .else_commands = batch->otherwise,
+                           .else_commands = batch->else_commands,
                            .keyspace = batch->keyspace.value(),
                            .db = batch->db,
                            .client = batch->client,
@@ -311,7 +311,7 @@ uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   return static_cast<uint32_t>(hash64(name, static_cast<uint64_t>(service)));
 }
 
-node::CostEstimators kv_costs() {
+node::CostEstimators kv_cost_estimators() {
   return {state::ServiceId::kKv, may_copy,  estimate_copied_bytes,
           may_be_large_read,     is_search, estimate_read_bytes};
 }

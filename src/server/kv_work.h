@@ -15,7 +15,7 @@
 
 namespace quorate::server {
 
-[[nodiscard]] node::CostEstimators kv_costs();
+[[nodiscard]] node::CostEstimators kv_cost_estimators();
 
 struct RedisCommandsView {
   std::string name;                              // for the operator, such as "multi copy del"

@@ -45,7 +45,7 @@ class Time final : public env::Clock, public env::Timer {
 class SlowNode final : public state::Proposer, private node::LargeRequestPacer::Delegate {
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
-    options_.costs = kv_costs();
+    options_.cost_estimators = kv_cost_estimators();
     options_.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
   }
 
@@ -59,8 +59,8 @@ class SlowNode final : public state::Proposer, private node::LargeRequestPacer::
       reading.emplace_back(query.body, std::move(done));
     }
   }
-  state::LocalReadView read_here(GroupId group, state::ServiceId service,
-                                 state::ReadMode) override {
+  state::LocalReadView read_local(GroupId group, state::ServiceId service,
+                                  state::ReadMode) override {
     return peek(group, service, true);
   }
   [[nodiscard]] uint32_t groups() const override { return 1; }
@@ -132,7 +132,7 @@ TEST_F(KvPacingTest, small_commands_that_copy_a_large_value_are_proposed_one_at_
   ASSERT_TRUE(node_.machine->apply(create_index, {}, nullptr));
   write(kv::Append{.key = "big", .value = "1"});
   write(kv::Append{.key = "big", .value = "2"});
-  write(kv::Touch{.key = "big", .lifetime = kv::Expiration::with_ttl(Duration::seconds(9))});
+  write(kv::Touch{.key = "big", .expiration = kv::Expiration::with_ttl(Duration::seconds(9))});
   write(kv::Append{.key = "small", .value = "3"});
   keys_.txn({.then = {kv::Get{.key = "big"}}}, {},
             [this](const auto& result, const auto&) { done_ += result.ok(); });
@@ -156,13 +156,13 @@ TEST_F(KvPacingTest, redis_commands_that_copy_a_large_value_are_throttled) {
     std::string commands;
     redis::append_command(words, commands);
     const kv::RedisBatch batch{.commands = commands};
-    const bool writes = redis::find_command(words.front())->may_change();
+    const bool writes = redis::find_command(words.front())->may_change_state();
     for (int each = 0; each < 2; ++each) {
       const auto ignore = [](const auto&, const auto&) {};
       if (writes) {
-        keys_.run(GroupId(1), batch, {}, ignore);
+        keys_.propose_redis_batch(GroupId(1), batch, {}, ignore);
       } else {
-        keys_.run_query(GroupId(1), batch, {}, ignore);
+        keys_.query_redis_batch(GroupId(1), batch, {}, ignore);
       }
     }
     const bool has_waited = node_.waiting.size() + node_.reading.size() < 2;

@@ -67,7 +67,7 @@ std::string ask_by_http(ServerHarness& harness, const LimitCase& limit_case) {
   json::object body;
   for (const FieldInfo& field : limit_case.fields) {
     const std::optional<json::value> value = limit_case.value_of(field);
-    if (route.names(field.name)) {
+    if (route.has_path_parameter(field.name)) {
       const size_t begin = path.find("{" + std::string(field.name));
       path.replace(begin, path.find('}', begin) + 1 - begin, plain(value.value_or("a")));
     } else if (value.has_value() && route.is_query_parameter(field)) {
@@ -82,8 +82,8 @@ std::string ask_by_http(ServerHarness& harness, const LimitCase& limit_case) {
                               : route.method == "PUT"  ? http::Method::kPut
                               : route.method == "POST" ? http::Method::kPost
                                                        : http::Method::kDelete;
-  const http::Response response = http::ask(harness.router(), method, path + query,
-                                            route.has_body() ? json::serialize(body) : "");
+  const http::Response response = http::send_test_request(
+      harness.router(), method, path + query, route.has_body() ? json::serialize(body) : "");
   return response.status >= 400 ? response.body : "";
 }
 
@@ -107,7 +107,7 @@ std::string ask_by_words(ServerHarness& harness, const LimitCase& limit_case) {
       }
     }
   }
-  const std::string reply = harness.peer("a").ask(command_of(words));
+  const std::string reply = harness.peer("a").round_trip(command_of(words));
   return reply.starts_with('-') ? reply : "";
 }
 
@@ -158,13 +158,13 @@ TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
   harness.groups.holds = true;
   const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
   for (int count = 0; count < 100; ++count) {
-    harness.peer("a").say(set);
+    harness.peer("a").send(set);
   }
   EXPECT_LT(harness.groups.held(), 25u);
   std::string replies;
   while (harness.groups.held() != 0) {
     harness.groups.release(1);
-    replies += harness.peer("a").hear();
+    replies += harness.peer("a").receive();
   }
   EXPECT_EQ(replies.size(), 100 * std::string_view("+OK\r\n").size());
 }
@@ -180,7 +180,7 @@ TEST(limits, no_command_or_route_crashes_the_node_with_a_long_argument_in_any_po
           std::vector<std::string> words(count + 1, "1");
           words[0] = entry->name;
           words[place] = word;
-          (void)harness.peer(entry->name).ask(command_of(words));
+          (void)harness.peer(entry->name).round_trip(command_of(words));
         }
       }
     }
@@ -189,10 +189,10 @@ TEST(limits, no_command_or_route_crashes_the_node_with_a_long_argument_in_any_po
       for (const std::string_view segment : route.segments) {
         target += "/" + (segment.starts_with('{') ? word : std::string(segment));
       }
-      (void)http::ask(harness.router(), route.doc.method, target,
-                      std::string(route.doc.body_example));
+      (void)http::send_test_request(harness.router(), route.doc.method, target,
+                                    std::string(route.doc.body_example));
     }
-    EXPECT_EQ(harness.peer("another").ask("PING\r\n"), "+PONG\r\n");
+    EXPECT_EQ(harness.peer("another").round_trip("PING\r\n"), "+PONG\r\n");
   }
 }
 

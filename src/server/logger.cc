@@ -8,7 +8,7 @@
 namespace quorate::server {
 namespace {
 
-bool is_plain(std::string_view value) {
+bool is_bare_word(std::string_view value) {
   if (value.empty()) {
     return false;
   }
@@ -35,7 +35,7 @@ std::string timestamp(Stamp wall) {
 
 void LogField::append(std::string& line) const {
   line.append(" ").append(name_).append("=");
-  if (is_plain(value_)) {
+  if (is_bare_word(value_)) {
     line += value_;
     return;
   }

@@ -24,39 +24,39 @@ std::string name_of_command(const state::BatchCommand& command) {
   return "an internal command";
 }
 
-void LongCommandMonitor::poll(Instant now, const resp::Server* clients) {
+void LongCommandMonitor::poll(Instant now, const resp::Server* resp_server) {
   polled_at_ = now;
-  for (auto at = commands_.begin(); at != commands_.end();) {
-    const auto& [id, command] = *at;
+  for (auto it = commands_.begin(); it != commands_.end();) {
+    const auto& [id, command] = *it;
     const node::Group* const group = node_.group(id);
     if (group != nullptr && group->state().has_paused_command() &&
         group->state().paused_since() == command.started_at) {
-      ++at;
+      ++it;
       continue;
     }
     log_.info("long_command_ended", {{"group", id.value()},
                                      {"command", command.name},
                                      {"took_ms", (now - command.started_at).millis()}});
-    at = commands_.erase(at);
+    it = commands_.erase(it);
   }
   // A long-running command yields in every iteration of the event loop, which increments
   // `command_yields`. If that counter is unchanged since the last poll, no such command is running,
   // and the groups need not be visited.
-  if (std::exchange(pauses_seen_, node_.counters().command_yields) ==
+  if (std::exchange(last_yield_count_, node_.counters().command_yields) ==
       node_.counters().command_yields) {
     return;
   }
   for (const GroupId id : node_.group_ids()) {
     const node::Group& group = *node_.group(id);
-    if (group.state().has_paused_command() && now - group.state().paused_since() >= kAgeMin &&
-        !commands_.contains(id)) {
-      add(id, *group.paused_command(), clients);
+    if (group.state().has_paused_command() &&
+        now - group.state().paused_since() >= kReportedAgeMin && !commands_.contains(id)) {
+      add(id, *group.paused_command(), resp_server);
     }
   }
 }
 
 void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
-                             const resp::Server* clients) {
+                             const resp::Server* resp_server) {
   Command& command = commands_[group] = {paused.since, name_of_command(paused.command)};
   const std::optional<RedisCommandsView> redis_commands = redis_commands_in(paused.command);
   const auto http_batch =
@@ -74,8 +74,8 @@ void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
     } else {
       command.user = http_batch->request.caller->name();
     }
-  } else if (redis_commands.has_value() && clients != nullptr) {
-    for (const std::shared_ptr<resp::Connection>& connection : clients->all_connections()) {
+  } else if (redis_commands.has_value() && resp_server != nullptr) {
+    for (const std::shared_ptr<resp::Connection>& connection : resp_server->all_connections()) {
       if (connection->session() == nullptr) {
         continue;
       }
@@ -119,7 +119,7 @@ Duration LongCommandMonitor::age_max() const {
   return age;
 }
 
-void LongCommandMonitor::collect(Metrics& metrics) const {
+void LongCommandMonitor::collect_metrics(Metrics& metrics) const {
   for (const auto& [group, command] : commands_) {
     metrics
         .gauge("quorate_node_long_command_ms", "Age of a long command that is still running.",

@@ -31,14 +31,14 @@ namespace quorate::server {
 class LongCommandMonitor {
  public:
   // Shorter commands are not reported.
-  static constexpr Duration kAgeMin = Duration::millis(500);
+  static constexpr Duration kReportedAgeMin = Duration::millis(500);
 
   // `node` and `log` must outlive this object.
   LongCommandMonitor(const node::Node& node, const Logger& log) : node_(node), log_(log) {}
 
   // Logs each long command when it is found, and again when it has ended. Should be called several
-  // times a second. `clients` is null if the node has no Redis port.
-  void poll(Instant now, const resp::Server* clients);
+  // times a second. `resp_server` is null if the node has no Redis port.
+  void poll(Instant now, const resp::Server* resp_server);
 
   // The HTTP routes must register their Redis commands in flight in this list, so that a
   // long-running command can be traced to its client.
@@ -49,7 +49,7 @@ class LongCommandMonitor {
   // These describe the long commands that the last poll() found.
   [[nodiscard]] std::vector<std::string> warnings() const;
   [[nodiscard]] Duration age_max() const;
-  void collect(Metrics& metrics) const;
+  void collect_metrics(Metrics& metrics) const;
 
  private:
   struct Command {
@@ -59,7 +59,7 @@ class LongCommandMonitor {
     std::string user = {};    // empty if unknown, or if access control is off
   };
 
-  void add(GroupId group, const node::PausedCommand& paused, const resp::Server* clients);
+  void add(GroupId group, const node::PausedCommand& paused, const resp::Server* resp_server);
 
   const node::Node& node_;
   const Logger& log_;
@@ -67,7 +67,7 @@ class LongCommandMonitor {
       std::make_shared<http::PendingRedisBatches>();
   std::map<GroupId, Command> commands_;
   Instant polled_at_;
-  uint64_t pauses_seen_ = 0;
+  uint64_t last_yield_count_ = 0;
 };
 
 }  // namespace quorate::server

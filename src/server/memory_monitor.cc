@@ -15,7 +15,7 @@ namespace quorate::server {
 namespace {
 
 // Each poll measures the memory of every Raft group, so each group lengthens the poll interval.
-constexpr Duration kPausePerGroup = Duration::micros(250);
+constexpr Duration kPollIntervalPerGroup = Duration::micros(250);
 
 // Commands that drain queues may need a little memory, but help to free more, so they may exceed
 // the memory limit by a reserve. The reserve is 1/kDrainReserveDivisor of the limit, but at least
@@ -26,9 +26,9 @@ constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
 // One poll evicts at most this many bytes. If the limit was set too low by mistake, the operator
 // can then raise it before all keys are gone.
-constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
-constexpr Duration kShrinkTimeout = Duration::seconds(2);
-constexpr Duration kConfirmationLifetime = Duration::seconds(1);
+constexpr uint64_t kEvictionBytesPerPollMax = 256 * 1024 * 1024;
+constexpr Duration kEvictionTimeout = Duration::seconds(2);
+constexpr Duration kMemoryConfirmationTtl = Duration::seconds(1);
 // The time that the other nodes need to notice a new memory limit, and to report whether they
 // exceed it.
 constexpr Duration kLimitPropagationDelay = Duration::millis(500);
@@ -62,9 +62,9 @@ void MemoryMonitor::poll(Instant now) {
   }
   now_ = now;
   const std::vector<GroupId> groups = deps_.node.group_ids();
-  next_check_at_ =
-      now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
-  check(groups);
+  next_check_at_ = now + std::min(kPollIntervalPerGroup * static_cast<int64_t>(groups.size()),
+                                  Duration::seconds(1));
+  update_usage(groups);
   evict(groups);
   evicted_keys_logged_ = std::min(evicted_keys_logged_, usage_.evicted_keys);  // a replica is gone
   if (usage_.evicted_keys > evicted_keys_logged_ && now >= next_eviction_log_at_) {
@@ -76,12 +76,12 @@ void MemoryMonitor::poll(Instant now) {
   }
 }
 
-void MemoryMonitor::check(const std::vector<GroupId>& groups) {
+void MemoryMonitor::update_usage(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
-  used_peak_ = std::max(used_peak_, usage_.used);
+  used_bytes_peak_ = std::max(used_bytes_peak_, usage_.used);
   update_refused_services();
-  explain_shortage();
+  update_shortage_errors();
   publish_metrics();
 }
 
@@ -99,7 +99,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
     if (stored.ok() && alive) {
       cluster_limit_ = bytes;
       cluster_limit_index_ = origin.index;
-      check(deps_.node.group_ids());
+      update_usage(deps_.node.group_ids());
     }
     done(stored.status());
   };
@@ -117,22 +117,22 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
 
 void MemoryMonitor::update_limit() {
   const state::LocalReadView view = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
-  const auto* const catalogue = state::machine_cast<meta::State>(view.machine);
-  if (catalogue != nullptr && view.origin.index >= cluster_limit_index_) {
+  const auto* const meta_state = state::machine_cast<meta::State>(view.machine);
+  if (meta_state != nullptr && view.origin.index >= cluster_limit_index_) {
     const std::optional<meta::CatalogObject> object =
-        catalogue->object(state::ServiceId::kNode, kLimitObjectName);
+        meta_state->object(state::ServiceId::kNode, kLimitObjectName);
     if (!object.has_value() || !parse_whole_number(object->options, cluster_limit_)) {
       cluster_limit_ = 0;
     }
   }
   const uint64_t requested_limit = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
   const uint64_t limit = std::min(requested_limit, limits_.upper_bound);
-  const uint64_t before = std::exchange(bytes_max_, limit);
-  if (before == limit) {
+  const uint64_t old_limit = std::exchange(bytes_max_, limit);
+  if (old_limit == limit) {
     return;
   }
-  if (before != 0 && limit > before) {
-    peers_are_stale_until_ = now_ + kLimitPropagationDelay;
+  if (old_limit != 0 && limit > old_limit) {
+    ignore_peer_reports_until_ = now_ + kLimitPropagationDelay;
   }
   const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
   if (limit == requested_limit) {
@@ -150,27 +150,28 @@ void MemoryMonitor::update_limit() {
 // read when needed. Eviction must not rely on the local replica of the meta group: after a restart
 // or a partition, that replica may still have an old, lower limit.
 bool MemoryMonitor::confirm_limit() {
-  if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
-      !std::exchange(is_confirming_, true)) {
+  if (now_ + kMemoryConfirmationTtl / 2 >= limit_confirmed_until_ &&
+      !std::exchange(is_confirming_limit_, true)) {
     meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObjectName}, {},
                 lifetime_.guard([this, requested_at = now_](const meta::Answer& found,
                                                             const state::AnswerOrigin& origin) {
-                  is_confirming_ = false;
+                  is_confirming_limit_ = false;
                   const auto* const stored =
                       found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
-                  cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
+                  limit_confirmation_failed_ =
+                      stored == nullptr && found.status().code() != Code::kNotFound;
                   if (stored != nullptr && origin.index >= cluster_limit_index_ &&
                       parse_whole_number(stored->object.options, cluster_limit_)) {
                     cluster_limit_index_ = origin.index;
                   }
-                  if (!cannot_confirm_) {
-                    confirmed_until_ = requested_at + kConfirmationLifetime;
+                  if (!limit_confirmation_failed_) {
+                    limit_confirmed_until_ = requested_at + kMemoryConfirmationTtl;
                   }
                 }),
                 /*is_internal=*/true);
     update_limit();  // the read may have completed synchronously with a new limit
   }
-  return now_ < confirmed_until_;
+  return now_ < limit_confirmed_until_;
 }
 
 // ---- enforcing the limit ------------------------------------------------------------------------
@@ -190,8 +191,8 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
     for (const verb::ServiceInfo& service : all_services()) {
       const state::AnyMachine* const hosted_machine = machine.service(service.id);
       uint64_t bytes = hosted_machine == nullptr ? 0 : hosted_machine->memory_bytes();
-      if (const kv::State* const keys = state::machine_cast<kv::State>(hosted_machine)) {
-        const kv::State::MemoryStats memory = keys->memory();
+      if (const kv::State* const kv_state = state::machine_cast<kv::State>(hosted_machine)) {
+        const kv::State::MemoryStats memory = kv_state->memory_stats();
         usage.used -= bytes - memory.used_bytes;
         if (!replica.is_halted()) {
           usage.evictable += memory.evictable_bytes;
@@ -206,16 +207,17 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
         usage.fences[static_cast<size_t>(service.id)].bytes += fences.bytes;
       }
     }
-    if (const node::GroupState* const other = deps_.node.group(id)->volatile_state()) {
-      usage.add_volatile(other->machine());
+    if (const node::GroupState* const volatile_replica = deps_.node.group(id)->volatile_state()) {
+      usage.add_volatile(volatile_replica->machine());
     }
   }
   return usage;
 }
 
 void MemoryMonitor::Usage::add_volatile(const state::GroupMachine& machine) {
-  const kv::State& keys = *state::machine_cast<kv::State>(machine.service(state::ServiceId::kKv));
-  const kv::State::MemoryStats memory = keys.memory();
+  const kv::State& kv_state =
+      *state::machine_cast<kv::State>(machine.service(state::ServiceId::kKv));
+  const kv::State::MemoryStats memory = kv_state.memory_stats();
   used += memory.used_bytes + machine.sessions().memory_bytes();
   used_by_service[static_cast<size_t>(state::ServiceId::kKv)] += memory.used_bytes;
   evictable += memory.evictable_bytes;
@@ -236,31 +238,31 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
   if (!confirm_limit() || usage_.used <= bytes_max_) {
     return;
   }
-  const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
+  const uint64_t excess = std::min(usage_.used - bytes_max_, kEvictionBytesPerPollMax);
   // Volatile keys go first, so that they never displace a durable key.
   const uint64_t volatile_excess = std::min(excess, usage_.volatile_evictable);
   for (const GroupId id : groups) {
     if (!id.none()) {
-      shrink(state::volatile_group_of(id), volatile_excess, usage_.volatile_evictable);
-      shrink(id, excess - volatile_excess, usage_.evictable - usage_.volatile_evictable);
+      request_eviction(state::volatile_group_of(id), volatile_excess, usage_.volatile_evictable);
+      request_eviction(id, excess - volatile_excess, usage_.evictable - usage_.volatile_evictable);
     }
   }
 }
 
 // Asks a group to free its share of `excess`. The groups that share it have `evictable_sum` bytes.
-void MemoryMonitor::shrink(GroupId id, uint64_t excess, uint64_t evictable_sum) {
-  const auto* const keys =
+void MemoryMonitor::request_eviction(GroupId id, uint64_t excess, uint64_t evictable_sum) {
+  const auto* const kv_state =
       state::machine_cast<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
-  const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
+  const uint64_t evictable = kv_state == nullptr ? 0 : kv_state->memory_stats().evictable_bytes;
   if (excess == 0 || evictable_sum == 0 || evictable == 0 || !evicting_groups_.insert(id).second) {
     return;
   }
   const double fraction = static_cast<double>(excess) / static_cast<double>(evictable_sum);
-  const kv::SetEvictionTarget command =
-      keys->shrink_by(1 + static_cast<uint64_t>(fraction * static_cast<double>(evictable)));
+  const kv::SetEvictionTarget command = kv_state->eviction_target_to_free(
+      1 + static_cast<uint64_t>(fraction * static_cast<double>(evictable)));
   // Errors are ignored, because the next poll requests eviction again.
-  deps_.kv.send_control(
-      id, command, {.timeout = kShrinkTimeout},
+  deps_.kv.send_internal_command(
+      id, command, {.timeout = kEvictionTimeout},
       lifetime_.guard([this, id](const auto&, const auto&) { evicting_groups_.erase(id); }));
 }
 
@@ -268,7 +270,7 @@ void MemoryMonitor::shrink(GroupId id, uint64_t excess, uint64_t evictable_sum) 
 // do not count toward the limit here. As long as eviction can free enough memory, writes are only
 // delayed, not rejected.
 node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
-  const uint64_t unevictable = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
+  const uint64_t unevictable = usage_.used - (limit_confirmation_failed_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveDivisor, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
   for (size_t number = 0; unevictable > bytes_max_ && number < services.size(); ++number) {
@@ -281,17 +283,18 @@ node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
 // count because a write through this node is also stored on their replicas.
 void MemoryMonitor::update_refused_services() {
   node::HeartbeatReport::MemoryPressure shortage = local_pressure();
-  deps_.node.report_memory(shortage);
+  deps_.node.report_memory_pressure(shortage);
   const node::Peers& peers = deps_.node.peers();
   NodeId full_node = deps_.node.id();
   for (const NodeId peer : peers.all()) {
-    const node::HeartbeatReport::MemoryPressure other = peers.report_of(peer).memory;
-    if (other.low_memory_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
+    const node::HeartbeatReport::MemoryPressure peer_pressure = peers.report_of(peer).memory;
+    if (peer_pressure.low_memory_services != 0 && peers.is_alive(peer) &&
+        now_ >= ignore_peer_reports_until_) {
       if (shortage.low_memory_services == 0) {
         full_node = peer;
       }
-      shortage.low_memory_services |= other.low_memory_services;
-      shortage.has_reserve = shortage.has_reserve && other.has_reserve;
+      shortage.low_memory_services |= peer_pressure.low_memory_services;
+      shortage.has_reserve = shortage.has_reserve && peer_pressure.has_reserve;
     }
   }
   deps_.node.set_memory_reserve(shortage.has_reserve);
@@ -316,7 +319,7 @@ void MemoryMonitor::update_refused_services() {
 }
 
 // Deleting data does not free fences, so the error names them if they fill the memory.
-void MemoryMonitor::explain_shortage() const {
+void MemoryMonitor::update_shortage_errors() const {
   for (const verb::ServiceInfo& service : all_services()) {
     const auto number = static_cast<size_t>(service.id);
     Status error;

@@ -59,7 +59,7 @@ class MemoryMonitor {
   [[nodiscard]] uint64_t evicted_keys() const { return usage_.evicted_keys; }
   [[nodiscard]] uint64_t expired_keys() const { return usage_.expired_keys; }
   [[nodiscard]] uint64_t flushed_keys() const { return usage_.flushed_keys; }
-  [[nodiscard]] uint64_t used_bytes_peak() const { return used_peak_; }
+  [[nodiscard]] uint64_t used_bytes_peak() const { return used_bytes_peak_; }
   // The fences of keys; those of queues are only in the metrics.
   [[nodiscard]] const verb::FenceTotals& fences() const {
     return usage_.fences[static_cast<size_t>(state::ServiceId::kKv)];
@@ -84,36 +84,37 @@ class MemoryMonitor {
     std::array<verb::FenceTotals, state::kServicesMax> fences = {};  // by service
   };
 
-  void check(const std::vector<GroupId>& groups);
+  void update_usage(const std::vector<GroupId>& groups);
   void update_limit();
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
-  void shrink(GroupId id, uint64_t excess, uint64_t evictable_sum);
+  void request_eviction(GroupId id, uint64_t excess, uint64_t evictable_sum);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure local_pressure() const;
   void update_refused_services();
-  void explain_shortage() const;
+  void update_shortage_errors() const;
   void publish_metrics() const;
 
   const Dependencies deps_;
   meta::Api meta_;
   const Limits limits_;
-  uint64_t cluster_limit_ = 0;  // from the catalogue; zero if it has none
-  Index cluster_limit_index_;   // the local catalogue is stale until it has applied this entry
-  Instant now_;                 // the time of the last poll
-  Instant confirmed_until_;     // see confirm_limit()
-  bool is_confirming_ = false;
-  bool cannot_confirm_ = false;  // confirm_limit() has failed, so this node does not evict
+  uint64_t cluster_limit_ = 0;     // from the catalogue; zero if it has none
+  Index cluster_limit_index_;      // the local catalogue is stale until it has applied this entry
+  Instant now_;                    // the time of the last poll
+  Instant limit_confirmed_until_;  // see confirm_limit()
+  bool is_confirming_limit_ = false;
+  bool limit_confirmation_failed_ =
+      false;  // confirm_limit() has failed, so this node does not evict
   // After the limit is raised, peers may still report a memory shortage based on the old limit.
   // Their reports are ignored until this time.
-  Instant peers_are_stale_until_;
+  Instant ignore_peer_reports_until_;
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_services_;
   // The groups with an eviction command (kv::SetEvictionTarget) in flight.
   std::set<GroupId> evicting_groups_;
   uint64_t evicted_keys_logged_ = 0;
-  uint64_t used_peak_ = 0;
+  uint64_t used_bytes_peak_ = 0;
   Instant next_eviction_log_at_;
   Instant next_check_at_;
   ObjectLifetime lifetime_;

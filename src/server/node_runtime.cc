@@ -50,7 +50,7 @@ namespace {
 // unknown. Processes with the same number can compare their monotonic times. The number changes at
 // a reboot. It also depends on the clock offsets of the Linux time namespace, because a container's
 // monotonic clock may be shifted from the host's.
-uint64_t boot_number() {
+uint64_t monotonic_clock_id() {
   std::ifstream boot_id_file("/proc/sys/kernel/random/boot_id");
   std::ifstream offsets("/proc/self/timens_offsets");
   std::string text(std::istreambuf_iterator<char>(boot_id_file), {});
@@ -61,11 +61,11 @@ uint64_t boot_number() {
   return hash64(text);
 }
 
-constexpr Duration kWatchInterval = Duration::millis(50);
-constexpr Duration kLagInterval = Duration::seconds(1);
-constexpr Duration kUnreadyTimeout = Duration::seconds(3);
+constexpr Duration kHealthPollInterval = Duration::millis(50);
+constexpr Duration kLagUpdateInterval = Duration::seconds(1);
+constexpr Duration kUnreadyLogDelay = Duration::seconds(3);
 constexpr Duration kProgressInterval = Duration::seconds(2);
-constexpr Duration kRefusalInterval = Duration::seconds(30);
+constexpr Duration kRefusalLogInterval = Duration::seconds(30);
 constexpr Duration kDropLogInterval = Duration::seconds(10);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
@@ -112,7 +112,7 @@ MemoryMonitor::Limits memory_limits(const Config& config) {
 // Before a single node creates a new cluster, it waits this long for peers to connect, in case it
 // belongs to an existing cluster and has lost its data directory. Such peers try to reconnect at
 // least every second, and an attempt may take another second.
-constexpr Duration kLoneBootstrapDelay = Duration::millis(2'500);
+constexpr Duration kSingleNodeBootstrapDelay = Duration::millis(2'500);
 
 std::vector<node::PeerAddresses> initial_nodes(const Config& config) {
   std::vector<node::PeerAddresses> peers;
@@ -142,7 +142,7 @@ void log_recovery_notes(node::Node& node, const Logger& log) {
   for (const std::string& note : node.storage().startup_messages()) {
     log.warning("recovery", {{"note", note}});
   }
-  for (const auto& [command, is_confirmed] : node.replicas().skips()) {
+  for (const auto& [command, is_confirmed] : node.replicas().skipped_commands()) {
     const node::Group* const group = node.group(command.group);
     if (!is_confirmed && group != nullptr && group->applied() < command.index) {
       log.warning("recovery",
@@ -153,11 +153,11 @@ void log_recovery_notes(node::Node& node, const Logger& log) {
 }
 
 // Looks at the catalogue directly, so that the polling does not count as a read.
-bool default_has_local_reads(const meta::State* catalogue) {
+bool default_has_local_reads(const meta::State* meta_state) {
   const std::optional<meta::CatalogObject> object =
-      catalogue == nullptr
+      meta_state == nullptr
           ? std::nullopt
-          : catalogue->object(state::ServiceId::kKv, std::string(kv::kDefaultKeyspace));
+          : meta_state->object(state::ServiceId::kKv, std::string(kv::kDefaultKeyspace));
   if (!object.has_value()) {
     return false;
   }
@@ -175,7 +175,7 @@ node::Options node_options(const Config& config) {
   // existing cluster that has lost its disk. A node on a loopback address does not wait: it is part
   // of a local experiment, in which all data directories are usually deleted together.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
-    options.lone_bootstrap_delay = kLoneBootstrapDelay;
+    options.single_node_bootstrap_delay = kSingleNodeBootstrapDelay;
   }
   options.cluster_id = config.cluster_id;
   options.groups = config.cluster_groups;
@@ -194,9 +194,9 @@ node::Options node_options(const Config& config) {
   options.wal.sync_interval = config.sync_interval;
   options.wal.segment_bytes = config.segment_bytes;
   options.snapshot_log_bytes = config.snapshot_log_bytes;
-  options.snapshot_machine_percent = config.snapshot_state_percent;
+  options.snapshot_log_percent = config.snapshot_state_percent;
   options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
-  options.costs = kv_costs();
+  options.cost_estimators = kv_cost_estimators();
   options.fairness_key_of = sender_of;
   options.flow_of_query = flow_of_query;
   return options;
@@ -247,26 +247,26 @@ NodeRuntime::~NodeRuntime() {
   resp_.reset();
   sentinel_.reset();
   if (spill_ != nullptr) {
-    spill_->end();
+    spill_->keep_files_on_shutdown();
   }
 }
 
 Status NodeRuntime::reserve_descriptors() {
-  const DescriptorBudget::ProcessProfile process{.limit = os::descriptor_limit(),
+  const DescriptorBudget::ProcessProfile process{.descriptor_limit = os::descriptor_limit(),
                                                  .owns_process = options_.owns_process,
                                                  .has_http = options_.http,
                                                  .has_resp = options_.resp};
   const Result<DescriptorBudget> budget = divide_descriptors(config_, process);
   RETURN_IF_ERROR(budget);
-  descriptors_ = *budget;
-  if (descriptors_.is_lowered) {
+  descriptor_budget_ = *budget;
+  if (descriptor_budget_.is_below_configured) {
     log_.warning(
         "descriptors",
-        {{"limit", process.limit},
-         {"for_files", descriptors_.files},
-         {"for_peers", descriptors_.peers},
-         {"http_connections_max", descriptors_.http_connections_max},
-         {"resp_connections_max", descriptors_.resp_connections_max},
+        {{"limit", process.descriptor_limit},
+         {"for_files", descriptor_budget_.reserved_for_files},
+         {"for_peers", descriptor_budget_.reserved_for_peers},
+         {"http_connections_max", descriptor_budget_.http_connections_max},
+         {"resp_connections_max", descriptor_budget_.resp_connections_max},
          {"what",
           "the connection limits were lowered to fit the limit on file descriptors; if you "
           "need more connections, raise 'ulimit -n' or LimitNOFILE"}});
@@ -293,7 +293,7 @@ Status NodeRuntime::open_net() {
 bool NodeRuntime::is_in_other_zone(NodeId peer) const {
   const meta::ClusterMap* const map = placement_ == nullptr ? nullptr : placement_->map();
   const meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
-  return node != nullptr && node->site.zone != config_.zone;
+  return node != nullptr && node->location.zone != config_.zone;
 }
 
 Status NodeRuntime::prepare_crash_guard(node::Options& options) {
@@ -340,8 +340,8 @@ Status NodeRuntime::open_loop() {
 Status NodeRuntime::open_node() {
   const Instant started_at = clock_.now();
   os::Disk::Options disk;
-  disk.engine =
-      config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
+  disk.engine = config_.disk_engine == "plain" ? os::Disk::EngineKind::kBlocking
+                                               : os::Disk::EngineKind::kUring;
   Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
   RETURN_IF_ERROR(opened_disk);
   disk_ = std::move(*opened_disk);
@@ -351,7 +351,7 @@ Status NodeRuntime::open_node() {
   register_machines();
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
-  options.boot_id = boot_number();
+  options.boot_id = monotonic_clock_id();
   options.program_version = kVersion;
   options.awaits_log_readers = true;
   options.cache.mutex = options_.cache_mutex;
@@ -362,11 +362,11 @@ Status NodeRuntime::open_node() {
       node::Node::open({clock_, *loop_, *disk_, *compressing_net_, registry_}, options);
   RETURN_IF_ERROR(opened_node);
   node_ = std::move(*opened_node);
-  RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
+  RETURN_IF_ERROR(check_cluster_id(node_->identity().cluster_id));
   net_->set_cluster_id(node_->identity().cluster_id);
   log_recovery_notes(*node_, log_);
   node::PlacementOptions placement;
-  placement.self = {
+  placement.advertised_addresses = {
       advertised_address(config_.raft_advertise, config_.raft_listen, net_->port()),
       advertised_address(config_.http_advertise, config_.http_listen, config_.http_listen.port),
       config_.resp_listen ? resp_address() : ""};
@@ -375,12 +375,12 @@ Status NodeRuntime::open_node() {
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   keyspace_binder_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
-  memory_ = std::make_unique<MemoryMonitor>(
+  memory_monitor_ = std::make_unique<MemoryMonitor>(
       MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_}, memory_limits(config_));
   disk_monitor_ =
       std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
-  skip_votes_ = std::make_unique<SkipVoting>(*node_, *disk_);
+  skip_voting_ = std::make_unique<SkipVoting>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
@@ -396,8 +396,8 @@ Status NodeRuntime::open_node() {
   console_->set_handler(kBackupRequestTag,
                         std::bind_front(&Backups::handle_peer_request, backups_.get()));
   console_->set_handler(kSkipVoteRequestTag,
-                        std::bind_front(&SkipVoting::handle_peer_request, skip_votes_.get()));
-  admin_->set_view(console_->view());
+                        std::bind_front(&SkipVoting::handle_peer_request, skip_voting_.get()));
+  admin_->set_metrics_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
                      {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
@@ -410,7 +410,7 @@ Status NodeRuntime::open_node() {
 // Checks the configured cluster id against `cluster`, the id in the data directory. The default id
 // is always accepted, because a node that has joined a cluster need not have that cluster's id in
 // its configuration.
-Status NodeRuntime::check_cluster(uint64_t cluster) const {
+Status NodeRuntime::check_cluster_id(uint64_t cluster) const {
   if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
     return Status::success();
   }
@@ -459,20 +459,22 @@ void NodeRuntime::sync_audit() {
 // Returns the function with which a frontend defers its responses to the end of the event loop's
 // iteration. They are then sent together with the messages to other nodes: after the disk writes
 // are submitted, and before the loop waits for those writes.
-UniqueFunction<void(UniqueFunction<void()>)> NodeRuntime::at_end_of_turn() {
+UniqueFunction<void(UniqueFunction<void()>)> NodeRuntime::end_of_iteration_scheduler() {
   return [this](UniqueFunction<void()> callback) {
     loop_->defer(os::Loop::Phase::kSend, std::move(callback));
   };
 }
 
-listener::ListenOptions NodeRuntime::listen_options(std::string_view port, const Address& address) {
+listener::ListenOptions NodeRuntime::listen_options(std::string_view port_name,
+                                                    const Address& address) {
   listener::ListenOptions listen;
   listen.address = address.host;
   listen.port = address.port;
   listen.tls = tls_;
   listen.reuse_port = config_.processes > 1;
   listen.login_budget =
-      &login_budgets_.try_emplace(port, clock_, *loop_, login::Budget::Options()).first->second;
+      &login_budgets_.try_emplace(port_name, clock_, *loop_, login::Budget::Options())
+           .first->second;
   listen.io_threads = io_threads_.get();
   return listen;
 }
@@ -487,40 +489,40 @@ Status NodeRuntime::open_http() {
   bind_backups(*backups_, router_);
   http::bind_access(*principal_admin_, router_);
   console_->bind(router_);
-  http::bind_page(router_, config_.http_page);
+  http::bind_console(router_, config_.http_page);
   http::bind_docs(router_, kVersion);
   http::ServerOptions options;
-  options.connections_max = descriptors_.http_connections_max;
+  options.connections_max = descriptor_budget_.http_connections_max;
   if (config_.http_idle_timeout > Duration()) {
     options.idle_timeout = config_.http_idle_timeout;
   } else {
     options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // in effect, never
   }
   options.authenticator = authenticator_.get();
-  options.identity = [this] { return admin_->cluster_id(); };
+  options.cluster_identity = [this] { return admin_->cluster_id(); };
   options.on_timeout = [this](GroupId group, Instant started_at, const http::RouteDoc& route,
                               const Caller* caller) {
     const auto has_path_prefix = [&](std::string_view path) {
       return route.pattern.starts_with(path);
     };
-    resp::RequestKind subject = resp::RequestKind::kService;
+    resp::RequestKind request_kind = resp::RequestKind::kService;
     if (has_path_prefix("/v1/kv") || has_path_prefix("/v1/keyspaces")) {
-      subject = resp::RequestKind::kKeys;
+      request_kind = resp::RequestKind::kKeys;
     } else if (has_path_prefix("/v1/caches")) {
-      subject = resp::RequestKind::kCache;
+      request_kind = resp::RequestKind::kCache;
     }
     node_->dispatcher().report_timeout(
-        group,
-        {started_at, !has_path_prefix("/v1/") || !resp::is_timeout_conclusive(caller, subject),
-         user_hash_of(caller)});
+        group, {started_at,
+                !has_path_prefix("/v1/") || !resp::is_timeout_cluster_fault(caller, request_kind),
+                user_hash_of(caller)});
   };
   // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
   // TLS, since either one already stops the attack.
   if (authenticator_ == nullptr && !config_.tls()) {
-    options.hosts.emplace(allowed_host_names(config_));
+    options.host_allowlist.emplace(allowed_host_names(config_));
   }
   http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
-  http_->set_end_of_turn(at_end_of_turn());
+  http_->set_defer_function(end_of_iteration_scheduler());
   const Result<uint16_t> port = http_->listen(listen_options("http", config_.http_listen));
   RETURN_IF_ERROR(port);
   http_port_ = *port;
@@ -541,7 +543,7 @@ void NodeRuntime::open_console() {
                                        metrics_, router_, kVersion},
       *loop_, *admin_, services_->apis());
   console_->set_handler(kReplyPieceRequestTag, [this](std::string_view request) {
-    return large_replies_->read_piece(request.substr(1));
+    return large_replies_->read_chunk(request.substr(1));
   });
 }
 
@@ -568,26 +570,26 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
   // The processes of a machine share one port, so give each its own range of client ids. Otherwise
   // CLIENT KILL with an id from one process could hit a client of another.
   options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
-  options.server.connections_max = descriptors_.resp_connections_max;
+  options.server.connections_max = descriptor_budget_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
-  options.server.defer_to_end_of_turn = at_end_of_turn();
+  options.server.defer_to_iteration_end = end_of_iteration_scheduler();
   options.version = kVersion;
   options.syncs_writes = sync_policy(config_.sync) == wal::SyncPolicy::kAlways;
-  options.process = static_cast<uint64_t>(getpid());
+  options.process_id = static_cast<uint64_t>(getpid());
   options.process_stats = [this, system_bytes = os::memory_for_process()] {
     const os::ProcessUsage usage = os::process_usage();
     return resp::ProcessStats{.resident_bytes = usage.resident_bytes,
-                              .user = usage.user_time,
-                              .system = usage.system_time,
-                              .state_bytes = memory_->used_bytes(),
-                              .state_bytes_max = memory_->bytes_max(),
-                              .evicted_keys = memory_->evicted_keys(),
-                              .expired_keys = memory_->expired_keys(),
-                              .flushed_keys = memory_->flushed_keys(),
-                              .state_bytes_peak = memory_->used_bytes_peak(),
-                              .system_bytes = system_bytes,
-                              .fences = memory_->fences().count,
-                              .fence_bytes = memory_->fences().bytes};
+                              .user_cpu_time = usage.user_time,
+                              .system_cpu_time = usage.system_time,
+                              .state_bytes = memory_monitor_->used_bytes(),
+                              .state_bytes_max = memory_monitor_->bytes_max(),
+                              .evicted_keys = memory_monitor_->evicted_keys(),
+                              .expired_keys = memory_monitor_->expired_keys(),
+                              .lazyfree_pending_keys = memory_monitor_->flushed_keys(),
+                              .state_bytes_peak = memory_monitor_->used_bytes_peak(),
+                              .system_memory_bytes = system_bytes,
+                              .fences = memory_monitor_->fences().count,
+                              .fence_bytes = memory_monitor_->fences().bytes};
   };
   options.authenticator = authenticator_.get();
   return options;
@@ -603,7 +605,7 @@ Status NodeRuntime::open_resp() {
     principal_admin_->put_user(name, password, grants, std::move(done));
   };
   options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
-    memory_->set_cluster_limit(bytes, std::move(done));
+    memory_monitor_->set_cluster_limit(bytes, std::move(done));
   };
   options.on_subscribers_dropped = [this](size_t count, std::string_view reason) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", reason}});
@@ -685,11 +687,11 @@ void NodeRuntime::poll_health() {
     diverged_logged_ = diverged;
     log_.error("diverged", {{"replicas", diverged}, {"why", reason}});
   }
-  skip_votes_->poll();
+  skip_voting_->poll();
   event_logger_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
   if (now >= next_lag_update_) {
-    next_lag_update_ = now + kLagInterval;
+    next_lag_update_ = now + kLagUpdateInterval;
     admin_->update_lag();
     log_refused_connections(now);
     log_dropped_connections(now);
@@ -706,32 +708,32 @@ void NodeRuntime::poll_health() {
     provisioner_->poll(now);
   }
   if (default_has_local_reads(node_->meta_state()) != kv_->has_local_reads(kv::KeyspaceId())) {
-    keyspaces_->refresh_default();
+    keyspaces_->refresh_default_keyspace();
   }
   poll_memory(now);
   disk_monitor_->poll(now);
   backups_->poll(now,
                  disk_monitor_->is_low_on_space() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
-  loop_->start(now + kWatchInterval, [this] { poll_health(); });
+  loop_->start(now + kHealthPollInterval, [this] { poll_health(); });
 }
 
 // Logs when the node becomes ready or unready. `reason` is the reason for being unready. If the
-// node is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
+// node is starting or was already unready, a new reason is logged only after kUnreadyLogDelay.
 void NodeRuntime::log_readiness(bool ready, const std::string& reason) {
   const Instant now = clock_.now();
-  // A reason is logged only after it has lasted for kUnreadyTimeout. But `reason` may contain a
+  // A reason is logged only after it has lasted for kUnreadyLogDelay. But `reason` may contain a
   // progress number that changes at every call, and would never last that long. So while the node
   // stays unready, the wait restarts only after a warning has been logged.
-  const bool is_same =
+  const bool is_same_reason =
       reason == unready_reason_ || (!ready && !unready_reason_.empty() && !is_readiness_logged_);
-  if (!is_same || unready_reason_since_ == Instant()) {
+  if (!is_same_reason || unready_reason_since_ == Instant()) {
     unready_reason_ = reason;
     unready_reason_since_ = now;
     is_readiness_logged_ = false;
   }
   if (is_readiness_logged_ ||
-      (!ready && !ready_ && now - unready_reason_since_ < kUnreadyTimeout)) {
+      (!ready && !ready_ && now - unready_reason_since_ < kUnreadyLogDelay)) {
     return;
   }
   is_readiness_logged_ = true;
@@ -743,16 +745,16 @@ void NodeRuntime::log_readiness(bool ready, const std::string& reason) {
   }
 }
 
-// Logs that connections between nodes were refused, at most once per kRefusalInterval. A refusal
+// Logs that connections between nodes were refused, at most once per kRefusalLogInterval. A refusal
 // means that this node or the other one is misconfigured.
 void NodeRuntime::log_refused_connections(Instant now) {
   const os::Net::Counters& net = net_->counters();
   const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_duplicate_ids;
-  if (refused == refusals_logged_ || now < next_refusal_log_) {
+  if (refused == refusals_logged_ || now < next_refusal_log_at_) {
     return;
   }
   refusals_logged_ = refused;
-  next_refusal_log_ = now + kRefusalInterval;
+  next_refusal_log_at_ = now + kRefusalLogInterval;
   log_.warning("refused",
                {{"links", refused},
                 {"without_certificate", net.refused_tls},
@@ -763,12 +765,12 @@ void NodeRuntime::log_refused_connections(Instant now) {
 }
 
 void NodeRuntime::log_dropped_connections(Instant now) {
-  if (now < next_drop_log_) {
+  if (now < next_drop_log_at_) {
     return;
   }
   const auto log_port = [&](std::string_view port, login::Budget& login_budget) {
     if (const std::optional<login::DropReport> report = login_budget.take_report()) {
-      next_drop_log_ = now + kDropLogInterval;
+      next_drop_log_at_ = now + kDropLogInterval;
       log_.warning("connections", {{"port", port},
                                    {"refused", report->refused},
                                    {"displaced", report->evicted},
@@ -786,10 +788,10 @@ void NodeRuntime::log_dropped_connections(Instant now) {
 void NodeRuntime::poll_memory(Instant now) {
   for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
     if (frontend != nullptr) {
-      frontend->context().tracking.fit_memory_limit(memory_->bytes_max());
+      frontend->context().tracking.set_state_memory_limit(memory_monitor_->bytes_max());
     }
   }
-  memory_->poll(now);
+  memory_monitor_->poll(now);
 }
 
 void NodeRuntime::log_lost_writes() {
@@ -804,27 +806,27 @@ void NodeRuntime::log_lost_writes() {
 
 void NodeRuntime::report_emptied_keyspaces() {
   const std::set<GroupId> groups = node_->take_emptied_groups();
-  const meta::State* const catalogue = node_->meta_state();
-  if (groups.empty() || catalogue == nullptr) {
+  const meta::State* const meta_state = node_->meta_state();
+  if (groups.empty() || meta_state == nullptr) {
     return;
   }
-  for (const meta::CatalogObject& object : catalogue->objects(state::ServiceId::kKv)) {
+  for (const meta::CatalogObject& object : meta_state->objects(state::ServiceId::kKv)) {
     const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
     const auto count = std::ranges::count_if(
         object.partitions, [&groups](GroupId group) { return groups.contains(group); });
     if (!settings.ok() || !settings->is_volatile || count == 0) {
       continue;
     }
-    const std::string what =
+    const std::string message =
         object.partitions.size() == 1
             ? "It has a new leader, which starts without keys."
             : "Partitions with a new leader, which starts without keys: " + std::to_string(count) +
                   " of " + std::to_string(object.partitions.size()) + ".";
-    log_.warning("emptied", {{"keyspace", object.name}, {"what", what}});
+    log_.warning("emptied", {{"keyspace", object.name}, {"what", message}});
     console_->record_event({.severity = ClusterEvent::Severity::kWarning,
                             .kind = "emptied",
                             .title = "The volatile keyspace " + object.name + " was emptied",
-                            .detail = what,
+                            .detail = message,
                             .service = state::ServiceId::kKv});
   }
 }
@@ -868,8 +870,8 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
     log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   });
-  caches_->save_all();
-  save_until_ = std::min(deadline, now + kLeaderHandoverTimeout);
+  caches_->flush_write_back();
+  write_back_deadline_ = std::min(deadline, now + kLeaderHandoverTimeout);
   finish_stop(peer_shutdown == PeerShutdown::kAlsoStopping
                   ? now
                   : std::min(deadline, now + kLeaderHandoverTimeout));
@@ -894,7 +896,7 @@ bool NodeRuntime::can_transfer_leadership() const {
 void NodeRuntime::finish_stop(Instant deadline) {
   // Save the unsaved values of write-back caches before transferring the leaderships. Only this
   // node has those values, so the next leader could not save them.
-  const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
+  const bool is_saving = !caches_->is_flushed() && clock_.now() < write_back_deadline_;
   if (is_saving || (can_transfer_leadership() && clock_.now() < deadline)) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
     if (!is_saving) {
@@ -904,7 +906,7 @@ void NodeRuntime::finish_stop(Instant deadline) {
     return;
   }
   keep_transferring_leadership();
-  const auto end = [this] {
+  const auto on_drained = [this] {
     if (const uint64_t unsaved = node_->cache().store().unsaved_count(); unsaved != 0) {
       log_.error(
           "cache",
@@ -914,7 +916,7 @@ void NodeRuntime::finish_stop(Instant deadline) {
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   };
-  drain_frontends(end);
+  drain_frontends(on_drained);
 }
 
 // Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
@@ -930,7 +932,7 @@ void NodeRuntime::drain_frontends(UniqueFunction<void()> done) {
   if (sentinel_ != nullptr) {
     sentinel_->drain([] {});
   }
-  auto last = [this, done = std::move(done)]() mutable {
+  auto drain_resp = [this, done = std::move(done)]() mutable {
     if (resp_ == nullptr) {
       done();
     } else {
@@ -938,9 +940,9 @@ void NodeRuntime::drain_frontends(UniqueFunction<void()> done) {
     }
   };
   if (http_ == nullptr) {
-    last();
+    drain_resp();
   } else {
-    http_->drain(std::move(last));
+    http_->drain(std::move(drain_resp));
   }
 }
 

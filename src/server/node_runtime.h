@@ -113,7 +113,7 @@ class NodeRuntime {
   [[nodiscard]] Services& services() { return *services_; }
   // Returns the node's in-memory cache. If Options::cache_mutex is set, any thread may call hit()
   // on it.
-  [[nodiscard]] coherence::CacheFront& local_cache() { return node_->cache(); }
+  [[nodiscard]] coherence::NodeCacheApi& local_cache() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
   // These return the ports on which the node listens. If the configuration specifies port 0, the
@@ -132,15 +132,15 @@ class NodeRuntime {
   void open_console();
   [[nodiscard]] Status open_loop();
   [[nodiscard]] Status open_node();
-  [[nodiscard]] Status check_cluster(uint64_t cluster) const;
+  [[nodiscard]] Status check_cluster_id(uint64_t cluster) const;
   [[nodiscard]] Status open_access();
-  [[nodiscard]] UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn();
+  [[nodiscard]] UniqueFunction<void(UniqueFunction<void()>)> end_of_iteration_scheduler();
   [[nodiscard]] Status open_http();
   void sync_audit();
   [[nodiscard]] Status open_resp();
   [[nodiscard]] Status open_sentinel();
   [[nodiscard]] resp::Frontend::Options frontend_options();
-  [[nodiscard]] listener::ListenOptions listen_options(std::string_view port,
+  [[nodiscard]] listener::ListenOptions listen_options(std::string_view port_name,
                                                        const Address& address);
   [[nodiscard]] std::string resp_address() const;
   [[nodiscard]] Status load_certificates();
@@ -162,7 +162,7 @@ class NodeRuntime {
   const Logger& log_;
   CertificateWatch certificate_watch_{
       std::vector{config_.tls_authority, config_.tls_certificate, config_.tls_key}};
-  DescriptorBudget descriptors_;
+  DescriptorBudget descriptor_budget_;
   os::Clock clock_;
   Metrics metrics_;
   // Callbacks that are still queued in the loop release their replies when it is destroyed.
@@ -176,10 +176,10 @@ class NodeRuntime {
   state::Registry registry_;
   std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
-  std::unique_ptr<MemoryMonitor> memory_;
+  std::unique_ptr<MemoryMonitor> memory_monitor_;
   std::unique_ptr<DiskMonitor> disk_monitor_;
   std::unique_ptr<LongCommandMonitor> long_commands_;
-  std::unique_ptr<SkipVoting> skip_votes_;
+  std::unique_ptr<SkipVoting> skip_voting_;
   std::unique_ptr<node::PlacementDriver> placement_;
   std::unique_ptr<Backups> backups_;
   std::unique_ptr<Services> services_;
@@ -213,11 +213,11 @@ class NodeRuntime {
   uint64_t refusals_logged_ = 0;
   uint64_t lost_writes_logged_ = 0;
   uint64_t diverged_logged_ = 0;  // diverged replicas already logged
-  Instant next_refusal_log_;      // earliest time to log refused links again
-  Instant next_drop_log_;         // earliest time to log dropped connections again
+  Instant next_refusal_log_at_;   // earliest time to log refused links again
+  Instant next_drop_log_at_;      // earliest time to log dropped connections again
   bool stopping_ = false;
   bool transfers_leadership_ = false;
-  Instant save_until_;
+  Instant write_back_deadline_;
 };
 
 }  // namespace quorate::server

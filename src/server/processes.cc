@@ -23,7 +23,7 @@ bool exists(const std::string& path) {
 
 // Returns the number N of this process's newest data directory, "process-N". Normally N equals
 // `process`. It is higher if the process was removed from the cluster and has joined again.
-uint32_t newest_directory(const Config& machine_config, uint32_t process) {
+uint32_t newest_directory_number(const Config& machine_config, uint32_t process) {
   constexpr std::string_view kPrefix = "process-";
   uint32_t newest = process;
   std::error_code ignored;
@@ -49,8 +49,8 @@ Config config_of_process(const Config& machine_config, uint32_t process) {
   if (process == 0) {
     return config;
   }
-  const uint32_t number = newest_directory(machine_config, process);
-  config.node += number * limits::kProcessNumberStep;
+  const uint32_t number = newest_directory_number(machine_config, process);
+  config.node += number * limits::kProcessNodeIdStride;
   config.data += "/process-" + std::to_string(number);
   config.raft_listen.port += static_cast<uint16_t>(process);
   if (config.raft_advertise.has_value()) {
@@ -66,18 +66,19 @@ Config config_of_process(const Config& machine_config, uint32_t process) {
 void renumber_process(Config& process_config, uint32_t node) {
   process_config.node = node;
   process_config.data.erase(process_config.data.rfind('-') + 1);
-  process_config.data += std::to_string(node / limits::kProcessNumberStep);
+  process_config.data += std::to_string(node / limits::kProcessNodeIdStride);
 }
 
 bool is_additional_process(const Config& process_config) {
-  return process_config.processes > 1 && process_config.node >= limits::kProcessNumberStep;
+  return process_config.processes > 1 && process_config.node >= limits::kProcessNodeIdStride;
 }
 
 std::vector<NodeId> siblings_of(const Config& process_config, const meta::ClusterMap* map) {
   std::vector<NodeId> siblings;
-  for (uint32_t at = 0; process_config.processes > 1 && at < process_config.processes; ++at) {
+  for (uint32_t process = 0; process_config.processes > 1 && process < process_config.processes;
+       ++process) {
     const uint32_t first_id =
-        process_config.node % limits::kProcessNumberStep + at * limits::kProcessNumberStep;
+        process_config.node % limits::kProcessNodeIdStride + process * limits::kProcessNodeIdStride;
     if (first_id == process_config.node % kRejoinNodeIdStep) {
       continue;
     }
@@ -93,12 +94,13 @@ std::vector<NodeId> siblings_of(const Config& process_config, const meta::Cluste
 
 void record_removal(const Config& process_config, const Logger& log) {
   const bool has_siblings = process_config.processes > 1;
-  const bool is_first = has_siblings && !is_additional_process(process_config);
-  log.warning("removed", {{"node", process_config.node},
-                          {"data", process_config.data},
-                          {"what", is_first ? "the process exits. Keep its directory, which also "
-                                              "holds the data of the machine's other processes"
-                                            : "the process exits, and its data may be deleted"}});
+  const bool is_first_process = has_siblings && !is_additional_process(process_config);
+  log.warning("removed",
+              {{"node", process_config.node},
+               {"data", process_config.data},
+               {"what", is_first_process ? "the process exits. Keep its directory, which also "
+                                           "holds the data of the machine's other processes"
+                                         : "the process exits, and its data may be deleted"}});
   if (has_siblings) {
     std::ofstream(removal_marker_path(process_config))
         << "This node was removed from its cluster.\n";
@@ -128,9 +130,9 @@ Status check_process_directories(const Config& machine_config) {
 
 // Merges the Prometheus metrics of several nodes, and adds a label "node" to each series. The
 // format requires the series of a family to be adjacent, after its HELP and TYPE lines.
-std::string merge_metrics(const std::vector<NodeMetricsText>& all) {
+std::string merge_metrics(const std::vector<NodeMetricsText>& node_texts) {
   std::map<std::string, std::string> families;  // keyed by the HELP line
-  for (const auto& [node, text] : all) {
+  for (const auto& [node, text] : node_texts) {
     const std::string label = "node=\"" + std::to_string(node.value()) + "\"";
     std::istringstream lines(text);
     std::string* family = nullptr;

@@ -26,7 +26,7 @@
 
 namespace quorate::server {
 
-inline constexpr uint32_t kRejoinNodeIdStep = limits::kProcessesMax * limits::kProcessNumberStep;
+inline constexpr uint32_t kRejoinNodeIdStep = limits::kProcessesMax * limits::kProcessNodeIdStride;
 
 // A machine's server processes share one configuration. This derives the settings of one of them,
 // such as its node id, Raft port and data directory. `process` counts from 0.
@@ -55,6 +55,6 @@ struct NodeMetricsText {
 };
 // Merges the Prometheus metrics of several processes into one text, adding the label `node` to each
 // series.
-[[nodiscard]] std::string merge_metrics(const std::vector<NodeMetricsText>& all);
+[[nodiscard]] std::string merge_metrics(const std::vector<NodeMetricsText>& node_texts);
 
 }  // namespace quorate::server

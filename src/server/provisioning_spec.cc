@@ -20,7 +20,7 @@
 namespace quorate::server {
 namespace {
 
-constexpr Duration kDeclareRetryPause = Duration::seconds(1);
+constexpr Duration kProvisionRetryPause = Duration::seconds(1);
 // Only every tenth failure of a step is logged. A few failures are normal, because other nodes
 // apply the same file concurrently.
 constexpr uint64_t kFailuresPerWarning = 10;
@@ -29,14 +29,17 @@ constexpr std::string_view kEvictionPolicies[] = {"noeviction",      "allkeys-lr
                                                   "allkeys-random",  "volatile-lru", "volatile-lfu",
                                                   "volatile-random", "volatile-ttl"};
 
-Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::move(text)); }
+Status invalid_argument(std::string text) {
+  return Status(Code::kInvalidArgument, std::move(text));
+}
 
 // Fails if a file with a password is accessible to all users. Access by the file's Unix group is
 // allowed, because Kubernetes mounts secrets that way.
-Status check_private(const std::string& path) {
+Status check_not_world_accessible(const std::string& path) {
   struct stat file_stat {};
   if (::stat(path.c_str(), &file_stat) == 0 && (file_stat.st_mode & S_IRWXO) != 0) {
-    return invalid(path + " has a password but is accessible to all users; run chmod o= on it");
+    return invalid_argument(path +
+                            " has a password but is accessible to all users; run chmod o= on it");
   }
   return Status::success();
 }
@@ -49,10 +52,11 @@ Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_vie
   for (const auto& [key, setting] : keys) {
     const bool is_list = std::ranges::count(list_keys, key) != 0;
     if (!is_list && std::ranges::count(scalar_keys, key) == 0) {
-      return invalid("there is no key '" + key + "'");
+      return invalid_argument("there is no key '" + key + "'");
     }
     if (is_list != setting.is_list) {
-      return invalid("'" + key + "' must " + (is_list ? "" : "not ") + "be a list in brackets");
+      return invalid_argument("'" + key + "' must " + (is_list ? "" : "not ") +
+                              "be a list in brackets");
     }
   }
   return Status::success();
@@ -61,41 +65,42 @@ Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_vie
 Status read_keyspace_key(const std::string& key, const std::string& value,
                          ProvisioningSpec::Keyspace& keyspace) {
   if (key == "eviction") {
-    keyspace.settings.emplace_back(redis::kPolicySetting, value);
+    keyspace.redis_settings.emplace_back(redis::kEvictionPolicySetting, value);
     if (std::ranges::count(kEvictionPolicies, value) == 0) {
-      return invalid("must be a policy such as noeviction or allkeys-lru");
+      return invalid_argument("must be a policy such as noeviction or allkeys-lru");
     }
     return Status::success();
   }
   if (key == "notify_keyspace_events") {
-    keyspace.settings.emplace_back(redis::kNotifySetting, value);
+    keyspace.redis_settings.emplace_back(redis::kNotifySetting, value);
     if (value.find_first_not_of("Ag$lshzxetdnKE") != std::string::npos) {
-      return invalid("must contain only event flags from the set Ag$lshzxetdnKE");
+      return invalid_argument("must contain only event flags from the set Ag$lshzxetdnKE");
     }
     return Status::success();
   }
   if (key == "bytes_max") {
-    keyspace.requested.bytes_max = parse_size(value);
-    if (!keyspace.requested.bytes_max.has_value()) {
-      return invalid("must be a size such as 65536, 64KiB, 64MiB or 1GiB");
+    keyspace.settings_update.bytes_max = parse_size(value);
+    if (!keyspace.settings_update.bytes_max.has_value()) {
+      return invalid_argument("must be a size such as 65536, 64KiB, 64MiB or 1GiB");
     }
     return Status::success();
   }
   if (key == "volatile" || key == "local_reads") {
     if (value != "true" && value != "false") {
-      return invalid("must be true or false");
+      return invalid_argument("must be true or false");
     }
-    kv::Keyspaces::SettingsUpdate& requested = keyspace.requested;
-    (key == "volatile" ? requested.is_volatile : requested.has_local_reads) = value == "true";
+    kv::Keyspaces::SettingsUpdate& settings_update = keyspace.settings_update;
+    (key == "volatile" ? settings_update.is_volatile : settings_update.has_local_reads) =
+        value == "true";
     return Status::success();
   }
   std::string digits = value;
   std::erase(digits, '_');
-  const bool is_number = key == "keys_max"
-                             ? parse_whole_number(digits, keyspace.requested.keys_max.emplace())
-                             : parse_whole_number(digits, keyspace.partitions.emplace());
+  const bool is_number =
+      key == "keys_max" ? parse_whole_number(digits, keyspace.settings_update.keys_max.emplace())
+                        : parse_whole_number(digits, keyspace.partitions.emplace());
   if (!is_number) {
-    return invalid("must be a whole number");
+    return invalid_argument("must be a whole number");
   }
   return Status::success();
 }
@@ -106,15 +111,17 @@ Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const 
                               "notify_keyspace_events", "volatile", "local_reads"},
                              {}));
   if (kv::parse_database_name(name) != 0) {
-    return invalid("'" + name + "' is a database of the default keyspace; choose another name");
+    return invalid_argument("'" + name +
+                            "' is a database of the default keyspace; choose another name");
   }
   if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
-    return invalid("the default keyspace must not have 'partitions'; set cluster.partitions");
+    return invalid_argument(
+        "the default keyspace must not have 'partitions'; set cluster.partitions");
   }
   ProvisioningSpec::Keyspace keyspace{name};
   for (const auto& [key, setting] : keys) {
     if (const Status status = read_keyspace_key(key, setting.values[0], keyspace); !status.ok()) {
-      return invalid("'" + key + "' " + status.message());
+      return invalid_argument("'" + key + "' " + status.message());
     }
   }
   return keyspace;
@@ -136,14 +143,14 @@ Result<std::string> read_text_file(const std::string& path) {
 
 Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
   if (keys.contains("password") == keys.contains("password_file")) {
-    return invalid("a user must have either 'password' or 'password_file'");
+    return invalid_argument("a user must have either 'password' or 'password_file'");
   }
   if (keys.contains("password")) {
-    RETURN_IF_ERROR(check_private(file));
+    RETURN_IF_ERROR(check_not_world_accessible(file));
     return keys.at("password").values[0];
   }
   const std::string& path = keys.at("password_file").values[0];
-  RETURN_IF_ERROR(check_private(path));
+  RETURN_IF_ERROR(check_not_world_accessible(path));
   const Result<std::string> text = read_text_file(path);
   RETURN_IF_ERROR(text);
   return text->substr(0, text->find('\n'));
@@ -153,20 +160,22 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
                                          const Config& config) {
   RETURN_IF_ERROR(check_keys(keys, {"password", "password_file", "keyspace"}, {"grants", "deny"}));
   if (!config.access_control) {
-    return invalid("users require access.control = true");
+    return invalid_argument("users require access.control = true");
   }
   const Result<std::string> password = read_password(keys, config.declarations);
   RETURN_IF_ERROR(password);
   RETURN_IF_ERROR(PrincipalAdmin::check_user(name, *password));
   if (password->empty() || !keys.contains("grants")) {
-    return invalid(password->empty() ? "the password must not be empty" : "'grants' is missing");
+    return invalid_argument(password->empty() ? "the password must not be empty"
+                                              : "'grants' is missing");
   }
   std::vector<std::string> denied;
   if (keys.contains("deny")) {
     denied = keys.at("deny").values;
   }
   if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
-    return invalid("'deny' must be a list of categories; the only category is 'dangerous'");
+    return invalid_argument(
+        "'deny' must be a list of categories; the only category is 'dangerous'");
   }
   std::string scope;
   if (keys.contains("keyspace")) {
@@ -175,14 +184,14 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
   // Reject `keyspace = ""`, which probably comes from an unset variable in a template. With an
   // empty name, the user's grants would not be limited to any keyspace.
   if (keys.contains("keyspace") && (scope.empty() || kv::parse_database_name(scope) != 0)) {
-    return invalid("'keyspace' must not be empty or name a database");
+    return invalid_argument("'keyspace' must not be empty or name a database");
   }
   ProvisioningSpec::User user{name, *password};
   for (const std::string& text : keys.at("grants").values) {
     const Result<meta::Grant> grant = meta::parse_grant(text, scope);
     RETURN_IF_ERROR(grant);
     user.grants.push_back(*grant);
-    user.grants.back().denied = denied.empty() ? 0 : rights::kDangerous;
+    user.grants.back().denied_categories = denied.empty() ? 0 : rights::kDangerous;
   }
   return user;
 }
@@ -199,17 +208,18 @@ Status add_section(const std::string& heading, const SectionKeys& keys, const Co
     RETURN_IF_ERROR(user);
     spec.users.push_back(*user);
   } else {
-    return invalid("a section must be [keyspace.NAME] or [user.NAME]");
+    return invalid_argument("a section must be [keyspace.NAME] or [user.NAME]");
   }
   return Status::success();
 }
 
 bool matches_update(const kv::KeyspaceSettings& settings,
-                    const kv::Keyspaces::SettingsUpdate& requested) {
-  return requested.keys_max.value_or(settings.keys_max) == settings.keys_max &&
-         requested.bytes_max.value_or(settings.bytes_max) == settings.bytes_max &&
-         requested.is_volatile.value_or(settings.is_volatile) == settings.is_volatile &&
-         requested.has_local_reads.value_or(settings.has_local_reads) == settings.has_local_reads;
+                    const kv::Keyspaces::SettingsUpdate& settings_update) {
+  return settings_update.keys_max.value_or(settings.keys_max) == settings.keys_max &&
+         settings_update.bytes_max.value_or(settings.bytes_max) == settings.bytes_max &&
+         settings_update.is_volatile.value_or(settings.is_volatile) == settings.is_volatile &&
+         settings_update.has_local_reads.value_or(settings.has_local_reads) ==
+             settings.has_local_reads;
 }
 
 }  // namespace
@@ -221,7 +231,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
   }
   const Result<std::string> text = read_text_file(config.declarations);
   if (!text.ok()) {
-    return invalid("declarations: " + text.status().message());
+    return invalid_argument("declarations: " + text.status().message());
   }
   const ParsedConfigFile file = parse_config_file(*text, config.declarations);
   std::string problems;
@@ -253,7 +263,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
     if (seen.insert(section.name).second) {
       status = add_section(section.name, sections[section.name], config, spec);
     } else {
-      status = invalid("the section appears twice");
+      status = invalid_argument("the section appears twice");
     }
     if (!status.ok()) {
       add_problem(section.origin, "[" + section.name + "]: " + status.message());
@@ -269,7 +279,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
     }
   }
   if (!problems.empty()) {
-    return invalid(problems);
+    return invalid_argument(problems);
   }
   return spec;
 }
@@ -278,7 +288,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
 
 void Provisioner::poll(Instant now) {
   if (is_running_ || step_ == spec_.keyspaces.size() + spec_.users.size() ||
-      (failures_ > 0 && now < started_at_ + kDeclareRetryPause) ||
+      (failures_ > 0 && now < started_at_ + kProvisionRetryPause) ||
       deps_.placement.state() == nullptr) {
     return;
   }
@@ -298,31 +308,32 @@ void Provisioner::provision_keyspace(const ProvisioningSpec::Keyspace& declared)
     }
     store_settings(declared);
   };
-  deps_.keyspaces.find(
-      declared.name, [this, &declared, on_stored](const Status& status, const kv::Keyspace& found) {
-        if (status.code() == Code::kNotFound ||
-            found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
-          deps_.keyspaces.create(
-              {declared.name, declared.partitions.value_or(1), declared.requested}, on_stored);
-        } else if (status.ok() && declared.partitions &&
-                   *declared.partitions != found.partitions.size()) {
-          end_step(invalid("the keyspace already exists with a different number of partitions"));
-        } else if (status.ok() && !matches_update(found.settings, declared.requested)) {
-          deps_.keyspaces.update(declared.name, declared.requested, on_stored);
-        } else {
-          on_stored(status, found);
-        }
-      });
+  deps_.keyspaces.find(declared.name, [this, &declared, on_stored](const Status& status,
+                                                                   const kv::Keyspace& found) {
+    if (status.code() == Code::kNotFound ||
+        found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
+      deps_.keyspaces.create(
+          {declared.name, declared.partitions.value_or(1), declared.settings_update}, on_stored);
+    } else if (status.ok() && declared.partitions &&
+               *declared.partitions != found.partitions.size()) {
+      end_step(
+          invalid_argument("the keyspace already exists with a different number of partitions"));
+    } else if (status.ok() && !matches_update(found.settings, declared.settings_update)) {
+      deps_.keyspaces.update(declared.name, declared.settings_update, on_stored);
+    } else {
+      on_stored(status, found);
+    }
+  });
 }
 
 void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
   deps_.keyspaces.resolve(
       declared.name, [this, &declared](const Status& status, kv::KeyspaceId id) {
-        if (!status.ok() || declared.settings.empty()) {
+        if (!status.ok() || declared.redis_settings.empty()) {
           return end_step(status);
         }
         std::string commands;
-        for (const auto& [name, value] : declared.settings) {
+        for (const auto& [name, value] : declared.redis_settings) {
           const std::string_view words[] = {"_set", name, value};
           redis::append_command(words, commands);
         }
@@ -342,7 +353,7 @@ void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
           }
         };
         for (const GroupId group : groups) {
-          deps_.kv.run(
+          deps_.kv.propose_redis_batch(
               group, {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
               {}, on_answer);
         }
@@ -354,15 +365,15 @@ void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
 void Provisioner::provision_user(const ProvisioningSpec::User& declared) {
   const std::optional<meta::Principal> found =
       deps_.placement.state()->principal(meta::PrincipalKind::kUser, declared.name);
-  const auto store = [this, &declared, found](bool has_password) {
-    if (has_password && found->grants == declared.grants) {
+  const auto store = [this, &declared, found](bool password_matches) {
+    if (password_matches && found->grants == declared.grants) {
       return end_step({});
     }
     if (const Status status = deps_.authenticator->check_config_change_allowed(); !status.ok()) {
       return end_step(status);
     }
     deps_.authenticator->audit("", "", "declare user " + declared.name, "asked");
-    deps_.principal_admin.put_user(declared.name, has_password ? "" : declared.password,
+    deps_.principal_admin.put_user(declared.name, password_matches ? "" : declared.password,
                                    declared.grants,
                                    [this](const Status& status) { end_step(status); });
   };

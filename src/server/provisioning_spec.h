@@ -23,9 +23,9 @@ struct ProvisioningSpec {
   struct Keyspace {
     std::string name;
     std::optional<uint32_t> partitions = {};
-    kv::Keyspaces::SettingsUpdate requested = {};
+    kv::Keyspaces::SettingsUpdate settings_update = {};
     // Pairs of a name and a value, as in CONFIG SET.
-    std::vector<std::pair<std::string_view, std::string>> settings = {};
+    std::vector<std::pair<std::string_view, std::string>> redis_settings = {};
   };
   struct User {
     std::string name;

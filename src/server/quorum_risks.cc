@@ -19,10 +19,10 @@ std::string QuorumRisk::describe() const {
 
 std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status) {
   std::map<NodeLocation, std::set<NodeId>> domains;
-  size_t members = 0;
+  size_t member_count = 0;
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state != "removed") {
-      ++members;
+      ++member_count;
       domains[{node.zone, ""}].insert(node.id);
       domains[{node.zone, node.host}].insert(node.id);
     }
@@ -39,7 +39,7 @@ std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status) {
         risk.groups.push_back(group.id);
       }
     }
-    if (!risk.groups.empty() && nodes.size() < members) {
+    if (!risk.groups.empty() && nodes.size() < member_count) {
       risks.push_back(std::move(risk));
     }
   }

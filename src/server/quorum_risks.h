@@ -45,22 +45,22 @@ inline void mark_must_run_nodes(http::ClusterStatus& status,
       host_of[node.id] = hosts.try_emplace({node.zone, node.host}, node.id).first->second;
     }
   }
-  std::map<NodeId, size_t> needed_by;  // number of groups that need each host
+  std::map<NodeId, size_t> dependent_groups;  // number of groups that need each host
   for (const http::GroupStatus& group : status.groups) {
-    std::map<NodeId, size_t> ready_on;
-    size_t ready = 0;
+    std::map<NodeId, size_t> ready_by_host;
+    size_t ready_count = 0;
     for (const NodeId voter : group.voters) {
-      ready_on[host_of[voter]] += is_ready[voter] ? 1 : 0;
+      ready_by_host[host_of[voter]] += is_ready[voter] ? 1 : 0;
       if (is_ready[voter]) {
-        ++ready;
+        ++ready_count;
       }
     }
-    for (const auto& [host, ready_on_host] : ready_on) {
-      needed_by[host] += 2 * (ready - ready_on_host) <= group.voters.size() ? 1 : 0;
+    for (const auto& [host, ready_on_host] : ready_by_host) {
+      dependent_groups[host] += 2 * (ready_count - ready_on_host) <= group.voters.size() ? 1 : 0;
     }
   }
   for (http::NodeStatus& node : status.nodes) {
-    const size_t groups = needed_by[host_of[node.id]];
+    const size_t groups = dependent_groups[host_of[node.id]];
     if (status.identity.empty()) {
       node.stop_blocked_reason = "this node does not know the groups of the cluster";
     } else if (groups != 0) {

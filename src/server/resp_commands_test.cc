@@ -44,7 +44,7 @@ TEST(resp, no_command_crashes_the_node_with_an_argument_longer_than_any_name) {
         for (size_t word = 1; word < words; ++word) {
           command.push_back(word == at ? too_long : word == 1 ? "default" : "1");
         }
-        harness.peer(std::to_string(++attempted)).say(command_of(command));
+        harness.peer(std::to_string(++attempted)).send(command_of(command));
         harness.peers.clear();
       }
     }
@@ -59,17 +59,17 @@ TEST(resp, a_wait_that_is_cancelled_during_the_cache_region_lookup_gets_one_repl
   harness.ask("SET k " + std::string(10'000, 'v'));
   TestPeer& peer = harness.peer("a");
   peer.set_reading(false);
-  peer.say("GET k\r\n");
+  peer.send("GET k\r\n");
   harness.groups.holds = true;
-  peer.say("CACHE.LOAD default new WAIT 9000\r\n");
+  peer.send("CACHE.LOAD default new WAIT 9000\r\n");
   EXPECT_EQ(harness.groups.held(), 1u);
   peer.hang_up();
   while (harness.groups.held() != 0) {
     harness.groups.release(1);
   }
   peer.set_reading(true);
-  EXPECT_TRUE(peer.hear().ends_with("v\r\n-UNAVAILABLE the wait was cancelled\r\n"));
-  EXPECT_EQ(harness.services.caches.waiting(), 0u);
+  EXPECT_TRUE(peer.receive().ends_with("v\r\n-UNAVAILABLE the wait was cancelled\r\n"));
+  EXPECT_EQ(harness.services.caches.waiting_count(), 0u);
 }
 
 }  // namespace

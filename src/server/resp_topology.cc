@@ -22,13 +22,13 @@ resp::NodeView view_of(const meta::Node& node, const std::string& client_address
   resp::NodeView view;
   view.id = node.id;
   view.alive = alive;
-  const std::optional<Address> served = parse_address(client_address);
-  if (served.has_value()) {
-    view.host = served->host;
-    view.port = served->port;
+  const std::optional<Address> resp_address = parse_address(client_address);
+  if (resp_address.has_value()) {
+    view.host = resp_address->host;
+    view.port = resp_address->port;
   }
-  const std::optional<Address> peers = parse_address(node.addresses.raft);
-  view.peer_port = peers.has_value() ? peers->port : 0;
+  const std::optional<Address> raft_address = parse_address(node.addresses.raft);
+  view.peer_port = raft_address.has_value() ? raft_address->port : 0;
   return view;
 }
 
@@ -38,14 +38,16 @@ std::string slowest_as_json(resp::SlowLog& log) {
   for (const resp::SlowLog::Entry& entry : log.entries()) {
     slowest.push_back(&entry);
   }
-  std::ranges::sort(slowest, [](auto* left, auto* right) { return left->time > right->time; });
+  std::ranges::sort(slowest,
+                    [](auto* left, auto* right) { return left->duration > right->duration; });
   slowest.resize(std::min(slowest.size(), kSlowestMax));
   std::string text;
   http::JsonWriter json(text);
   json.begin_array();
   for (const resp::SlowLog::Entry* const entry : slowest) {
-    json.begin_object().field("id", entry->id).field("at_ms", entry->at.millis());
-    json.field("duration_us", entry->time.micros()).field("keyspace_id", entry->keyspace.value());
+    json.begin_object().field("id", entry->id).field("at_ms", entry->timestamp.millis());
+    json.field("duration_us", entry->duration.micros())
+        .field("keyspace_id", entry->keyspace.value());
     json.field("client", std::string_view(entry->peer)).key("words").begin_array();
     for (Reader reader(entry->words); reader.remaining() > 0;) {
       const std::string word(reader.bytes());
@@ -59,7 +61,7 @@ std::string slowest_as_json(resp::SlowLog& log) {
 
 std::string handle_interrupt(resp::Context& context, std::string_view command) {
   std::string response;
-  if (const std::optional<uint64_t> count = resp::interrupt_for_peer(context, command)) {
+  if (const std::optional<uint64_t> count = resp::kill_or_unblock_for_peer(context, command)) {
     Writer writer(response);
     writer.u8(kInterruptRequestTag);
     writer.varint(*count);
@@ -90,10 +92,11 @@ resp::ClusterView RespTopology::view() {
   if (view.slots.empty()) {  // before the cluster is founded
     view.slots.push_back({0, kSlots - 1, {}, {}, {}});
   }
-  const meta::Node* const self = map == nullptr ? nullptr : map->node(view.self);
-  meta::Node unknown;
-  unknown.id = view.self;
-  view.nodes.push_back(view_of(self == nullptr ? unknown : *self, self_, true));
+  const meta::Node* const resp_address = map == nullptr ? nullptr : map->node(view.self);
+  meta::Node placeholder;
+  placeholder.id = view.self;
+  view.nodes.push_back(
+      view_of(resp_address == nullptr ? placeholder : *resp_address, resp_address_, true));
   std::sort(
       view.nodes.begin(), view.nodes.end(),
       [](const resp::NodeView& left, const resp::NodeView& right) { return left.id < right.id; });
@@ -111,7 +114,7 @@ resp::SlotRangeView RespTopology::slots_of(const meta::Group& group) const {
   } else {
     slots.leader = local_group->raft().leader();
   }
-  for (const NodeId replica : group.wanted) {
+  for (const NodeId replica : group.desired_voters) {
     if (replica != slots.leader) {
       slots.followers.push_back(replica);
     }
@@ -119,7 +122,7 @@ resp::SlotRangeView RespTopology::slots_of(const meta::Group& group) const {
   return slots;
 }
 
-bool RespTopology::leads(GroupId id) {
+bool RespTopology::is_leader_of(GroupId id) {
   const node::Group* const group = node_.group(id);
   return group != nullptr && group->is_leader();
 }
@@ -192,7 +195,8 @@ void RespTopology::request_sentinels(UniqueFunction<void(std::vector<resp::NodeV
             });
 }
 
-void RespTopology::pause_others(Duration time, bool pauses_reads, UniqueFunction<void(bool)> done) {
+void RespTopology::pause_other_nodes(Duration time, bool pauses_reads,
+                                     UniqueFunction<void(bool)> done) {
   std::string request(1, static_cast<char>(kPauseRequestTag));
   Writer writer(request);
   writer.varint(static_cast<uint64_t>(time.millis()));
@@ -205,8 +209,8 @@ void RespTopology::pause_others(Duration time, bool pauses_reads, UniqueFunction
             });
 }
 
-void RespTopology::interrupt_clients(NodeId node, std::string_view command,
-                                     UniqueFunction<void(std::optional<uint64_t>)> done) {
+void RespTopology::kill_or_unblock_clients(NodeId node, std::string_view command,
+                                           UniqueFunction<void(std::optional<uint64_t>)> done) {
   node_.dispatcher().query_node(
       node, std::string(1, static_cast<char>(kInterruptRequestTag)).append(command),
       Duration::seconds(5),

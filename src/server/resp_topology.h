@@ -15,13 +15,13 @@ namespace quorate::server {
 
 class RespTopology final : public resp::Topology {
  public:
-  // The references must outlive this object. `self` is this node's address for Redis clients, and
-  // `sentinel` that of its Sentinel port, if it has one.
-  RespTopology(node::Node& node, node::PlacementDriver& placement, std::string self,
+  // The references must outlive this object. `resp_address` is this node's address for Redis
+  // clients, and `sentinel` that of its Sentinel port, if it has one.
+  RespTopology(node::Node& node, node::PlacementDriver& placement, std::string resp_address,
                std::string sentinel)
       : node_(node),
         placement_(placement),
-        self_(std::move(self)),
+        resp_address_(std::move(resp_address)),
         sentinel_address_(std::move(sentinel)) {}
 
   // Responds to a request from the RespTopology of another node.
@@ -29,13 +29,14 @@ class RespTopology final : public resp::Topology {
                                                 std::string_view request) const;
 
   [[nodiscard]] resp::ClusterView view() override;
-  [[nodiscard]] bool leads(GroupId group) override;
+  [[nodiscard]] bool is_leader_of(GroupId group) override;
   void request_client_list(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
   void request_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
   void request_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;
-  void pause_others(Duration time, bool pauses_reads, UniqueFunction<void(bool)> done) override;
-  void interrupt_clients(NodeId node, std::string_view command,
-                         UniqueFunction<void(std::optional<uint64_t>)> done) override;
+  void pause_other_nodes(Duration time, bool pauses_reads,
+                         UniqueFunction<void(bool)> done) override;
+  void kill_or_unblock_clients(NodeId node, std::string_view command,
+                               UniqueFunction<void(std::optional<uint64_t>)> done) override;
 
  private:
   struct Response {
@@ -50,7 +51,7 @@ class RespTopology final : public resp::Topology {
 
   node::Node& node_;
   node::PlacementDriver& placement_;
-  const std::string self_;
+  const std::string resp_address_;
   const std::string sentinel_address_;
 };
 

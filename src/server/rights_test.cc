@@ -99,7 +99,7 @@ TEST(rights, each_command_needs_the_rights_that_the_table_lists) {
   add_rights<service::cache::Verbs>("cache", table);
   add_rights<service::task::State>("task", table);
   add_rights<service::stream::State>("stream", table);
-  const std::string path = testing::in_tree(QUORATE_TESTDATA "/rights.table");
+  const std::string path = testing::repository_path(QUORATE_TESTDATA "/rights.table");
   if (std::getenv("QUORATE_REWRITE") != nullptr) {
     std::ofstream(path) << table;
   }

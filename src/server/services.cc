@@ -41,7 +41,7 @@ class StatsAccumulator final : public verb::NullFieldSink {
   std::map<std::string_view, std::pair<const verb::Rule*, uint64_t>> sums_;
 };
 
-void collect_long_work(const node::Counters& node, Metrics& metrics) {
+void collect_speculation_metrics(const node::Counters& node, Metrics& metrics) {
   set_counter(metrics, "quorate_node_speculations_total",
               "Batches with scripts that this node executed speculatively.", node.speculations);
   set_counter(metrics, "quorate_node_speculation_micros_total",
@@ -66,9 +66,9 @@ std::vector<state::LocalReadView> led_machines(node::Node& node, state::ServiceI
     if (view.machine != nullptr && std::as_const(node).group(id)->is_leader()) {
       machines.push_back(view);
     }
-    if (const state::LocalReadView other = node.peek(state::volatile_group_of(id), service);
-        !id.none() && other.machine != nullptr) {
-      machines.push_back(other);
+    if (const state::LocalReadView volatile_view = node.peek(state::volatile_group_of(id), service);
+        !id.none() && volatile_view.machine != nullptr) {
+      machines.push_back(volatile_view);
     }
   }
   return machines;
@@ -91,8 +91,8 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
   }
 }
 
-void Services::collect(Metrics& metrics) {
-  collect_long_work(node_.counters(), metrics);
+void Services::collect_metrics(Metrics& metrics) {
+  collect_speculation_metrics(node_.counters(), metrics);
   for (const verb::AnyApi& api : apis_) {
     const verb::ServiceInfo& service = service_info(api.service());
     StatsAccumulator sums;
@@ -108,11 +108,12 @@ void Services::collect(Metrics& metrics) {
     const std::string prefix = "quorate_" + std::string(service.name.singular) + "_";
     sums.export_to(metrics, prefix);
     set_gauge(metrics, prefix + "waiting_clients",
-              "Clients that are blocked in a request on this node.", api.polled_api().waiting());
+              "Clients that are blocked in a request on this node.",
+              api.polled_api().waiting_count());
   }
 }
 
-void Services::collect_objects(Metrics& metrics) {
+void Services::collect_object_metrics(Metrics& metrics) {
   for (const verb::ServiceInfo& service : all_services()) {
     service.report_objects({.machines = led_machines(node_, service.id),
                             .catalogue = node_.peek(GroupId(), state::ServiceId::kMeta)},

@@ -32,10 +32,10 @@ class Services {
   }
   // Exports the metrics of the groups that this node leads, so that the sum over all nodes is the
   // cluster's total.
-  void collect(Metrics& metrics);
+  void collect_metrics(Metrics& metrics);
   // Exports per-object metrics, such as one series for each job (ServiceInfo::report_objects).
   // Covers only the groups that this node leads.
-  void collect_objects(Metrics& metrics);
+  void collect_object_metrics(Metrics& metrics);
 
  private:
   node::Node& node_;

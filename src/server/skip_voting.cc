@@ -11,22 +11,22 @@
 namespace quorate::server {
 
 void SkipVoting::poll() {
-  std::erase_if(rounds_, [this](const auto& each) {
-    const VoteRound& round = *each.second;
-    const bool is_complete = round.votes.size() == round.voters;
-    if (is_complete && awaits(round.command)) {
+  std::erase_if(rounds_, [this](const auto& entry) {
+    const VoteRound& round = *entry.second;
+    const bool is_complete = round.votes.size() == round.voter_count;
+    if (is_complete && awaits_vote(round.command)) {
       end_round(round);
     }
     return is_complete;
   });
-  for (const node::SkippedCommand& skip : node_.replicas().skips()) {
-    if (!skip.is_confirmed && awaits(skip.command) && !rounds_.contains(skip.command.group)) {
+  for (const node::SkippedCommand& skip : node_.replicas().skipped_commands()) {
+    if (!skip.is_confirmed && awaits_vote(skip.command) && !rounds_.contains(skip.command.group)) {
       begin_round(skip.command);
     }
   }
 }
 
-bool SkipVoting::awaits(const node::CommandId& command) const {
+bool SkipVoting::awaits_vote(const node::CommandId& command) const {
   const node::Group* const group = node_.group(command.group);
   return group != nullptr && group->crash_guard().awaited_skip() == command;
 }
@@ -62,18 +62,18 @@ void SkipVoting::end_round(const VoteRound& round) {
     }
   }
   if (is_decided || objections.empty()) {
-    const Status recorded = confirm_skip_file(disk_, round.command);
-    if (recorded.ok()) {
+    const Status record_status = confirm_skip_file(disk_, round.command);
+    if (record_status.ok()) {
       return node_.replicas().confirm_skip(round.command);
     }
-    objections = recorded.message();
+    objections = record_status.message();
   }
   node_.replicas().set_halt_reason(
       round.command.group, "command " + round.command.text() + " is not skipped: " + objections);
 }
 
 SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {
-  const std::vector<node::SkippedCommand>& skips = node_.replicas().skips();
+  const std::vector<node::SkippedCommand>& skips = node_.replicas().skipped_commands();
   const auto skip = std::ranges::find(skips, command, &node::SkippedCommand::command);
   if (skip != skips.end() && skip->is_confirmed) {
     return {Vote::Kind::kHasSkipped};

@@ -40,13 +40,13 @@ class SkipVoting {
   };
   struct VoteRound {
     node::CommandId command;
-    size_t voters = 0;
+    size_t voter_count = 0;
     std::map<NodeId, Vote> votes = {};
   };
 
   [[nodiscard]] static Vote decode_vote(const Status& status, std::string_view response);
   [[nodiscard]] Vote vote_on(const node::CommandId& command) const;
-  [[nodiscard]] bool awaits(const node::CommandId& command) const;
+  [[nodiscard]] bool awaits_vote(const node::CommandId& command) const;
   void begin_round(const node::CommandId& command);
   void end_round(const VoteRound& round);
 

@@ -25,11 +25,11 @@ static_assert(kServicesMax == kServiceMask + 1);
 // The first byte of a command that the leader logs in place of the client's request, such as the
 // effects of a script ("stand-in" in batch.h). A hash of the original request follows. No ordinary
 // command starts with this byte.
-constexpr char kStandInTag = '\xfd';
-constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
+constexpr char kSubstituteTag = '\xfd';
+constexpr size_t kSubstitutePrefixBytes = 1 + sizeof(uint64_t);
 
 bool is_substitute(std::string_view body) {
-  return body.size() >= kStandInBytes && body.front() == kStandInTag;
+  return body.size() >= kSubstitutePrefixBytes && body.front() == kSubstituteTag;
 }
 
 }  // namespace
@@ -152,14 +152,14 @@ uint64_t fingerprint_of(const BatchCommand& command) {
 }
 
 std::string begin_substitute(const BatchCommand& original) {
-  std::string bytes(1, kStandInTag);
+  std::string bytes(1, kSubstituteTag);
   Writer(bytes).u64(fingerprint_of(original));
   return bytes;
 }
 
 std::string_view without_substitute_prefix(std::string_view body) {
   if (is_substitute(body)) {
-    return body.substr(kStandInBytes);
+    return body.substr(kSubstitutePrefixBytes);
   }
   return body;
 }

@@ -8,13 +8,13 @@
 namespace quorate::state {
 namespace {
 
-constexpr uint64_t kSign = uint64_t{1} << 63;
+constexpr uint64_t kSignBit = uint64_t{1} << 63;
 
 }  // namespace
 
 // The timestamp is big-endian with the sign bit flipped, so that keys sort by time.
 void DeadlineQueue::encode_key(Stamp at, std::string_view item, std::string& key) {
-  const uint64_t word = __builtin_bswap64(static_cast<uint64_t>(at.micros()) ^ kSign);
+  const uint64_t word = __builtin_bswap64(static_cast<uint64_t>(at.micros()) ^ kSignBit);
   key.assign(reinterpret_cast<const char*>(&word), sizeof(word));
   key.append(item);
 }
@@ -23,7 +23,7 @@ Stamp DeadlineQueue::stamp_of(std::string_view key) {
   uint64_t word = 0;
   ASSERT(key.size() >= sizeof(word));
   std::memcpy(&word, key.data(), sizeof(word));
-  return Stamp::from_micros(static_cast<int64_t>(__builtin_bswap64(word) ^ kSign));
+  return Stamp::from_micros(static_cast<int64_t>(__builtin_bswap64(word) ^ kSignBit));
 }
 
 void DeadlineQueue::add(Stamp at, std::string_view item) {

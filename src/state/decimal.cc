@@ -8,15 +8,15 @@
 namespace quorate::state {
 namespace {
 
-using Wide = unsigned __int128;
+using Uint128 = unsigned __int128;
 
 constexpr int kFractionDigits = 17;
 // Limits on the numbers that the parser accepts.
 constexpr size_t kTextBytesMax = 64;
 constexpr int kExponentMax = 100;
 
-constexpr Wide power_of_ten(int exponent) {
-  Wide power = 1;
+constexpr Uint128 power_of_ten(int exponent) {
+  Uint128 power = 1;
   for (; exponent > 0; --exponent) {
     power *= 10;
   }
@@ -25,7 +25,7 @@ constexpr Wide power_of_ten(int exponent) {
 
 // The largest magnitude: just under 10^21, counted in units of 10^-17. This is far below 2^127, so
 // the sum of two values cannot overflow.
-constexpr Wide kUnitsMax = power_of_ten(21 + kFractionDigits) - 1;
+constexpr Uint128 kUnitsMax = power_of_ten(21 + kFractionDigits) - 1;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
@@ -71,7 +71,7 @@ bool read_exponent(std::string_view text, char letter, int& exponent) {
          exponent <= kExponentMax;
 }
 
-int digit_of(char c) {
+int hex_digit_value(char c) {
   const char lower = static_cast<char>(c | 0x20);
   if (is_digit(c)) {
     return c - '0';
@@ -84,18 +84,19 @@ int digit_of(char c) {
 
 // Parses a hexadecimal number without its "0x", such as "1F", "1.8p3" or ".8", into units of
 // 10^-17. The digits must fit in 64 bits. A remainder below one unit is truncated.
-bool read_hex(std::string_view text, Wide& units) {
-  constexpr Wide kBitsMax = (Wide{1} << 64) - 1;
+bool read_hex(std::string_view text, Uint128& units) {
+  constexpr Uint128 kBitsMax = (Uint128{1} << 64) - 1;
   int exponent = 0;
   bool has_digits = false;
   bool point_seen = false;
   size_t at = 0;
-  for (; at < text.size() && (digit_of(text[at]) >= 0 || (text[at] == '.' && !point_seen)); ++at) {
+  for (; at < text.size() && (hex_digit_value(text[at]) >= 0 || (text[at] == '.' && !point_seen));
+       ++at) {
     if (text[at] == '.') {
       point_seen = true;
       continue;
     }
-    units = units * 16 + static_cast<Wide>(digit_of(text[at]));
+    units = units * 16 + static_cast<Uint128>(hex_digit_value(text[at]));
     if (point_seen) {
       exponent -= 4;
     }
@@ -127,7 +128,7 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
   }
   const bool is_negative = text.front() == '-';
   text.remove_prefix(is_negative || text.front() == '+' ? 1 : 0);
-  Wide units = 0;
+  Uint128 units = 0;
   if (text.starts_with("0x") || text.starts_with("0X")) {
     if (!read_hex(text.substr(2), units)) {
       return false;
@@ -145,7 +146,7 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
   const int digit_count = digits.before_point + exponent + kFractionDigits;
   for (int at = 0; at < digit_count; ++at) {
     const int digit = at < digits.count ? digits.text[at] - '0' : 0;
-    units = units * 10 + static_cast<Wide>(digit);
+    units = units * 10 + static_cast<Uint128>(digit);
     if (units > kUnitsMax) {
       return false;
     }
@@ -156,7 +157,7 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
 
 std::string Decimal::text() const {
   const bool is_negative = units_ < 0;
-  auto units = static_cast<Wide>(is_negative ? -units_ : units_);
+  auto units = static_cast<Uint128>(is_negative ? -units_ : units_);
   std::string reversed;
   for (int digit = 0; units > 0 || digit <= kFractionDigits; ++digit) {
     const char c = static_cast<char>('0' + static_cast<int>(units % 10));
@@ -178,8 +179,8 @@ std::string Decimal::text() const {
 
 bool Decimal::add(Decimal other) {
   const Units sum = units_ + other.units_;
-  const auto size = static_cast<Wide>(sum < 0 ? -sum : sum);
-  if (size > kUnitsMax) {
+  const auto magnitude = static_cast<Uint128>(sum < 0 ? -sum : sum);
+  if (magnitude > kUnitsMax) {
     return false;
   }
   units_ = sum;

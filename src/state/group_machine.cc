@@ -17,7 +17,7 @@ namespace quorate::state {
 namespace {
 
 constexpr std::string_view kMagic = "QGM1";
-constexpr uint8_t kSessionsPart = static_cast<uint8_t>(ServiceId::kNode);
+constexpr uint8_t kSessionsSection = static_cast<uint8_t>(ServiceId::kNode);
 constexpr uint8_t kEndOfSnapshotTag = 0xff;
 constexpr size_t kFrameHeaderBytes = sizeof(uint8_t) + sizeof(uint32_t);
 constexpr size_t kEndBytes = sizeof(uint8_t) + sizeof(uint64_t);
@@ -49,10 +49,10 @@ class GroupSnapshotSource final : public SnapshotSource {
     // Stop as soon as a service returns only part of its snapshot, even if `out` has room left. The
     // service may have returned early, even with no bytes, to let the event loop run.
     bool is_complete = true;
-    while (is_complete && out.size() < end && at_ < sections_.size()) {
-      is_complete = frame(sections_[at_], end - out.size(), out);
+    while (is_complete && out.size() < end && section_index_ < sections_.size()) {
+      is_complete = append_frame(sections_[section_index_], end - out.size(), out);
     }
-    if (at_ == sections_.size() && !ended_) {
+    if (section_index_ == sections_.size() && !ended_) {
       Writer writer(out);
       writer.u8(kEndOfSnapshotTag);
       writer.u64(digest_);
@@ -64,21 +64,21 @@ class GroupSnapshotSource final : public SnapshotSource {
  private:
   // Appends one frame with the next bytes of a service's snapshot. Returns true if that service has
   // no more bytes.
-  bool frame(SnapshotSection& part, size_t bytes_target, std::string& out) {
+  bool append_frame(SnapshotSection& section, size_t bytes_target, std::string& out) {
     const size_t header = out.size();
     Writer writer(out);
-    writer.u8(part.number);
+    writer.u8(section.number);
     // The length is filled in below.
     writer.u32(0);
-    const bool more = part.source->next(bytes_target, out);
+    const bool more = section.source->next(bytes_target, out);
     const auto length = static_cast<uint32_t>(out.size() - header - kFrameHeaderBytes);
     std::memcpy(out.data() + header + sizeof(uint8_t), &length, sizeof(length));
     if (length == 0) {
       out.resize(header);
     }
     if (!more) {
-      part.source.reset();
-      ++at_;
+      section.source.reset();
+      ++section_index_;
     }
     return !more;
   }
@@ -86,7 +86,7 @@ class GroupSnapshotSource final : public SnapshotSource {
   std::vector<SnapshotSection> sections_;
   const uint8_t level_;
   const uint64_t digest_;
-  size_t at_ = 0;
+  size_t section_index_ = 0;
   bool begun_ = false;
   bool ended_ = false;
 };
@@ -129,10 +129,12 @@ class GroupMachine::Prefetcher {
       hints_[prefetched_count_++ % kFarPrefetchGap] = {
           machine, machine == nullptr ? 0 : machine->prefetch(command.body)};
     }
-    for (; done_ < prefetched_count_ && done_ < ordinal + kNearPrefetchGap; ++done_) {
-      const PrefetchHint& hint = hints_[done_ % kFarPrefetchGap];
-      if (hint.machine != nullptr && hint.number != 0) {
-        hint.machine->prefetch_more(hint.number);
+    for (; near_prefetched_count_ < prefetched_count_ &&
+           near_prefetched_count_ < ordinal + kNearPrefetchGap;
+         ++near_prefetched_count_) {
+      const PrefetchHint& hint = hints_[near_prefetched_count_ % kFarPrefetchGap];
+      if (hint.machine != nullptr && hint.value != 0) {
+        hint.machine->prefetch_more(hint.value);
       }
     }
   }
@@ -142,13 +144,14 @@ class GroupMachine::Prefetcher {
   static constexpr size_t kFarPrefetchGap = 8;
   struct PrefetchHint {
     const AnyMachine* machine;
-    uint64_t number;
+    uint64_t value;
   };
   const GroupMachine& group_;
   BatchReader reader_;
-  std::array<PrefetchHint, kFarPrefetchGap> hints_;  // for the commands [done_, begun_)
+  std::array<PrefetchHint, kFarPrefetchGap>
+      hints_;  // for the commands [near_prefetched_count_, begun_)
   size_t prefetched_count_ = 0;
-  size_t done_ = 0;
+  size_t near_prefetched_count_ = 0;
 };
 
 uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hint) const {
@@ -156,7 +159,7 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
     prefetch_object(*this);
     return 0;
   }
-  const AnyMachine* const machine = service(last_);
+  const AnyMachine* const machine = service(last_service_);
   if (machine == nullptr) {
     return 0;
   }
@@ -166,7 +169,7 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
     case 2: machine->prefetch_self(step - 1); return 0;
     case 3:
       machine->prefetch_self(2);
-      if (BatchReader(payload).next(command) && command.service == last_) {
+      if (BatchReader(payload).next(command) && command.service == last_service_) {
         return machine->prefetch(command.body);
       }
       return 0;
@@ -180,12 +183,13 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
 
 Status GroupMachine::apply(std::string_view payload, const ApplyContext& context,
                            AnswerSink* sink) {
-  uint32_t done = 0;
-  return apply_with_budget(payload, context, sink, nullptr, done);
+  uint32_t applied_count = 0;
+  return apply_with_budget(payload, context, sink, nullptr, applied_count);
 }
 
 Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyContext& entry_context,
-                                       AnswerSink* sink, ApplyBudget* budget, uint32_t& done) {
+                                       AnswerSink* sink, ApplyBudget* budget,
+                                       uint32_t& applied_count) {
   ApplyContext context = sessions_.with_session_state(entry_context);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
@@ -194,7 +198,7 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
   context.level = level_ = std::max(level_, reader.level());
   BatchCommand command;
   Prefetcher prefetcher(*this, payload);
-  const size_t first = std::exchange(done, 0);
+  const size_t first = std::exchange(applied_count, 0);
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     if (ordinal < first) {
       continue;
@@ -206,7 +210,7 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
     if (is_paused_) {
       // The command has yielded to the event loop before finishing, so the next call must resume
       // it.
-      done = static_cast<uint32_t>(ordinal);
+      applied_count = static_cast<uint32_t>(ordinal);
     }
     if (!is_supported_ || is_paused_) {
       return status;
@@ -222,8 +226,8 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
     if (sink != nullptr) {
       sink->on_answer(ordinal, status, answer_);
     }
-    if (budget != nullptr && !reader.at_end() && !budget->may_go_on()) {
-      done = static_cast<uint32_t>(ordinal + 1);
+    if (budget != nullptr && !reader.at_end() && !budget->may_continue()) {
+      applied_count = static_cast<uint32_t>(ordinal + 1);
       return Status::success();
     }
   }
@@ -281,13 +285,13 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
 // The key-value machine enforces its own share of the budget, because it can tell cheap commands
 // from expensive ones (kv/machine/key_store.h). The cache's commands cost nothing, and their
 // senders rely on every logged command taking effect.
-bool GroupMachine::is_entry_full(ServiceId service) const {
+bool GroupMachine::is_entry_over_budget(ServiceId service) const {
   if (entry_steps_ <= kEntryOwnServiceStepsMax || service == ServiceId::kCache) {
     return false;
   }
-  const uint64_t own = service_steps_[static_cast<size_t>(service)];
-  return (own > kEntryOwnServiceStepsMax && service != ServiceId::kKv) ||
-         entry_steps_ - own > kEntryOtherServicesStepsMax;
+  const uint64_t service_steps = service_steps_[static_cast<size_t>(service)];
+  return (service_steps > kEntryOwnServiceStepsMax && service != ServiceId::kKv) ||
+         entry_steps_ - service_steps > kEntryOtherServicesStepsMax;
 }
 
 Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
@@ -298,11 +302,11 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
       is_supported_ = registry_.has(command.service);
       return Status(Code::kInvalidArgument, "this group has no such service");
     }
-    if (is_entry_full(command.service)) {
+    if (is_entry_over_budget(command.service)) {
       encode_status(Status(Reason::kOverloaded), answer_);
       return Status::success();
     }
-    last_ = command.service;
+    last_service_ = command.service;
     running_.machine = machine;
     running_.body = without_substitute_prefix(command.body);
     running_.context = context;
@@ -317,10 +321,11 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   // Each time slice is measured separately, so that heartbeats and snapshots that read the machine
   // during a pause do not count. They differ between replicas.
   const uint64_t steps_before = running_.machine->steps();
-  if (budget == nullptr || running_.machine->effort_of(running_.body) == ExecutionMode::kShort) {
+  if (budget == nullptr ||
+      running_.machine->execution_mode_of(running_.body) == ExecutionMode::kShort) {
     running_.run(nullptr);
   } else {
-    is_paused_ = !budget->carry_out(running_);
+    is_paused_ = !budget->run_or_resume(running_);
   }
   const uint64_t steps = running_.machine->steps() - steps_before;
   entry_steps_ += steps;
@@ -337,7 +342,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     return Status(Code::kInvalidArgument, "cannot decode the command");
   }
   return Status(Code::kCorrupted, "this release does not know one of its commands: " +
-                                      running_.machine->why_unknown(running_.body));
+                                      running_.machine->unknown_command_reason(running_.body));
 }
 
 void GroupMachine::RunningCommand::run(Yielder* yielder) {
@@ -345,17 +350,17 @@ void GroupMachine::RunningCommand::run(Yielder* yielder) {
   is_supported = machine->apply(body, context, answer);
 }
 
-ExecutionMode GroupMachine::effort_of(ServiceId service, std::string_view command) const {
+ExecutionMode GroupMachine::execution_mode_of(ServiceId service, std::string_view command) const {
   const AnyMachine* const machine = this->service(service);
   if (machine == nullptr) {
     return ExecutionMode::kShort;
   }
-  return machine->effort_of(without_substitute_prefix(without_routing(command)));
+  return machine->execution_mode_of(without_substitute_prefix(without_routing(command)));
 }
 
 void GroupMachine::speculate(BatchCommand command, const ApplyContext& entry_context,
                              SpeculationResult& result) {
-  const std::string_view whole = command.body;
+  const std::string_view original_body = command.body;
   const RoutingHeader routing = consume_routing(command.body);
   ApplyContext context = sessions_.predicted_context(entry_context);
   context.yielder = entry_context.yielder;
@@ -375,19 +380,19 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& entry_con
     }
     machine->speculate(body, context, result);
   }
-  if (machine->effort_of(body) != ExecutionMode::kSpeculative) {
+  if (machine->execution_mode_of(body) != ExecutionMode::kSpeculative) {
     return;
   }
   // A speculative command, such as a script, is not logged itself: `result.command` is logged in
   // its place. Prepend the original's routing prefix and, if needed, its hash. Deduplication
   // compares that hash, because a retry may produce a different `result.command`.
-  std::string prefix(whole.substr(0, whole.size() - command.body.size()));
+  std::string prefix(original_body.substr(0, original_body.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
     prefix += begin_substitute(command);
   }
   result.command.insert(0, prefix);
-  const bool is_repeat = !command.session.none() && SessionSlot::of(command.sequence).is_repeat;
-  result.changes = result.changes || !would_run || !command.key.none() || is_repeat;
+  const bool is_retry = !command.session.none() && SessionSlot::of(command.sequence).is_retry;
+  result.has_changes = result.has_changes || !would_run || !command.key.none() || is_retry;
 }
 
 void GroupMachine::end_speculation(Yielder* yielder) {
@@ -446,18 +451,18 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbea
                                         BatchWriter& batch) const {
   // The leader asks again at this interval until the upgrade is finalized.
   constexpr Duration kUpgradeRetryInterval = Duration::seconds(1);
-  Duration pause = Duration::seconds(3'600);
+  Duration retry_delay = Duration::seconds(3'600);
   if (sessions_.next_due() <= now) {
     const std::string body = sessions_.due_command(now);
     batch.add({.service = ServiceId::kNode, .body = body});
   } else if (sessions_.next_due() != Stamp::never()) {
-    pause = std::min(pause, sessions_.next_due() - now);
+    retry_delay = std::min(retry_delay, sessions_.next_due() - now);
   }
   if (is_staging() && staged_->expires_at <= now) {
     const std::string body = encode(RestoreStep{RestoreStep::Kind::kCancel, staged_->id});
     batch.add({.service = ServiceId::kNode, .body = body});
   } else if (is_staging()) {
-    pause = std::min(pause, staged_->expires_at - now);
+    retry_delay = std::min(retry_delay, staged_->expires_at - now);
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     const AnyMachine* const machine = machines_[number].get();
@@ -465,21 +470,23 @@ Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heartbea
       continue;
     }
     if (machine->next_due() > now) {
-      pause = std::min(pause, machine->next_due() - now);
+      retry_delay = std::min(retry_delay, machine->next_due() - now);
       continue;
     }
-    const ExpiryDecision step = machine->due_step(now, heartbeats);
-    if (step.command.empty()) {
-      pause = std::min(pause, step.pause);
-    } else if (step.level > level) {
-      pause =
-          std::min({pause, kUpgradeRetryInterval, step.pause > Duration() ? step.pause : pause});
+    const ExpiryDecision decision = machine->expiry_decision(now, heartbeats);
+    if (decision.command.empty()) {
+      retry_delay = std::min(retry_delay, decision.retry_delay);
+    } else if (decision.level > level) {
+      retry_delay =
+          std::min({retry_delay, kUpgradeRetryInterval,
+                    decision.retry_delay > Duration() ? decision.retry_delay : retry_delay});
     } else {
-      batch.add(
-          {.service = static_cast<ServiceId>(number), .body = step.command, .level = step.level});
+      batch.add({.service = static_cast<ServiceId>(number),
+                 .body = decision.command,
+                 .level = decision.level});
     }
   }
-  return pause;
+  return retry_delay;
 }
 
 void GroupMachine::add_due_commands(Stamp now, BatchWriter& batch) const {
@@ -492,16 +499,16 @@ void GroupMachine::add_due_commands(Stamp now, BatchWriter& batch) const {
   (void)add_due_commands(now, NoHeartbeats(), registry_.level(), batch);
 }
 
-void GroupMachine::subjects(ServiceId service, std::string_view query,
-                            std::vector<std::string>& out) const {
+void GroupMachine::append_renewed_leases(ServiceId service, std::string_view query,
+                                         std::vector<std::string>& out) const {
   if (const AnyMachine* const machine = this->service(service)) {
-    machine->subjects(query, out);
+    machine->append_renewed_leases(query, out);
   }
 }
 
-bool GroupMachine::has_subject(ServiceId service, std::string_view subject) const {
+bool GroupMachine::has_lease(ServiceId service, std::string_view subject) const {
   const AnyMachine* const machine = this->service(service);
-  return machine != nullptr && machine->has_subject(subject);
+  return machine != nullptr && machine->has_lease(subject);
 }
 
 uint64_t GroupMachine::wake_count() const {
@@ -518,7 +525,7 @@ std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
   retired_machines_.clear();
   std::vector<SnapshotSection> sections;
   if (!MUTANT(forgotten_dedup_in_snapshot)) {
-    sections.push_back({kSessionsPart, sessions_.freeze()});
+    sections.push_back({kSessionsSection, sessions_.freeze()});
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
     // An empty machine is left out, so that the snapshot is the same whether the machine was never
@@ -547,16 +554,16 @@ void GroupMachine::restore_begin() {
 
 Status GroupMachine::restore_piece(std::string_view piece) {
   while (!piece.empty()) {
-    if (restore_.frame_left == 0) {
+    if (restore_.frame_bytes_left == 0) {
       RETURN_IF_ERROR(restore_header(piece));
       continue;
     }
-    const std::string_view bytes = piece.substr(0, restore_.frame_left);
+    const std::string_view bytes = piece.substr(0, restore_.frame_bytes_left);
     piece.remove_prefix(bytes.size());
-    restore_.frame_left -= static_cast<uint32_t>(bytes.size());
+    restore_.frame_bytes_left -= static_cast<uint32_t>(bytes.size());
     const Status status = restore_section(restore_.service, bytes);
     if (!status.ok()) {
-      return restore_fail(status.message());
+      return fail_restore(status.message());
     }
   }
   return Status::success();
@@ -566,27 +573,27 @@ Status GroupMachine::restore_piece(std::string_view piece) {
 // be split across pieces, so its bytes are collected in restore_.pending.
 Status GroupMachine::restore_header(std::string_view& piece) {
   if (restore_.ended) {
-    return restore_fail("the snapshot of a group has trailing bytes");
+    return fail_restore("the snapshot of a group has trailing bytes");
   }
   std::string& pending = restore_.pending;
   const uint8_t tag = static_cast<uint8_t>(pending.empty() ? piece.front() : pending.front());
-  size_t whole = kFrameHeaderBytes;
+  size_t header_bytes = kFrameHeaderBytes;
   if (!restore_.magic_seen) {
-    whole = kMagic.size() + sizeof(level_);
+    header_bytes = kMagic.size() + sizeof(level_);
   } else if (tag == kEndOfSnapshotTag) {
-    whole = kEndBytes;
+    header_bytes = kEndBytes;
   }
-  const size_t taken = std::min(whole - pending.size(), piece.size());
-  pending.append(piece.substr(0, taken));
-  piece.remove_prefix(taken);
-  if (pending.size() < whole) {
+  const size_t copied_bytes = std::min(header_bytes - pending.size(), piece.size());
+  pending.append(piece.substr(0, copied_bytes));
+  piece.remove_prefix(copied_bytes);
+  if (pending.size() < header_bytes) {
     return Status::success();
   }
   const std::string header = std::exchange(pending, {});
   if (!restore_.magic_seen) {
     restore_.magic_seen = true;
     if (!header.starts_with(kMagic)) {
-      return restore_fail("the data is not the snapshot of a group");
+      return fail_restore("the data is not the snapshot of a group");
     }
     level_ = static_cast<uint8_t>(header.back());
     if (level_ > registry_.level()) {
@@ -604,19 +611,19 @@ Status GroupMachine::restore_header(std::string_view& piece) {
     return Status::success();
   }
   if (tag < restore_.service) {
-    return restore_fail("the parts of a group's snapshot are out of order");
+    return fail_restore("the parts of a group's snapshot are out of order");
   }
   if (tag >= kServicesMax) {
-    return restore_fail("the snapshot has a part for a service that this group does not have");
+    return fail_restore("the snapshot has a part for a service that this group does not have");
   }
   restore_.service = tag;
-  restore_.frame_left = reader.u32();
-  if (tag == kSessionsPart) {
+  restore_.frame_bytes_left = reader.u32();
+  if (tag == kSessionsSection) {
     return Status::success();
   }
   AnyMachine* const machine = get_or_create_machine(static_cast<ServiceId>(tag));
   if (machine == nullptr) {
-    return restore_fail("the snapshot has a part for a service that this group does not have");
+    return fail_restore("the snapshot has a part for a service that this group does not have");
   }
   if ((restore_.services_seen & 1u << tag) == 0) {
     restore_.services_seen |= 1u << tag;
@@ -625,17 +632,17 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   return Status::success();
 }
 
-Status GroupMachine::restore_section(uint8_t part, std::string_view bytes) {
-  if (part == kSessionsPart) {
+Status GroupMachine::restore_section(uint8_t section, std::string_view bytes) {
+  if (section == kSessionsSection) {
     return sessions_.restore_piece(bytes);
   }
-  ASSERT(machines_[part] != nullptr);
-  return machines_[part]->restore_piece(bytes);
+  ASSERT(machines_[section] != nullptr);
+  return machines_[section]->restore_piece(bytes);
 }
 
 Status GroupMachine::restore_end() {
   if (!restore_.ended) {
-    return restore_fail("the snapshot of a group is truncated");
+    return fail_restore("the snapshot of a group is truncated");
   }
   Status status;
   if (!MUTANT(forgotten_dedup_in_snapshot)) {
@@ -649,16 +656,16 @@ Status GroupMachine::restore_end() {
     }
   }
   if (!status.ok()) {
-    return restore_fail(status.message());
+    return fail_restore(status.message());
   }
   if (restore_.digest != digest() && !MUTANT(forgotten_dedup_in_snapshot)) {
-    return restore_fail("the snapshot of a group does not match its digest");
+    return fail_restore("the snapshot of a group does not match its digest");
   }
   restore_ = {};
   return Status::success();
 }
 
-Status GroupMachine::restore_fail(std::string message) {
+Status GroupMachine::fail_restore(std::string message) {
   restore_begin();
   return Status(Code::kCorrupted, std::move(message));
 }
@@ -730,7 +737,8 @@ void GroupMachine::commit_staged(Stamp at) {
   sessions_.record_restore(staged_->id, restored.sessions_, at);
   if (is_meta_group_) {
     if (AnyMachine* const meta = get_or_create_machine(ServiceId::kMeta)) {
-      meta->adopt(*restored.get_or_create_machine(ServiceId::kMeta), staged_->only_users);
+      meta->import_from_backup(*restored.get_or_create_machine(ServiceId::kMeta),
+                               staged_->only_users);
     }
     return;
   }

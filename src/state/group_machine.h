@@ -62,10 +62,10 @@ class LongCommand {
 class ApplyBudget {
  public:
   virtual ~ApplyBudget() = default;
-  virtual bool may_go_on() = 0;
+  virtual bool may_continue() = 0;
   // Starts a long command, or resumes it after a pause. Returns true if the command has finished,
   // and false if it is paused.
-  virtual bool carry_out(LongCommand& work) {
+  virtual bool run_or_resume(LongCommand& work) {
     work.run(nullptr);
     return true;
   }
@@ -86,24 +86,26 @@ class GroupMachine {
   // REQUIRES: the context's index and timestamp never decrease.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
                              AnswerSink* sink);
-  // Like apply(), but `budget` may interrupt the entry so that other groups can run. `done` counts
-  // the entry's commands that are already applied, so that the next call can resume after them. It
-  // is reset to zero when the entry is complete. While `done` is not zero or is_paused() is true,
-  // the next call must pass the same entry.
+  // Like apply(), but `budget` may interrupt the entry so that other groups can run.
+  // `applied_count` counts the entry's commands that are already applied, so that the next call can
+  // resume after them. It is reset to zero when the entry is complete. While `applied_count` is not
+  // zero or is_paused() is true, the next call must pass the same entry.
   [[nodiscard]] Status apply_with_budget(std::string_view payload, const ApplyContext& context,
-                                         AnswerSink* sink, ApplyBudget* budget, uint32_t& done);
+                                         AnswerSink* sink, ApplyBudget* budget,
+                                         uint32_t& applied_count);
   // True while a long command is suspended halfway. During the pause, the entry's payload must stay
   // alive, and nothing may read the half-updated state. Aborting a paused command leaves the state
   // unusable until a snapshot replaces it (restore_begin()).
   [[nodiscard]] bool is_paused() const { return is_paused_; }
-  [[nodiscard]] ExecutionMode effort_of(ServiceId service, std::string_view command) const;
+  [[nodiscard]] ExecutionMode execution_mode_of(ServiceId service, std::string_view command) const;
   // Executes a command on the leader before it is logged, to learn what it would do.
   // end_speculation() undoes the effects (see AnyMachine::speculate()). `context` must describe the
   // command's future log entry.
   //
   // An ExecutionMode::kSpeculative command, such as a Lua script, is not logged itself.
-  // `result.command` receives its replacement, such as the script's writes. `result.changes` says
-  // whether the replacement must be logged. Deduplication may require that even if nothing changed.
+  // `result.command` receives its replacement, such as the script's writes. `result.has_changes`
+  // says whether the replacement must be logged. Deduplication may require that even if nothing
+  // changed.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   // Must be called for the first entry of a new leader. That leader's clock may differ from its
@@ -142,8 +144,9 @@ class GroupMachine {
   // Like the overload above, but assumes that the leader has received no client heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
   // These forward to the functions of the same name in AnyMachine (machine.h).
-  void subjects(ServiceId service, std::string_view query, std::vector<std::string>& out) const;
-  [[nodiscard]] bool has_subject(ServiceId service, std::string_view subject) const;
+  void append_renewed_leases(ServiceId service, std::string_view query,
+                             std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_lease(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
 
   // Returns a reader for a snapshot of the current state. Commands may be applied while the
@@ -187,8 +190,8 @@ class GroupMachine {
  private:
   // The parser's state while a snapshot is restored piece by piece.
   struct RestoreState {
-    std::string pending;      // an incomplete header
-    uint32_t frame_left = 0;  // bytes of the frame that are still to come
+    std::string pending;            // an incomplete header
+    uint32_t frame_bytes_left = 0;  // bytes of the frame that are still to come
     // The service whose frame is being read.
     uint8_t service = 0;
     uint32_t services_seen = 0;  // one bit for each service that has had a frame
@@ -233,7 +236,7 @@ class GroupMachine {
   // support the command.
   [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context,
                                  bool needs_answer, ApplyBudget* budget);
-  [[nodiscard]] bool is_entry_full(ServiceId service) const;
+  [[nodiscard]] bool is_entry_over_budget(ServiceId service) const;
   // Executes the command in its service's machine, or resumes it if it is paused. `needs_answer`
   // says whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
@@ -242,15 +245,15 @@ class GroupMachine {
   [[nodiscard]] Status load_staged(const RestoreStep& step);
   void commit_staged(Stamp at);
   [[nodiscard]] Status restore_header(std::string_view& piece);
-  [[nodiscard]] Status restore_section(uint8_t part, std::string_view bytes);
-  [[nodiscard]] Status restore_fail(std::string message);
+  [[nodiscard]] Status restore_section(uint8_t section, std::string_view bytes);
+  [[nodiscard]] Status fail_restore(std::string message);
 
   const Registry registry_;
   const bool is_meta_group_;
   Sessions sessions_;
   std::array<std::unique_ptr<AnyMachine>, kServicesMax> machines_;
-  size_t machines_end_ = 0;            // one past the last machine that exists
-  ServiceId last_ = ServiceId::kNode;  // service of the last command; a prefetch hint
+  size_t machines_end_ = 0;                    // one past the last machine that exists
+  ServiceId last_service_ = ServiceId::kNode;  // service of the last command; a prefetch hint
   uint64_t work_max_ = 0;
   // The steps that the current entry has used, in total and by service.
   uint64_t entry_steps_ = 0;

@@ -77,7 +77,7 @@ TEST(group_machine, command_errors_are_stored_for_retries_like_any_response) {
 TEST(group_machine, an_entry_may_be_applied_in_parts) {
   class OneByOne final : public ApplyBudget {
    public:
-    bool may_go_on() override { return false; }
+    bool may_continue() override { return false; }
   };
   BatchWriter batch;
   for (const std::string_view word : {"a", "bad", "c"}) {
@@ -142,8 +142,8 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private ApplyBud
       result_[ordinal] = '-';
     }
   }
-  bool may_go_on() override { return true; }
-  bool carry_out(LongCommand& work) override {
+  bool may_continue() override { return true; }
+  bool run_or_resume(LongCommand& work) override {
     if (!machine_.is_paused()) {
       work.run(nullptr);
     }

@@ -46,7 +46,7 @@ void HashIndex::Buckets::shrink(size_t count) {
 // Returns the bucket number for a hash, which is given by the hash's low bits. The table grows one
 // bucket at a time, so that bucket may not exist yet. In that case one bit fewer is used, which
 // selects the bucket that has yet to be split.
-size_t HashIndex::address(uint64_t hash) const {
+size_t HashIndex::bucket_number_of(uint64_t hash) const {
   const size_t mask = std::bit_ceil(bucket_count_) - 1;
   const size_t number = hash & mask;
   if (number < bucket_count_) {
@@ -57,7 +57,7 @@ size_t HashIndex::address(uint64_t hash) const {
 
 // Returns a bit mask of the slots with this tag, which is the top byte of an entry's hash. Tag 0 is
 // reserved for free slots.
-uint32_t HashIndex::slots_of(const Bucket& bucket, uint8_t tag) {
+uint32_t HashIndex::slots_with_tag(const Bucket& bucket, uint8_t tag) {
   constexpr size_t kLowSlots = 8;
   uint64_t low = 0;
   uint32_t high = 0;
@@ -73,8 +73,8 @@ Ref HashIndex::find(uint64_t hash, std::string_view key) const {
     return Slab::kNone;
   }
   const uint8_t tag = tag_of(hash);
-  for (const Bucket* bucket = &buckets_.at(address(hash));;) {
-    for (uint32_t found = slots_of(*bucket, tag); found != 0; found &= found - 1) {
+  for (const Bucket* bucket = &buckets_.at(bucket_number_of(hash));;) {
+    for (uint32_t found = slots_with_tag(*bucket, tag); found != 0; found &= found - 1) {
       const Ref ref = bucket->refs[std::countr_zero(found)];
       if (entries_.key(ref) == key) {
         return ref;
@@ -91,8 +91,8 @@ void HashIndex::prefetch_entry(uint64_t hash) const {
   if (bucket_count_ == 0) {
     return;
   }
-  const Bucket& bucket = buckets_.at(address(hash));
-  for (uint32_t found = slots_of(bucket, tag_of(hash)); found != 0; found &= found - 1) {
+  const Bucket& bucket = buckets_.at(bucket_number_of(hash));
+  for (uint32_t found = slots_with_tag(bucket, tag_of(hash)); found != 0; found &= found - 1) {
     entries_.prefetch(bucket.refs[std::countr_zero(found)]);
   }
   if (bucket.overflow != 0) {
@@ -101,14 +101,14 @@ void HashIndex::prefetch_entry(uint64_t hash) const {
 }
 
 size_t HashIndex::used_slots(const Bucket& bucket) {
-  return static_cast<size_t>(std::countr_zero(slots_of(bucket, 0) | 1u << kSlots));
+  return static_cast<size_t>(std::countr_zero(slots_with_tag(bucket, 0) | 1u << kSlots));
 }
 
 void HashIndex::insert(uint64_t hash, Ref ref) {
-  if (size_ >= bucket_count_ * kFill) {
+  if (size_ >= bucket_count_ * kMaxLoadFactor) {
     grow();
   }
-  append(address(hash), tag_of(hash), ref);
+  append(bucket_number_of(hash), tag_of(hash), ref);
   ++size_;
 }
 
@@ -142,7 +142,7 @@ uint32_t HashIndex::allocate_overflow() {
 }
 
 HashIndex::Slot HashIndex::slot_of_ref(uint64_t hash, Ref ref) {
-  Bucket* bucket = size_ == 0 ? nullptr : &buckets_.at(address(hash));
+  Bucket* bucket = size_ == 0 ? nullptr : &buckets_.at(bucket_number_of(hash));
   while (bucket != nullptr) {
     const size_t count = used_slots(*bucket);
     for (size_t at = 0; at < count; ++at) {
@@ -161,8 +161,8 @@ void HashIndex::erase(uint64_t hash, Ref ref) {
   // Fill the hole with the last entry of the chain, so that the used slots stay contiguous.
   Bucket* last = hole.bucket;
   Bucket* before_last = nullptr;
-  if (last != &buckets_.at(address(hash)) || last->overflow != 0) {
-    last = &buckets_.at(address(hash));
+  if (last != &buckets_.at(bucket_number_of(hash)) || last->overflow != 0) {
+    last = &buckets_.at(bucket_number_of(hash));
     while (last->overflow != 0) {
       before_last = last;
       last = &overflow_.at(last->overflow - 1);
@@ -177,7 +177,7 @@ void HashIndex::erase(uint64_t hash, Ref ref) {
     before_last->overflow = 0;
   }
   --size_;
-  if (bucket_count_ > 1 && size_ * 3 < bucket_count_ * kFill) {
+  if (bucket_count_ > 1 && size_ * 3 < bucket_count_ * kMaxLoadFactor) {
     shrink();
   }
 }
@@ -210,20 +210,20 @@ void HashIndex::drain(size_t number, std::vector<Ref>& refs) {
 void HashIndex::reinsert(const std::vector<Ref>& refs) {
   for (const Ref ref : refs) {
     const uint64_t full_hash = hash(entries_.key(ref));
-    append(address(full_hash), tag_of(full_hash), ref);
+    append(bucket_number_of(full_hash), tag_of(full_hash), ref);
   }
 }
 
 void HashIndex::grow() {
-  const size_t added = bucket_count_;
-  buckets_.allocate(added);
-  if (added == 0) {
+  const size_t new_bucket = bucket_count_;
+  buckets_.allocate(new_bucket);
+  if (new_bucket == 0) {
     bucket_count_ = 1;
     return;
   }
   scratch_refs_.clear();
   // Split the bucket whose number differs from the new one only in the highest bit.
-  drain(added ^ std::bit_floor(added), scratch_refs_);
+  drain(new_bucket ^ std::bit_floor(new_bucket), scratch_refs_);
   ++bucket_count_;
   reinsert(scratch_refs_);
 }
@@ -262,7 +262,7 @@ void HashIndex::check_invariants() const {
              "only a full bucket may have an overflow bucket");
       for (size_t at = 0; at < count; ++at) {
         const uint64_t full_hash = hash(entries_.key(bucket->refs[at]));
-        ASSERT(address(full_hash) == number && tag_of(full_hash) == bucket->tags[at]);
+        ASSERT(bucket_number_of(full_hash) == number && tag_of(full_hash) == bucket->tags[at]);
       }
       found += count;
       bucket = bucket->overflow == 0 ? nullptr : &overflow_.at(bucket->overflow - 1);

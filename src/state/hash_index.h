@@ -34,7 +34,7 @@ class HashIndex {
   // Prefetches the bucket for an upcoming lookup.
   void prefetch(uint64_t hash) const {
     if (bucket_count_ != 0) {
-      prefetch_address(&buckets_.at(address(hash)));
+      prefetch_address(&buckets_.at(bucket_number_of(hash)));
     }
   }
 
@@ -58,7 +58,7 @@ class HashIndex {
   static constexpr size_t kSlots = 12;
   // The average number of entries per bucket above which the table grows. A higher value saves
   // memory; a lower one needs fewer overflow buckets.
-  static constexpr size_t kFill = 8;
+  static constexpr size_t kMaxLoadFactor = 8;
 
   struct alignas(64) Bucket {
     uint32_t refs[kSlots];
@@ -97,8 +97,8 @@ class HashIndex {
     const auto tag = static_cast<uint8_t>(hash >> 56);
     return tag == 0 ? 1 : tag;
   }
-  [[nodiscard]] size_t address(uint64_t hash) const;
-  [[nodiscard]] static uint32_t slots_of(const Bucket& bucket, uint8_t tag);
+  [[nodiscard]] size_t bucket_number_of(uint64_t hash) const;
+  [[nodiscard]] static uint32_t slots_with_tag(const Bucket& bucket, uint8_t tag);
   [[nodiscard]] static size_t used_slots(const Bucket& bucket);
   [[nodiscard]] Slot slot_of_ref(uint64_t hash, Ref ref);
   void append(size_t number, uint8_t tag, Ref ref);

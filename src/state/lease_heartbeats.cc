@@ -24,7 +24,7 @@ void LeaseHeartbeats::tick(Instant now) {
 }
 
 void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subject, Instant now,
-                                       const LeaseExists& is_there) {
+                                       const LeaseExists& lease_exists) {
   if (MUTANT(heartbeats_unheard)) {
     return;
   }
@@ -36,7 +36,7 @@ void LeaseHeartbeats::record_heartbeat(ServiceId service, std::string_view subje
   last_heartbeats_.emplace(Key(service, subject), now);
   if (last_heartbeats_.size() >= prune_threshold_) {
     std::erase_if(last_heartbeats_, [&](const auto& entry) {
-      return !is_there(entry.first.first, entry.first.second);
+      return !lease_exists(entry.first.first, entry.first.second);
     });
     prune_threshold_ = std::max(kPruneThresholdMin, 2 * last_heartbeats_.size());
   }

@@ -36,9 +36,9 @@ class LeaseHeartbeats {
   // suspended process cannot receive heartbeats.
   void tick(Instant now);
   // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
-  // it has doubled in size: leases for which `is_there` returns false are dropped.
+  // it has doubled in size: leases for which `lease_exists` returns false are dropped.
   void record_heartbeat(ServiceId service, std::string_view subject, Instant now,
-                        const LeaseExists& is_there);
+                        const LeaseExists& lease_exists);
 
   // Returns the time since the subject's last heartbeat, or since begin() if there was none.
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;

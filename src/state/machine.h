@@ -56,7 +56,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 inline constexpr uint8_t kFormatLevel = 3;
 // The level of the frozen baseline. It is active in every cluster, so a command that needs no later
 // level may leave Command::level unset.
-inline constexpr uint8_t kFirstLevel = 1;
+inline constexpr uint8_t kBaselineLevel = 1;
 
 // Returns the error message for a request that uses a new feature before the cluster's upgrade has
 // been finalized. `what` names the request, and `level` is the format level that it needs.
@@ -133,7 +133,7 @@ enum class ExecutionMode : uint8_t {
 struct SpeculationResult {
   std::string command = {};  // the command to log in place of the original
   std::string answer = {};   // the answer that applying `command` will return
-  bool changes = false;      // if false, nothing need be logged: `answer` can be served like a read
+  bool has_changes = false;  // if false, nothing need be logged: `answer` can be served like a read
 };
 
 // The log index and the timestamp of the entry that contains a command.
@@ -184,7 +184,7 @@ struct ExpiryDecision {
   std::string command = {};  // the command to propose; empty if there is none yet
   // If there is no command, or its level is not active yet: how long to wait, unless the state
   // changes.
-  Duration pause = {};
+  Duration retry_delay = {};
   uint8_t level = 0;  // the format level of the command
 };
 
@@ -210,8 +210,8 @@ class AnyMachine {
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
   // If apply() has returned false for a command, this returns the reason, for the error message.
-  [[nodiscard]] virtual std::string why_unknown(std::string_view) const { return {}; }
-  [[nodiscard]] virtual ExecutionMode effort_of(std::string_view) const {
+  [[nodiscard]] virtual std::string unknown_command_reason(std::string_view) const { return {}; }
+  [[nodiscard]] virtual ExecutionMode execution_mode_of(std::string_view) const {
     return ExecutionMode::kShort;
   }
   // Speculative execution runs the commands of a batch before the batch is proposed, and then
@@ -240,18 +240,18 @@ class AnyMachine {
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
   // ---- for machines with leases that heartbeats renew -------------------------------------------
   // Like due_command(), but does not expire leases that client heartbeats have renewed.
-  [[nodiscard]] virtual ExpiryDecision due_step(Stamp now, const HeartbeatView&) const {
+  [[nodiscard]] virtual ExpiryDecision expiry_decision(Stamp now, const HeartbeatView&) const {
     return {.command = due_command(now)};
   }
   // Takes a client's heartbeat query, and appends the names ("subjects") of the existing leases
   // that this heartbeat renews.
-  virtual void subjects(std::string_view, std::vector<std::string>&) const {}
-  [[nodiscard]] virtual bool has_subject(std::string_view) const { return false; }
+  virtual void append_renewed_leases(std::string_view, std::vector<std::string>&) const {}
+  [[nodiscard]] virtual bool has_lease(std::string_view) const { return false; }
   // Returns a counter that increases whenever a command unblocks a client waiting on any node. The
   // counter is not part of the replicated state.
   [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
   // Returns how many blocked clients the given object, such as a queue, could serve now.
-  [[nodiscard]] virtual uint64_t ready(std::string_view) const { return 0; }
+  [[nodiscard]] virtual uint64_t ready_count(std::string_view) const { return 0; }
   // A running total of the table lookups and cursor steps of all commands and queries; see
   // kCommandWorkMax.
   [[nodiscard]] virtual uint64_t work() const { return 0; }
@@ -276,7 +276,7 @@ class AnyMachine {
   // `only_users` is set, the catalogue of named objects such as keyspaces. Unlike other machines,
   // the meta machine cannot simply be replaced by the backup, because it also describes the running
   // cluster.
-  virtual void adopt(const AnyMachine& /*restored*/, bool /*only_users*/) {}
+  virtual void import_from_backup(const AnyMachine& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;

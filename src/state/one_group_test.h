@@ -88,7 +88,7 @@ class OneGroup final : public Proposer, public AnswerSink {
       listener_->on_applied(GroupId(1));
     }
   }
-  LocalReadView read_here(GroupId group, ServiceId service, ReadMode) override {
+  LocalReadView read_local(GroupId group, ServiceId service, ReadMode) override {
     if (!reads_here) {
       return {};
     }

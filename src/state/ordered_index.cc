@@ -17,7 +17,7 @@ uint64_t word_at(std::string_view key, size_t at) {
   return word;
 }
 
-size_t common_prefix(std::string_view a, std::string_view b) {
+size_t common_prefix_length(std::string_view a, std::string_view b) {
   const size_t size = std::min(a.size(), b.size());
   size_t at = 0;
   for (; at + sizeof(uint64_t) <= size; at += sizeof(uint64_t)) {
@@ -57,12 +57,12 @@ size_t count_below(const uint32_t* numbers, size_t count, uint64_t limit) {
 // Returns the "head" of a key: the four bytes after the prefix that all keys of its tree node
 // share, as a number, padded with zeros. If two heads differ, they give the order of their keys. If
 // they are equal, the full keys must be compared.
-uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
+uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix_length) {
   uint32_t word = 0;
-  if (key.size() >= prefix + sizeof(word)) {
-    std::memcpy(&word, key.data() + prefix, sizeof(word));
-  } else if (key.size() > prefix) {
-    std::memcpy(&word, key.data() + prefix, key.size() - prefix);
+  if (key.size() >= prefix_length + sizeof(word)) {
+    std::memcpy(&word, key.data() + prefix_length, sizeof(word));
+  } else if (key.size() > prefix_length) {
+    std::memcpy(&word, key.data() + prefix_length, key.size() - prefix_length);
   }
   // In big-endian order, numbers compare as their bytes do.
   return __builtin_bswap32(word);
@@ -73,38 +73,39 @@ bool OrderedIndex::is_unbounded(const FenceKeys& fences) {
 }
 
 // The keys are sorted, so the common prefix of the first and the last is shared by all.
-size_t OrderedIndex::common_prefix_of(const Node& node) const {
+size_t OrderedIndex::keys_prefix_length(const Node& node) const {
   if (node.count == 0) {
     return 0;
   }
-  return common_prefix(entries_.key(node.refs[0]), entries_.key(node.refs[node.count - 1]));
+  return common_prefix_length(entries_.key(node.refs[0]), entries_.key(node.refs[node.count - 1]));
 }
 
-size_t OrderedIndex::prefix_of(const Node& node, const FenceKeys& fences) const {
+size_t OrderedIndex::prefix_length_of(const Node& node, const FenceKeys& fences) const {
   if (is_unbounded(fences)) {
-    return common_prefix_of(node);
+    return keys_prefix_length(node);
   }
-  return common_prefix(entries_.key(fences.low), entries_.key(fences.high));
+  return common_prefix_length(entries_.key(fences.low), entries_.key(fences.high));
 }
 
-void OrderedIndex::fence(Node& node, const FenceKeys& fences) {
+void OrderedIndex::recompute_prefix(Node& node, const FenceKeys& fences) {
   node.is_unbounded = is_unbounded(fences);
-  if (const size_t prefix = prefix_of(node, fences); prefix != node.prefix) {
-    set_prefix(node, prefix);
+  if (const size_t prefix_length = prefix_length_of(node, fences);
+      prefix_length != node.prefix_length) {
+    set_prefix(node, prefix_length);
   }
 }
 
-void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
+void OrderedIndex::shorten_prefix_for(Node& node, std::string_view key) {
   if (!node.is_unbounded) {
     return;
   }
   if (node.count == 0) {
-    node.prefix = static_cast<uint32_t>(key.size());
+    node.prefix_length = static_cast<uint32_t>(key.size());
     return;
   }
-  const size_t prefix = common_prefix(entries_.key(node.refs[0]), key);
-  if (prefix < node.prefix) {
-    set_prefix(node, prefix);
+  const size_t prefix_length = common_prefix_length(entries_.key(node.refs[0]), key);
+  if (prefix_length < node.prefix_length) {
+    set_prefix(node, prefix_length);
   }
 }
 
@@ -112,13 +113,13 @@ OrderedIndex::LowerBound OrderedIndex::lower_bound(const Node& node, std::string
   // Usually the search can skip the node's common prefix, because the separators on both sides of
   // the node guarantee that `key` shares it. The first and last node of a level (`is_unbounded`)
   // are unbounded on one side, so there the prefix must be compared.
-  if (node.is_unbounded && node.prefix > 0 && node.count > 0) {
-    const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
-    if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
+  if (node.is_unbounded && node.prefix_length > 0 && node.count > 0) {
+    const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix_length);
+    if (const int order = key.substr(0, node.prefix_length).compare(common); order != 0) {
       return {order < 0 ? 0u : node.count, false};
     }
   }
-  const uint32_t head = head_of(key, node.prefix);
+  const uint32_t head = head_of(key, node.prefix_length);
   // `heads` caches four bytes of each key, so these searches read no full keys.
   static_assert(kSlots <= 64, "count_below() searches at most 63 keys");
   size_t low = count_below(node.heads, node.count, head);
@@ -171,9 +172,9 @@ const OrderedIndex::Leaf* OrderedIndex::leaf_of(std::string_view key) const {
 
 void OrderedIndex::insert_slot(Node& node, size_t at, uint32_t head, Ref ref) {
   ASSERT(node.count < kSlots && at <= node.count);
-  const size_t after = node.count - at;
-  std::memmove(node.heads + at + 1, node.heads + at, after * sizeof(uint32_t));
-  std::memmove(node.refs + at + 1, node.refs + at, after * sizeof(Ref));
+  const size_t slots_after = node.count - at;
+  std::memmove(node.heads + at + 1, node.heads + at, slots_after * sizeof(uint32_t));
+  std::memmove(node.refs + at + 1, node.refs + at, slots_after * sizeof(Ref));
   node.heads[at] = head;
   node.refs[at] = ref;
   ++node.count;
@@ -181,21 +182,21 @@ void OrderedIndex::insert_slot(Node& node, size_t at, uint32_t head, Ref ref) {
 
 void OrderedIndex::erase_slots(Node& node, size_t at, size_t count) {
   ASSERT(at + count <= node.count);
-  const size_t after = node.count - at - count;
-  std::memmove(node.heads + at, node.heads + at + count, after * sizeof(uint32_t));
-  std::memmove(node.refs + at, node.refs + at + count, after * sizeof(Ref));
+  const size_t slots_after = node.count - at - count;
+  std::memmove(node.heads + at, node.heads + at + count, slots_after * sizeof(uint32_t));
+  std::memmove(node.refs + at, node.refs + at + count, slots_after * sizeof(Ref));
   node.count = static_cast<uint16_t>(node.count - count);
 }
 
 // Sets the length of the node's common prefix and recomputes `heads`, the four bytes of each key
 // after that prefix. The keys are prefetched first, so that their cache misses overlap.
-void OrderedIndex::set_prefix(Node& node, size_t prefix) {
-  node.prefix = static_cast<uint32_t>(prefix);
+void OrderedIndex::set_prefix(Node& node, size_t prefix_length) {
+  node.prefix_length = static_cast<uint32_t>(prefix_length);
   for (size_t at = 0; at < node.count; ++at) {
     entries_.prefetch(node.refs[at]);
   }
   for (size_t at = 0; at < node.count; ++at) {
-    node.heads[at] = head_of(entries_.key(node.refs[at]), prefix);
+    node.heads[at] = head_of(entries_.key(node.refs[at]), prefix_length);
   }
 }
 
@@ -207,7 +208,7 @@ uint64_t OrderedIndex::begin_change(std::string_view key, const SearchPath& path
 
 void OrderedIndex::insert(Ref ref, const SearchPath& path) {
   std::span<const Ref> refs(&ref, 1);
-  insert_some(refs, begin_change(entries_.key(ref), path));
+  insert_leaf_batch(refs, begin_change(entries_.key(ref), path));
 }
 
 void OrderedIndex::insert_all(std::span<const Ref> refs) {
@@ -215,11 +216,11 @@ void OrderedIndex::insert_all(std::span<const Ref> refs) {
     const std::string_view key = entries_.key(refs.front());
     const SearchPath path = find(key);
     ASSERT(path.found == Slab::kNone, "the key to insert is already in the index");
-    insert_some(refs, begin_change(key, path));
+    insert_leaf_batch(refs, begin_change(key, path));
   }
 }
 
-void OrderedIndex::insert_some(std::span<const Ref>& refs, uint64_t positions) {
+void OrderedIndex::insert_leaf_batch(std::span<const Ref>& refs, uint64_t positions) {
   if (root_ == nullptr) {
     root_ = new Leaf;
     ++leaf_count_;
@@ -231,8 +232,8 @@ void OrderedIndex::insert_some(std::span<const Ref>& refs, uint64_t positions) {
     new_root->is_leaf = false;
     new_root->children[0] = root_;
     new_root->children[1] = split.right;
-    new_root->sizes[0] = size_of(*root_);
-    new_root->sizes[1] = size_of(*split.right);
+    new_root->subtree_sizes[0] = size_of(*root_);
+    new_root->subtree_sizes[1] = size_of(*split.right);
     add_separator(*new_root, 0, split.separator);
     root_ = new_root;
   }
@@ -243,8 +244,8 @@ OrderedIndex::Split OrderedIndex::insert_into_leaf(Leaf& node, std::span<const R
   const Ref bound = at < node.count ? node.refs[at] : fences.high;
   do {
     const std::string_view key = entries_.key(refs.front());
-    fit_prefix(node, key);
-    insert_slot(node, at++, head_of(key, node.prefix), refs.front());
+    shorten_prefix_for(node, key);
+    insert_slot(node, at++, head_of(key, node.prefix_length), refs.front());
     refs = refs.subspan(1);
     ++size_;
     if (node.count == kSlots) {
@@ -263,20 +264,20 @@ OrderedIndex::Split OrderedIndex::insert_into(Node& node, std::span<const Ref>& 
   Inner& current = *inner(&node);
   const size_t child = positions % kSlots;
   const size_t size_before = size_;
-  const Split below = insert_into(*current.children[child], refs, positions / kSlots,
-                                  fences_of(current, child, fences));
-  current.sizes[child] += static_cast<uint32_t>(size_ - size_before);
-  if (below.separator == Slab::kNone) {
+  const Split child_split = insert_into(*current.children[child], refs, positions / kSlots,
+                                        fences_of(current, child, fences));
+  current.subtree_sizes[child] += static_cast<uint32_t>(size_ - size_before);
+  if (child_split.separator == Slab::kNone) {
     return {};
   }
   std::memmove(current.children + child + 2, current.children + child + 1,
                (current.count - child) * sizeof(Node*));
-  std::memmove(current.sizes + child + 2, current.sizes + child + 1,
+  std::memmove(current.subtree_sizes + child + 2, current.subtree_sizes + child + 1,
                (current.count - child) * sizeof(uint32_t));
-  current.children[child + 1] = below.right;
-  current.sizes[child + 1] = size_of(*below.right);
-  current.sizes[child] -= current.sizes[child + 1];
-  add_separator(current, child, below.separator);
+  current.children[child + 1] = child_split.right;
+  current.subtree_sizes[child + 1] = size_of(*child_split.right);
+  current.subtree_sizes[child] -= current.subtree_sizes[child + 1];
+  add_separator(current, child, child_split.separator);
   if (current.count < kSlots) {
     return {};
   }
@@ -285,14 +286,14 @@ OrderedIndex::Split OrderedIndex::insert_into(Node& node, std::span<const Ref>& 
 
 void OrderedIndex::add_separator(Inner& node, size_t at, Ref separator) {
   const std::string_view key = entries_.key(separator);
-  fit_prefix(node, key);
-  insert_slot(node, at, head_of(key, node.prefix), separator);
+  shorten_prefix_for(node, key);
+  insert_slot(node, at, head_of(key, node.prefix_length), separator);
 }
 
 // Creates the shortest key that is greater than `left` and at most `right`. For "apple" and "axe"
 // it is "ax".
 Ref OrderedIndex::make_separator(std::string_view left, std::string_view right) {
-  const std::string_view shortest = right.substr(0, common_prefix(left, right) + 1);
+  const std::string_view shortest = right.substr(0, common_prefix_length(left, right) + 1);
   ASSERT(left < shortest && shortest <= right);
   return entries_.make(shortest, {});
 }
@@ -306,7 +307,7 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
   right->count = static_cast<uint16_t>(kSlots - middle);
   std::memcpy(right->refs, left.refs + middle, right->count * sizeof(Ref));
   std::memcpy(right->heads, left.heads + middle, right->count * sizeof(uint32_t));
-  right->prefix = left.prefix;
+  right->prefix_length = left.prefix_length;
   left.count = static_cast<uint16_t>(middle);
   right->next = left.next;
   right->previous = &left;
@@ -316,8 +317,8 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
   left.next = right;
   const Ref separator =
       make_separator(entries_.key(left.refs[middle - 1]), entries_.key(right->refs[0]));
-  fence(left, {fences.low, separator});
-  fence(*right, {separator, fences.high});
+  recompute_prefix(left, {fences.low, separator});
+  recompute_prefix(*right, {separator, fences.high});
   return {separator, right};
 }
 
@@ -330,19 +331,20 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   right->count = static_cast<uint16_t>(kSlots - middle - 1);
   std::memcpy(right->refs, left.refs + middle + 1, right->count * sizeof(Ref));
   std::memcpy(right->children, left.children + middle + 1, (right->count + 1u) * sizeof(Node*));
-  std::memcpy(right->sizes, left.sizes + middle + 1, (right->count + 1u) * sizeof(uint32_t));
+  std::memcpy(right->subtree_sizes, left.subtree_sizes + middle + 1,
+              (right->count + 1u) * sizeof(uint32_t));
   std::memcpy(right->heads, left.heads + middle + 1, right->count * sizeof(uint32_t));
-  right->prefix = left.prefix;
+  right->prefix_length = left.prefix_length;
   left.count = static_cast<uint16_t>(middle);
   const Ref separator = left.refs[middle];
-  fence(left, {fences.low, separator});
-  fence(*right, {separator, fences.high});
+  recompute_prefix(left, {fences.low, separator});
+  recompute_prefix(*right, {separator, fences.high});
   return {separator, right};
 }
 
 void OrderedIndex::erase(Ref ref, const SearchPath& path) {
   std::span<const Ref> refs(&ref, 1);
-  erase_some(refs, begin_change(entries_.key(ref), path));
+  erase_leaf_batch(refs, begin_change(entries_.key(ref), path));
 }
 
 Ref OrderedIndex::erase(std::string_view key) {
@@ -354,18 +356,18 @@ Ref OrderedIndex::erase(std::string_view key) {
 
 [[gnu::noinline]] void OrderedIndex::erase_all(std::span<const Ref> refs) {
   while (!refs.empty()) {
-    erase_some(refs, begin_change(entries_.key(refs.front()), {}));
+    erase_leaf_batch(refs, begin_change(entries_.key(refs.front()), {}));
   }
 }
 
-void OrderedIndex::erase_some(std::span<const Ref>& refs, uint64_t positions) {
+void OrderedIndex::erase_leaf_batch(std::span<const Ref>& refs, uint64_t positions) {
   ASSERT(root_ != nullptr && size_ > 0);
   erase_from(*root_, refs, positions, FenceKeys{});
   // Merges may have left the root with no keys and a single child. That child becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
-    Inner* const new_root = inner(root_);
-    root_ = new_root->children[0];
-    delete new_root;
+    Inner* const old_root = inner(root_);
+    root_ = old_root->children[0];
+    delete old_root;
     --inner_count_;
   }
 }
@@ -394,7 +396,7 @@ void OrderedIndex::erase_from(Node& node, std::span<const Ref>& refs, uint64_t p
   const size_t child = positions % kSlots;
   const size_t size_before = size_;
   erase_from(*current.children[child], refs, positions / kSlots, fences_of(current, child, fences));
-  current.sizes[child] -= static_cast<uint32_t>(size_before - size_);
+  current.subtree_sizes[child] -= static_cast<uint32_t>(size_before - size_);
   if (current.children[child]->count < kMergeThreshold && current.count > 0) {
     merge_child(current, child, fences);
   }
@@ -406,11 +408,11 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fen
   Node* const left = parent.children[first];
   Node* const right = parent.children[first + 1];
   // Merging inner nodes also moves their separator down from the parent, hence one more key.
-  const size_t sum = left->count + right->count + (left->is_leaf ? 0u : 1u);
+  const size_t merged_count = left->count + right->count + (left->is_leaf ? 0u : 1u);
   const bool has_empty = left->count == 0 || right->count == 0;
   // If the two nodes are too large to merge, leave them alone. This tree does not rebalance keys
   // between neighbours, so a node may stay small, or even empty.
-  if (sum > kMergedMax && !(has_empty && sum < kSlots)) {
+  if (merged_count > kMergedKeysMax && !(has_empty && merged_count < kSlots)) {
     return;
   }
   const Ref separator = parent.refs[first];
@@ -423,15 +425,15 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fen
   erase_slots(parent, first, 1);
   std::memmove(parent.children + first + 1, parent.children + first + 2,
                (parent.count - first) * sizeof(Node*));
-  parent.sizes[first] += parent.sizes[first + 1];
-  std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
+  parent.subtree_sizes[first] += parent.subtree_sizes[first + 1];
+  std::memmove(parent.subtree_sizes + first + 1, parent.subtree_sizes + first + 2,
                (parent.count - first) * sizeof(uint32_t));
   // The merged node covers a wider key range, so its common prefix may be shorter. set_prefix()
   // also rebuilds `heads` (four cached bytes per key). That is always necessary, because the right
   // node's `heads` were not copied.
   const FenceKeys outer_fences = fences_of(parent, first, fences);
   left->is_unbounded = is_unbounded(outer_fences);
-  set_prefix(*left, prefix_of(*left, outer_fences));
+  set_prefix(*left, prefix_length_of(*left, outer_fences));
 }
 
 void OrderedIndex::merge_leaves(Leaf& left, Leaf& right) {
@@ -449,7 +451,8 @@ void OrderedIndex::merge_inners(Inner& left, Inner& right, Ref separator) {
   left.refs[left.count] = separator;
   std::memcpy(left.refs + left.count + 1, right.refs, right.count * sizeof(Ref));
   std::memcpy(left.children + left.count + 1, right.children, (right.count + 1u) * sizeof(Node*));
-  std::memcpy(left.sizes + left.count + 1, right.sizes, (right.count + 1u) * sizeof(uint32_t));
+  std::memcpy(left.subtree_sizes + left.count + 1, right.subtree_sizes,
+              (right.count + 1u) * sizeof(uint32_t));
   left.count = static_cast<uint16_t>(left.count + right.count + 1);
   delete &right;
   --inner_count_;
@@ -529,18 +532,18 @@ void OrderedIndex::Cursor::previous() {
 
 OrderedIndex::SearchPath OrderedIndex::find(std::string_view key) const {
   SearchPath path{.version = version_};
-  uint64_t digit = 1;
+  uint64_t digit_weight = 1;
   const Node* node = root_;
-  for (size_t levels = 1; node != nullptr && !node->is_leaf; ++levels, digit *= kSlots) {
+  for (size_t levels = 1; node != nullptr && !node->is_leaf; ++levels, digit_weight *= kSlots) {
     ASSERT(levels < kLevelsMax);
     const size_t child = child_of(*inner(node), key);
-    path.positions += child * digit;
+    path.positions += child * digit_weight;
     node = inner(node)->children[child];
     prefetch_object(*node);
   }
   if (node != nullptr) {
     const auto [at, is_equal] = lower_bound(*node, key);
-    path.positions += at * digit;
+    path.positions += at * digit_weight;
     path.found = is_equal ? node->refs[at] : Slab::kNone;
   }
   return path;
@@ -593,7 +596,8 @@ uint32_t OrderedIndex::size_of(const Node& node) {
   if (node.is_leaf) {
     return node.count;
   }
-  return std::accumulate(inner(&node)->sizes, inner(&node)->sizes + node.count + 1, 0u);
+  return std::accumulate(inner(&node)->subtree_sizes, inner(&node)->subtree_sizes + node.count + 1,
+                         0u);
 }
 
 size_t OrderedIndex::rank(std::string_view key) const {
@@ -602,7 +606,7 @@ size_t OrderedIndex::rank(std::string_view key) const {
   while (node != nullptr && !node->is_leaf) {
     const Inner& parent = *inner(node);
     const size_t child = child_of(parent, key);
-    rank = std::accumulate(parent.sizes, parent.sizes + child, rank);
+    rank = std::accumulate(parent.subtree_sizes, parent.subtree_sizes + child, rank);
     node = parent.children[child];
   }
   if (node == nullptr) {
@@ -618,8 +622,8 @@ OrderedIndex::Cursor OrderedIndex::at_rank(size_t rank) const {
   const Node* node = root_;
   while (!node->is_leaf) {
     size_t child = 0;
-    for (; rank >= inner(node)->sizes[child]; ++child) {
-      rank -= inner(node)->sizes[child];
+    for (; rank >= inner(node)->subtree_sizes[child]; ++child) {
+      rank -= inner(node)->subtree_sizes[child];
     }
     node = inner(node)->children[child];
   }
@@ -633,11 +637,11 @@ size_t OrderedIndex::memory_bytes() const {
 size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_t depth) const {
   ASSERT(depth < kLevelsMax && node.count < kSlots);
   ASSERT(node.is_unbounded == is_unbounded(fences));
-  ASSERT(node.is_unbounded ? node.count == 0 || node.prefix <= common_prefix_of(node)
-                           : node.prefix == prefix_of(node, fences));
+  ASSERT(node.is_unbounded ? node.count == 0 || node.prefix_length <= keys_prefix_length(node)
+                           : node.prefix_length == prefix_length_of(node, fences));
   for (size_t at = 0; at < node.count; ++at) {
     const std::string_view key = entries_.key(node.refs[at]);
-    ASSERT(node.heads[at] == head_of(key, node.prefix));
+    ASSERT(node.heads[at] == head_of(key, node.prefix_length));
     ASSERT(at == 0 || entries_.key(node.refs[at - 1]) < key);
     ASSERT(fences.low == Slab::kNone || entries_.key(fences.low) <= key);
     ASSERT(fences.high == Slab::kNone || key < entries_.key(fences.high));
@@ -649,8 +653,9 @@ size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_
   const Inner& current = *inner(&node);
   for (size_t child = 0; child <= current.count; ++child) {
     const FenceKeys child_fences = fences_of(current, child, fences);
-    ASSERT(check_node(*current.children[child], child_fences, depth + 1) == current.sizes[child]);
-    sum += current.sizes[child];
+    ASSERT(check_node(*current.children[child], child_fences, depth + 1) ==
+           current.subtree_sizes[child]);
+    sum += current.subtree_sizes[child];
   }
   return sum;
 }
@@ -658,11 +663,11 @@ size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_
 void OrderedIndex::check_invariants() const {
   const size_t found = root_ == nullptr ? 0 : check_node(*root_, FenceKeys{}, 0);
   ASSERT(found == size_);
-  size_t walked = 0;
+  size_t leaf_entry_count = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
-    ++walked;
+    ++leaf_entry_count;
   }
-  ASSERT(walked == size_, "the linked list of leaves must reach every entry");
+  ASSERT(leaf_entry_count == size_, "the linked list of leaves must reach every entry");
 }
 
 }  // namespace quorate::state

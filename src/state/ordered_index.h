@@ -34,7 +34,7 @@ namespace quorate::state {
 class OrderedIndex {
   static constexpr size_t kSlots = 64;
   struct Node {
-    uint32_t prefix = 0;
+    uint32_t prefix_length = 0;
     uint16_t count = 0;
     bool is_leaf = true;
     // True for the first or last node of a level. Its key range is unbounded on at least one side.
@@ -136,9 +136,9 @@ class OrderedIndex {
 
  private:
   // A node with fewer than kMergeThreshold keys is merged with a neighbour if both together have at
-  // most kMergedMax keys.
+  // most kMergedKeysMax keys.
   static constexpr size_t kMergeThreshold = kSlots / 4;
-  static constexpr size_t kMergedMax = kSlots * 3 / 4;
+  static constexpr size_t kMergedKeysMax = kSlots * 3 / 4;
   // A SearchPath has room for this many levels, which only about 32^10 inserts could exceed.
   static constexpr size_t kLevelsMax = 10;
 
@@ -148,7 +148,7 @@ class OrderedIndex {
   };
   struct Inner : Node {
     Node* children[kSlots + 1];
-    uint32_t sizes[kSlots + 1];
+    uint32_t subtree_sizes[kSlots + 1];
   };
   // The two separator keys that bound a node: low <= key < high. At the edge of the tree, the
   // missing bound is kNone. The bounds are references and not strings, because only splits and
@@ -168,7 +168,7 @@ class OrderedIndex {
     bool is_equal;
   };
 
-  static uint32_t head_of(std::string_view key, size_t prefix);
+  static uint32_t head_of(std::string_view key, size_t prefix_length);
   static bool is_unbounded(const FenceKeys& fences);
   static Leaf* leaf(Node* node) { return static_cast<Leaf*>(node); }
   static Inner* inner(Node* node) { return static_cast<Inner*>(node); }
@@ -183,23 +183,23 @@ class OrderedIndex {
 
   static void insert_slot(Node& node, size_t at, uint32_t head, Ref ref);
   static void erase_slots(Node& node, size_t at, size_t count);
-  void set_prefix(Node& node, size_t prefix);
-  [[nodiscard]] size_t common_prefix_of(const Node& node) const;
-  [[nodiscard]] size_t prefix_of(const Node& node, const FenceKeys& fences) const;
+  void set_prefix(Node& node, size_t prefix_length);
+  [[nodiscard]] size_t keys_prefix_length(const Node& node) const;
+  [[nodiscard]] size_t prefix_length_of(const Node& node, const FenceKeys& fences) const;
   // Recomputes the node's common prefix after its bounding separators have changed. REQUIRES:
   // `node.heads` were computed for the node's current prefix.
-  void fence(Node& node, const FenceKeys& fences);
+  void recompute_prefix(Node& node, const FenceKeys& fences);
   // Before `key` is inserted into the first or last node of a level, shortens the node's common
   // prefix if `key` does not share it.
-  void fit_prefix(Node& node, std::string_view key);
+  void shorten_prefix_for(Node& node, std::string_view key);
 
   // Returns the slots of a current path to `key`, and makes all existing paths outdated.
   [[nodiscard]] uint64_t begin_change(std::string_view key, const SearchPath& path);
   void add_separator(Inner& node, size_t at, Ref separator);
   // These change only the leaf that `positions` leads to. They remove the entries that they have
   // handled, at least one, from the front of `refs`.
-  void insert_some(std::span<const Ref>& refs, uint64_t positions);
-  void erase_some(std::span<const Ref>& refs, uint64_t positions);
+  void insert_leaf_batch(std::span<const Ref>& refs, uint64_t positions);
+  void erase_leaf_batch(std::span<const Ref>& refs, uint64_t positions);
 
   Split insert_into(Node& node, std::span<const Ref>& refs, uint64_t positions,
                     const FenceKeys& fences);

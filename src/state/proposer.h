@@ -77,7 +77,7 @@ struct Query {
   std::string_view body;  // copied if the query is queued or forwarded
   Duration timeout = Duration::seconds(10);
   // If reads queue up, each user gets an equal share. See user_hash_of().
-  uint32_t user = 0;
+  uint32_t user_hash = 0;
   bool is_internal = false;  // see Command::is_internal
 };
 
@@ -85,7 +85,7 @@ struct Query {
 // current iteration of the event loop ends.
 struct LocalReadView {
   const AnyMachine* machine = nullptr;  // null: not possible here and now; use query()
-  Stamp now;  // read_here() sets it even without `machine`, provided that the node has a replica
+  Stamp now;  // read_local() sets it even without `machine`, provided that the node has a replica
   AnswerOrigin origin;
 };
 
@@ -120,7 +120,7 @@ class Proposer {
   virtual void remove_listener(AppliedListener&) {}
   // Reports that background work has failed and will be retried. `work` must be a one-word string
   // literal; it names the work in the log and in a metric.
-  virtual void note_retry(std::string_view /*work*/, const Status&) {}
+  virtual void report_retry(std::string_view /*work*/, const Status&) {}
   // Returns the format level (see kFormatLevel) at which the cluster operates, as far as this node
   // knows. It is set when the cluster is created, and raised when an upgrade is finalized.
   // propose() rejects commands that need a higher level.
@@ -135,7 +135,7 @@ class Proposer {
   // service's state.
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
   // The error for such a command. Its message names the cause if the node knows it.
-  [[nodiscard]] virtual Status shortage_error(ServiceId) const {
+  [[nodiscard]] virtual Status memory_shortage_error(ServiceId) const {
     return Status(Reason::kShortOfMemory);
   }
   // A node may exceed its memory limit by a reserve, for commands such as LMOVE that add a little
@@ -143,12 +143,12 @@ class Proposer {
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }
   // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
   // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().
-  [[nodiscard]] virtual LocalReadView read_here(GroupId group, ServiceId service,
-                                                ReadMode mode) = 0;
+  [[nodiscard]] virtual LocalReadView read_local(GroupId group, ServiceId service,
+                                                 ReadMode mode) = 0;
   // Gives access to the state machine only if this node leads the group. It is meant for background
   // work that only one node should do. No lease is required, so the state may be stale.
   [[nodiscard]] virtual LocalReadView read_if_leader(GroupId group, ServiceId service) {
-    return read_here(group, service, {});
+    return read_local(group, service, {});
   }
   // Data groups are numbered 1..groups(); group 0 is the meta group.
   [[nodiscard]] virtual uint32_t groups() const = 0;

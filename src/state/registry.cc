@@ -58,11 +58,11 @@ Status decode_status(Reader& reader) {
   return Status(*code, std::string(message), reason);
 }
 
-void encode_ok(std::string_view words, std::string& out) {
+void encode_ok(std::string_view error_messages, std::string& out) {
   Writer writer(out);
-  writer.u8(words.empty() ? static_cast<uint8_t>(Code::kOk) : kOkWithErrorMessages);
-  if (!words.empty()) {
-    writer.bytes(words);
+  writer.u8(error_messages.empty() ? static_cast<uint8_t>(Code::kOk) : kOkWithErrorMessages);
+  if (!error_messages.empty()) {
+    writer.bytes(error_messages);
   }
 }
 
@@ -127,47 +127,47 @@ bool answer_ready_query(std::string_view query, const AnyMachine& machine, std::
   encode_status(Status(), answer);
   Writer writer(answer);
   for (const std::string_view subject : subjects) {
-    writer.varint(machine.ready(subject));
+    writer.varint(machine.ready_count(subject));
   }
   return true;
 }
 
-std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects) {
+std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subject_count) {
   Reader reader(answer);
   std::vector<uint64_t> counts;
   if (!decode_status(reader).ok()) {
     return counts;
   }
-  for (size_t at = 0; at < subjects; ++at) {
+  for (size_t at = 0; at < subject_count; ++at) {
     counts.push_back(reader.varint());
   }
   return reader.done() ? counts : std::vector<uint64_t>();
 }
 
-Registry::Registry(uint8_t level) : level_(level), kinds_(std::make_shared<Kinds>()) {}
+Registry::Registry(uint8_t level) : level_(level), services_(std::make_shared<ServiceEntries>()) {}
 
 void Registry::add(ServiceId id, Factory factory) {
   const auto number = static_cast<size_t>(id);
   ASSERT(number > 0 && number < kServicesMax, "the service id is reserved or out of range");
   ASSERT(factory != nullptr && !has(id), "a service must be registered once, with a factory");
-  (*kinds_)[number] = {factory, factory()};
+  (*services_)[number] = {factory, factory()};
 }
 
 bool Registry::has(ServiceId id) const {
   const auto number = static_cast<size_t>(id);
-  return number < kServicesMax && (*kinds_)[number].factory != nullptr;
+  return number < kServicesMax && (*services_)[number].factory != nullptr;
 }
 
 std::unique_ptr<AnyMachine> Registry::make(ServiceId id) const {
   ASSERT(has(id));
-  std::unique_ptr<AnyMachine> machine = (*kinds_)[static_cast<size_t>(id)].factory();
+  std::unique_ptr<AnyMachine> machine = (*services_)[static_cast<size_t>(id)].factory();
   ASSERT(machine != nullptr);
   return machine;
 }
 
 const AnyMachine& Registry::empty_machine(ServiceId id) const {
   ASSERT(has(id));
-  return *(*kinds_)[static_cast<size_t>(id)].empty_machine;
+  return *(*services_)[static_cast<size_t>(id)].empty_machine;
 }
 
 }  // namespace quorate::state

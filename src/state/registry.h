@@ -67,20 +67,20 @@ concept SupportsCompaction = requires(M& machine) {
   machine.compact();
 };
 
-// A machine that reports how many blocked clients could continue; see AnyMachine::ready().
+// A machine that reports how many blocked clients could continue; see AnyMachine::ready_count().
 template <class M>
 concept CountsReadyWaiters = requires(const M& const_machine, std::string_view subject) {
-  { const_machine.ready(subject) } -> std::same_as<uint64_t>;
+  { const_machine.ready_count(subject) } -> std::same_as<uint64_t>;
 };
 
-// A machine with leases that client heartbeats renew; see AnyMachine::due_step().
+// A machine with leases that client heartbeats renew; see AnyMachine::expiry_decision().
 template <class M>
 concept HasLeases = requires(const M& const_machine, const typename M::Query& query,
                              const HeartbeatView& heartbeats, Stamp now, std::string_view subject,
                              std::vector<std::string>& subjects) {
-  { const_machine.due_step(now, heartbeats) } -> std::same_as<ExpiryDecision>;
-  { const_machine.subjects(query, subjects) } -> std::same_as<void>;
-  { const_machine.has_subject(subject) } -> std::same_as<bool>;
+  { const_machine.expiry_decision(now, heartbeats) } -> std::same_as<ExpiryDecision>;
+  { const_machine.append_renewed_leases(query, subjects) } -> std::same_as<void>;
+  { const_machine.has_lease(subject) } -> std::same_as<bool>;
 };
 
 // A machine with a fast path for its most frequent command. For any other command, or an invalid
@@ -96,7 +96,7 @@ concept HasFastPath = requires(M machine, std::string_view command, const ApplyC
 template <class M>
 concept SupportsSpeculation = requires(M machine, std::string_view command,
                                        const ApplyContext& context, SpeculationResult& result) {
-  { M::effort_of(command) } -> std::same_as<ExecutionMode>;
+  { M::execution_mode_of(command) } -> std::same_as<ExecutionMode>;
   machine.begin_speculation();
   machine.speculate(command, context, result);
   machine.end_speculation(context.yielder);
@@ -119,9 +119,9 @@ void encode_status(const Status& status, std::string& out);
 [[nodiscard]] Status decode_status(Reader& reader);
 
 // Writes the status of a successful answer. Such an answer may still contain errors, for example
-// those of single operations in a batch. `words` holds the messages of those errors. They are
-// stored separately, so that without_error_messages() can strip them.
-void encode_ok(std::string_view words, std::string& out);
+// those of single operations in a batch. `error_messages` holds the messages of those errors. They
+// are stored separately, so that without_error_messages() can strip them.
+void encode_ok(std::string_view error_messages, std::string& out);
 // Returns the error messages inside a successful answer, such as those of failed operations in a
 // batch (see encode_ok()). The result is empty if there are none or they were stripped.
 [[nodiscard]] std::string_view error_messages_of(std::string_view answer);
@@ -133,8 +133,9 @@ void encode_ok(std::string_view words, std::string& out);
 // Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
-// Encodes a query that asks how many blocked clients could continue now (AnyMachine::ready()). Each
-// subject names an object that clients wait for, such as a queue. All services support this query.
+// Encodes a query that asks how many blocked clients could continue now
+// (AnyMachine::ready_count()). Each subject names an object that clients wait for, such as a queue.
+// All services support this query.
 //
 //   query  = 0xff, subjects: count varint, bytes each
 //   answer = status, count varint each, in the same order
@@ -143,10 +144,11 @@ void encode_ok(std::string_view words, std::string& out);
 // returns false.
 [[nodiscard]] bool answer_ready_query(std::string_view query, const AnyMachine& machine,
                                       std::string& answer);
-// Decodes the answer to a query from encode_ready_query(). `subjects` is the number of objects in
-// that query. Returns one count per object, or an empty vector if the answer is an error or
+// Decodes the answer to a query from encode_ready_query(). `subject_count` is the number of objects
+// in that query. Returns one count per object, or an empty vector if the answer is an error or
 // malformed.
-[[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects);
+[[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer,
+                                                        size_t subject_count);
 
 template <Machine M>
 class MachineAdapter final : public AnyMachine {
@@ -171,12 +173,12 @@ class MachineAdapter final : public AnyMachine {
     }
     return true;
   }
-  [[nodiscard]] std::string why_unknown(std::string_view command) const override {
+  [[nodiscard]] std::string unknown_command_reason(std::string_view command) const override {
     return M::decode_command(command).status().message();
   }
-  [[nodiscard]] ExecutionMode effort_of(std::string_view command) const override {
+  [[nodiscard]] ExecutionMode execution_mode_of(std::string_view command) const override {
     if constexpr (SupportsSpeculation<M>) {
-      return M::effort_of(command);
+      return M::execution_mode_of(command);
     }
     return requires { M::kMayYield; }
     ? ExecutionMode::kLong : ExecutionMode::kShort;
@@ -223,29 +225,31 @@ class MachineAdapter final : public AnyMachine {
   [[nodiscard]] std::string due_command(Stamp now) const override {
     return machine_.due_command(now);
   }
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const override {
-    ExpiryDecision step;
-    if constexpr (requires { machine_.due_step(now, heartbeats); }) {
-      step = machine_.due_step(now, heartbeats);
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now,
+                                               const HeartbeatView& heartbeats) const override {
+    ExpiryDecision decision;
+    if constexpr (requires { machine_.expiry_decision(now, heartbeats); }) {
+      decision = machine_.expiry_decision(now, heartbeats);
     } else {
-      step.command = machine_.due_command(now);
+      decision.command = machine_.due_command(now);
     }
     if constexpr (requires { M::level_of(std::string_view()); }) {
-      step.level = step.command.empty() ? 0 : std::max(step.level, M::level_of(step.command));
+      decision.level =
+          decision.command.empty() ? 0 : std::max(decision.level, M::level_of(decision.command));
     }
-    return step;
+    return decision;
   }
-  void subjects(std::string_view query, std::vector<std::string>& out) const override {
+  void append_renewed_leases(std::string_view query, std::vector<std::string>& out) const override {
     if constexpr (HasLeases<M>) {
       const Result<typename M::Query> decoded = M::decode_query(query);
       if (decoded.ok()) {
-        machine_.subjects(*decoded, out);
+        machine_.append_renewed_leases(*decoded, out);
       }
     }
   }
-  [[nodiscard]] bool has_subject(std::string_view subject) const override {
+  [[nodiscard]] bool has_lease(std::string_view subject) const override {
     if constexpr (HasLeases<M>) {
-      return machine_.has_subject(subject);
+      return machine_.has_lease(subject);
     }
     return false;
   }
@@ -255,9 +259,9 @@ class MachineAdapter final : public AnyMachine {
     }
     return 0;
   }
-  [[nodiscard]] uint64_t ready(std::string_view subject) const override {
+  [[nodiscard]] uint64_t ready_count(std::string_view subject) const override {
     if constexpr (CountsReadyWaiters<M>) {
-      return machine_.ready(subject);
+      return machine_.ready_count(subject);
     }
     return 0;
   }
@@ -286,7 +290,7 @@ class MachineAdapter final : public AnyMachine {
     }
     return false;
   }
-  void adopt(const AnyMachine& restored, bool only_users) override {
+  void import_from_backup(const AnyMachine& restored, bool only_users) override {
     if constexpr (requires { machine_.import_missing_from(machine_, only_users); }) {
       machine_.import_missing_from(static_cast<const MachineAdapter&>(restored).machine_,
                                    only_users);
@@ -318,14 +322,14 @@ template <Machine M, class... Args>
   return std::make_unique<MachineAdapter<M>>(std::forward<Args>(args)...);
 }
 
-// Returns the concrete machine inside `hosted`, so that a caller can read it directly without
-// encoding a query. Returns null if `hosted` is null or wraps another type.
+// Returns the concrete machine inside `any_machine`, so that a caller can read it directly without
+// encoding a query. Returns null if `any_machine` is null or wraps another type.
 template <Machine M>
-[[nodiscard]] const M* machine_cast(const AnyMachine* hosted) {
-  if (hosted == nullptr || typeid(*hosted) != typeid(MachineAdapter<M>)) {
+[[nodiscard]] const M* machine_cast(const AnyMachine* any_machine) {
+  if (any_machine == nullptr || typeid(*any_machine) != typeid(MachineAdapter<M>)) {
     return nullptr;
   }
-  return &static_cast<const MachineAdapter<M>*>(hosted)->machine();
+  return &static_cast<const MachineAdapter<M>*>(any_machine)->machine();
 }
 
 // The set of services that a node runs. All copies of a Registry share one list, so it must be
@@ -351,10 +355,10 @@ class Registry {
     Factory factory;
     std::unique_ptr<const AnyMachine> empty_machine;
   };
-  using Kinds = std::array<ServiceEntry, kServicesMax>;
+  using ServiceEntries = std::array<ServiceEntry, kServicesMax>;
 
   uint8_t level_;
-  std::shared_ptr<Kinds> kinds_;
+  std::shared_ptr<ServiceEntries> services_;
 };
 
 }  // namespace quorate::state

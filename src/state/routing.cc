@@ -13,7 +13,7 @@ constexpr uint8_t kRoutingHeaderTag = 0xfe;
 
 }  // namespace
 
-void begin_routed(const RoutingHeader& routing, std::string& out) {
+void append_routing_header(const RoutingHeader& routing, std::string& out) {
   if (routing.none()) {
     return;
   }
@@ -39,9 +39,11 @@ RoutingHeader consume_routing(std::string_view& body) {
 }
 
 Status with_code(const Status& failure, Code code, std::string_view prefix) {
-  // Without the reason kForgotten, the client would retry a request that is always refused.
-  const bool keeps_reason = is_misrouted(failure) || (code == Code::kUnknownOutcome &&
-                                                      failure.reason() == Reason::kForgotten);
+  // Without the reason kOutsideDedupWindow, the client would retry a request that is always
+  // refused.
+  const bool keeps_reason =
+      is_misrouted(failure) ||
+      (code == Code::kUnknownOutcome && failure.reason() == Reason::kOutsideDedupWindow);
   return Status(code, std::string(prefix) + failure.message(),
                 keeps_reason ? failure.reason() : Reason::kNone);
 }

@@ -32,7 +32,7 @@ struct RoutingHeader {
 
 // Appends the prefix that says which version of the settings was used to route a request. Appends
 // nothing if routing.none().
-void begin_routed(const RoutingHeader& routing, std::string& out);
+void append_routing_header(const RoutingHeader& routing, std::string& out);
 
 // Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
 [[nodiscard]] RoutingHeader consume_routing(std::string_view& body);
@@ -47,7 +47,8 @@ void begin_routed(const RoutingHeader& routing, std::string& out);
   return status.reason() == Reason::kSettingsChanged;
 }
 // Returns a copy of `failure` with the given code, and with `prefix` prepended to the message. The
-// Reason is dropped, except for the two that decide about a retry: kSettingsChanged and kForgotten.
+// Reason is dropped, except for the two that decide about a retry: kSettingsChanged and
+// kOutsideDedupWindow.
 [[nodiscard]] Status with_code(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

@@ -14,12 +14,12 @@ namespace {
 
 constexpr char kSessionTag = 's';
 constexpr char kSlotTag = 'a';
-constexpr char kKeyedTag = 'k';
+constexpr char kIdempotencyKeyTag = 'k';
 constexpr std::string_view kEvictedUntilKey = "f";
 constexpr std::string_view kClockJumpKey = "t";
 constexpr std::string_view kRestoreKey = "r";
 constexpr uint8_t kExpireTag = 0;  // the other commands of the node are in restore.h
-constexpr uint8_t kTooLong = 0;
+constexpr uint8_t kAnswerTooLong = 0;
 constexpr uint8_t kAnswerStored = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
@@ -67,7 +67,7 @@ RecordKeyBuilder slot_key(SessionId id, uint32_t slot) {
 
 RecordKeyBuilder idempotency_record_key(const IdempotencyKey& key) {
   constexpr std::string_view kNoAge("\0\0\0", IdempotencyKey::kAgeBytes);
-  return RecordKeyBuilder(kKeyedTag).raw(key.name()).raw(kNoAge);
+  return RecordKeyBuilder(kIdempotencyKeyTag).raw(key.name()).raw(kNoAge);
 }
 
 // Returns true if the answer is a temporary refusal, such as a full queue: the command had no
@@ -84,12 +84,12 @@ Sessions::DedupVerdict refuse(Code code, std::string message) {
 // Handles a retry whose idempotency key is known: appends the stored answer, or refuses the retry
 // if the answer was too long to be stored.
 Sessions::DedupVerdict replay_answer(Reader stored, std::string& answer) {
-  if (stored.u8() == kTooLong) {
+  if (stored.u8() == kAnswerTooLong) {
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response was too long to be stored");
   }
   answer.append(stored.rest());
-  return {Sessions::DedupAction::kRepeat, Status::success()};
+  return {Sessions::DedupAction::kReplay, Status::success()};
 }
 
 }  // namespace
@@ -119,9 +119,9 @@ Duration age_of(const IdempotencyKey& key) {
   return Duration::millis(age * kAgeUnitMillis);
 }
 
-IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration since) {
-  const Duration oldest = std::max(since, age_of(key) - Duration::millis(kAgeUnitMillis));
-  const int64_t age = std::clamp<int64_t>(oldest.millis() / kAgeUnitMillis + 1, 1, kAgeMax);
+IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration retry_age) {
+  const Duration largest_age = std::max(retry_age, age_of(key) - Duration::millis(kAgeUnitMillis));
+  const int64_t age = std::clamp<int64_t>(largest_age.millis() / kAgeUnitMillis + 1, 1, kAgeMax);
   std::string bytes(key.name());
   bytes.append(reinterpret_cast<const char*>(&age), IdempotencyKey::kAgeBytes);
   return IdempotencyKey::from_bytes(bytes);
@@ -201,7 +201,7 @@ Sessions::DedupVerdict Sessions::admit_slot(const BatchCommand& command,
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response is not stored");
   }
-  return {DedupAction::kRepeat, Status::success()};
+  return {DedupAction::kReplay, Status::success()};
 }
 
 Sessions::DedupVerdict Sessions::admit_key(const BatchCommand& command, const ApplyContext& context,
@@ -213,7 +213,7 @@ Sessions::DedupVerdict Sessions::admit_key(const BatchCommand& command, const Ap
         !may_have_evicted(context.time_without_jumps() - age, context.time_without_jumps())) {
       return DedupVerdict{};
     }
-    return DedupVerdict{DedupAction::kRefuse, Status(Reason::kForgotten)};
+    return DedupVerdict{DedupAction::kRefuse, Status(Reason::kOutsideDedupWindow)};
   }
   Reader reader(*stored);
   reader.stamp();
@@ -245,7 +245,7 @@ void Sessions::store_answer(const BatchCommand& command, const ApplyContext& con
     std::string storage;
     store_by_key(command, context, without_error_messages(answer, storage));
   }
-  make_room(context.time_without_jumps());
+  enforce_size_limits(context.time_without_jumps());
 }
 
 void Sessions::store_in_slot(const BatchCommand& command, const ApplyContext& context,
@@ -266,7 +266,7 @@ void Sessions::store_by_key(const BatchCommand& command, const ApplyContext& con
   FixedBufferWriter<32> head;
   head.u64(static_cast<uint64_t>(due.micros()));
   head.u64(fingerprint_of(command));
-  head.u8(fits ? kAnswerStored : kTooLong);
+  head.u8(fits ? kAnswerStored : kAnswerTooLong);
   const RecordKeyBuilder key = idempotency_record_key(command.key);
   const Table::LookupHint hint = table_.locate(key);
   ASSERT(!hint.found(), "a result is already stored for this idempotency key");
@@ -275,19 +275,19 @@ void Sessions::store_by_key(const BatchCommand& command, const ApplyContext& con
 }
 
 // Enforces the limits on stored answers by dropping the oldest before they expire. If there are
-// more than kIdempotencyKeysMax answers, they are dropped once they are kKeyedAnswerMillisMin old.
-// If the table is larger than kSessionBytesMax, answers are dropped regardless of their age. If the
-// table is still too large without any answers, sessions are closed.
-void Sessions::make_room(Stamp now) {
+// more than kIdempotencyKeysMax answers, they are dropped once they are kAnswerRetentionMillisMin
+// old. If the table is larger than kSessionBytesMax, answers are dropped regardless of their age.
+// If the table is still too large without any answers, sessions are closed.
+void Sessions::enforce_size_limits(Stamp now) {
   constexpr Duration kEarlyEvictionWindow =
-      Duration::millis(limits::kIdempotencyKeyTtlMillis - kKeyedAnswerMillisMin);
+      Duration::millis(limits::kIdempotencyKeyTtlMillis - kAnswerRetentionMillisMin);
   if (key_expiries_.size() > limits::kIdempotencyKeysMax &&
       key_expiries_.next() <= now + kEarlyEvictionWindow) {
     evict_oldest_keys();
   }
   while (table_.bytes() > limits::kSessionBytesMax && first_due() != Stamp::never()) {
     if (key_expiries_.empty()) {
-      close_first_due();
+      close_oldest_session();
     } else {
       evict_oldest_keys();
     }
@@ -298,13 +298,13 @@ void Sessions::make_room(Stamp now) {
 // command is saved under kEvictedUntilKey, for may_have_evicted(). REQUIRES: key_expiries_ is not
 // empty.
 void Sessions::evict_oldest_keys() {
-  Stamp done;
+  Stamp evicted_until;
   for (int count = 0; count < kEvictionBatchSize && !key_expiries_.empty(); ++count) {
-    done = key_expiries_.next() - Duration::millis(limits::kIdempotencyKeyTtlMillis);
+    evicted_until = key_expiries_.next() - Duration::millis(limits::kIdempotencyKeyTtlMillis);
     remove_first_key();
   }
   FixedBufferWriter<sizeof(uint64_t)> record;
-  record.u64(static_cast<uint64_t>(done.micros()));
+  record.u64(static_cast<uint64_t>(evicted_until.micros()));
   table_.put(kEvictedUntilKey, record.view());
 }
 
@@ -336,7 +336,7 @@ void Sessions::renew(SessionId id, Stamp now) {
     leases_.remove(old_expiry, key);
   }
   while (leases_.size() >= limits::kSessionsMax) {
-    close_first_due();
+    close_oldest_session();
   }
   const Stamp end = now + kTtl + kTtl / 8;
   FixedBufferWriter<sizeof(uint64_t)> record;
@@ -353,14 +353,14 @@ void Sessions::expire(const ExpireSessions& command, const ApplyContext& context
       remove_first_key();
       ++removed;
     } else {
-      removed += close_first_due();
+      removed += close_oldest_session();
     }
   }
 }
 
 // Removes the session that expires first, and the records that deduplicate its commands (slots).
 // Returns the number of removed records.
-size_t Sessions::close_first_due() {
+size_t Sessions::close_oldest_session() {
   const size_t before = table_.size();
   const SessionId id(big_endian_at(leases_.first_item(), 1));
   leases_.remove_first();
@@ -418,7 +418,7 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
     leases_.add(end, key);
     return true;
   }
-  if (key.size() == 1 + IdempotencyKey::kBytes && key.front() == kKeyedTag) {
+  if (key.size() == 1 + IdempotencyKey::kBytes && key.front() == kIdempotencyKeyTag) {
     const Stamp due = reader.stamp();
     reader.u64();
     reader.u8();
@@ -455,7 +455,7 @@ void Sessions::check_invariants() const {
     if (at.key().front() == kSessionTag) {
       ASSERT(leases_.contains(reader.stamp(), at.key()));
       ++sessions;
-    } else if (at.key().front() == kKeyedTag) {
+    } else if (at.key().front() == kIdempotencyKeyTag) {
       ASSERT(key_expiries_.contains(reader.stamp(), at.key()));
       ++key_count;
     } else if (at.key().front() == kSlotTag) {
@@ -481,8 +481,8 @@ void SlotAnswerCache::put(SessionId session, const SessionSlot& session_slot,
   }
   stored.answer = answer;
   stored.generation = session_slot.generation;
-  stored.position = written_;
-  written_ += answer.size();
+  stored.position = total_bytes_written_;
+  total_bytes_written_ += answer.size();
   if (bytes_ > limits::kSessionBytesMax) {
     drop_older_half();
   }
@@ -491,7 +491,7 @@ void SlotAnswerCache::put(SessionId session, const SessionSlot& session_slot,
 void SlotAnswerCache::drop_older_half() {
   for (auto& [session, slots] : sessions_) {
     for (CachedAnswer& stored : slots) {
-      if (written_ - stored.position > limits::kSessionBytesMax / 2) {
+      if (total_bytes_written_ - stored.position > limits::kSessionBytesMax / 2) {
         bytes_ -= stored.answer.size();
         std::string().swap(stored.answer);
       }

@@ -64,11 +64,12 @@ namespace quorate::state {
 [[nodiscard]] IdempotencyKey scoped_key(std::initializer_list<std::string_view> scope,
                                         std::string_view name);
 // Stored answers are dropped after a while, so a late retry could be executed twice. To prevent
-// that, this function returns a copy of `key` with the age of the retry, `since`. The group refuses
-// the retry if it may already have dropped answers of that age. `since` must be an upper bound on
-// the time from the first attempt until the retry is applied. The age is stored in the key's last
-// three bytes, which are zero in IdempotencyKey::of(). An existing larger age is kept.
-[[nodiscard]] IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration since);
+// that, this function returns a copy of `key` with the age of the retry, `retry_age`. The group
+// refuses the retry if it may already have dropped answers of that age. `retry_age` must be an
+// upper bound on the time from the first attempt until the retry is applied. The age is stored in
+// the key's last three bytes, which are zero in IdempotencyKey::of(). An existing larger age is
+// kept.
+[[nodiscard]] IdempotencyKey key_for_retry(const IdempotencyKey& key, Duration retry_age);
 // Returns the age that key_for_retry() has stored in the key, or zero if there is none.
 [[nodiscard]] Duration age_of(const IdempotencyKey& key);
 
@@ -89,7 +90,7 @@ class SlotAnswerCache {
  private:
   struct CachedAnswer {
     uint64_t generation = 0;
-    uint64_t position = 0;  // the value of written_ when the answer was stored
+    uint64_t position = 0;  // the value of total_bytes_written_ when the answer was stored
     std::string answer;     // empty: there is none
   };
 
@@ -97,7 +98,7 @@ class SlotAnswerCache {
 
   std::map<SessionId, std::vector<CachedAnswer>> sessions_;  // each vector is indexed by slot
   size_t bytes_ = 0;                                         // total size of the stored answers
-  uint64_t written_ = 0;  // total size of all answers ever stored
+  uint64_t total_bytes_written_ = 0;  // total size of all answers ever stored
 };
 
 // A log command for ServiceId::kNode. It removes expired sessions, and expired answers that were
@@ -110,11 +111,11 @@ struct ExpireSessions {
 
 class Sessions : private Table::RestoreObserver {
  public:
-  static constexpr int64_t kKeyedAnswerMillisMin = 30 * 1'000;
+  static constexpr int64_t kAnswerRetentionMillisMin = 30 * 1'000;
 
   enum class DedupAction : uint8_t {
     kRun,     // a new command: run it, then keep() its answer
-    kRepeat,  // a duplicate: `answer` holds the original answer
+    kReplay,  // a duplicate: `answer` holds the original answer
     kRefuse,  // do not run it; `refusal` says why
   };
   struct DedupVerdict {
@@ -195,13 +196,13 @@ class Sessions : private Table::RestoreObserver {
                      std::string_view answer);
   void store_by_key(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer);
-  void make_room(Stamp now);
+  void enforce_size_limits(Stamp now);
   void evict_oldest_keys();
 
   // Opens the session, or extends its lease.
   void renew(SessionId id, Stamp now);
   void expire(const ExpireSessions& command, const ApplyContext& context);
-  size_t close_first_due();
+  size_t close_oldest_session();
   void remove_first_key();
 
   bool on_restored(std::string_view key, std::string_view record) override;

@@ -124,7 +124,7 @@ TEST(idempotency, no_key_or_session_is_evicted_within_the_retry_window) {
   fill_with_keys(group);
   group.in_slot("w", 0);
   EXPECT_EQ(group.keyed("w", "0"), "1:w");
-  group.now = group.now + Duration::millis(Sessions::kKeyedAnswerMillisMin);
+  group.now = group.now + Duration::millis(Sessions::kAnswerRetentionMillisMin);
   group.keyed("w", "one too many");
   EXPECT_NE(group.keyed("w", "0"), "1:w");
   EXPECT_TRUE(group.machine.sessions().is_open(kSession));
@@ -148,9 +148,9 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   };
   fill_with_keys(group);
   EXPECT_EQ(retry("0", Duration::seconds(1)), "1:w") << "it is the same key";
-  group.now = group.now + Duration::millis(Sessions::kKeyedAnswerMillisMin);
+  group.now = group.now + Duration::millis(Sessions::kAnswerRetentionMillisMin);
   group.keyed("w", "one too many");
-  const Duration since = Duration::millis(Sessions::kKeyedAnswerMillisMin);
+  const Duration since = Duration::millis(Sessions::kAnswerRetentionMillisMin);
   EXPECT_TRUE(contains(retry("0", since), "unknown_outcome"));
   EXPECT_TRUE(contains(retry("the first try was lost", since), "unknown_outcome"));
   EXPECT_TRUE(contains(retry("sent since", Duration::seconds(20)), ":w"));

@@ -21,7 +21,7 @@ constexpr size_t kLargeRounding = 1024;
 
 Slab::~Slab() { clear(); }
 
-uint16_t Slab::class_of(size_t bytes) {
+uint16_t Slab::size_class_of(size_t bytes) {
   if (bytes <= kFineBytesMax) {
     return static_cast<uint16_t>((bytes + kAllocationUnitBytes - 1) / kAllocationUnitBytes);
   }
@@ -48,7 +48,7 @@ size_t Slab::bytes_of(uint16_t size_class) {
 }
 
 size_t Slab::capacity(size_t bytes) {
-  const uint16_t size_class = class_of(bytes);
+  const uint16_t size_class = size_class_of(bytes);
   if (size_class == kLargeClass) {
     return (bytes + kLargeRounding - 1) / kLargeRounding * kLargeRounding;
   }
@@ -57,7 +57,7 @@ size_t Slab::capacity(size_t bytes) {
 
 bool Slab::fits(Ref ref, size_t bytes) const {
   const Chunk& chunk = chunks_[ref >> kBlockBits];
-  if (chunk.size_class != class_of(bytes)) {
+  if (chunk.size_class != size_class_of(bytes)) {
     return false;
   }
   if (chunk.size_class != kLargeClass) {
@@ -79,8 +79,8 @@ bool Slab::is_full(const Chunk& chunk) {
 
 Slab::Ref Slab::allocate(size_t bytes) {
   ASSERT(bytes > 0);
-  const uint16_t size_class = class_of(bytes);
-  const uint32_t number = partial_chunk(size_class);
+  const uint16_t size_class = size_class_of(bytes);
+  const uint32_t number = find_or_add_partial_chunk(size_class);
   Chunk& chunk = chunks_[number];
   uint16_t block = chunk.free_head;
   if (block != kNoBlock) {
@@ -107,7 +107,7 @@ void Slab::free(Ref ref, size_t bytes) {
   const auto block = static_cast<uint16_t>(ref & kBlockMask);
   ASSERT(number < chunks_.size());
   Chunk& chunk = chunks_[number];
-  ASSERT(chunk.base != nullptr && chunk.live > 0 && chunk.size_class == class_of(bytes));
+  ASSERT(chunk.base != nullptr && chunk.live > 0 && chunk.size_class == size_class_of(bytes));
   char* const slot = chunk.at(block);
   if (chunk.size_class == kLargeClass) {
     const LargeBlock large = large_at(slot);
@@ -126,15 +126,15 @@ void Slab::free(Ref ref, size_t bytes) {
   // Return an empty chunk to the heap, but keep it if no other chunk of its size class has free
   // space. Without that exception, alternating allocate() and free() calls would create and destroy
   // a chunk each time.
-  const bool is_only_one = chunk.next == kNoChunk && chunk.previous == kNoChunk;
-  if (chunk.live == 0 && !is_only_one) {
+  const bool is_only_partial_chunk = chunk.next == kNoChunk && chunk.previous == kNoChunk;
+  if (chunk.live == 0 && !is_only_partial_chunk) {
     release(number);
   }
 }
 
-uint32_t Slab::partial_chunk(uint16_t size_class) {
+uint32_t Slab::find_or_add_partial_chunk(uint16_t size_class) {
   if (partial_chunks_.empty()) {
-    partial_chunks_.resize(kClasses);
+    partial_chunks_.resize(kSizeClassCount);
   }
   if (partial_chunks_[size_class] != 0) {
     return partial_chunks_[size_class] - 1;

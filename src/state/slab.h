@@ -38,13 +38,13 @@ inline void prefetch_address(const void* at) {
   asm volatile("" : : "r"(at));
 }
 
-inline constexpr size_t kLineBytes = 64;
+inline constexpr size_t kCacheLineBytes = 64;
 
 // Prefetches all cache lines of the range.
 inline void prefetch_address(const void* begin, size_t bytes) {
   const auto* const at = static_cast<const char*>(begin);
-  for (size_t skip = 0; skip < bytes; skip += kLineBytes) {
-    prefetch_address(at + skip);
+  for (size_t offset = 0; offset < bytes; offset += kCacheLineBytes) {
+    prefetch_address(at + offset);
   }
 }
 
@@ -53,8 +53,8 @@ template <class T>
 void prefetch_object(const T& object) {
   const auto* const at = reinterpret_cast<const char*>(&object);
 #pragma GCC unroll 64
-  for (size_t skip = 0; skip < sizeof(T); skip += kLineBytes) {
-    __builtin_prefetch(at + skip);
+  for (size_t offset = 0; offset < sizeof(T); offset += kCacheLineBytes) {
+    __builtin_prefetch(at + offset);
   }
   prefetch_address(at);
 }
@@ -144,7 +144,7 @@ class Slab {
   static constexpr uint32_t kNoChunk = 0xffffffff;
   static constexpr uint16_t kNoBlock = 0xffff;
   static constexpr uint16_t kLargeClass = 0;
-  static constexpr size_t kClasses = 1 + 128 + 3 * 16;
+  static constexpr size_t kSizeClassCount = 1 + 128 + 3 * 16;
   static constexpr size_t kUnusedBytesMin = 1024 * 1024;
 
   struct Chunk {
@@ -166,11 +166,11 @@ class Slab {
     size_t capacity;
   };
 
-  static uint16_t class_of(size_t bytes);
+  static uint16_t size_class_of(size_t bytes);
   static size_t bytes_of(uint16_t size_class);
   static LargeBlock large_at(const char* slot);
 
-  uint32_t partial_chunk(uint16_t size_class);
+  uint32_t find_or_add_partial_chunk(uint16_t size_class);
   void link(uint32_t number);
   void unlink(uint32_t number);
   void release(uint32_t number);
@@ -224,7 +224,7 @@ class SlabEntries {
     const Ref ref = slab_.allocate(kHeaderBytes + key.size() + record.size());
     char* const at = slab_.at(ref);
     copy(at + kHeaderBytes, key);
-    fill(at, static_cast<uint32_t>(key.size()), record);
+    write_record(at, static_cast<uint32_t>(key.size()), record);
     return ref;
   }
 
@@ -233,12 +233,12 @@ class SlabEntries {
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
     const EntrySizes sizes = sizes_at(at);
-    const size_t now = kHeaderBytes + sizes.key + sizes.record;
+    const size_t old_bytes = kHeaderBytes + sizes.key + sizes.record;
     const size_t new_bytes = kHeaderBytes + sizes.key + record.size();
-    if (now != new_bytes && Slab::capacity(now) != Slab::capacity(new_bytes)) {
+    if (old_bytes != new_bytes && Slab::capacity(old_bytes) != Slab::capacity(new_bytes)) {
       return false;
     }
-    fill(at, sizes.key, record);
+    write_record(at, sizes.key, record);
     return true;
   }
 
@@ -248,14 +248,15 @@ class SlabEntries {
   [[nodiscard]] Ref resize(Ref ref, size_t record_bytes) {
     const EntrySizes sizes = sizes_at(slab_.at(ref));
     const size_t total = kHeaderBytes + sizes.key + record_bytes;
-    const size_t kept = kHeaderBytes + sizes.key + std::min<size_t>(sizes.record, record_bytes);
+    const size_t preserved_bytes =
+        kHeaderBytes + sizes.key + std::min<size_t>(sizes.record, record_bytes);
     Ref resized = ref;
     if (!slab_.fits(ref, total)) {
       resized = slab_.allocate(total > Slab::kSmallBytesMax ? total + total / 4 : total);
-      std::memcpy(slab_.at(resized), slab_.at(ref), kept);
+      std::memcpy(slab_.at(resized), slab_.at(ref), preserved_bytes);
     }
     char* const at = slab_.at(resized);
-    std::memset(at + kept, 0, total - kept);
+    std::memset(at + preserved_bytes, 0, total - preserved_bytes);
     set_sizes(at, sizes.key, record_bytes);
     return resized;
   }
@@ -313,7 +314,7 @@ class SlabEntries {
     const uint64_t sizes = record_bytes << 24 | key_bytes;
     std::memcpy(at, &sizes, kHeaderBytes);
   }
-  static void fill(char* at, uint32_t key_bytes, const RecordParts& record) {
+  static void write_record(char* at, uint32_t key_bytes, const RecordParts& record) {
     set_sizes(at, key_bytes, record.size());
     char* const to = at + kHeaderBytes + key_bytes;
     copy(to, record.head);

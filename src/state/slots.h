@@ -8,7 +8,7 @@
 // delayed duplicate, however many commands are in flight and in whatever order they arrive. The
 // sessions of NFS 4.1 work the same way.
 //
-// A command's sequence number packs, from high to low bits: generation, slot (18), is_repeat (1).
+// A command's sequence number packs, from high to low bits: generation, slot (18), is_retry (1).
 #pragma once
 
 #include <cstdint>
@@ -37,14 +37,14 @@ struct SessionSlot {
   // True if the command is a retry. A retry must go into the Raft log even if it changes no data,
   // so that the group records the command as done. Without that record, the original request could
   // arrive late and still be executed.
-  bool is_repeat = false;
+  bool is_retry = false;
 
   [[nodiscard]] static constexpr SessionSlot of(uint64_t sequence) {
     return {static_cast<uint32_t>(sequence >> 1) % kSlotsMax, sequence >> (kSlotBits + 1),
             (sequence & 1) != 0};
   }
   [[nodiscard]] constexpr uint64_t sequence() const {
-    return (generation << kSlotBits | slot) << 1 | (is_repeat ? 1 : 0);
+    return (generation << kSlotBits | slot) << 1 | (is_retry ? 1 : 0);
   }
 };
 

@@ -62,14 +62,14 @@ void SpillStore::attach_disk(SpillDisk& disk) {
   budget_ = &disk.budget();
 }
 
-void SpillStore::charge(size_t before, size_t after) {
+void SpillStore::account_memory(size_t before, size_t after) {
   memory_bytes_ += after - before;
   if (budget_ != nullptr) {
     budget_->bytes += after - before;
   }
 }
 
-void SpillStore::charge_file(uint64_t before, uint64_t after) {
+void SpillStore::account_file_bytes(uint64_t before, uint64_t after) {
   file_bytes_ += after - before;
   if (budget_ != nullptr) {
     budget_->file_bytes += after - before;
@@ -80,18 +80,18 @@ void SpillStore::charge_file(uint64_t before, uint64_t after) {
 
 void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTiming timing) {
   ASSERT(item.bytes == bytes.size() && !bytes.empty());
-  const uint64_t number = number_of(item);
+  const uint64_t number = block_number_of(item);
   Block& block = blocks_[number];
   ASSERT(block.location == BlockLocation::kMemory || timing == SpillTiming::kRestoring,
          "only a restore may add to a block that is not in memory");
   // Items of a snapshot arrive in any order, so the item's block may already be in a file.
   const bool is_in_file =
-      block.location == BlockLocation::kFile && area_->write_now(item.address, bytes);
+      block.location == BlockLocation::kFile && area_->write_sync(item.address, bytes);
   if (is_in_file) {
-    if (window_number_ == number) {
-      window_number_ = UINT64_MAX;
+    if (cached_block_number_ == number) {
+      cached_block_number_ = UINT64_MAX;
     }
-    charge_file(0, item.bytes);
+    account_file_bytes(0, item.bytes);
   } else if (block.location == BlockLocation::kFile) {
     load_into_memory(number, block);
   }
@@ -102,9 +102,9 @@ void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTimin
   ++block.items;
   block.live_bytes += item.bytes;
   block.end = std::max(block.end, offset_of(item) + item.bytes);
-  (void)count_pages(block, item, 1);
+  (void)update_page_counts(block, item, 1);
   if (!is_in_file) {
-    make_room(number, timing);
+    spill_to_fit_budget(number, timing);
   }
 }
 
@@ -124,7 +124,7 @@ void SpillStore::put_in_memory(Block& block, uint64_t begin, std::string_view by
     block.bytes.resize(size);
   }
   bytes.copy(block.bytes.data() + (begin - block.begin), bytes.size());
-  charge(before, heap_bytes(block.bytes));
+  account_memory(before, heap_bytes(block.bytes));
 }
 
 void SpillStore::end_restore(uint64_t end) {
@@ -140,35 +140,35 @@ void SpillStore::end_restore(uint64_t end) {
 }
 
 // Reads a whole block back into memory.
-void SpillStore::load_into_memory(uint64_t number, Block& block) {
-  if (window_number_ == number) {
-    window_number_ = UINT64_MAX;
+void SpillStore::load_into_memory(uint64_t block_number, Block& block) {
+  if (cached_block_number_ == block_number) {
+    cached_block_number_ = UINT64_MAX;
   }
   block.bytes.resize(block.end);
   block.begin = 0;
-  if (!area_->read(address_of(number), block.bytes)) {
+  if (!area_->read(address_of(block_number), block.bytes)) {
     is_damaged_ = true;
-    area_->on_damage(address_of(number));
+    area_->on_damage(address_of(block_number));
   }
-  charge(0, heap_bytes(block.bytes));
+  account_memory(0, heap_bytes(block.bytes));
   block.location = BlockLocation::kMemory;
-  in_memory_.insert(number);
-  charge_file(block.live_bytes, 0);
-  (void)remove_from_file(number);  // the range may be written again, so do not discard it
+  in_memory_.insert(block_number);
+  account_file_bytes(block.live_bytes, 0);
+  (void)remove_from_file(block_number);  // the range may be written again, so do not discard it
 }
 
 // Each page counts the items that overlap it, so that unused pages can be freed on disk. Adds
 // `change` to the count of every page that `item` overlaps, and returns true if any of those pages
 // is now unused.
-bool SpillStore::count_pages(Block& block, const SpillHandle& item, int change) const {
+bool SpillStore::update_page_counts(Block& block, const SpillHandle& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
   }
   bool is_unused = false;
   const uint64_t last = (offset_of(item) + item.bytes - 1) / SpillArea::kPageBytes;
   for (uint64_t page = offset_of(item) / SpillArea::kPageBytes; page <= last; ++page) {
-    block.pages[page] = static_cast<uint16_t>(block.pages[page] + change);
-    is_unused = is_unused || block.pages[page] == 0;
+    block.items_per_page[page] = static_cast<uint16_t>(block.items_per_page[page] + change);
+    is_unused = is_unused || block.items_per_page[page] == 0;
   }
   return is_unused;
 }
@@ -178,36 +178,36 @@ bool SpillStore::is_sparse(const Block& block) {
 }
 
 void SpillStore::remove(const SpillHandle& item) {
-  const auto found = blocks_.find(number_of(item));
+  const auto found = blocks_.find(block_number_of(item));
   ASSERT(found != blocks_.end());
   Block& block = found->second;
   const bool was_sparse = is_sparse(block);
   --block.items;
   block.live_bytes -= item.bytes;
-  const bool has_unused_page = count_pages(block, item, -1);
+  const bool has_unused_page = update_page_counts(block, item, -1);
   if (block.location == BlockLocation::kFile) {
-    charge_file(item.bytes, 0);
+    account_file_bytes(item.bytes, 0);
   }
-  const bool is_emptier =
+  const bool has_reclaimable_space =
       block.items == 0 || (is_sparse(block) && (!was_sparse || has_unused_page));
-  if (is_emptier && is_pinned_) {
-    removed_.push_back(item);
-  } else if (is_emptier) {
-    remove_now(item);
+  if (has_reclaimable_space && is_pinned_) {
+    deferred_removals_.push_back(item);
+  } else if (has_reclaimable_space) {
+    reclaim_space(item);
   }
 }
 
 void SpillStore::unpin() {
   is_pinned_ = false;
-  for (const SpillHandle& item : std::exchange(removed_, {})) {
-    remove_now(item);
+  for (const SpillHandle& item : std::exchange(deferred_removals_, {})) {
+    reclaim_space(item);
   }
 }
 
 // Frees the space of a removed item: the whole block if it is now empty, or else the unused pages
 // of the block in its file.
-void SpillStore::remove_now(const SpillHandle& item) {
-  const auto found = blocks_.find(number_of(item));
+void SpillStore::reclaim_space(const SpillHandle& item) {
+  const auto found = blocks_.find(block_number_of(item));
   if (found == blocks_.end()) {
     return;  // the block was already dropped
   }
@@ -224,36 +224,36 @@ void SpillStore::drop(Blocks::iterator found) {
     if (!remove_from_file(number)) {
       area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
     }
-    if (window_number_ == number) {
-      window_number_ = UINT64_MAX;
-      free_bytes(window_);
+    if (cached_block_number_ == number) {
+      cached_block_number_ = UINT64_MAX;
+      free_bytes(cached_block_);
     }
   }
-  charge(heap_bytes(block.bytes), 0);
+  account_memory(heap_bytes(block.bytes), 0);
   in_memory_.erase(number);
   blocks_.erase(found);
 }
 
 // Removes a block from its file. Returns true if the file became empty and was deleted.
-bool SpillStore::remove_from_file(uint64_t number) {
-  const auto file = files_.find(file_of(number));
+bool SpillStore::remove_from_file(uint64_t block_number) {
+  const auto file = block_counts_by_file_.find(file_of(block_number));
   if (--file->second != 0) {
     return false;
   }
   area_->remove_file(file->first);
-  files_.erase(file);
+  block_counts_by_file_.erase(file);
   return true;
 }
 
-void SpillStore::discard_unused(uint64_t number, const Block& block) {
+void SpillStore::discard_unused(uint64_t block_number, const Block& block) {
   const size_t pages = is_large(block) ? 0 : block_bytes_ / SpillArea::kPageBytes;
   for (size_t page = 0; page < pages; ++page) {
     const size_t first = page;
-    while (page < pages && block.pages[page] == 0) {
+    while (page < pages && block.items_per_page[page] == 0) {
       ++page;
     }
     if (page != first) {
-      area_->discard(address_of(number) + first * SpillArea::kPageBytes,
+      area_->discard(address_of(block_number) + first * SpillArea::kPageBytes,
                      (page - first) * SpillArea::kPageBytes);
     }
   }
@@ -266,16 +266,16 @@ void SpillStore::clear() {
       budget_->writing_bytes -= block.bytes.size();
     }
   }
-  charge(memory_bytes_, 0);
+  account_memory(memory_bytes_, 0);
   if (area_ != nullptr && !blocks_.empty()) {
     area_->clear();
   }
   blocks_.clear();
   in_memory_.clear();
-  files_.clear();
-  charge_file(file_bytes_, 0);
-  window_number_ = UINT64_MAX;
-  free_bytes(window_);
+  block_counts_by_file_.clear();
+  account_file_bytes(file_bytes_, 0);
+  cached_block_number_ = UINT64_MAX;
+  free_bytes(cached_block_);
   read_buffers_.clear();
 }
 
@@ -284,9 +284,9 @@ void SpillStore::clear() {
 // Writes blocks to files until the memory budget is met, oldest first. The block `newest` stays in
 // memory, because items are still being added to it. The blocks of a busy queue are consumed before
 // they become the oldest, so mostly cold data goes to disk.
-void SpillStore::make_room(uint64_t newest, SpillTiming timing) {
+void SpillStore::spill_to_fit_budget(uint64_t newest, SpillTiming timing) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing_bytes > budget_->bytes_max &&
-         budget_->bytes >= retry_at_ && !in_memory_.empty()) {
+         budget_->bytes >= retry_threshold_bytes_ && !in_memory_.empty()) {
     auto oldest = in_memory_.begin();
     if (*oldest == newest && ++oldest == in_memory_.end()) {
       return;
@@ -295,50 +295,54 @@ void SpillStore::make_room(uint64_t newest, SpillTiming timing) {
   }
 }
 
-void SpillStore::write(uint64_t number, Block& block, SpillTiming timing) {
+void SpillStore::write(uint64_t block_number, Block& block, SpillTiming timing) {
   const size_t before = heap_bytes(block.bytes);
   block.bytes.insert(0, std::exchange(block.begin, 0), '\0');
   block.bytes.resize(rounded_up(block.bytes.size(), SpillArea::kPageBytes));
-  charge(before, heap_bytes(block.bytes));
-  in_memory_.erase(number);
+  account_memory(before, heap_bytes(block.bytes));
+  in_memory_.erase(block_number);
   block.location = BlockLocation::kWriting;
-  ++files_[file_of(number)];  // keeps the file alive during the write
+  ++block_counts_by_file_[file_of(block_number)];  // keeps the file alive during the write
   budget_->writing_bytes += block.bytes.size();
   if (timing == SpillTiming::kRestoring || budget_->writing_bytes > kWritingBytesMax) {
-    return on_written(number, area_->write_now(address_of(number), block.bytes), timing);
+    return on_written(block_number, area_->write_sync(address_of(block_number), block.bytes),
+                      timing);
   }
-  area_->write(address_of(number), block.bytes,
-               [this, number, timing](bool is_written) { on_written(number, is_written, timing); });
+  area_->write(address_of(block_number), block.bytes,
+               [this, block_number, timing](bool is_written) {
+                 on_written(block_number, is_written, timing);
+               });
 }
 
-void SpillStore::on_written(uint64_t number, bool is_written, SpillTiming timing) {
-  const auto found = blocks_.find(number);
+void SpillStore::on_written(uint64_t block_number, bool is_written, SpillTiming timing) {
+  const auto found = blocks_.find(block_number);
   ASSERT(found != blocks_.end() && found->second.location == BlockLocation::kWriting);
   Block& block = found->second;
   budget_->writing_bytes -= block.bytes.size();
   if (!is_written) {
-    retry_at_ = budget_->bytes + kRetryBytes;
+    retry_threshold_bytes_ = budget_->bytes + kRetryBytes;
     block.location = BlockLocation::kMemory;
-    in_memory_.insert(number);
-    (void)remove_from_file(number);
+    in_memory_.insert(block_number);
+    (void)remove_from_file(block_number);
   } else {
-    retry_at_ = 0;
-    charge(heap_bytes(block.bytes), 0);
+    retry_threshold_bytes_ = 0;
+    account_memory(heap_bytes(block.bytes), 0);
     free_bytes(block.bytes);
     block.location = BlockLocation::kFile;
-    charge_file(0, block.live_bytes);
+    account_file_bytes(0, block.live_bytes);
   }
   // The block may have become sparse or empty before it reached the file. A restore may still fill
   // the unused pages, so end_restore() frees those.
   if (!is_sparse(block) || timing == SpillTiming::kRestoring) {
     return;
   }
-  // unpin() visits only the blocks that have an item in removed_, so a dummy stands for this one.
-  const SpillHandle dummy = {.address = address_of(number), .bytes = 1};
+  // unpin() visits only the blocks that have an item in deferred_removals_, so a dummy stands for
+  // this one.
+  const SpillHandle dummy = {.address = address_of(block_number), .bytes = 1};
   if (is_pinned_) {
-    removed_.push_back(dummy);
+    deferred_removals_.push_back(dummy);
   } else {
-    remove_now(dummy);
+    reclaim_space(dummy);
   }
 }
 
@@ -347,19 +351,19 @@ void SpillStore::on_written(uint64_t number, bool is_written, SpillTiming timing
 std::string_view SpillStore::read(const SpillHandle& item) const {
   constexpr uint64_t kReadSteps = 16;
   steps_ += kReadSteps + Table::steps_for(item.bytes);
-  const Block& block = blocks_.at(number_of(item));
+  const Block& block = blocks_.at(block_number_of(item));
   if (block.location != BlockLocation::kFile) {
     return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
   }
   std::string& bytes = read_buffers_.emplace_back();
-  if (!append(item, bytes)) {
+  if (!read_into(item, bytes)) {
     return {};
   }
   return std::string_view(bytes);
 }
 
-bool SpillStore::append(const SpillHandle& item, std::string& out) const {
-  const uint64_t number = number_of(item);
+bool SpillStore::read_into(const SpillHandle& item, std::string& out) const {
+  const uint64_t number = block_number_of(item);
   const Block& block = blocks_.at(number);
   const size_t before = out.size();
   if (block.location != BlockLocation::kFile) {
@@ -376,27 +380,28 @@ bool SpillStore::append(const SpillHandle& item, std::string& out) const {
   return is_valid;
 }
 
-bool SpillStore::read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
+bool SpillStore::read_from_file(uint64_t block_number, const Block& block, const SpillHandle& item,
                                 std::string& out) const {
   if (is_large(block)) {
     const size_t before = out.size();
     out.resize(before + item.bytes);
     return area_->read(item.address, std::span(out).subspan(before));
   }
-  if (window_number_ != number) {
-    window_.resize(block.end);
-    window_number_ = area_->read(address_of(number), window_) ? number : UINT64_MAX;
+  if (cached_block_number_ != block_number) {
+    cached_block_.resize(block.end);
+    cached_block_number_ =
+        area_->read(address_of(block_number), cached_block_) ? block_number : UINT64_MAX;
   }
-  if (window_number_ == number) {
-    out.append(window_, offset_of(item), item.bytes);
+  if (cached_block_number_ == block_number) {
+    out.append(cached_block_, offset_of(item), item.bytes);
   }
-  return window_number_ == number;
+  return cached_block_number_ == block_number;
 }
 
 size_t SpillStore::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
-  return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) + window_.capacity() +
-         removed_.capacity() * sizeof(SpillHandle);
+  return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) + cached_block_.capacity() +
+         deferred_removals_.capacity() * sizeof(SpillHandle);
 }
 
 void SpillStore::check_invariants() const {
@@ -419,7 +424,7 @@ void SpillStore::check_invariants() const {
     }
   }
   ASSERT(memory == memory_bytes_ && file == file_bytes_);
-  ASSERT(in_memory == in_memory_.size() && files == files_);
+  ASSERT(in_memory == in_memory_.size() && files == block_counts_by_file_);
 }
 
 }  // namespace quorate::state

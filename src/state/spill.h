@@ -81,7 +81,7 @@ class SpillStore {
   [[nodiscard]] std::string_view read(const SpillHandle& item) const;
   // Appends the item's bytes to `out`. Returns false if they are damaged on disk; `out` grows by
   // the item's size even then.
-  bool append(const SpillHandle& item, std::string& out) const;
+  bool read_into(const SpillHandle& item, std::string& out) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
   // The cost of all calls of read() so far, for AnyMachine::steps(). It does not depend on whether
@@ -101,7 +101,7 @@ class SpillStore {
   void check_invariants() const;
 
  private:
-  static constexpr size_t kPages = kBlockBytes / SpillArea::kPageBytes;
+  static constexpr size_t kPagesPerBlock = kBlockBytes / SpillArea::kPageBytes;
   enum class BlockLocation : uint8_t { kMemory, kWriting, kFile };
   struct Block {
     std::string bytes = {};  // the content from `begin` on; empty if only in the file
@@ -110,56 +110,59 @@ class SpillStore {
     uint32_t items = 0;
     uint64_t live_bytes = 0;  // total size of the live items
     BlockLocation location = BlockLocation::kMemory;
-    std::array<uint16_t, kPages> pages = {};  // live items per page; unused for a large item
+    std::array<uint16_t, kPagesPerBlock> items_per_page =
+        {};  // live items per page; unused for a large item
   };
   using Blocks = std::map<uint64_t, Block>;
 
   void put_in_memory(Block& block, uint64_t begin, std::string_view bytes);
-  void load_into_memory(uint64_t number, Block& block);
-  bool count_pages(Block& block, const SpillHandle& item, int change) const;
-  void remove_now(const SpillHandle& item);
+  void load_into_memory(uint64_t block_number, Block& block);
+  bool update_page_counts(Block& block, const SpillHandle& item, int change) const;
+  void reclaim_space(const SpillHandle& item);
   void drop(Blocks::iterator block);
-  bool remove_from_file(uint64_t number);
-  void make_room(uint64_t newest, SpillTiming timing);
-  void write(uint64_t number, Block& block, SpillTiming timing);
-  void on_written(uint64_t number, bool is_written, SpillTiming timing);
-  void discard_unused(uint64_t number, const Block& block);
-  [[nodiscard]] bool read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
-                                    std::string& out) const;
-  void charge(size_t before, size_t after);
+  bool remove_from_file(uint64_t block_number);
+  void spill_to_fit_budget(uint64_t newest, SpillTiming timing);
+  void write(uint64_t block_number, Block& block, SpillTiming timing);
+  void on_written(uint64_t block_number, bool is_written, SpillTiming timing);
+  void discard_unused(uint64_t block_number, const Block& block);
+  [[nodiscard]] bool read_from_file(uint64_t block_number, const Block& block,
+                                    const SpillHandle& item, std::string& out) const;
+  void account_memory(size_t before, size_t after);
 
-  [[nodiscard]] uint64_t number_of(const SpillHandle& item) const {
+  [[nodiscard]] uint64_t block_number_of(const SpillHandle& item) const {
     return item.address / block_bytes_;
   }
   [[nodiscard]] uint64_t offset_of(const SpillHandle& item) const {
     return item.address % block_bytes_;
   }
-  [[nodiscard]] uint64_t address_of(uint64_t number) const { return number * block_bytes_; }
-  [[nodiscard]] uint64_t file_of(uint64_t number) const {
-    return address_of(number) / SpillArea::kFileBytes;
+  [[nodiscard]] uint64_t address_of(uint64_t block_number) const {
+    return block_number * block_bytes_;
+  }
+  [[nodiscard]] uint64_t file_of(uint64_t block_number) const {
+    return address_of(block_number) / SpillArea::kFileBytes;
   }
   // True if the block has a single, large item.
   [[nodiscard]] bool is_large(const Block& block) const { return block.end > block_bytes_; }
   [[nodiscard]] static bool is_sparse(const Block& block);
-  void charge_file(uint64_t before, uint64_t after);
+  void account_file_bytes(uint64_t before, uint64_t after);
 
   const uint64_t block_bytes_;
   std::unique_ptr<SpillArea> area_;
   SpillBudget* budget_ = nullptr;  // null: without a disk
   Blocks blocks_;
-  std::set<uint64_t> in_memory_;        // excludes blocks that are being written
-  std::map<uint64_t, uint32_t> files_;  // the number of blocks in each file
+  std::set<uint64_t> in_memory_;                       // excludes blocks that are being written
+  std::map<uint64_t, uint32_t> block_counts_by_file_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
   // After a failed file write, spilling pauses until the memory in use (SpillBudget::bytes) has
   // grown to this many bytes.
-  uint64_t retry_at_ = 0;
+  uint64_t retry_threshold_bytes_ = 0;
   bool is_pinned_ = false;
-  std::vector<SpillHandle> removed_;  // removals deferred until unpin()
+  std::vector<SpillHandle> deferred_removals_;  // removals deferred until unpin()
   // A cached copy of the block that was last read from a file. Items are mostly read in order, so
   // the next one is usually in the same block.
-  mutable uint64_t window_number_ = UINT64_MAX;
-  mutable std::string window_;
+  mutable uint64_t cached_block_number_ = UINT64_MAX;
+  mutable std::string cached_block_;
   mutable bool is_damaged_ = false;
   mutable uint64_t steps_ = 0;
   mutable std::deque<std::string> read_buffers_;  // backs the views returned by read()

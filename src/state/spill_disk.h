@@ -40,7 +40,7 @@ class SpillArea {
   // after the area was destroyed or cleared.
   virtual void write(uint64_t address, std::string pages, Done done) = 0;
   // Writes synchronously. Returns false on failure, for example because the disk is full.
-  [[nodiscard]] virtual bool write_now(uint64_t address, std::string_view bytes) = 0;
+  [[nodiscard]] virtual bool write_sync(uint64_t address, std::string_view bytes) = 0;
   // Reads synchronously. Returns false if not all bytes can be read.
   [[nodiscard]] virtual bool read(uint64_t address, std::span<char> out) = 0;
   // Declares a range of whole pages unused, so that its disk space may be freed.

@@ -38,7 +38,7 @@ struct Filled {
     for (const auto& [item, text] : items) {
       ASSERT_EQ(spill.read(item), text);
       std::string copy = "x";
-      ASSERT_TRUE(spill.append(item, copy));
+      ASSERT_TRUE(spill.read_into(item, copy));
       ASSERT_EQ(copy, "x" + text);
     }
     spill.end_reads();

@@ -55,10 +55,10 @@ class StringDisk final : public SpillDisk {
       EXPECT_EQ(pages.size() % kPage, 0u);
       disk_.under_way_.emplace_back(
           address, [this, address, pages = std::move(pages), done = std::move(done)]() mutable {
-            done(write_now(address, pages));
+            done(write_sync(address, pages));
           });
     }
-    bool write_now(uint64_t address, std::string_view bytes) override {
+    bool write_sync(uint64_t address, std::string_view bytes) override {
       ++disk_.writes;
       for (size_t at = 0; at < bytes.size() && !disk_.is_full; ++at) {
         std::string& page = disk_.pages[(address + at) / kPage];

@@ -18,9 +18,9 @@ constexpr char kPresent = 1;
 // A snapshot is written in pieces, one per call of TableSnapshotSource::next(). This limits the
 // keys that one call visits. The byte limit alone does not bound the time, because keys added since
 // freeze() are skipped without producing bytes.
-constexpr size_t kStepsMax = 2'000;
+constexpr size_t kKeysPerPieceMax = 2'000;
 // The maximum size of an entry's header in a snapshot: two varints.
-constexpr size_t kImageHeaderBytesMax = 20;
+constexpr size_t kEntryHeaderBytesMax = 20;
 // The maximum size of a record: the largest value, plus room for a state machine's own header.
 constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 // A record is hashed in blocks of this size, so that a patch only hashes the blocks that it
@@ -62,15 +62,15 @@ class Table::TableSnapshotSource final : public SnapshotSource {
       live.next();
     }
     Cursor old_version = snapshot.old_versions->first();
-    for (size_t steps = 0; steps < kStepsMax && out.size() < end; ++steps) {
+    for (size_t steps = 0; steps < kKeysPerPieceMax && out.size() < end; ++steps) {
       skip_new_keys(live);
       if (!live.valid() && !old_version.valid()) {
         finish(out);
         break;
       }
-      step(live, old_version, out);
+      write_next_key(live, old_version, out);
     }
-    drop_written(snapshot);
+    drop_written_old_versions(snapshot);
     return !ended_;
   }
 
@@ -88,7 +88,7 @@ class Table::TableSnapshotSource final : public SnapshotSource {
 
   // Writes one key to the snapshot. If the key has changed since freeze(), its old state is read
   // from `old_version`.
-  void step(Cursor& live, Cursor& old_version, std::string& out) {
+  void write_next_key(Cursor& live, Cursor& old_version, std::string& out) {
     SnapshotState& snapshot = *table_.snapshot_;
     const bool is_old_version =
         old_version.valid() && (!live.valid() || old_version.key() <= live.key());
@@ -114,24 +114,24 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     writer.varint(record.size());
     writer.raw(key);
     writer.raw(record);
-    ++written_;
+    ++written_count_;
     digest_ += hash_blocks(hash64(key), record);
   }
 
   void finish(std::string& out) {
     const SnapshotState& snapshot = *table_.snapshot_;
     if (!MUTANT(snapshot_misses_changed_entry)) {
-      ASSERT(written_ == snapshot.count && digest_ == snapshot.digest,
+      ASSERT(written_count_ == snapshot.count && digest_ == snapshot.digest,
              "the snapshot must match the table as it was at freeze()");
     }
     Writer writer(out);
     writer.varint(0);
-    writer.varint(written_);
+    writer.varint(written_count_);
     writer.u64(digest_);
     ended_ = true;
   }
 
-  static void drop_written(SnapshotState& snapshot) {
+  static void drop_written_old_versions(SnapshotState& snapshot) {
     for (Cursor first = snapshot.old_versions->first();
          first.valid() && snapshot.has_cursor && first.key() <= snapshot.cursor;
          first = snapshot.old_versions->first()) {
@@ -141,13 +141,13 @@ class Table::TableSnapshotSource final : public SnapshotSource {
 
   Table& table_;
   std::string header_;
-  uint64_t written_ = 0;
+  uint64_t written_count_ = 0;
   uint64_t digest_ = 0;
   bool ended_ = false;
 };
 
 Table::Table(std::optional<char> unhashed_prefix)
-    : unhashed_prefix_(unhashed_prefix), hash_(entries_), order_(entries_) {}
+    : unhashed_prefix_(unhashed_prefix), hash_index_(entries_), ordered_index_(entries_) {}
 
 Table::~Table() { ASSERT(snapshot_ == nullptr, "a snapshot source outlives its table"); }
 
@@ -166,10 +166,10 @@ void Table::disable_digest() {
 }
 
 uint64_t Table::digest() const {
-  if (open_ == Slab::kNone) {
+  if (buffered_ref_ == Slab::kNone) {
     return digest_;
   }
-  return digest_ + digest_of(entries_.key(open_), open_record_);
+  return digest_ + digest_of(entries_.key(buffered_ref_), buffered_record_);
 }
 
 Table::LookupHint Table::locate(std::string_view key) const {
@@ -179,10 +179,10 @@ Table::LookupHint Table::locate(std::string_view key) const {
   hint.key_ = key;
   if (is_hashed(key)) {
     hint.version_ = hashed_version_;
-    hint.hash_ = hash_.hash(key);
-    hint.path_.found = hash_.find(hint.hash_, key);
+    hint.hash_ = hash_index_.hash(key);
+    hint.path_.found = hash_index_.find(hint.hash_, key);
   } else {
-    hint.path_ = order_.find(key);
+    hint.path_ = ordered_index_.find(key);
   }
   return hint;
 }
@@ -212,7 +212,7 @@ Table::Cursor Table::random_between(std::string_view begin, std::string_view end
 Table::LookupHint Table::hint_of(std::string_view key, Ref found) const {
   LookupHint hint;
   hint.key_ = key;
-  hint.hash_ = is_hashed(key) ? hash_.hash(key) : 0;
+  hint.hash_ = is_hashed(key) ? hash_index_.hash(key) : 0;
   hint.path_.found = found;
   return hint;
 }
@@ -237,7 +237,7 @@ void Table::put(const LookupHint& hint, const RecordParts& record) {
   if (hint.found()) {
     replace(hint, record);
   } else {
-    order_.insert(add_entry(hint, record), hint.path_);
+    ordered_index_.insert(add_entry(hint, record), hint.path_);
   }
 }
 
@@ -248,35 +248,35 @@ void Table::put_buffered(const LookupHint& hint, const RecordParts& record) {
   }
   begin_change(hint, record.size());
   const Ref ref = hint.path_.found;
-  if (ref == open_) {
-    bytes_ -= open_record_.size();
+  if (ref == buffered_ref_) {
+    bytes_ -= buffered_record_.size();
   } else {
-    flush_open_record();
+    flush_buffered_record();
     if (ref != last_buffered_) {
       last_buffered_ = replace(hint, record);
       return;
     }
     discard_record(ref, hash64(hint.key_));
-    open_ = ref;
+    buffered_ref_ = ref;
   }
-  open_record_.clear();
-  open_record_.append(record.head).append(record.body);
+  buffered_record_.clear();
+  buffered_record_.append(record.head).append(record.body);
   bytes_ += record.size();
 }
 
 // Writes the open record, if there is one, to its entry. Hints for other keys stay valid.
-Ref Table::flush_open_record() {
-  if (open_ == Slab::kNone) {
+Ref Table::flush_buffered_record() {
+  if (buffered_ref_ == Slab::kNone) {
     return Slab::kNone;
   }
-  return replace(hint_of(entries_.key(open_), open_), {open_record_, {}});
+  return replace(hint_of(entries_.key(buffered_ref_), buffered_ref_), {buffered_record_, {}});
 }
 
 void Table::discard_record(Ref ref, uint64_t key_hash) {
   const std::string_view old = record_at(ref);
   bytes_ -= old.size();
-  if (ref == open_) {
-    open_ = Slab::kNone;
+  if (ref == buffered_ref_) {
+    buffered_ref_ = Slab::kNone;
   } else {
     digest_ -= digest_of_blocks(key_hash, old);
   }
@@ -292,13 +292,13 @@ void Table::insert_all(std::span<const Entry> entries) {
     refs.push_back(add_entry(hint, {record, {}}));
   }
   work_ += refs.size();
-  order_.insert_all(refs);
+  ordered_index_.insert_all(refs);
 }
 
 Ref Table::add_entry(const LookupHint& hint, const RecordParts& record) {
   const Ref ref = entries_.make(hint.key_, record);
   if (is_hashed(hint.key_)) {
-    hash_.insert(hint.hash_, ref);
+    hash_index_.insert(hint.hash_, ref);
   }
   digest_ += digest_of(hint.key_, entries_.record(ref));
   bytes_ += hint.key_.size() + record.size();
@@ -320,8 +320,8 @@ Ref Table::replace(const LookupHint& hint, const RecordParts& record) {
 
 void Table::patch(LookupHint& hint, const RecordPatch& change) {
   ++hashed_version_;
-  if (hint.path_.found == open_) {
-    hint.path_.found = flush_open_record();
+  if (hint.path_.found == buffered_ref_) {
+    hint.path_.found = flush_buffered_record();
   }
   const std::string_view old = record(hint);
   const size_t end = change.offset + change.bytes.size();
@@ -353,15 +353,15 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
 // Points the indexes to a new entry with the same key, and frees the old entry.
 void Table::move_entry(const LookupHint& hint, Ref target) {
   if (is_hashed(hint.key_)) {
-    hash_.replace(hint.hash_, hint.path_.found, target);
+    hash_index_.replace(hint.hash_, hint.path_.found, target);
   }
-  order_.replace(hint.path_.found, target);
+  ordered_index_.replace(hint.path_.found, target);
   entries_.free(hint.path_.found);
 }
 
 void Table::erase(const LookupHint& hint) {
   remove_entry(hint);
-  order_.erase(hint.path_.found, hint.path_);
+  ordered_index_.erase(hint.path_.found, hint.path_);
   entries_.free(hint.path_.found);
 }
 
@@ -372,7 +372,7 @@ void Table::erase(const LookupHint& hint) {
   for (const Cursor& entry : entries) {
     remove_entry(hint_of(entry.key(), refs.emplace_back(entry.at_.ref())));
   }
-  order_.erase_all(refs);
+  ordered_index_.erase_all(refs);
   for (const Ref ref : refs) {
     entries_.free(ref);
   }
@@ -383,7 +383,7 @@ void Table::remove_entry(const LookupHint& hint) {
   discard_record(hint.path_.found, hash64(hint.key_));
   bytes_ -= hint.key_.size();
   if (is_hashed(hint.key_)) {
-    hash_.erase(hint.hash_, hint.path_.found);
+    hash_index_.erase(hint.hash_, hint.path_.found);
   }
 }
 
@@ -413,22 +413,22 @@ bool Table::erase(std::string_view key) {
 
 void Table::clear() {
   ASSERT(snapshot_ == nullptr, "cannot clear the table while a snapshot is in progress");
-  order_.clear();
-  hash_.clear();
+  ordered_index_.clear();
+  hash_index_.clear();
   entries_.clear();
   bytes_ = 0;
   digest_ = 0;
-  open_ = Slab::kNone;
+  buffered_ref_ = Slab::kNone;
   ++hashed_version_;
 }
 
 void Table::compact() {
   ++hashed_version_;
-  flush_open_record();
+  flush_buffered_record();
   entries_.compact([this](Ref from, Ref to) {
     const std::string_view key = entries_.key(to);
-    if (order_.replace(from, to) && is_hashed(key)) {
-      hash_.replace(hash_.hash(key), from, to);
+    if (ordered_index_.replace(from, to) && is_hashed(key)) {
+      hash_index_.replace(hash_index_.hash(key), from, to);
     }
   });
 }
@@ -439,8 +439,8 @@ size_t Table::memory_bytes() const {
 }
 
 size_t Table::used_bytes() const {
-  return entries_.memory_bytes() - entries_.unused_bytes() + hash_.memory_bytes() +
-         order_.memory_bytes();
+  return entries_.memory_bytes() - entries_.unused_bytes() + hash_index_.memory_bytes() +
+         ordered_index_.memory_bytes();
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
@@ -463,7 +463,7 @@ void Table::restore_begin(size_t header_bytes) {
 Status Table::restore_piece(std::string_view piece, RestoreObserver* observer) {
   if (restore_.ended) {
     if (!piece.empty()) {
-      return restore_fail("a table has trailing bytes");
+      return fail_restore("a table has trailing bytes");
     }
     return Status::success();
   }
@@ -479,7 +479,7 @@ Status Table::restore_header() {
     return Status::success();
   }
   if (!restore_.observer->on_header(std::string_view(restore_.pending).substr(0, size))) {
-    return restore_fail("the snapshot has an invalid header");
+    return fail_restore("the snapshot has an invalid header");
   }
   restore_.pending.erase(0, size);
   restore_.header_bytes = 0;
@@ -491,25 +491,25 @@ Status Table::restore_entries() {
     return Status::success();
   }
   Reader reader(restore_.pending);
-  size_t used = 0;
+  size_t consumed_bytes = 0;
   Status failure;
-  while (restore_one(reader, failure)) {
-    used = restore_.pending.size() - reader.remaining();
+  while (restore_next_item(reader, failure)) {
+    consumed_bytes = restore_.pending.size() - reader.remaining();
   }
   if (!failure.ok()) {
     return failure;
   }
-  restore_.pending.erase(0, used);
+  restore_.pending.erase(0, consumed_bytes);
   return Status::success();
 }
 
 // Reads the next item of a snapshot: restores a table entry, or verifies the end marker. Returns
 // false if more bytes are needed, or if the item is invalid, in which case `failure` is set.
-bool Table::restore_one(Reader& reader, Status& failure) {
+bool Table::restore_next_item(Reader& reader, Status& failure) {
   if (reader.remaining() == 0) {
     return false;
   }
-  const size_t left = reader.remaining();
+  const size_t bytes_left = reader.remaining();
   const uint64_t key_bytes_plus_one = reader.varint();
   if (key_bytes_plus_one == 0) {
     const uint64_t count = reader.varint();
@@ -519,19 +519,19 @@ bool Table::restore_one(Reader& reader, Status& failure) {
     }
     restore_.ended = true;
     if (count != restore_.count || digest != digest_ || reader.remaining() != 0) {
-      failure = restore_fail("a table does not match its digest");
+      failure = fail_restore("a table does not match its digest");
     }
     return failure.ok();
   }
   const uint64_t record_bytes = reader.varint();
   if (!reader.ok()) {
-    if (left >= kImageHeaderBytesMax) {
-      failure = restore_fail("a table entry has no readable header");
+    if (bytes_left >= kEntryHeaderBytesMax) {
+      failure = fail_restore("a table entry has no readable header");
     }
     return false;
   }
   if (key_bytes_plus_one > kKeyBytesMax + 1 || record_bytes > kRecordBytesMax) {
-    failure = restore_fail("a table entry is over its limit");
+    failure = fail_restore("a table entry is over its limit");
     return false;
   }
   const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_plus_one - 1));
@@ -540,11 +540,11 @@ bool Table::restore_one(Reader& reader, Status& failure) {
     return false;
   }
   if (restore_.count > 0 && key <= restore_.last_key) {
-    failure = restore_fail("table entries out of order");
+    failure = fail_restore("table entries out of order");
     return false;
   }
   if (restore_.observer != nullptr && !restore_.observer->on_restored(key, record)) {
-    failure = restore_fail("the snapshot has an invalid table entry");
+    failure = fail_restore("the snapshot has an invalid table entry");
     return false;
   }
   put(key, record);
@@ -555,13 +555,13 @@ bool Table::restore_one(Reader& reader, Status& failure) {
 
 Status Table::restore_end() {
   if (!restore_.ended) {
-    return restore_fail("a table is truncated");
+    return fail_restore("a table is truncated");
   }
   restore_ = {};
   return Status::success();
 }
 
-Status Table::restore_fail(std::string message) {
+Status Table::fail_restore(std::string message) {
   if (restore_.observer != nullptr) {
     restore_.observer->restore_begin();
   } else {
@@ -571,21 +571,21 @@ Status Table::restore_fail(std::string message) {
 }
 
 void Table::check_invariants() const {
-  hash_.check_invariants();
-  order_.check_invariants();
+  hash_index_.check_invariants();
+  ordered_index_.check_invariants();
   entries_.check_invariants();
   size_t hashed = 0;
-  uint64_t hashes = 0;
+  uint64_t digest_sum = 0;
   uint64_t bytes = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ASSERT(locate(cursor.key()).found());
     if (is_hashed(cursor.key())) {
       ++hashed;
     }
-    hashes += digest_of(cursor.key(), cursor.record());
+    digest_sum += digest_of(cursor.key(), cursor.record());
     bytes += cursor.key().size() + cursor.record().size();
   }
-  ASSERT(hashed == hash_.size() && hashes == digest() && bytes == bytes_);
+  ASSERT(hashed == hash_index_.size() && digest_sum == digest() && bytes == bytes_);
 }
 
 void UndoJournal::add(std::string_view key, std::optional<std::string_view> record) {

@@ -123,25 +123,25 @@ class Table {
   // Prefetches the hash bucket of `key` for a later locate(). Returns a hint that can be passed to
   // prefetch_entry() a little later, to fetch the entry itself.
   [[nodiscard]] uint64_t prefetch(std::string_view key) const {
-    const uint64_t hash = hash_.hash(key);
-    hash_.prefetch(hash);
+    const uint64_t hash = hash_index_.hash(key);
+    hash_index_.prefetch(hash);
     return hash;
   }
   // These two functions prefetch the memory that every insert uses. Call prefetch_roots() first,
-  // for the top-level structures of the allocator and the indexes. Call prefetch_ends() a little
-  // later, for the free block and the B+-tree leaf that those structures point to.
+  // for the top-level structures of the allocator and the indexes. Call prefetch_insert_targets() a
+  // little later, for the free block and the B+-tree leaf that those structures point to.
   void prefetch_roots() const {
     entries_.prefetch_next_chunk();
-    hash_.prefetch_root();
-    order_.prefetch();
+    hash_index_.prefetch_root();
+    ordered_index_.prefetch();
   }
-  void prefetch_ends() const {
+  void prefetch_insert_targets() const {
     entries_.prefetch_block();
-    order_.prefetch_leaf();
+    ordered_index_.prefetch_leaf();
   }
   void prefetch_entry(uint64_t hash) const {
-    hash_.prefetch_entry(hash);
-    order_.prefetch_first();
+    hash_index_.prefetch_entry(hash);
+    ordered_index_.prefetch_first();
   }
   // REQUIRES: place.found(). The result is valid until the table changes.
   [[nodiscard]] std::string_view record(const LookupHint& hint) const;
@@ -192,12 +192,14 @@ class Table {
     const Table* table_ = nullptr;
     OrderedIndex::Cursor at_;
   };
-  [[nodiscard]] Cursor first() const { return {*this, order_.first()}; }
-  [[nodiscard]] Cursor last() const { return {*this, order_.last()}; }
+  [[nodiscard]] Cursor first() const { return {*this, ordered_index_.first()}; }
+  [[nodiscard]] Cursor last() const { return {*this, ordered_index_.last()}; }
   [[nodiscard]] Cursor at_or_after(std::string_view key) const {
-    return {*this, order_.at_or_after(key)};
+    return {*this, ordered_index_.at_or_after(key)};
   }
-  [[nodiscard]] Cursor before(std::string_view key) const { return {*this, order_.before(key)}; }
+  [[nodiscard]] Cursor before(std::string_view key) const {
+    return {*this, ordered_index_.before(key)};
+  }
 
   // These change many entries, several times as fast as put() and erase() if the keys are close to
   // each other. REQUIRES: the keys ascend strictly, and those to insert are not in the table.
@@ -211,10 +213,10 @@ class Table {
   // The number of entries whose key is less than `key`.
   [[nodiscard]] size_t rank(std::string_view key) const {
     ++work_;
-    return order_.rank(key);
+    return ordered_index_.rank(key);
   }
   // The entry with this zero-based rank.
-  [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, order_.at_rank(rank)}; }
+  [[nodiscard]] Cursor at_rank(size_t rank) const { return {*this, ordered_index_.at_rank(rank)}; }
   // Picks an entry with begin <= key < end uniformly at random, or returns an invalid cursor if
   // there is none. The choice depends only on the table's content and on `random`, which may be any
   // number, so all replicas pick the same entry.
@@ -225,7 +227,7 @@ class Table {
   // null to turn undo logging off.
   void set_journal(UndoJournal* journal) { journal_ = journal; }
 
-  [[nodiscard]] size_t size() const { return order_.size(); }
+  [[nodiscard]] size_t size() const { return ordered_index_.size(); }
   // The size of keys and records without overhead; the same on every replica.
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   [[nodiscard]] size_t memory_bytes() const;
@@ -310,8 +312,8 @@ class Table {
     return key.empty() || key.front() != unhashed_prefix_;
   }
   [[nodiscard]] std::string_view record_at(Ref ref) const {
-    if (ref == open_) {
-      return open_record_;
+    if (ref == buffered_ref_) {
+      return buffered_record_;
     }
     return entries_.record(ref);
   }
@@ -325,24 +327,24 @@ class Table {
   void discard_record(Ref ref, uint64_t key_hash);
   // These two return the entry, which may have moved.
   Ref replace(const LookupHint& hint, const RecordParts& record);
-  Ref flush_open_record();
+  Ref flush_buffered_record();
   void move_entry(const LookupHint& hint, Ref target);
   [[nodiscard]] Status restore_header();
   [[nodiscard]] Status restore_entries();
-  [[nodiscard]] bool restore_one(Reader& reader, Status& failure);
-  [[nodiscard]] Status restore_fail(std::string message);
+  [[nodiscard]] bool restore_next_item(Reader& reader, Status& failure);
+  [[nodiscard]] Status fail_restore(std::string message);
 
   const std::optional<char> unhashed_prefix_;
   SlabEntries entries_;
-  HashIndex hash_;
-  OrderedIndex order_;
+  HashIndex hash_index_;
+  OrderedIndex ordered_index_;
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;  // without the open record
   bool has_digest_ = true;
   uint64_t hashed_version_ = 1;      // grows whenever an entry of the hash index changes or moves
-  Ref open_ = Slab::kNone;           // the entry whose current record is open_record_
+  Ref buffered_ref_ = Slab::kNone;   // the entry whose current record is buffered_record_
   Ref last_buffered_ = Slab::kNone;  // only a hint: the entry may have been freed
-  std::string open_record_;
+  std::string buffered_record_;
   mutable uint64_t work_ = 0;
   mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
   std::unique_ptr<SnapshotState> snapshot_;

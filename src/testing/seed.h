@@ -10,8 +10,8 @@ namespace quorate::testing {
 // Returns `fixed`, so that ordinary test runs are reproducible. Soak tests set QUORATE_SEED, which
 // is added to all seeds, to explore new inputs.
 inline uint64_t seed(uint64_t fixed) {
-  const char* const fresh = std::getenv("QUORATE_SEED");
-  return fixed + (fresh == nullptr ? 0 : std::strtoull(fresh, nullptr, 10));
+  const char* const seed_offset_text = std::getenv("QUORATE_SEED");
+  return fixed + (seed_offset_text == nullptr ? 0 : std::strtoull(seed_offset_text, nullptr, 10));
 }
 
 }  // namespace quorate::testing

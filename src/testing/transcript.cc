@@ -119,7 +119,9 @@ int64_t unit_micros(std::string_view unit) {
 
 }  // namespace
 
-bool Line::has(std::string_view option) const { return options.contains(std::string(option)); }
+bool Line::has_option(std::string_view option) const {
+  return options.contains(std::string(option));
+}
 
 const std::string& Line::arg(size_t position) const {
   if (!has_arg(position)) {
@@ -137,7 +139,7 @@ const std::string& Line::option(std::string_view name) const {
 }
 
 std::string Line::option(std::string_view name, std::string_view fallback) const {
-  if (has(name)) {
+  if (has_option(name)) {
     return option(name);
   }
   return std::string(fallback);
@@ -146,7 +148,7 @@ std::string Line::option(std::string_view name, std::string_view fallback) const
 uint64_t Line::option_number(std::string_view name) const { return parse_number(option(name)); }
 
 uint64_t Line::option_number(std::string_view name, uint64_t fallback) const {
-  if (has(name)) {
+  if (has_option(name)) {
     return option_number(name);
   }
   return fallback;
@@ -203,7 +205,8 @@ bool must_rewrite() {
 std::vector<fs::path> transcripts_of(const std::string& directory) {
   std::vector<fs::path> paths;
   std::error_code error;
-  for (const fs::directory_entry& entry : fs::directory_iterator(in_tree(directory), error)) {
+  for (const fs::directory_entry& entry :
+       fs::directory_iterator(repository_path(directory), error)) {
     if (entry.path().extension() == ".txt") paths.push_back(entry.path());
   }
   std::sort(paths.begin(), paths.end());
@@ -220,20 +223,21 @@ std::string read_all(const fs::path& path) {
 // Writes a temporary file and renames it, so that an interrupted rewrite leaves the old file
 // intact.
 bool write_all(const fs::path& path, const std::string& text) {
-  const fs::path fresh = path.string() + ".new";
-  std::ofstream out(fresh, std::ios::binary);
+  const fs::path temp_path = path.string() + ".new";
+  std::ofstream out(temp_path, std::ios::binary);
   out << text;
   out.close();
   std::error_code error;
-  if (out) fs::rename(fresh, path, error);
+  if (out) fs::rename(temp_path, path, error);
   return out && !error;
 }
 
 // Runs all blocks, stores their actual output in the transcript, and returns the differences.
-std::string run_all(const fs::path& path, Transcript& transcript, TranscriptInterpreter& script) {
+std::string run_all(const fs::path& path, Transcript& transcript,
+                    TranscriptInterpreter& interpreter) {
   std::string differences;
   for (TranscriptBlock& block : transcript.blocks) {
-    std::vector<std::string> actual = run_block(block, script);
+    std::vector<std::string> actual = run_block(block, interpreter);
     const std::string difference = describe_difference(block.expected, actual);
     if (!difference.empty()) {
       differences += path.string() + ":" + std::to_string(block.input_line) + ":\n";
@@ -245,14 +249,14 @@ std::string run_all(const fs::path& path, Transcript& transcript, TranscriptInte
   return differences;
 }
 
-void check_transcript(const fs::path& path, TranscriptInterpreter& script) {
+void check_transcript(const fs::path& path, TranscriptInterpreter& interpreter) {
   const std::string text = read_all(path);
   Transcript transcript = parse_transcript(text);
   if (!transcript.error.empty()) {
     ADD_FAILURE_AT(path.c_str(), 1) << path.string() << ": " << transcript.error;
     return;
   }
-  const std::string differences = run_all(path, transcript, script);
+  const std::string differences = run_all(path, transcript, interpreter);
   if (differences.empty()) return;
   if (!must_rewrite()) {
     ADD_FAILURE_AT(path.c_str(), 1)
@@ -290,7 +294,8 @@ std::vector<std::string> split_lines(std::string_view text) {
 
 bool is_comment(const std::string& line) { return line.starts_with('#'); }
 
-// A single-pass parser. Each take_ function leaves next_ at the first line that it did not consume.
+// A single-pass parser. Each on_response_ function leaves next_ at the first line that it did not
+// consume.
 class Parser {
  public:
   explicit Parser(std::vector<std::string> lines) : lines_(std::move(lines)) {}
@@ -326,9 +331,9 @@ class Parser {
     while (!at_end() && !lines_[next_].empty() && lines_[next_] != kSeparator) {
       block.input.push_back(lines_[next_++]);
     }
-    if (block.input.empty()) return where(block) + "a block has no input";
+    if (block.input.empty()) return line_prefix(block) + "a block has no input";
     if (at_end() || lines_[next_] != kSeparator) {
-      return where(block) + "the input is not followed by ----";
+      return line_prefix(block) + "the input is not followed by ----";
     }
     ++next_;
     return {};
@@ -338,7 +343,7 @@ class Parser {
     while (!at_end() && !lines_[next_].empty()) block.expected.push_back(lines_[next_++]);
   }
 
-  static std::string where(const TranscriptBlock& block) {
+  static std::string line_prefix(const TranscriptBlock& block) {
     return "line " + std::to_string(block.input_line) + ": ";
   }
 
@@ -346,9 +351,9 @@ class Parser {
   size_t next_ = 0;
 };
 
-std::string run_line(const std::string& raw, int number, TranscriptInterpreter& script) {
+std::string run_line(const std::string& raw, int number, TranscriptInterpreter& interpreter) {
   try {
-    return script.run(parse_line(raw, number));
+    return interpreter.run(parse_line(raw, number));
   } catch (const TranscriptError& error) {
     return std::string("error: ") + error.what();
   }
@@ -361,7 +366,7 @@ void append_lines(const std::vector<std::string>& lines, std::string& out) {
 // Element [i][j] is the length of the longest common subsequence of left[i..] and right[j..].
 using Table = std::vector<std::vector<size_t>>;
 
-Table common_lengths(const std::vector<std::string>& left, const std::vector<std::string>& right) {
+Table lcs_lengths(const std::vector<std::string>& left, const std::vector<std::string>& right) {
   Table table(left.size() + 1, std::vector<size_t>(right.size() + 1, 0));
   for (size_t i = left.size(); i-- > 0;) {
     for (size_t j = right.size(); j-- > 0;) {
@@ -391,12 +396,13 @@ std::string render_transcript(const Transcript& transcript) {
   return out;
 }
 
-std::vector<std::string> run_block(const TranscriptBlock& block, TranscriptInterpreter& script) {
+std::vector<std::string> run_block(const TranscriptBlock& block,
+                                   TranscriptInterpreter& interpreter) {
   std::vector<std::string> output;
   int number = block.input_line;
   for (const std::string& raw : block.input) {
     if (!is_comment(raw)) {
-      for (std::string& line : split_lines(run_line(raw, number, script))) {
+      for (std::string& line : split_lines(run_line(raw, number, interpreter))) {
         output.push_back(line.empty() ? "." : std::move(line));
       }
     }
@@ -408,16 +414,16 @@ std::vector<std::string> run_block(const TranscriptBlock& block, TranscriptInter
 std::string describe_difference(const std::vector<std::string>& expected,
                                 const std::vector<std::string>& actual) {
   if (expected == actual) return {};
-  const Table common = common_lengths(expected, actual);
+  const Table common = lcs_lengths(expected, actual);
   std::string out;
   size_t i = 0;
   size_t j = 0;
   while (i < expected.size() || j < actual.size()) {
-    const bool both = i < expected.size() && j < actual.size();
-    if (both && expected[i] == actual[j]) {
+    const bool both_have_lines = i < expected.size() && j < actual.size();
+    if (both_have_lines && expected[i] == actual[j]) {
       out += "    " + expected[i++] + '\n';
       ++j;
-    } else if (j == actual.size() || (both && common[i + 1][j] >= common[i][j + 1])) {
+    } else if (j == actual.size() || (both_have_lines && common[i + 1][j] >= common[i][j + 1])) {
       out += "  - " + expected[i++] + '\n';
     } else {
       out += "  + " + actual[j++] + '\n';

@@ -59,7 +59,7 @@ struct Line {
   std::map<std::string, std::string> options;  // the key=value words
 
   [[nodiscard]] bool has_arg(size_t position) const { return position < args.size(); }
-  [[nodiscard]] bool has(std::string_view option) const;
+  [[nodiscard]] bool has_option(std::string_view option) const;
 
   // These throw TranscriptError if the word is missing (and has no fallback) or is not a number.
   [[nodiscard]] const std::string& arg(size_t position) const;
@@ -122,7 +122,7 @@ struct Transcript {
 
 // Runs the block's input lines, and returns their output in the form that a transcript stores.
 [[nodiscard]] std::vector<std::string> run_block(const TranscriptBlock& block,
-                                                 TranscriptInterpreter& script);
+                                                 TranscriptInterpreter& interpreter);
 
 // Returns a diff with "- expected" and "+ actual" lines, or an empty string if they are equal.
 [[nodiscard]] std::string describe_difference(const std::vector<std::string>& expected,

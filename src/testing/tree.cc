@@ -5,7 +5,7 @@
 
 namespace quorate::testing {
 
-std::string in_tree(std::string_view path) {
+std::string repository_path(std::string_view path) {
   return (std::filesystem::path(QUORATE_TREE) / path).string();
 }
 

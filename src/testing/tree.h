@@ -11,6 +11,6 @@
 namespace quorate::testing {
 
 // Resolves `path` relative to the repository root. An absolute path is returned unchanged.
-std::string in_tree(std::string_view path);
+std::string repository_path(std::string_view path);
 
 }  // namespace quorate::testing

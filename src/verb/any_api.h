@@ -30,7 +30,7 @@ struct VerbInfo {
   // Raft group.
   bool is_ordered_by_scope = false;
   // Executes the operation with the arguments in `source`. Unknown arguments are an error. If the
-  // operation has to wait, returns an id that can be passed to give_up() to cancel it.
+  // operation has to wait, returns an id that can be passed to cancel_call() to cancel it.
   uint64_t (*call)(PolledApi& api, FieldSource& source, const CallOptions& options,
                    AnyAnswerCallback done) = nullptr;
   // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
@@ -61,7 +61,7 @@ void deliver_answer(AnyAnswerRef answer, const AnswerOrigin& origin, AnyAnswerCa
 // keep the binary small, it is not inlined, so all requests with the same response type share one
 // copy.
 template <class Answer>
-[[gnu::noinline]] OnAnswer<Answer> as_printable(AnyAnswerCallback& done) {
+[[gnu::noinline]] OnAnswer<Answer> make_typed_callback(AnyAnswerCallback& done) {
   return
       [done = std::move(done)](const Result<Answer>& answer, const AnswerOrigin& origin) mutable {
         if (answer.ok()) {
@@ -79,7 +79,8 @@ uint64_t call_verb(PolledApi& api, FieldSource& source, const CallOptions& optio
   if (!read_arguments(mutable_value_of(verb), source, done)) {
     return 0;
   }
-  return static_cast<ApiOf<M>&>(api).call(verb, options, as_printable<typename V::Answer>(done));
+  return static_cast<ApiOf<M>&>(api).call(verb, options,
+                                          make_typed_callback<typename V::Answer>(done));
 }
 
 template <class V>
@@ -124,9 +125,9 @@ template <class M, class... C, class... Q>
 constexpr auto make_verb_table(const std::variant<C...>*, const std::variant<Q...>*) {
   std::array<VerbInfo, (size_t{DeclaredVerb<C>} + ...) + (size_t{DeclaredVerb<Q>} + ...)> table;
   size_t size = 0;
-  for (const VerbInfo& row : {verb_info_of<M, C>()..., verb_info_of<M, Q>()...}) {
-    if (!row.verb.name.empty()) {
-      table[size++] = row;
+  for (const VerbInfo& info : {verb_info_of<M, C>()..., verb_info_of<M, Q>()...}) {
+    if (!info.verb.name.empty()) {
+      table[size++] = info;
     }
   }
   return table;
@@ -158,12 +159,12 @@ class AnyApi {
   [[nodiscard]] std::span<const VerbInfo> verbs() const { return verbs_; }
 
   // Calls the verb with the arguments in `source`. `done` runs once, possibly before this function
-  // returns. To cancel the call, pass the returned id to give_up(); `done` then does not run.
+  // returns. To cancel the call, pass the returned id to cancel_call(); `done` then does not run.
   uint64_t call(const VerbInfo& verb, FieldSource& source, const CallOptions& options,
                 AnyAnswerCallback done) const {
     return verb.call(*api_, source, options, std::move(done));
   }
-  void cancel(uint64_t call) const { api_->give_up(call); }
+  void cancel(uint64_t call_id) const { api_->cancel_call(call_id); }
   [[nodiscard]] PolledApi& polled_api() const { return *api_; }
   // Returns the Api with its concrete type. REQUIRES: M is the state machine of this service.
   template <class M>

@@ -25,7 +25,7 @@ Status ApiBase::admit_options(const CallOptions& options, bool can_be_fenced, bo
     RETURN_IF_ERROR(check(options.fence));
   }
   if (may_grow && proposer_.is_short_of_memory(service_)) {
-    return proposer_.shortage_error(service_);
+    return proposer_.memory_shortage_error(service_);
   }
   return Status::success();
 }
@@ -62,7 +62,7 @@ Query ApiBase::encode_query(GroupId group, Encodable query, const CallOptions& o
           .mode = options.mode,
           .body = body,
           .timeout = options.timeout,
-          .user = options.user(),
+          .user_hash = options.user_hash(),
           .is_internal = options.is_internal};
 }
 
@@ -77,7 +77,8 @@ void ApiBase::send_heartbeat(GroupId group, Encodable query, const CallOptions& 
   proposer_.heartbeat(encode_query(group, query, options, body), std::move(done));
 }
 
-void ApiBase::send_to_all(Encodable query, const CallOptions& options, const Gather& gathered) {
+void ApiBase::send_to_all(Encodable query, const CallOptions& options,
+                          const GatheredAnswersPtr& gathered) {
   std::string body;
   Query request = encode_query({}, query, options, body);
   for (size_t at = 0; at < gathered->answers.size(); ++at) {

@@ -5,16 +5,17 @@
 //
 //   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
-//               [](const Result<queue::SettleResult>& answer, const AnswerOrigin& origin) { ... });
+//               [](const Result<queue::ReceiptBatchResult>& answer, const AnswerOrigin& origin) {
+//               ... });
 //
 // call() checks the caller's rights, the limits of the fields and the fencing token, finds the
 // group, and proposes a command or runs a query. A query reads the local replica directly if its
 // read mode allows that.
 //
 // The callback `done` runs exactly once, possibly before call() returns. It does not run if
-// give_up() cancels the call or the Api is destroyed first. The string views in an answer are valid
-// only while `done` runs, so copy the strings if you need them later. Everything runs on the loop
-// of the Proposer, which must outlive the Api.
+// cancel_call() cancels the call or the Api is destroyed first. The string views in an answer are
+// valid only while `done` runs, so copy the strings if you need them later. Everything runs on the
+// loop of the Proposer, which must outlive the Api.
 //
 // By defining optional methods (listed in call.h), a verb can span several log entries, block until
 // it has a result, or query all groups. The Api keeps its own copy of the strings of such a verb.
@@ -45,10 +46,10 @@ namespace quorate::verb {
 class PolledApi : public Polled {
  public:
   // Cancels the wait of a client that has disconnected. Its `done` is never called.
-  virtual void give_up(uint64_t call) = 0;
+  virtual void cancel_call(uint64_t call_id) = 0;
   // Returns the number of clients that are blocked in a call, such as consuming from an empty
   // queue.
-  [[nodiscard]] virtual size_t waiting() const = 0;
+  [[nodiscard]] virtual size_t waiting_count() const = 0;
 };
 
 // ApiBase: the part of Api<M> that depends on neither the machine nor the verb, and is therefore
@@ -62,11 +63,13 @@ class ApiBase : public PolledApi {
   // Returns the group that stores the object with this name. It is chosen by hash slot, as for a
   // key.
   [[nodiscard]] GroupId group_of(std::string_view name) const;
-  void give_up(uint64_t call) override { waiters_.cancel(call); }
+  void cancel_call(uint64_t call_id) override { waiters_.cancel(call_id); }
   void poll(Instant now) override { waiters_.poll(now); }
   [[nodiscard]] Instant next_poll() const override { return waiters_.next_poll(); }
-  void on_wait(UniqueFunction<void()> wake) override { waiters_.on_wait(std::move(wake)); }
-  [[nodiscard]] size_t waiting() const override { return waiters_.waiting(); }
+  void set_wake_callback(UniqueFunction<void()> wake) override {
+    waiters_.set_wake_callback(std::move(wake));
+  }
+  [[nodiscard]] size_t waiting_count() const override { return waiters_.waiting_count(); }
   [[nodiscard]] Waiters& waiters() { return waiters_; }
   [[nodiscard]] const Waiters& waiters() const { return waiters_; }
 
@@ -93,7 +96,7 @@ class ApiBase : public PolledApi {
   void send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done);
   void send_heartbeat(GroupId group, Encodable query, const CallOptions& options, Done&& done);
   // Sends the query to every group, and collects the answers in `gathered`.
-  void send_to_all(Encodable query, const CallOptions& options, const Gather& gathered);
+  void send_to_all(Encodable query, const CallOptions& options, const GatheredAnswersPtr& gathered);
 
  private:
   template <class Variant, class V>
@@ -122,7 +125,7 @@ class Api : public ApiBase {
   explicit Api(Proposer& proposer) : ApiBase(proposer, M::kService), router_(*this, proposer) {}
 
   // Sends a command or query. If it is a blocking call (waiters.h), returns an id with which
-  // give_up() can cancel it.
+  // cancel_call() can cancel it.
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
@@ -178,7 +181,7 @@ class Api : public ApiBase {
 
  private:
   template <class V>
-  uint64_t route(Validated<V> checked, const CallOptions& options, DoneOf<V> done);
+  uint64_t route(Validated<V> validated, const CallOptions& options, DoneOf<V> done);
   template <class V>
   void propose(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
@@ -201,7 +204,7 @@ class Api : public ApiBase {
     }
     if constexpr (IsPartitioned<M>) {
       if (std::holds_alternative<typename M::WrongPartitionAnswer>(response)) {
-        return M::WrongPartitionAnswer::refusal();
+        return M::WrongPartitionAnswer::client_error();
       }
     }
     Status* const refusal = std::get_if<Status>(&response);
@@ -212,13 +215,13 @@ class Api : public ApiBase {
   }
 
   template <class V>
-  [[nodiscard]] GroupId home_of(const V& verb) const {
+  [[nodiscard]] GroupId home_group_of(const V& verb) const {
     if constexpr (requires { M::home_of(verb); }) {
       return group_of(M::home_of(verb));
     } else if constexpr (requires { M::kScopeIsInOneGroup; }) {
       return group_of(std::to_string(scope_of(verb)));
     } else {
-      return group_of(name_of(verb));
+      return group_of(first_resource_name(verb));
     }
   }
 
@@ -226,7 +229,7 @@ class Api : public ApiBase {
   // belongs to another partition (M::Misplaced), the callback also reports this to the partition
   // router (router_), which then corrects its routing.
   template <class Answer>
-  [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
+  [[nodiscard, gnu::noinline]] Done make_decoding_callback(OnAnswer<Answer>& done);
 
   [[no_unique_address]] PartitionRouterOf<M, Api> router_;
 };
@@ -234,24 +237,24 @@ class Api : public ApiBase {
 template <class M>
 template <class V>
 uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const Result<Validated<V>> checked = admit(verb, options);
-  if (!checked.ok()) {
-    fail_call(done, checked.status());
+  const Result<Validated<V>> validated = admit(verb, options);
+  if (!validated.ok()) {
+    fail_call(done, validated.status());
     return 0;
   }
-  return route(*checked, options, std::move(done));
+  return route(*validated, options, std::move(done));
 }
 
 template <class M>
 template <class V>
-uint64_t Api<M>::route(Validated<V> checked, const CallOptions& options, DoneOf<V> done) {
+uint64_t Api<M>::route(Validated<V> validated, const CallOptions& options, DoneOf<V> done) {
   if constexpr (IsPartitioned<M>) {
     uint64_t wait_id = 0;
-    if (router_.try_route(checked, options, done, wait_id)) {
+    if (router_.try_route(validated, options, done, wait_id)) {
       return wait_id;
     }
   }
-  const V& verb = *checked;
+  const V& verb = *validated;
   if constexpr (MayBlock<V>) {
     return wait(verb, options, std::move(done));
   } else if constexpr (kIsQuery<V>) {
@@ -287,16 +290,16 @@ template <class V>
 void Api<M>::propose(const V& verb, const CallOptions& options, DoneOf<V> done) {
   if constexpr (can_be_fenced<V>()) {
     if (!options.fence.none()) {
-      return propose_to<V>(home_of(verb), typename M::Fenced{options.fence, verb}, options,
+      return propose_to<V>(home_group_of(verb), typename M::Fenced{options.fence, verb}, options,
                            std::move(done));
     }
   }
-  propose_to<V>(home_of(verb), verb, options, std::move(done));
+  propose_to<V>(home_group_of(verb), verb, options, std::move(done));
 }
 
 template <class M>
 template <class Answer>
-Done Api<M>::reader(OnAnswer<Answer>& done) {
+Done Api<M>::make_decoding_callback(OnAnswer<Answer>& done) {
   if constexpr (IsPartitioned<M>) {
     return [this, alive = waiters().alive(), done = std::move(done)](
                const Status& status, std::string_view answer, const AnswerOrigin& origin) mutable {
@@ -304,9 +307,10 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
         return fail_call(done, status, origin);
       }
       typename M::Answer response = read_answer<typename M::Answer>(answer);
-      if (const auto* const misplaced = std::get_if<typename M::WrongPartitionAnswer>(&response);
-          misplaced && alive) {
-        router_.update_partition_count(*misplaced, origin.group);
+      if (const auto* const wrong_partition =
+              std::get_if<typename M::WrongPartitionAnswer>(&response);
+          wrong_partition && alive) {
+        router_.update_partition_count(*wrong_partition, origin.group);
       }
       done(extract_answer<Answer>(response), origin);
     };
@@ -330,9 +334,11 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
     // a retryable routing error instead.
     const CallOptions keyed_options = {.timeout = options.timeout,
                                        .key = options.key.for_epoch(command.epoch())};
-    send_command(group, encodable<typename M::Command>(command), keyed_options, reader(done));
+    send_command(group, encodable<typename M::Command>(command), keyed_options,
+                 make_decoding_callback(done));
   } else {
-    send_command(group, encodable<typename M::Command>(command), options, reader(done));
+    send_command(group, encodable<typename M::Command>(command), options,
+                 make_decoding_callback(done));
   }
 }
 
@@ -341,21 +347,22 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
 template <class M>
 template <class V>
 void Api<M>::read(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  read_from(home_of(verb), verb, options, std::move(done));
+  read_from(home_group_of(verb), verb, options, std::move(done));
 }
 
 template <class M>
 template <class V>
 void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done) {
   if constexpr (verb_of<V>().is_heartbeat) {
-    send_heartbeat(group, encodable<typename M::Query>(verb), options, reader(done));
+    send_heartbeat(group, encodable<typename M::Query>(verb), options,
+                   make_decoding_callback(done));
   } else {
-    const LocalReadView view = proposer().read_here(group, M::kService, options.mode);
+    const LocalReadView view = proposer().read_local(group, M::kService, options.mode);
     if (const M* const machine = machine_cast<M>(view.machine)) {
       typename M::Answer response = machine->query(typename M::Query(verb), view.now);
       done(extract_answer<typename V::Answer>(response), view.origin);
     } else {
-      send_query(group, encodable<typename M::Query>(verb), options, reader(done));
+      send_query(group, encodable<typename M::Query>(verb), options, make_decoding_callback(done));
     }
   }
 }
@@ -399,7 +406,7 @@ template <class V>
   if constexpr (kHooksOf<V>.subject) {
     return verb.subject();
   } else {
-    return std::string(name_of(verb));
+    return std::string(first_resource_name(verb));
   }
 }
 
@@ -428,7 +435,7 @@ std::shared_ptr<typename Api<M>::template RetainedCall<V>> Api<M>::retain_call(
   retained->options.key =
       MayBlock<V> && options.wait_until != Instant() ? IdempotencyKey() : options.key;
   retained->options.caller = nullptr;
-  retained->options.retained_user = options.user();
+  retained->options.retained_user_hash = options.user_hash();
   return retained;
 }
 
@@ -440,12 +447,12 @@ uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done)
     return 0;
   }
   return waiters().add(
-      make_wait(home_of(verb), retain_call(verb, options, std::move(done)),
-                [this](const auto& each, const CallOptions& call_options, auto on_answer) {
-                  if constexpr (kIsQuery<std::decay_t<decltype(each)>>) {
-                    read(each, call_options, std::move(on_answer));
+      make_wait(home_group_of(verb), retain_call(verb, options, std::move(done)),
+                [this](const auto& request, const CallOptions& call_options, auto on_answer) {
+                  if constexpr (kIsQuery<std::decay_t<decltype(request)>>) {
+                    read(request, call_options, std::move(on_answer));
                   } else {
-                    propose(each, call_options, std::move(on_answer));
+                    propose(request, call_options, std::move(on_answer));
                   }
                 }));
 }
@@ -543,12 +550,12 @@ template <class M>
 template <class V>
 void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const auto gathered = std::make_shared<GatheredAnswers>(proposer().groups());
-  auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& merged,
-                                         const AnswerOrigin& origin) mutable {
+  auto on_merged = [done = std::move(done)](const Status& failure, const typename V::Answer& merged,
+                                            const AnswerOrigin& origin) mutable {
     done(failure.ok() ? Result<typename V::Answer>(merged) : Result<typename V::Answer>(failure),
          origin);
   };
-  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer),
+  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(on_merged),
                *gathered);
   send_to_all(encodable<typename M::Query>(verb), options, gathered);
 }

@@ -115,12 +115,12 @@ class FieldEncoder {
   template <class Variant, class T>
   void put_alternative(const T& value) {
     static_assert(std::variant_size_v<Variant> <= verb_tag::kPositionMask);
-    const uint8_t before = std::exchange(version_, version_of(value));
+    const uint8_t outer_version = std::exchange(version_, version_of(value));
     level_ = std::max(level_, verb_of<T>().levels[version_]);
     constexpr size_t kPosition = position_of<T, Variant>() + kFirstTag<Variant>;
     writer_.u8(static_cast<uint8_t>(version_ << verb_tag::kPositionBits | kPosition));
     T::fields(value, *this);
-    version_ = before;
+    version_ = outer_version;
   }
 
   // Returns the format level that a release must support to read everything that was written.
@@ -191,9 +191,9 @@ class RecordEncoder {
  public:
   template <class Record>
   RecordEncoder(const Record& record, std::string& out) : encoder_(out) {
-    AppendedFields appended;
+    AppendedFieldCounter appended;
     Record::fields(record, appended);
-    left_ = appended.used;
+    appended_fields_left_ = appended.needed_count;
   }
 
   template <class T>
@@ -201,30 +201,30 @@ class RecordEncoder {
                                          const Rule& rule = kAnyValue) {
     if (rule.since == 0) {
       encoder_(name, value);
-    } else if (left_ > 0) {
+    } else if (appended_fields_left_ > 0) {
       encoder_(name, value);
-      --left_;
+      --appended_fields_left_;
     }
   }
 
  private:
-  struct AppendedFields {
+  struct AppendedFieldCounter {
     template <class T>
     [[gnu::always_inline]] void operator()(std::string_view, const T& value,
                                            const Rule& rule = kAnyValue) {
       if (rule.since > 0) {
         ++count;
         if (value != T()) {
-          used = count;
+          needed_count = count;
         }
       }
     }
     size_t count = 0;
-    size_t used = 0;
+    size_t needed_count = 0;
   };
 
   FieldEncoder encoder_;
-  size_t left_ = 0;
+  size_t appended_fields_left_ = 0;
 };
 
 class FieldDecoder {
@@ -284,21 +284,21 @@ class FieldDecoder {
   template <class Variant>
   void read_variant(Variant& variant) {
     const uint8_t tag = reader_.u8();
-    const uint8_t before = std::exchange(version_, tag >> verb_tag::kPositionBits);
+    const uint8_t outer_version = std::exchange(version_, tag >> verb_tag::kPositionBits);
     read_alternative(variant, tag & verb_tag::kPositionMask,
                      std::make_index_sequence<std::variant_size_v<Variant>>());
-    version_ = before;
+    version_ = outer_version;
   }
 
  private:
   static constexpr uint64_t kMicrosMax = INT64_MAX / 1'000;
 
   [[nodiscard]] Status with_error_message(Status refusal) {
-    const std::string_view messages = messages_.bytes();
-    if (messages.empty()) {
+    const std::string_view message = messages_.bytes();
+    if (message.empty()) {
       return refusal;
     }
-    return refusal.with_message(std::string(messages));
+    return refusal.with_message(std::string(message));
   }
 
   [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t max) {
@@ -324,11 +324,12 @@ class FieldDecoder {
     }
   }
 
-  template <class Variant, size_t... kAt>
-  void read_alternative(Variant& variant, size_t position, std::index_sequence<kAt...>) {
-    const bool is_known = ((position == kAt + kFirstTag<Variant> &&
-                            (read_active_alternative(variant.template emplace<kAt>()), true)) ||
-                           ...);
+  template <class Variant, size_t... kIndexes>
+  void read_alternative(Variant& variant, size_t position, std::index_sequence<kIndexes...>) {
+    const bool is_known =
+        ((position == kIndexes + kFirstTag<Variant> &&
+          (read_active_alternative(variant.template emplace<kIndexes>()), true)) ||
+         ...);
     if (!is_known) {
       reader_.fail();
     }
@@ -364,19 +365,19 @@ class RecordDecoder {
       decoder_.decode_into(value);
     } else if (reader_.remaining() > 0) {
       decoder_.decode_into(value);
-      ends_unset_ = value == T();
+      ends_with_default_ = value == T();
     }
   }
 
   // Returns true if all input was consumed and was the canonical encoding of a record. The writer
   // omits optional trailing fields (Rule::since) whose value is the default. So if the input ends
-  // with such a default value (ends_unset_), it is not canonical and is rejected.
-  [[nodiscard]] bool done() const { return reader_.done() && !ends_unset_; }
+  // with such a default value (ends_with_default_), it is not canonical and is rejected.
+  [[nodiscard]] bool done() const { return reader_.done() && !ends_with_default_; }
 
  private:
   Reader& reader_;
   FieldDecoder decoder_;
-  bool ends_unset_ = false;
+  bool ends_with_default_ = false;
 };
 
 // Appends the encoding of a command or query, and returns the format level (the cluster-wide data
@@ -469,13 +470,13 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// Some response structs describe a failure in detail. Such a struct has a method refusal(), which
-// returns the failure as a plain Status. This function returns that Status, or success for any
-// other struct. The Status is encoded first, so groups and clients see an ordinary failure.
+// Some response structs describe a failure in detail. Such a struct has a method client_error(),
+// which returns the failure as a plain Status. This function returns that Status, or success for
+// any other struct. The Status is encoded first, so groups and clients see an ordinary failure.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& active) {
-  if constexpr (requires { active.refusal(); }) {
-    return active.refusal();
+  if constexpr (requires { active.client_error(); }) {
+    return active.client_error();
   } else {
     return Status();
   }

@@ -188,7 +188,7 @@ TEST(verb_check, an_error_names_the_field_and_its_allowed_values) {
       {{.max = 1}, LimitUnit::kItems, 2, "'x' must have at most 1 item"},
   };
   for (const auto& row : kRows) {
-    EXPECT_EQ(refusal_of("x", row.value, row.rule, row.measure).message(), row.text);
+    EXPECT_EQ(limit_violation_error("x", row.value, row.rule, row.measure).message(), row.text);
   }
   EXPECT_TRUE(check(NewPaint{"", 7, 0}).ok());
   EXPECT_EQ(check(NewPaint{"", 8, 0}).message(), "'colour' must be from 0 to 7");

@@ -43,13 +43,13 @@ struct CallOptions {
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
   Instant wait_until = {};
-  uint32_t retained_user = 0;  // takes the place of `caller` in a copy that outlives call()
-  bool is_internal = false;    // see state::Command::is_internal
+  uint32_t retained_user_hash = 0;  // takes the place of `caller` in a copy that outlives call()
+  bool is_internal = false;         // see state::Command::is_internal
 
-  // Returns the value for Query::user.
-  [[nodiscard]] uint32_t user() const {
+  // Returns the value for Query::user_hash.
+  [[nodiscard]] uint32_t user_hash() const {
     if (caller == nullptr) {
-      return retained_user;
+      return retained_user_hash;
     }
     return user_hash_of(caller);
   }

@@ -56,8 +56,8 @@ class Validator final : public ConstVisitor {
   void check_list(ConstValueSpan items, const Rule& rule);
   template <class T>
   void check_size(const T& value, const Rule& rule, LimitUnit unit) {
-    if (!is_within(value, rule)) {
-      status_ = refusal_of(path_, size_of(value), rule, unit);
+    if (!is_within_limits(value, rule)) {
+      status_ = limit_violation_error(path_, magnitude_of(value), rule, unit);
     }
   }
 
@@ -121,7 +121,8 @@ bool equals_ignoring_case(std::string_view left, std::string_view right) {
                     [lower](char one, char other) { return lower(one) == lower(other); });
 }
 
-Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, LimitUnit unit) {
+Status limit_violation_error(std::string_view field, uint64_t value, const Rule& rule,
+                             LimitUnit unit) {
   const bool has_size = unit == LimitUnit::kBytes || unit == LimitUnit::kItems;
   const std::string message_prefix = "'" + std::string(field) + "' must ";
   if (has_size) {

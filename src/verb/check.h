@@ -26,8 +26,8 @@ namespace quorate::verb {
 enum class LimitUnit : uint8_t { kNumber, kBytes, kItems, kMillis };
 
 // Returns the error for a value outside its rule, such as "'priority' must be from 0 to 9".
-[[nodiscard]] Status refusal_of(std::string_view field, uint64_t value, const Rule& rule,
-                                LimitUnit unit);
+[[nodiscard]] Status limit_violation_error(std::string_view field, uint64_t value, const Rule& rule,
+                                           LimitUnit unit);
 
 // Compares two strings, ignoring the case of ASCII letters.
 [[nodiscard]] bool equals_ignoring_case(std::string_view left, std::string_view right);
@@ -35,7 +35,7 @@ enum class LimitUnit : uint8_t { kNumber, kBytes, kItems, kMillis };
 // Returns the number to compare with Rule::min and Rule::max, such as the length of a string. For a
 // duration that is negative or longer than kTtlMillisMax, the result exceeds every limit.
 template <class T>
-[[gnu::always_inline]] constexpr uint64_t size_of(const T& value) {
+[[gnu::always_inline]] constexpr uint64_t magnitude_of(const T& value) {
   if constexpr (std::same_as<T, std::string_view> || kIsList<T>) {
     return value.size();
   } else if constexpr (std::same_as<T, Duration>) {
@@ -60,11 +60,11 @@ template <class T>
 }
 
 template <class T>
-[[gnu::always_inline]] constexpr bool is_within(const T& value, const Rule& rule) {
+[[gnu::always_inline]] constexpr bool is_within_limits(const T& value, const Rule& rule) {
   if constexpr (std::same_as<T, Stamp> || std::same_as<T, bool> || std::is_enum_v<T>) {
     return true;
   } else {
-    const uint64_t size = size_of(value);
+    const uint64_t size = magnitude_of(value);
     return (size >= rule.min && size <= upper_limit<T>(rule)) || (rule.allows_zero && value == T());
   }
 }
@@ -84,7 +84,7 @@ class LimitChecker {
     if constexpr (kIsOptional<T>) {
       return !value.has_value() || fits(*value, rule);
     } else if constexpr (kIsList<T>) {
-      if (!is_within(value, rule)) {
+      if (!is_within_limits(value, rule)) {
         return false;
       }
       for (const auto& item : value) {
@@ -103,7 +103,7 @@ class LimitChecker {
       }
       return inner.ok;
     } else {
-      return is_within(value, rule);
+      return is_within_limits(value, rule);
     }
   }
 

@@ -34,16 +34,16 @@ std::string watermark_name(const Fence& fence) {
 std::string encode_watermark(const FenceWatermark& watermark) {
   std::string bytes;
   Writer writer(bytes);
-  writer.id(watermark.largest);
-  writer.stamp(watermark.end);
+  writer.id(watermark.largest_token);
+  writer.stamp(watermark.expires_at);
   return bytes;
 }
 
 bool parse_watermark(std::string_view record, FenceWatermark& watermark) {
   Reader reader(record);
-  watermark.largest = reader.id<Token>();
-  watermark.end = reader.stamp();
-  return reader.done() && !watermark.largest.none();
+  watermark.largest_token = reader.id<Token>();
+  watermark.expires_at = reader.stamp();
+  return reader.done() && !watermark.largest_token.none();
 }
 
 FenceWatermark watermark_of(std::string_view record) {
@@ -56,21 +56,21 @@ FenceWatermark watermark_of(std::string_view record) {
 Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous,
                                    const ApplyContext& context, Duration lifetime) {
   const Stamp at = context.at;
-  const bool is_live = !previous.largest.none() && previous.end > at;
-  if (is_live && fence.token < previous.largest && !MUTANT(fences_are_ignored)) {
+  const bool is_live = !previous.largest_token.none() && previous.expires_at > at;
+  if (is_live && fence.token < previous.largest_token && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
                   "fenced off: the token " + std::to_string(fence.token.value()) +
                       " of the lock '" + printable_lock_name(fence.lock) + "' is older than " +
-                      std::to_string(previous.largest.value()) +
+                      std::to_string(previous.largest_token.value()) +
                       ", which a later holder has already used");
   }
   // The end lies a step ahead, so that the whole lifetime is left after a write that keeps it.
   const Duration step = lifetime / kExpiryStepsPerTtl;
   const Stamp end = at + lifetime + (context.level >= kFenceLifetimeLevel ? step : Duration());
-  if (is_live && fence.token == previous.largest && end - previous.end < step) {
+  if (is_live && fence.token == previous.largest_token && end - previous.expires_at < step) {
     return previous;
   }
-  return FenceWatermark{fence.token, is_live ? std::max(previous.end, end) : end};
+  return FenceWatermark{fence.token, is_live ? std::max(previous.expires_at, end) : end};
 }
 
 // The key is stored twice: in the table, and in the queue of deadlines.

@@ -39,12 +39,13 @@ inline constexpr Rule kFenceLock = {
 inline constexpr Rule kFenceToken = {.min = 1, .text = "The token that the lock was granted with."};
 
 // The commands that reset a fence share these rules and this text.
-inline constexpr Rule kResetLock = {.min = 1,
-                                    .max = limits::kLockNameBytesMax,
-                                    .text = "Name of the lock.",
-                                    .example = R"("report")"};
-inline constexpr Rule kResetDomain = {.max = UINT32_MAX, .text = "The lock's domain (default: 0)."};
-inline constexpr std::string_view kResetDetails =
+inline constexpr Rule kResetFenceLock = {.min = 1,
+                                         .max = limits::kLockNameBytesMax,
+                                         .text = "Name of the lock.",
+                                         .example = R"("report")"};
+inline constexpr Rule kResetFenceDomain = {.max = UINT32_MAX,
+                                           .text = "The lock's domain (default: 0)."};
+inline constexpr std::string_view kResetFenceDetails =
     "Use this if a client has sent a token that the lock never issued, so that the real holders "
     "are rejected. The next token is accepted whatever its value, so stop that client first.";
 
@@ -72,11 +73,11 @@ inline constexpr Duration kFenceLifetimeMin = Duration::seconds(1);
 inline constexpr Duration kFenceLifetimeMax = Duration::seconds(int64_t{3'650} * 24 * 3'600);
 inline constexpr uint8_t kFenceLifetimeLevel = 3;
 
-// The largest fencing token that a group has seen for one lock. It expires at `end`, so
+// The largest fencing token that a group has seen for one lock. It expires at `expires_at`, so
 // that locks that are no longer used take no space.
 struct FenceWatermark {
-  Token largest = {};
-  Stamp end = {};
+  Token largest_token = {};
+  Stamp expires_at = {};
   bool operator==(const FenceWatermark&) const = default;
 };
 

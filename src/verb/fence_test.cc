@@ -57,8 +57,8 @@ TEST(fence, a_fence_lasts_its_whole_lifetime_after_each_use_and_is_seldom_rewrit
   int changes = 0;
   for (Stamp now = kNow; now < kNow + kLifetime; now = now + Duration::seconds(1)) {
     const FenceWatermark next = *check_fence(with(7), watermark, {now, {}}, kLifetime);
-    EXPECT_GE(next.end, now + kLifetime);
-    EXPECT_LE(next.end, now + kLifetime + kLifetime / 8);
+    EXPECT_GE(next.expires_at, now + kLifetime);
+    EXPECT_LE(next.expires_at, now + kLifetime + kLifetime / 8);
     changes += next == watermark ? 0 : 1;
     watermark = next;
   }

@@ -112,8 +112,8 @@ struct ConstValueSpan {
 // not apply to the type is null.
 struct ConstTypeInfo {
   ValueKind kind;
-  uint32_t bytes;                                // sizeof
-  std::span<const std::string_view> names = {};  // the names of an enumeration's values
+  uint32_t bytes;                                     // sizeof
+  std::span<const std::string_view> enum_names = {};  // the names of an enumeration's values
 
   // For a list, an optional or a variant: returns the values that it contains.
   ConstValueSpan (*items)(const void* container) = nullptr;
@@ -123,7 +123,7 @@ struct ConstTypeInfo {
 
   // For structs.
   void (*fields)(const void* value, ConstVisitor& visitor) = nullptr;
-  std::string (*word)(const void* value) = nullptr;
+  std::string (*to_text)(const void* value) = nullptr;
   std::pair<std::string_view, std::string_view> (*pair)(const void* value) = nullptr;
   FieldError (*error)(const void* value) = nullptr;
   bool (*is_null)(const void* value) = nullptr;
@@ -195,7 +195,9 @@ constexpr void add_struct_functions(ConstTypeInfo& type) {
     type.fields = visit_const_fields<T>;
   }
   if constexpr (StringEncodedValue<T>) {
-    type.word = [](const void* at) -> std::string { return text_of(*static_cast<const T*>(at)); };
+    type.to_text = [](const void* at) -> std::string {
+      return text_of(*static_cast<const T*>(at));
+    };
   }
   if constexpr (NameValuePair<T>) {
     type.pair = [](const void* at) -> std::pair<std::string_view, std::string_view> {
@@ -227,7 +229,7 @@ constexpr ConstTypeInfo make_const_type() {
   constexpr ValueKind kKind = value_kind_of<T>();
   ConstTypeInfo type = {.kind = kKind, .bytes = sizeof(T)};
   if constexpr (kKind == ValueKind::kEnum) {
-    type.names = kNamesOf<T>;
+    type.enum_names = kNamesOf<T>;
   } else if constexpr (kIsList<T> || kIsOptional<T> || kIsVariant<T>) {
     type.items = detail::items_of<T>;
     if constexpr (kKind == ValueKind::kList) {
@@ -275,8 +277,8 @@ struct MutableValueRef {
 // not apply to the type is null.
 struct MutableTypeInfo {
   ValueKind kind;
-  uint32_t bytes;                                // sizeof
-  std::span<const std::string_view> names = {};  // the names of an enumeration's values
+  uint32_t bytes;                                     // sizeof
+  std::span<const std::string_view> enum_names = {};  // the names of an enumeration's values
 
   // These members are set only for containers, such as lists and optionals.
   const MutableTypeInfo* item = nullptr;
@@ -353,7 +355,7 @@ void visit_input_fields(void* value, MutableVisitor& visitor) {
 }
 
 template <class T>
-Status parse_word(std::string_view text, void* value) {
+Status parse_string_encoded(std::string_view text, void* value) {
   const Result<T> parsed = T::parse(text);
   if (parsed.ok()) {
     *static_cast<T*>(value) = *parsed;
@@ -371,14 +373,14 @@ constexpr MutableTypeInfo make_mutable_type() {
       "the protocols cannot read a field of this type");
   MutableTypeInfo type = {.kind = kKind, .bytes = sizeof(T)};
   if constexpr (kKind == ValueKind::kEnum) {
-    type.names = kNamesOf<T>;
+    type.enum_names = kNamesOf<T>;
   } else if constexpr (kKind == ValueKind::kPairs) {
     type.add_pair = detail::add_pair<T>;
   } else if constexpr (kKind == ValueKind::kList || kKind == ValueKind::kOptional) {
     type.item = &kMutableTypeOf<typename T::value_type>;
     type.add_item = detail::add_item<T>;
   } else if constexpr (kKind == ValueKind::kStringEncoded) {
-    type.parse = detail::parse_word<T>;
+    type.parse = detail::parse_string_encoded<T>;
     type.view = [](const void* at) { return const_value_of(*static_cast<const T*>(at)); };
   } else if constexpr (kKind == ValueKind::kStruct) {
     type.fields = visit_mutable_fields<T>;

@@ -9,11 +9,11 @@ namespace {
 
 // Returns true if the client must supply the field. That is the case if the field's default value,
 // which `value` holds, violates its rule.
-bool missing_field_error(MutableValueRef value, const Rule& rule) {
+bool is_required_field(MutableValueRef value, const Rule& rule) {
   switch (value.type->kind) {
-    case ValueKind::kText: return !is_within(value.as<std::string_view>(), rule);
-    case ValueKind::kNumber: return !is_within(value.number(), rule);
-    case ValueKind::kDuration: return !is_within(value.as<Duration>(), rule);
+    case ValueKind::kText: return !is_within_limits(value.as<std::string_view>(), rule);
+    case ValueKind::kNumber: return !is_within_limits(value.number(), rule);
+    case ValueKind::kDuration: return !is_within_limits(value.as<Duration>(), rule);
     case ValueKind::kList:
     case ValueKind::kPairs: return rule.min > 0 && !rule.allows_zero;
     case ValueKind::kStringEncoded: return !is_valid(value.type->view(value.address), rule);
@@ -56,7 +56,7 @@ void RequestFieldReader::visit(std::string_view name, MutableValueRef value, con
   }
   const bool is_optional = value.type->kind == ValueKind::kOptional;
   const MutableTypeInfo& type = is_optional ? *value.type->item : *value.type;
-  const Field field = {name, rule, missing_field_error(value, rule), is_optional, type.names};
+  const Field field = {name, rule, is_required_field(value, rule), is_optional, type.enum_names};
   switch (type.kind) {
     case ValueKind::kText:
     case ValueKind::kEnum:
@@ -156,7 +156,8 @@ class ResponseFieldWriter final : public ConstVisitor {
   void visit(std::string_view name, ConstValueRef value, const Rule& rule) override {
     if (name.empty() && value.type->kind == ValueKind::kStruct) {
       value.type->fields(value.address, *this);
-    } else if (!rule.internal && !(rule.omit_default && sink_.omits() && value.is_default())) {
+    } else if (!rule.internal &&
+               !(rule.omit_default && sink_.omits_defaults() && value.is_default())) {
       write({.name = name, .rule = rule}, value);
     }
   }
@@ -192,10 +193,10 @@ void ResponseFieldWriter::write(const Field& field, ConstValueRef value) {
     case ValueKind::kFlag: return sink_.flag(field, value.as<bool>());
     case ValueKind::kNumber: return sink_.number(field, value.number());
     case ValueKind::kSigned: return sink_.signed_number(field, value.as<int64_t>());
-    case ValueKind::kEnum: return sink_.text(field, type.names[value.number()]);
+    case ValueKind::kEnum: return sink_.text(field, type.enum_names[value.number()]);
     case ValueKind::kDuration: return sink_.duration(field, value.as<Duration>());
     case ValueKind::kStamp: return sink_.stamp(field, value.as<Stamp>());
-    case ValueKind::kStringEncoded: return sink_.text(field, type.word(value.address));
+    case ValueKind::kStringEncoded: return sink_.text(field, type.to_text(value.address));
     case ValueKind::kStruct: return write_struct(field, value);
     case ValueKind::kList: return write_list(field, value);
     case ValueKind::kPairs: return write_pairs(field, type.items(value.address));

@@ -38,7 +38,7 @@ struct Field {
 // valid as long as the source exists.
 class FieldSource {
  public:
-  using Pairs = UniqueFunction<void(std::string_view name, std::string_view value)>;
+  using PairVisitor = UniqueFunction<void(std::string_view name, std::string_view value)>;
 
   virtual ~FieldSource() = default;
   // These read one field. They return nothing if the field is missing or invalid; if it is invalid,
@@ -51,7 +51,7 @@ class FieldSource {
   // source, read the fields of a struct by name, and any other value as a single field with an
   // empty name.
   virtual void list(const Field& field, UniqueFunction<void(FieldSource&)> visit_item) = 0;
-  virtual void pairs(const Field& field, Pairs each) = 0;
+  virtual void pairs(const Field& field, PairVisitor visit_pair) = 0;
   // Call this after reading all fields. Returns the first error, if any. An unknown field, that is,
   // one that the client sent but that was never read, is an error too.
   [[nodiscard]] virtual Status finish() = 0;
@@ -94,7 +94,7 @@ class FieldSink {
   virtual void null(const Field&) { ASSERT(false, "this sink does not support null"); }
   // Returns true if fields with Rule::omit_default should be left out when they have their default
   // value.
-  [[nodiscard]] virtual bool omits() const { return true; }
+  [[nodiscard]] virtual bool omits_defaults() const { return true; }
   // If this is true, an empty list is written with one default item, to document its fields.
   [[nodiscard]] virtual bool is_example() const { return false; }
 };
@@ -113,7 +113,7 @@ class NullFieldSink : public FieldSink {
   void end_object() override {}
   void begin_pairs(const Field&, size_t) override {}
   void end_pairs() override {}
-  [[nodiscard]] bool omits() const override { return false; }
+  [[nodiscard]] bool omits_defaults() const override { return false; }
 };
 
 // Fills the fields of a request struct from client input, such as a JSON body. It
@@ -139,8 +139,8 @@ class AnyAnswerRef {
  public:
   template <class Answer>
   explicit AnyAnswerRef(const Answer& answer) : answer_(&answer) {
-    if constexpr (requires { answer.shown(); }) {
-      fields_ = visit_shown<Answer>;
+    if constexpr (requires { answer.client_form(); }) {
+      fields_ = visit_client_form<Answer>;
     } else {
       fields_ = visit_const_fields<Answer>;
     }
@@ -151,9 +151,9 @@ class AnyAnswerRef {
 
  private:
   template <class Answer>
-  static void visit_shown(const void* answer, ConstVisitor& visitor) {
-    const auto shown = static_cast<const Answer*>(answer)->shown();
-    decltype(shown)::fields(shown, visitor);
+  static void visit_client_form(const void* answer, ConstVisitor& visitor) {
+    const auto client_form = static_cast<const Answer*>(answer)->client_form();
+    decltype(client_form)::fields(client_form, visitor);
   }
 
   const void* answer_;

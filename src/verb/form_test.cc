@@ -91,7 +91,7 @@ class MapSource final : public FieldSource {
       each(*this);
     }
   }
-  void pairs(const Field&, Pairs) override {}
+  void pairs(const Field&, PairVisitor) override {}
   Status finish() override { return first_error(); }
 
  private:
@@ -119,7 +119,7 @@ class TextSink final : public NullFieldSink {
   void end_list() override { written += "] "; }
   void begin_object(const Field& field) override { written.append(field.name).append("{ "); }
   void end_object() override { written += "} "; }
-  [[nodiscard]] bool omits() const override { return !is_example_; }
+  [[nodiscard]] bool omits_defaults() const override { return !is_example_; }
   [[nodiscard]] bool is_example() const override { return is_example_; }
 
   std::string written;

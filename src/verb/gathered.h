@@ -36,7 +36,7 @@ struct GatheredAnswers {
   UniqueFunction<void(GatheredAnswers&)> finish;
 };
 
-using Gather = std::shared_ptr<GatheredAnswers>;
+using GatheredAnswersPtr = std::shared_ptr<GatheredAnswers>;
 
 // Merges the metadata of one group's answer (`part`) into the metadata of the combined answer
 // (`combined`). The combined answer is as stale as its stalest part.
@@ -48,47 +48,49 @@ inline void merge_origin(const AnswerOrigin& part, AnswerOrigin& combined) {
 }
 
 // Sets up `gathered` to merge answers that are pages of one list, such as a listing of queues from
-// each group. `pages` must provide the type Page and the methods decode(bytes, page, failure),
+// each group. `codec` must provide the type Page and the methods decode(bytes, page, failure),
 // merge(pages) and encode(page, bytes). `done` gets the merged page once all groups have answered.
-template <class Pages, class Done>
-void gather_pages(Pages pages, Done done, GatheredAnswers& gathered) {
-  const auto merged = [pages](GatheredAnswers& it) {
-    std::vector<typename Pages::Page> parts;
-    for (const std::string& answer : it.answers) {
-      if (!answer.empty() && it.failure.ok()) {
-        pages.decode(answer, parts.emplace_back(), it.failure);
+template <class PageCodec, class Done>
+void gather_pages(PageCodec codec, Done done, GatheredAnswers& gathered) {
+  const auto merge_answers = [codec](GatheredAnswers& results) {
+    std::vector<typename PageCodec::Page> parts;
+    for (const std::string& answer : results.answers) {
+      if (!answer.empty() && results.failure.ok()) {
+        codec.decode(answer, parts.emplace_back(), results.failure);
       }
     }
-    return it.failure.ok() ? pages.merge(std::move(parts)) : typename Pages::Page{};
+    return results.failure.ok() ? codec.merge(std::move(parts)) : typename PageCodec::Page{};
   };
-  gathered.merge = [merged, pages](GatheredAnswers& it) {
+  gathered.merge = [merge_answers, codec](GatheredAnswers& results) {
     std::string combined;
-    pages.encode(merged(it), combined);
+    codec.encode(merge_answers(results), combined);
     const auto has_answer = [](const std::string& answer) { return !answer.empty(); };
-    const auto first = std::find_if(it.answers.begin(), it.answers.end(), has_answer);
+    const auto first = std::find_if(results.answers.begin(), results.answers.end(), has_answer);
     // Free the memory by swapping; assigning an empty string would keep the capacity.
-    std::for_each(first, it.answers.end(), [](std::string& answer) { std::string().swap(answer); });
-    it.bytes = combined.size();
+    std::for_each(first, results.answers.end(),
+                  [](std::string& answer) { std::string().swap(answer); });
+    results.bytes = combined.size();
     *first = std::move(combined);
   };
-  gathered.finish = [merged, done = std::move(done)](GatheredAnswers& it) mutable {
-    const typename Pages::Page combined = merged(it);
-    done(it.failure, combined, it.origin);
+  gathered.finish = [merge_answers, done = std::move(done)](GatheredAnswers& results) mutable {
+    const typename PageCodec::Page combined = merge_answers(results);
+    done(results.failure, combined, results.origin);
   };
 }
 
 // Sends the query to one group, and stores its answer in all->answers[at]. The last answer to
 // arrive calls all->finish.
-inline void gather(Proposer& proposer, const Query& query, const Gather& gathered, size_t at) {
-  proposer.query(query, [gathered, at](const Status& status, std::string_view answer,
-                                       const AnswerOrigin& origin) {
+inline void gather(Proposer& proposer, const Query& query, const GatheredAnswersPtr& gathered,
+                   size_t answer_index) {
+  proposer.query(query, [gathered, answer_index](const Status& status, std::string_view answer,
+                                                 const AnswerOrigin& origin) {
     if (!status.ok()) {
       gathered->failure = status;
       gathered->origin = origin;
     }
     if (gathered->failure.ok()) {
       merge_origin(origin, gathered->origin);
-      gathered->answers[at] = answer;
+      gathered->answers[answer_index] = answer;
       gathered->bytes += answer.size();
     }
     if (gathered->bytes > kGatheredBytesMax && gathered->merge) {

@@ -28,8 +28,9 @@ namespace quorate::verb {
 
 inline Duration duration_of(const testing::Line& line, std::string_view option,
                             Duration otherwise = {}) {
-  return line.has(option) ? Duration::micros(testing::parse_duration_micros(line.option(option)))
-                          : otherwise;
+  return line.has_option(option)
+             ? Duration::micros(testing::parse_duration_micros(line.option(option)))
+             : otherwise;
 }
 
 template <class State>
@@ -64,7 +65,7 @@ class MachineScript : public testing::TranscriptInterpreter, public HeartbeatVie
     std::string bytes;
     (void)write_verb<Query>(query, bytes);
     std::vector<std::string> subjects;
-    machine_->subjects(bytes, subjects);
+    machine_->append_renewed_leases(bytes, subjects);
     for (const std::string& subject : subjects) {
       heard_[subject] = now_;
     }
@@ -77,7 +78,7 @@ class MachineScript : public testing::TranscriptInterpreter, public HeartbeatVie
   std::string run_due() {
     uint64_t count = 0;
     while (machine_->next_due() <= now_) {
-      const ExpiryDecision step = machine_->due_step(now_, *this);
+      const ExpiryDecision step = machine_->expiry_decision(now_, *this);
       if (step.command.empty()) {
         return std::to_string(count) + " due, the others were heard";
       }

@@ -13,17 +13,17 @@
 
 namespace quorate::verb {
 
-// Concatenates the `items` of all pages and sorts them by `before`. If Page has a field `more`, the
+// Concatenates the `items` of all pages and sorts them by `less`. If Page has a field `more`, the
 // result is cut to `max` items, and `more` says whether any items are left out.
-template <class Page, class Item, class Before>
+template <class Page, class Item, class Less>
 [[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
-                               Before before, size_t max = SIZE_MAX) {
+                               Less less, size_t max = SIZE_MAX) {
   Page merged;
   std::vector<Item>& all_items = merged.*items;
   for (const Page& page : pages) {
     all_items.insert(all_items.end(), (page.*items).begin(), (page.*items).end());
   }
-  std::stable_sort(all_items.begin(), all_items.end(), before);
+  std::stable_sort(all_items.begin(), all_items.end(), less);
   if constexpr (requires { merged.more; }) {
     merged.more = all_items.size() > max || std::any_of(pages.begin(), pages.end(),
                                                         [](const Page& page) { return page.more; });

@@ -81,7 +81,7 @@ struct FirstResourceFinder {
 // Returns the name of the first object, such as a queue, that a command or query acts on. Returns
 // an empty string if there is none.
 template <class V>
-[[nodiscard]] std::string_view name_of(const V& verb) {
+[[nodiscard]] std::string_view first_resource_name(const V& verb) {
   FirstResourceFinder first;
   ResourceVisitor io(first);
   V::fields(verb, io);

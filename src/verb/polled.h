@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Polled: an object that has timed work but no clock or timer of its own. Its owner must call
 // poll() at the time that next_poll() returns, and must read next_poll() again whenever the
-// callback passed to on_wait() runs.
+// callback passed to set_wake_callback() runs.
 #pragma once
 
 #include "base/function.h"
@@ -19,7 +19,7 @@ class Polled {
   // Returns Instant::never() while there is nothing to do, so that an idle node does not wake up.
   [[nodiscard]] virtual Instant next_poll() const = 0;
   // `wake` is called whenever next_poll() may have become earlier.
-  virtual void on_wait(UniqueFunction<void()> wake) = 0;
+  virtual void set_wake_callback(UniqueFunction<void()> wake) = 0;
 };
 
 // BackgroundTask: a background task of a service that runs on every node, outside the replicated

@@ -4,7 +4,7 @@
 // command, command-line flags and documentation are all derived from that list.
 //
 //   struct Extend {
-//     using Answer = SettleResult;
+//     using Answer = ReceiptBatchResult;
 //     static constexpr Verb kVerb = {"extend", "Extend the lease of messages.", kConsumeRights};
 //     std::string_view queue = {};
 //     std::vector<Receipt> receipts = {};
@@ -64,11 +64,11 @@ enum class ResourceRole : uint8_t {
 struct Rule {
   uint64_t min = 0;
   uint64_t max = UINT64_MAX;
-  std::string_view text = {};     // documentation, one line
-  std::string_view example = {};  // an example value for the documentation, as JSON
-  std::string_view word = {};     // the name in Redis commands, if it differs
+  std::string_view text = {};       // documentation, one line
+  std::string_view example = {};    // an example value for the documentation, as JSON
+  std::string_view resp_name = {};  // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
-  std::string_view choice = {};
+  std::string_view resp_flag_words = {};
   // For an enumeration: a former name of a value that is still accepted, as "former=current".
   std::string_view alias = {};
   // For a timestamp: the names of extra response fields that show it relative to now.
@@ -100,7 +100,7 @@ struct Rule {
 inline constexpr Rule kAnyValue = {};
 
 // Returns `requested`, limited to `max`; 0 asks for the maximum.
-[[nodiscard]] constexpr uint64_t bounded(uint64_t requested, uint64_t max) {
+[[nodiscard]] constexpr uint64_t effective_limit(uint64_t requested, uint64_t max) {
   return requested == 0 || requested > max ? max : requested;
 }
 
@@ -133,13 +133,13 @@ struct Verb {
   std::string_view http = {};
   // The verb's name in Redis commands and on the command line, if it differs from `name`. "-" hides
   // the verb from both interfaces.
-  std::string_view word = {};
+  std::string_view command_name = {};
   // If set, the Redis reply consists only of the answer's field with this name. The special value
   // "ok" makes the reply +OK.
-  std::string_view reply = {};
-  // An alternative to `reply`: the name of a list field in the answer. The Redis reply is then a
-  // cursor and that list, like the reply of SCAN.
-  std::string_view page = {};
+  std::string_view reply_field = {};
+  // An alternative to `reply_field`: the name of a list field in the answer. The Redis reply is
+  // then a cursor and that list, like the reply of SCAN.
+  std::string_view page_field = {};
   std::string_view cli_text = {};  // what the command line prints, such as "removed {count}"
   // The name of the answer's field that lists the items that could not be processed. The
   // command-line tool reports a failure if that list is not empty.
@@ -148,9 +148,9 @@ struct Verb {
   // Old nodes cannot decode a new version of an operation. levels[v] is the format level (see
   // kFormatLevel) to which the cluster must be upgraded before version v may be used.
   std::array<uint8_t, 4> levels = {};
-  std::string_view details = {};  // documentation that follows `text`
+  std::string_view details = {};  // documentation that follows `title`
   // The call may block, for example on a lock, so the console leaves it out of latency statistics.
-  bool waits = false;
+  bool may_block = false;
   // The command may enlarge the state, so it is rejected while the node is short of memory.
   bool may_grow = false;
   bool is_heartbeat = false;  // the query renews leases, so only the leader answers it
@@ -159,11 +159,11 @@ struct Verb {
 
 // The names of a service. Its state machine declares them in the constant kName.
 struct ServiceName {
-  std::string_view singular;    // the singular, such as "queue"
-  std::string_view plural;      // the plural, such as "queues"; used in HTTP paths
-  std::string_view text;        // heading of the documentation
-  std::string_view about = {};  // a few words for the help of the command line
-  std::string_view view = {};   // the name in the console's URLs, if it is not `plural`
+  std::string_view singular;           // the singular, such as "queue"
+  std::string_view plural;             // the plural, such as "queues"; used in HTTP paths
+  std::string_view title;              // heading of the documentation
+  std::string_view description = {};   // a few words for the help of the command line
+  std::string_view console_path = {};  // the name in the console's URLs, if it is not `plural`
 };
 
 // The result of a struct's error() method, which checks conditions that involve several fields. The
@@ -236,7 +236,7 @@ concept DeclaredVerb = requires {
   T::kVerb;
 };
 
-inline constexpr Verb kSinceFirst = {};
+inline constexpr Verb kDefaultVerb = {};
 // Returns the Verb that describes the command or query T. A public operation declares its Verb as
 // T::kVerb. An internal operation declares T::kInternal only if it has hooks, or if it was added or
 // extended after the format freeze.
@@ -247,7 +247,7 @@ constexpr const Verb& verb_of() {
   } else if constexpr (requires { T::kInternal; }) {
     return T::kInternal;
   } else {
-    return kSinceFirst;
+    return kDefaultVerb;
   }
 }
 

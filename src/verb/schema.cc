@@ -28,11 +28,11 @@ class SchemaRecorder final : public FieldSource {
     add(field, FieldType::kFlag);
     return std::nullopt;
   }
-  void list(const Field& field, UniqueFunction<void(FieldSource&)> each) override {
+  void list(const Field& field, UniqueFunction<void(FieldSource&)> visit_item) override {
     SchemaRecorder items(add(field, FieldType::kList).items);
-    each(items);
+    visit_item(items);
   }
-  void pairs(const Field& field, Pairs) override { add(field, FieldType::kPairs); }
+  void pairs(const Field& field, PairVisitor) override { add(field, FieldType::kPairs); }
   Status finish() override { return first_error(); }
 
  private:
@@ -59,8 +59,9 @@ std::vector<FieldInfo> fields_read_by(void (*read_fields)(FieldSource& source)) 
 std::vector<FieldInfo> fields_of(const VerbInfo& verb) {
   std::vector<FieldInfo> fields = fields_read_by(verb.read_fields);
   const HttpRoute path = {.pattern = std::string(verb.verb.http)};
-  std::stable_partition(fields.begin(), fields.end(),
-                        [&path](const FieldInfo& field) { return path.names(field.name); });
+  std::stable_partition(fields.begin(), fields.end(), [&path](const FieldInfo& field) {
+    return path.has_path_parameter(field.name);
+  });
   return fields;
 }
 
@@ -73,7 +74,7 @@ const FieldInfo* resource_of(const std::vector<FieldInfo>& fields) {
   return nullptr;
 }
 
-bool HttpRoute::names(std::string_view field) const {
+bool HttpRoute::has_path_parameter(std::string_view field) const {
   const std::string braced = "{" + std::string(field);
   return pattern.find(braced + "}") != std::string::npos ||
          pattern.find(braced + "...}") != std::string::npos;

@@ -42,12 +42,12 @@ template <class T>
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
 // Returns true if the verb is available as a Redis command and on the command line. A verb that
-// sets Verb::word to "-" is available only over HTTP. This suits verbs that take lists of structs,
-// which are hard to write as command arguments.
-[[nodiscard]] constexpr bool has_command_name(const Verb& verb) { return verb.word != "-"; }
+// sets Verb::command_name to "-" is available only over HTTP. This suits verbs that take lists of
+// structs, which are hard to write as command arguments.
+[[nodiscard]] constexpr bool has_command_name(const Verb& verb) { return verb.command_name != "-"; }
 // Returns the verb's name as a Redis command and on the command line.
 [[nodiscard]] constexpr std::string_view command_name_of(const Verb& verb) {
-  return verb.word.empty() ? verb.name : verb.word;
+  return verb.command_name.empty() ? verb.name : verb.command_name;
 }
 
 // The HTTP route of a verb: Verb::http, or a default like POST /v1/queues/{queue...}/extend.
@@ -57,11 +57,12 @@ struct HttpRoute {
   // If this is false, the fields are in the query string.
   [[nodiscard]] bool has_body() const { return method == "POST" || method == "PUT"; }
   // True if the field is in the path.
-  [[nodiscard]] bool names(std::string_view field) const;
+  [[nodiscard]] bool has_path_parameter(std::string_view field) const;
   // Returns true if the field is passed in the query string. A field that names the scope, such as
   // a lock domain, is passed there even if the request has a body.
   [[nodiscard]] bool is_query_parameter(const FieldInfo& field) const {
-    return !names(field.name) && (!has_body() || field.rule->resource == ResourceRole::kScope);
+    return !has_path_parameter(field.name) &&
+           (!has_body() || field.rule->resource == ResourceRole::kScope);
   }
 };
 [[nodiscard]] HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb);

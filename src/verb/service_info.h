@@ -29,7 +29,7 @@ namespace quorate::verb {
 struct ConsoleSummary {
   // Named counts. The console adds them up over all groups.
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};
-  uint64_t incidents = 0;  // changes whenever the list of incidents does
+  uint64_t incident_version = 0;  // changes whenever the list of incidents does
 };
 
 // Counts the incidents, such as failures, that one queue or job has had since its Raft group was
@@ -54,7 +54,7 @@ struct IncidentTemplates {
 }  // namespace quorate::verb
 
 namespace quorate::coherence {
-class CacheFront;
+class NodeCacheApi;
 }  // namespace quorate::coherence
 
 namespace quorate::verb {
@@ -88,14 +88,14 @@ struct ServiceInfo {
                                                                              Stamp, FieldSink&) {};
   // Adds metrics with one series for each object, such as a job. `metrics` must be a new, empty
   // Metrics for each scrape, so that the series of removed objects disappear.
-  void (*report_objects)(const LeaderMachines& led, Metrics& metrics) = [](const LeaderMachines&,
-                                                                           Metrics&) {};
+  void (*report_objects)(const LeaderMachines& leader_machines,
+                         Metrics& metrics) = [](const LeaderMachines&, Metrics&) {};
   // Returns the counts that the web console shows for one state machine.
   ConsoleSummary (*console_summary)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return ConsoleSummary(); };
   // Returns the console's counts for a service that keeps its data in each node's memory instead of
   // in Raft groups, such as the cache.
-  ConsoleSummary (*cache_console_summary)(const coherence::CacheFront& cache) = nullptr;
+  ConsoleSummary (*cache_console_summary)(const coherence::NodeCacheApi& cache) = nullptr;
   // Lists the incidents in a state machine, such as failed jobs. This is expensive.
   std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };

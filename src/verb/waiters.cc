@@ -27,10 +27,10 @@ constexpr size_t kObjectsPerScanMax = 32;
 // The maximum number of awaited objects (such as queues) in one query to a leader.
 constexpr size_t kObjectsPerQueryMax = 1'000;
 // Some clients, such as consumers of a partitioned queue, can be served by any of several groups.
-// After a request to one group fails, the next kPassesMax such clients try the other groups first
-// (see Group::skips_left). The number is small, so that the failed group is soon used again even if
-// this node never sees it recover.
-constexpr uint32_t kPassesMax = 100;
+// After a request to one group fails, the next kSkipsAfterFailure such clients try the other groups
+// first (see Group::skips_left). The number is small, so that the failed group is soon used again
+// even if this node never sees it recover.
+constexpr uint32_t kSkipsAfterFailure = 100;
 
 }  // namespace
 
@@ -81,16 +81,16 @@ bool Waiters::is_attempt_useless(const Wait& wait) const {
   if (!wait.only_takes || wait.deadline == Instant()) {
     return false;
   }
-  const LocalReadView view = proposer_.read_here(
+  const LocalReadView view = proposer_.read_local(
       wait.group, service_,
       {.consistency = Consistency::kBounded, .staleness_bound = kReplicaStalenessMax});
-  return view.machine != nullptr && view.machine->ready(wait.subject) == 0;
+  return view.machine != nullptr && view.machine->ready_count(wait.subject) == 0;
 }
 
 uint64_t Waiters::add_any(std::vector<Wait> waits) {
   ASSERT(!is_full());
   const uint64_t client = next_id();
-  begin(client, std::move(waits));
+  add_alternatives(client, std::move(waits));
   return client;
 }
 
@@ -100,23 +100,23 @@ void Waiters::replace_waits(uint64_t id, std::vector<Wait> waits) {
   const uint64_t client = blocked->alternatives == nullptr ? id : blocked->alternatives->client;
   const Instant deadline = blocked->wait.deadline;
   const bool is_expired = deadline != Instant() && !deadlines_.contains({deadline, id});
-  release(*blocked);
-  end(id);
+  release_reservation(*blocked);
+  remove_wait(id);
   if (blocked->is_cancelled) {
     return;
   }
   if (is_expired) {
     blocked->wait.expire();
   } else {
-    begin(client, std::move(waits));
+    add_alternatives(client, std::move(waits));
   }
 }
 
-void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
+void Waiters::add_alternatives(uint64_t client, std::vector<Wait> waits) {
   ASSERT(!waits.empty());
   const auto alternatives = std::make_shared<WaitAlternatives>();
   alternatives->client = client;
-  const bool do_wait = waits.front().deadline != Instant();
+  const bool is_blocking = waits.front().deadline != Instant();
   std::stable_partition(waits.begin(), waits.end(),
                         [this](const Wait& wait) { return !should_skip(wait.group); });
   for (Wait& wait : waits) {
@@ -125,7 +125,7 @@ void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
     blocked->wait = std::move(wait);
     blocked->alternatives = alternatives;
     waits_.emplace(id, blocked);
-    if (do_wait) {
+    if (is_blocking) {
       if (id != client) {
         ++extra_deadlines_;
       }
@@ -134,11 +134,11 @@ void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
     }
     alternatives->waits.push_back(id);
   }
-  if (do_wait) {
+  if (is_blocking) {
     poll_alternatives(*alternatives);
     wake();
   } else {
-    attempt(alternatives->waits[alternatives->attempted++]);
+    attempt(alternatives->waits[alternatives->next_to_attempt++]);
   }
 }
 
@@ -175,16 +175,16 @@ bool Waiters::may_attempt(const BlockedClient& blocked) const {
   }
   const Group& group = groups_.at(blocked.wait.group);
   return !blocked.alternatives->is_attempt_in_flight &&
-         (group.skips_left == 0 || group.attempts == 0);
+         (group.skips_left == 0 || group.attempts_in_flight == 0);
 }
 
 void Waiters::attempt(uint64_t id) {
   const std::shared_ptr<BlockedClient> blocked = waits_.at(id);
   Group& group = groups_[blocked->wait.group];
-  ++group.attempts;
-  WaitQueue& line = group.queues[blocked->wait.subject];
-  line.idle.erase(id);
-  line.reserved += blocked->wait.demand;
+  ++group.attempts_in_flight;
+  WaitQueue& wait_queue = group.queues[blocked->wait.subject];
+  wait_queue.idle.erase(id);
+  wait_queue.reserved += blocked->wait.demand;
   blocked->is_attempt_in_flight = true;
   if (blocked->alternatives != nullptr) {
     blocked->alternatives->is_attempt_in_flight = true;
@@ -199,9 +199,9 @@ void Waiters::attempt(uint64_t id) {
 // While a client's request is in flight, this node counts the items that it asks for as reserved,
 // so as not to wake other clients for the same items. This ends the reservation when the request
 // has completed, whatever its outcome.
-void Waiters::release(BlockedClient& blocked) {
+void Waiters::release_reservation(BlockedClient& blocked) {
   Group& group = groups_[blocked.wait.group];
-  --group.attempts;
+  --group.attempts_in_flight;
   group.queues[blocked.wait.subject].reserved -= blocked.wait.demand;
   blocked.is_attempt_in_flight = false;
   if (blocked.alternatives != nullptr) {
@@ -218,18 +218,18 @@ void Waiters::release(BlockedClient& blocked) {
 // Returns true if it should go on to the next group, and false if the client gets the current
 // response. The first group that fails is tried again at the end: it may have items, so skipping it
 // could wrongly report that there are none.
-bool Waiters::keeps_waiting(const BlockedClient& blocked, Outcome outcome) {
+bool Waiters::try_next_alternative(const BlockedClient& blocked, Outcome outcome) {
   WaitAlternatives& alternatives = *blocked.alternatives;
   const bool may_continue =
       outcome == Outcome::kEmpty || (outcome == Outcome::kFailed && !alternatives.has_failed);
   if (blocked.wait.deadline != Instant() || blocked.is_cancelled || !may_continue ||
-      alternatives.attempted == alternatives.waits.size()) {
+      alternatives.next_to_attempt == alternatives.waits.size()) {
     return false;
   }
   if (outcome == Outcome::kFailed) {
     alternatives.has_failed = true;
     const auto failed =
-        alternatives.waits.begin() + static_cast<ptrdiff_t>(--alternatives.attempted);
+        alternatives.waits.begin() + static_cast<ptrdiff_t>(--alternatives.next_to_attempt);
     std::rotate(failed, failed + 1, alternatives.waits.end());
   }
   return true;
@@ -242,17 +242,18 @@ Waiters::NextAction Waiters::end_attempt(uint64_t id, Outcome outcome, Index ind
   const std::shared_ptr<BlockedClient> blocked = found->second;
   const GroupId group = blocked->wait.group;
   const std::shared_ptr<WaitAlternatives> alternatives = blocked->alternatives;
-  release(*blocked);
-  const bool had_failed =
-      std::exchange(groups_[group].skips_left, outcome == Outcome::kFailed ? kPassesMax : 0) != 0;
-  if (alternatives != nullptr && keeps_waiting(*blocked, outcome)) {
+  release_reservation(*blocked);
+  const bool had_recent_failure =
+      std::exchange(groups_[group].skips_left,
+                    outcome == Outcome::kFailed ? kSkipsAfterFailure : 0) != 0;
+  if (alternatives != nullptr && try_next_alternative(*blocked, outcome)) {
     erase_if_unused(group, blocked->wait.subject);
-    attempt(alternatives->waits[alternatives->attempted++]);
+    attempt(alternatives->waits[alternatives->next_to_attempt++]);
     return NextAction::kWait;
   }
   if (blocked->is_cancelled || outcome == Outcome::kServed ||
       !deadlines_.contains({blocked->wait.deadline, id})) {
-    end(id);
+    remove_wait(id);
     return blocked->is_cancelled ? NextAction::kUndo : NextAction::kAnswer;
   }
   if (outcome == Outcome::kFailed) {
@@ -260,11 +261,11 @@ Waiters::NextAction Waiters::end_attempt(uint64_t id, Outcome outcome, Index ind
     blocked->is_repeat_attempt = false;
     ++failed_count_;
   } else {
-    blocked->index = index;
+    blocked->last_empty_index = index;
   }
   groups_[group].queues[blocked->wait.subject].idle.insert(id);
   poll_subject(group, blocked->wait.subject);  // an item may have arrived during the attempt
-  if (had_failed || outcome == Outcome::kFailed) {
+  if (had_recent_failure || outcome == Outcome::kFailed) {
     poll_group(group);  // other clients may try this group now
   }
   if (alternatives != nullptr) {
@@ -283,14 +284,14 @@ void Waiters::erase_deadline(uint64_t id, const BlockedClient& blocked) {
 
 // Removes the wait `id`. If its client waits in several groups, removes the waits in the other
 // groups too. REQUIRES: none of these waits has a request in flight.
-void Waiters::end(uint64_t id) {
+void Waiters::remove_wait(uint64_t id) {
   const std::shared_ptr<BlockedClient> blocked = waits_.at(id);
   waits_.erase(id);
   erase_deadline(id, *blocked);
   if (blocked->alternatives != nullptr) {
     for (const uint64_t other : std::exchange(blocked->alternatives->waits, {})) {
       if (other != id) {
-        end(other);
+        remove_wait(other);
       }
     }
   }
@@ -318,16 +319,16 @@ void Waiters::cancel(uint64_t id) {
   erase_deadline(id, *blocked);
   blocked->is_cancelled = true;
   if (!blocked->is_attempt_in_flight) {  // otherwise end_attempt() ends it
-    end(id);
+    remove_wait(id);
   }
 }
 
 void Waiters::erase_if_unused(GroupId group, const std::string& subject) {
-  const auto queues = groups_.find(group);
-  const auto line = queues->second.queues.find(subject);
-  if (line != queues->second.queues.end() && line->second.idle.empty() &&
-      line->second.reserved == 0) {
-    queues->second.queues.erase(line);
+  const auto found_group = groups_.find(group);
+  const auto wait_queue = found_group->second.queues.find(subject);
+  if (wait_queue != found_group->second.queues.end() && wait_queue->second.idle.empty() &&
+      wait_queue->second.reserved == 0) {
+    found_group->second.queues.erase(wait_queue);
   }
 }
 
@@ -345,7 +346,7 @@ void Waiters::on_applied(GroupId id) {
 }
 
 LocalReadView Waiters::replica_of(GroupId id) {
-  const LocalReadView view = proposer_.read_here(
+  const LocalReadView view = proposer_.read_local(
       id, service_, {.consistency = Consistency::kEventual, .staleness_bound = {}});
   groups_[id].is_remote = view.machine == nullptr;
   return view;
@@ -353,11 +354,11 @@ LocalReadView Waiters::replica_of(GroupId id) {
 
 void Waiters::poll_subject(GroupId id, const std::string& subject) {
   const LocalReadView view = replica_of(id);
-  const auto line = groups_[id].queues.find(subject);
+  const auto wait_queue = groups_[id].queues.find(subject);
   if (view.machine == nullptr) {
     schedule_query(groups_[id]);
-  } else if (line != groups_[id].queues.end() && !line->second.idle.empty()) {
-    serve(id, subject, view.machine->ready(subject), view.origin.index);
+  } else if (wait_queue != groups_[id].queues.end() && !wait_queue->second.idle.empty()) {
+    retry_waiters(id, subject, view.machine->ready_count(subject), view.origin.index);
   }
 }
 
@@ -366,16 +367,16 @@ void Waiters::poll_subject(GroupId id, const std::string& subject) {
 // flight.
 std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
-  auto line = group.queues.lower_bound(group.next_subject);
-  for (size_t left = std::min(max, group.queues.size()); left > 0; --left, ++line) {
-    if (line == group.queues.end()) {
-      line = group.queues.begin();
+  auto wait_queue = group.queues.lower_bound(group.next_subject);
+  for (size_t left = std::min(max, group.queues.size()); left > 0; --left, ++wait_queue) {
+    if (wait_queue == group.queues.end()) {
+      wait_queue = group.queues.begin();
     }
-    if (!line->second.idle.empty()) {
-      subjects.push_back(line->first);
+    if (!wait_queue->second.idle.empty()) {
+      subjects.push_back(wait_queue->first);
     }
   }
-  group.next_subject = line == group.queues.end() ? std::string() : line->first;
+  group.next_subject = wait_queue == group.queues.end() ? std::string() : wait_queue->first;
   return subjects;
 }
 
@@ -391,7 +392,7 @@ void Waiters::poll_group(GroupId id) {
   Group& group = found->second;
   std::vector<std::pair<std::string, uint64_t>> ready;
   for (std::string& subject : next_subjects(group, kObjectsPerScanMax)) {
-    const uint64_t count = view.machine->ready(subject);
+    const uint64_t count = view.machine->ready_count(subject);
     if (count > group.queues.find(subject)->second.reserved) {
       ready.emplace_back(std::move(subject), count);
     }
@@ -401,37 +402,39 @@ void Waiters::poll_group(GroupId id) {
     wake();
   }
   for (const auto& [subject, count] : ready) {
-    serve(id, subject, count, view.origin.index);
+    retry_waiters(id, subject, count, view.origin.index);
   }
 }
 
-// `subject`, such as a queue, has `ready` items available. Retries the requests of just enough
-// blocked clients to take them. attempt() may complete synchronously and change any wait, so the
-// clients are chosen first, and each is looked up again before its attempt.
-void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, Index index) {
-  const auto line = groups_[group].queues.find(subject);
-  if (line == groups_[group].queues.end()) {
+// `subject`, such as a queue, has `ready_count` items available. Retries the requests of just
+// enough blocked clients to take them. attempt() may complete synchronously and change any wait, so
+// the clients are chosen first, and each is looked up again before its attempt.
+void Waiters::retry_waiters(GroupId group, const std::string& subject, uint64_t ready_count,
+                            Index index) {
+  const auto wait_queue = groups_[group].queues.find(subject);
+  if (wait_queue == groups_[group].queues.end()) {
     return;
   }
   std::vector<uint64_t> chosen;
   bool has_paused = false;
-  uint64_t reserved = line->second.reserved;
-  for (const uint64_t id : line->second.idle) {
-    if (reserved >= ready) {
+  uint64_t reserved = wait_queue->second.reserved;
+  for (const uint64_t id : wait_queue->second.idle) {
+    if (reserved >= ready_count) {
       break;
     }
     BlockedClient& blocked = *waits_.at(id);
-    // A client pauses after an error, or after finding no items twice (`has_missed`). Only in the
-    // second case may a new log entry end the pause early.
-    const bool has_missed = blocked.has_failed && blocked.is_repeat_attempt;
-    if ((blocked.has_failed && !has_missed) || blocked.index > index || !may_attempt(blocked)) {
+    // A client pauses after an error, or after finding no items twice (`was_empty_twice`). Only in
+    // the second case may a new log entry end the pause early.
+    const bool was_empty_twice = blocked.has_failed && blocked.is_repeat_attempt;
+    if ((blocked.has_failed && !was_empty_twice) || blocked.last_empty_index > index ||
+        !may_attempt(blocked)) {
       continue;
     }
     // Normally a client retries only after the log has advanced. But one log entry holds several
     // commands, and items may have been added just after the client's command in the same entry. So
     // allow one immediate retry at the same index. If that finds nothing either, retry after a
     // pause: retrying at once would spin, and another log entry may never come.
-    if (blocked.index < index || !blocked.is_repeat_attempt) {
+    if (blocked.last_empty_index < index || !blocked.is_repeat_attempt) {
       chosen.push_back(id);
       reserved += blocked.wait.demand;
     } else if (!blocked.has_failed) {
@@ -446,7 +449,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
   for (const uint64_t id : chosen) {
     const auto found = waits_.find(id);
     if (found != waits_.end() && may_attempt(*found->second)) {
-      found->second->is_repeat_attempt = found->second->index == index;
+      found->second->is_repeat_attempt = found->second->last_empty_index == index;
       attempt(id);
     }
   }
@@ -466,15 +469,18 @@ void Waiters::poll(Instant now) {
     // An empty result needs evidence: an attempt that found nothing, or a replica that is current.
     // Otherwise it would hide that this node is cut off, and the client would never try another
     // node. Without evidence, the client gets the result of one last attempt.
-    const auto found_nothing = [this](uint64_t each) { return !waits_.at(each)->index.none(); };
+    const auto found_nothing = [this](uint64_t each) {
+      return !waits_.at(each)->last_empty_index.none();
+    };
     const bool was_empty = blocked->alternatives == nullptr
                                ? found_nothing(id)
                                : std::ranges::any_of(blocked->alternatives->waits, found_nothing);
-    if (!was_empty && (blocked->has_failed ||
-                       proposer_.read_here(blocked->wait.group, service_, {}).machine == nullptr)) {
+    if (!was_empty &&
+        (blocked->has_failed ||
+         proposer_.read_local(blocked->wait.group, service_, {}).machine == nullptr)) {
       attempt(id);
     } else {
-      end(id);
+      remove_wait(id);
       blocked->wait.expire();
     }
   }
@@ -560,7 +566,7 @@ void Waiters::query_leader(GroupId id) {
           ready = decode_ready_answer(answer, subjects->size());
         }
         for (size_t at = 0; at < ready.size(); ++at) {
-          serve(id, (*subjects)[at], ready[at], origin.index);
+          retry_waiters(id, (*subjects)[at], ready[at], origin.index);
         }
       }));
 }

@@ -4,7 +4,7 @@
 //
 // A client waits for a "subject" in a group, for example a queue. After the local replica has
 // applied entries, Waiters asks the state machine how many items of the subject are ready
-// (AnyMachine::ready()), and lets that many clients retry their command, the oldest first. An
+// (AnyMachine::ready_count()), and lets that many clients retry their command, the oldest first. An
 // attempt in flight reserves the items that it may take, so that two clients do not retry for the
 // same message. If this node has no replica of the group, it asks the leader instead (registry.h),
 // and asks again when the leader notifies it of a new entry.
@@ -86,10 +86,10 @@ class Waiters final : public Polled, private AppliedListener {
   void poll(Instant now) override;
   // Returns when poll() must next be called, or Instant::never() if nothing is scheduled.
   [[nodiscard]] Instant next_poll() const override;
-  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   // Returns the number of clients in a blocking call, including those whose command was just sent
   // for the first time.
-  [[nodiscard]] size_t waiting() const { return deadlines_.size() - extra_deadlines_; }
+  [[nodiscard]] size_t waiting_count() const { return deadlines_.size() - extra_deadlines_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
   [[nodiscard]] ObjectLifetime::AliveToken alive() const { return lifetime_.observe(); }
 
@@ -102,8 +102,8 @@ class Waiters final : public Polled, private AppliedListener {
     bool is_attempt_in_flight = false;  // an attempt for one of `waits` is in flight
 
     // These two fields are for a non-blocking client, which tries its groups one after another.
-    // `attempted` is the index in `waits` of the next group to try.
-    size_t attempted = 0;
+    // `next_to_attempt` is the index in `waits` of the next group to try.
+    size_t next_to_attempt = 0;
     bool has_failed = false;  // an attempt has failed; it is repeated after all others
   };
   struct BlockedClient {
@@ -111,9 +111,9 @@ class Waiters final : public Polled, private AppliedListener {
     std::shared_ptr<WaitAlternatives> alternatives = {};  // null if the client has only this wait
     // The log index at which the last attempt found nothing. There is no point in retrying until
     // the local replica has applied at least this index.
-    Index index = {};
+    Index last_empty_index = {};
     bool is_repeat_attempt =
-        false;  // the last two attempts were made at the same log index; see serve()
+        false;  // the last two attempts were made at the same log index; see retry_waiters()
     bool is_attempt_in_flight = false;  // an attempt is in flight
     bool is_cancelled = false;
     bool has_failed = false;  // the last attempt failed; the next poll sets `retry_at`
@@ -138,18 +138,18 @@ class Waiters final : public Polled, private AppliedListener {
     // decrements it. While it is above zero, the clients try their other groups first, and retry in
     // this group only if it has no attempt in flight.
     uint32_t skips_left = 0;
-    size_t attempts = 0;  // number of attempts in flight
+    size_t attempts_in_flight = 0;  // number of attempts in flight
   };
 
   void on_applied(GroupId group) override;
-  void begin(uint64_t client, std::vector<Wait> waits);
+  void add_alternatives(uint64_t client, std::vector<Wait> waits);
   [[nodiscard]] bool is_attempt_useless(const Wait& wait) const;
   void attempt(uint64_t id);
   [[nodiscard]] bool may_attempt(const BlockedClient& blocked) const;
   [[nodiscard]] bool should_skip(GroupId group);
-  [[nodiscard]] static bool keeps_waiting(const BlockedClient& blocked, Outcome outcome);
-  void release(BlockedClient& blocked);
-  void end(uint64_t id);
+  [[nodiscard]] static bool try_next_alternative(const BlockedClient& blocked, Outcome outcome);
+  void release_reservation(BlockedClient& blocked);
+  void remove_wait(uint64_t id);
   void erase_deadline(uint64_t id, const BlockedClient& blocked);
   void poll_alternatives(const WaitAlternatives& alternatives);
   void poll_subject(GroupId group, const std::string& subject);
@@ -157,7 +157,7 @@ class Waiters final : public Polled, private AppliedListener {
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
   // The `machine` of the result is null if this node has no replica of the group.
   [[nodiscard]] LocalReadView replica_of(GroupId group);
-  void serve(GroupId group, const std::string& subject, uint64_t ready, Index index);
+  void retry_waiters(GroupId group, const std::string& subject, uint64_t ready_count, Index index);
   void schedule_query(Group& group);
   [[nodiscard]] static Instant next_query_time(const Group& group);
   void query_leader(GroupId group);
@@ -174,7 +174,7 @@ class Waiters final : public Polled, private AppliedListener {
   std::map<GroupId, Group> groups_;
   size_t failed_count_ = 0;  // waits whose last attempt failed
   // A client that waits in several groups has several elements in deadlines_; this counts the extra
-  // ones, so that waiting() counts each client once.
+  // ones, so that waiting_count() counts each client once.
   size_t extra_deadlines_ = 0;
   ObjectLifetime lifetime_;
   // The most recently assigned wait id. It is zero until the first wait, at which this object

@@ -43,16 +43,16 @@ WatchLoop::~WatchLoop() {
   }
 }
 
-Status WatchLoop::admit() const {
+Status WatchLoop::check_capacity() const {
   // Disconnected clients are removed only once in a round, so they may still be in the map.
   const auto is_in_use = [](const auto& each) {
     return each.second->phase_ == Watch::Phase::kStarting ||
            !each.second->client_->is_disconnected();
   };
-  const auto in_use = [&] {
+  const auto count_in_use = [&] {
     return static_cast<size_t>(std::ranges::count_if(watches_, is_in_use));
   };
-  if (watches_.size() >= limits::kWatchesMax && in_use() >= limits::kWatchesMax) {
+  if (watches_.size() >= limits::kWatchesMax && count_in_use() >= limits::kWatchesMax) {
     return Status(Code::kResourceExhausted, "too many watches at this node");
   }
   return Status::success();
@@ -77,7 +77,7 @@ void WatchLoop::begin(Watch& watch) {
 // Only marks the watch as ended. A large event may be partly written to the connection, so
 // poll_group() removes the watch later, after the rest of that event has been sent.
 void WatchLoop::end(Watch& watch, const Status& status) {
-  if (std::exchange(watch.phase_, Watch::Phase::kOver) != Watch::Phase::kOver) {
+  if (std::exchange(watch.phase_, Watch::Phase::kEnded) != Watch::Phase::kEnded) {
     resume(watch, 0);
     watch.client_->on_end(status);
   }
@@ -85,7 +85,7 @@ void WatchLoop::end(Watch& watch, const Status& status) {
 
 void WatchLoop::stop(uint64_t id) {
   if (const auto stopped = watches_.extract(id); !stopped.empty()) {
-    stopped.mapped()->phase_ = Watch::Phase::kOver;
+    stopped.mapped()->phase_ = Watch::Phase::kEnded;
   }
 }
 
@@ -94,7 +94,7 @@ void WatchLoop::stop(uint64_t id) {
 // A group may have thousands of watches, and the node calls this for every entry. So it only marks
 // the group, and the next poll handles all new entries together.
 void WatchLoop::on_applied(GroupId group) {
-  if (followers_.contains(group) && changed_.insert(group).second) {
+  if (subscribers_.contains(group) && changed_groups_.insert(group).second) {
     wake();
   }
 }
@@ -113,22 +113,23 @@ void WatchLoop::resume_all(Watch& watch) {
 }
 
 void WatchLoop::resume_at(Watch& watch, size_t group_index, Instant when) {
-  if (when < watch.schedules_[group_index].at) {
-    watch.schedules_[group_index].at = when;
+  if (when < watch.schedules_[group_index].next_advance_at) {
+    watch.schedules_[group_index].next_advance_at = when;
     timers_.emplace(when, WatchGroupKey{watch.weak_from_this(), group_index});
   }
 }
 
-void WatchLoop::await_room(Watch& watch, size_t group_index) {
+void WatchLoop::await_writable(Watch& watch, size_t group_index) {
   if (watch.awaits_writable_) {
     return;
   }
-  watch.awaits_writable_ = watch.client_->notify_on_room([this, weak = watch.weak_from_this()] {
-    if (const std::shared_ptr<Watch> locked_watch = weak.lock()) {
-      locked_watch->awaits_writable_ = false;
-      resume_all(*locked_watch);
-    }
-  });
+  watch.awaits_writable_ =
+      watch.client_->notify_when_writable([this, weak = watch.weak_from_this()] {
+        if (const std::shared_ptr<Watch> locked_watch = weak.lock()) {
+          locked_watch->awaits_writable_ = false;
+          resume_all(*locked_watch);
+        }
+      });
   if (!watch.awaits_writable_) {
     resume_at(watch, group_index, now_ + kOutputFullRetryInterval);
   }
@@ -141,7 +142,7 @@ void WatchLoop::wake() {
 }
 
 Instant WatchLoop::next_poll() const {
-  if (!ready_.empty() || !changed_.empty()) {
+  if (!ready_.empty() || !changed_groups_.empty()) {
     return now_;
   }
   if (timers_.empty()) {
@@ -160,16 +161,16 @@ void WatchLoop::poll(Instant now) {
     check_at_ = now + kWatchCheckInterval;
     heartbeat_at_ = now + heartbeat_interval_;
   } else if (now >= check_at_) {
-    check_some();
+    check_next_batch();
   }
-  for (const GroupId group : std::exchange(changed_, {})) {
-    resume_followers(group);
+  for (const GroupId group : std::exchange(changed_groups_, {})) {
+    resume_subscribers(group);
   }
   while (!timers_.empty() && timers_.begin()->first <= now) {
     const WatchGroupKey key = std::move(timers_.extract(timers_.begin()).mapped());
     if (const std::shared_ptr<Watch> watch = key.watch.lock()) {
-      watch->schedules_[key.number].at = Instant::never();
-      resume(*watch, key.number);
+      watch->schedules_[key.group_index].next_advance_at = Instant::never();
+      resume(*watch, key.group_index);
     }
   }
   // Only serve what is queued now. A watch that queues itself again waits for the next poll.
@@ -177,31 +178,31 @@ void WatchLoop::poll(Instant now) {
     const WatchGroupKey key = std::move(ready_.front());
     ready_.pop_front();
     if (const std::shared_ptr<Watch> watch = key.watch.lock()) {
-      watch->schedules_[key.number].is_ready = false;
-      poll_group(*watch, key.number);
+      watch->schedules_[key.group_index].is_ready = false;
+      poll_group(*watch, key.group_index);
     }
   }
   if (watches_.empty()) {
-    followers_.clear();
+    subscribers_.clear();
     timers_.clear();
     check_at_ = heartbeat_at_ = Instant::never();
     round_ = {};
   }
 }
 
-void WatchLoop::resume_followers(GroupId group) {
+void WatchLoop::resume_subscribers(GroupId group) {
   const LocalReadView& view = replica_of(group);
-  std::erase_if(followers_[group], [&](const WatchGroupKey& key) {
+  std::erase_if(subscribers_[group], [&](const WatchGroupKey& key) {
     const std::shared_ptr<Watch> watch = key.watch.lock();
     if (watch == nullptr) {
       return true;
     }
-    watch->set_stale(key.number, true);
-    if (watch->try_park(key.number, view)) {
-      watch->schedules_[key.number].is_following = false;
+    watch->set_stale(key.group_index, true);
+    if (watch->try_park(key.group_index, view)) {
+      watch->schedules_[key.group_index].is_subscribed = false;
       return true;
     }
-    resume(*watch, key.number);
+    resume(*watch, key.group_index);
     return false;
   });
   if (scanner_) {
@@ -224,7 +225,7 @@ void WatchLoop::begin_round() {
 
 // The periodic check. It also makes up for two situations that cause no wake-up of their own: a
 // replica begins to install a snapshot, or a client stops reading in the middle of a large event.
-void WatchLoop::check_some() {
+void WatchLoop::check_next_batch() {
   check_at_ = now_ + kWatchCheckInterval;
   if (const auto next = watches_.lower_bound(round_.next_id);
       next == watches_.end() || next->first > round_.last_id) {
@@ -249,17 +250,17 @@ void WatchLoop::check_some() {
       resume(*watch, 0);
     }
   }
-  for (const auto& [group, keys] : followers_) {
-    changed_.insert(group);
+  for (const auto& [group, keys] : subscribers_) {
+    changed_groups_.insert(group);
   }
 }
 
 void WatchLoop::poll_group(Watch& watch, size_t group_index) {
   WatchClient& client = *watch.client_;
   charge(kWatchCheckCostBytes);
-  if (Watch::Schedule& schedule = watch.schedules_[group_index]; !schedule.is_following) {
-    schedule.is_following = true;
-    followers_[schedule.group].push_back({watch.weak_from_this(), group_index});
+  if (Watch::Schedule& schedule = watch.schedules_[group_index]; !schedule.is_subscribed) {
+    schedule.is_subscribed = true;
+    subscribers_[schedule.group].push_back({watch.weak_from_this(), group_index});
   }
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
@@ -271,20 +272,20 @@ void WatchLoop::poll_group(Watch& watch, size_t group_index) {
     if (bytes_left_ == 0) {
       return resume(watch, group_index);
     }
-    return await_room(watch, group_index);
+    return await_writable(watch, group_index);
   }
-  if (watch.phase_ == Watch::Phase::kOver) {
+  if (watch.phase_ == Watch::Phase::kEnded) {
     return stop(watch.id_);
   }
   const LocalReadView& view = replica_of(watch.schedules_[group_index].group);
   if (!watch.has_changes(group_index, view) || !may_send(watch)) {
     return;
   }
-  if (!client.has_room()) {
+  if (!client.is_writable()) {
     if (client.is_disconnected()) {
       return stop(watch.id_);
     }
-    return await_room(watch, group_index);
+    return await_writable(watch, group_index);
   }
   resume_at(watch, group_index, watch.advance(group_index, view, now_));
   if (client.has_backlog()) {
@@ -309,7 +310,7 @@ void WatchLoop::charge(size_t bytes) { bytes_left_ -= std::min(bytes_left_, byte
 const LocalReadView& WatchLoop::replica_of(GroupId group) {
   const auto [found, is_new] = replicas_.try_emplace(group);
   if (is_new) {
-    found->second = proposer_.read_here(group, service_, {Consistency::kEventual, {}});
+    found->second = proposer_.read_local(group, service_, {Consistency::kEventual, {}});
   }
   return found->second;
 }

@@ -46,16 +46,16 @@ namespace quorate::verb {
 // extends this interface with functions that send its events.
 class WatchClient {
  public:
-  // has_room() returns false while the client's connection has this many unsent bytes.
-  static constexpr size_t kRoomBytes = 256 * 1024;
+  // is_writable() returns false while the client's connection has this many unsent bytes.
+  static constexpr size_t kUnsentBytesMax = 256 * 1024;
 
   virtual ~WatchClient() = default;
   [[nodiscard]] virtual bool is_disconnected() const = 0;
-  [[nodiscard]] virtual bool has_room() const = 0;
+  [[nodiscard]] virtual bool is_writable() const = 0;
   // Arranges for `wake` to be called once, when the connection has room for more output. Returns
   // false if no such notification is possible, for example if the whole server is short of memory.
   // The WatchLoop then retries after a pause.
-  [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
+  [[nodiscard]] virtual bool notify_when_writable(UniqueFunction<void()> /*wake*/) { return false; }
   // Returns the current identity of the client. A null Caller has all rights.
   [[nodiscard]] virtual Result<const Caller*> caller() {
     return static_cast<const Caller*>(nullptr);
@@ -100,20 +100,22 @@ class Watch : public std::enable_shared_from_this<Watch> {
 
  private:
   friend class WatchLoop;
-  enum class Phase : uint8_t { kStarting, kRunning, kOver };
+  enum class Phase : uint8_t { kStarting, kRunning, kEnded };
   struct Schedule {
     GroupId group = {};
-    bool is_ready = false;      // true while this group of the watch is queued in WatchLoop::ready_
-    bool is_following = false;  // true while it is in WatchLoop::followers_
+    bool is_ready = false;  // true while this group of the watch is queued in WatchLoop::ready_
+    bool is_subscribed = false;  // true while it is in WatchLoop::subscribers_
     bool is_stale = true;
-    Instant at = Instant::never();  // the earliest time for which a call of advance() is planned
+    Instant next_advance_at =
+        Instant::never();  // the earliest time for which a call of advance() is planned
   };
 
   const std::shared_ptr<WatchClient> client_;
   std::vector<Schedule> schedules_;
   uint64_t id_ = 0;
   Phase phase_ = Phase::kStarting;
-  bool awaits_writable_ = false;  // notify_on_room() was called, and its callback has not run yet
+  bool awaits_writable_ =
+      false;  // notify_when_writable() was called, and its callback has not run yet
 };
 
 class WatchLoop final : public Polled, private AppliedListener {
@@ -148,10 +150,10 @@ class WatchLoop final : public Polled, private AppliedListener {
 
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
-  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
   // Returns an error if the limit on watches is reached.
-  [[nodiscard]] Status admit() const;
+  [[nodiscard]] Status check_capacity() const;
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
@@ -159,17 +161,17 @@ class WatchLoop final : public Polled, private AppliedListener {
   // removed lazily: the WatchLoop drops each one when it next comes across it.
   struct WatchGroupKey {
     std::weak_ptr<Watch> watch;
-    size_t number = 0;
+    size_t group_index = 0;
   };
 
   void on_applied(GroupId group) override;
-  void resume_followers(GroupId group);
+  void resume_subscribers(GroupId group);
   void begin_round();
-  void check_some();
+  void check_next_batch();
   void resume_all(Watch& watch);
   void resume_at(Watch& watch, size_t group_index, Instant when);
   void poll_group(Watch& watch, size_t group_index);
-  void await_room(Watch& watch, size_t group_index);
+  void await_writable(Watch& watch, size_t group_index);
   [[nodiscard]] const LocalReadView& replica_of(GroupId group);
   void wake();
 
@@ -179,8 +181,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   ChangeScanner scanner_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
-  std::map<GroupId, std::vector<WatchGroupKey>> followers_;
-  std::set<GroupId> changed_;  // the groups that have applied entries since the last poll
+  std::map<GroupId, std::vector<WatchGroupKey>> subscribers_;
+  std::set<GroupId> changed_groups_;  // the groups that have applied entries since the last poll
   std::deque<WatchGroupKey> ready_;
   std::multimap<Instant, WatchGroupKey> timers_;
   std::map<GroupId, LocalReadView> replicas_;  // cached during one poll

@@ -30,11 +30,11 @@ namespace quorate::verb {
 inline constexpr std::string_view kDefaultPool = "default";
 inline constexpr uint8_t kWorkerRights = rights::kRead | rights::kWrite;
 // The rule for a field that names a pool. A worker needs access rights on that name.
-inline constexpr Rule kWorkPool = {.min = 1,
-                                   .max = limits::kNameBytesMax,
-                                   .text = "Name of the worker's pool. Default: 'default'.",
-                                   .example = R"("default")",
-                                   .resource = ResourceRole::kName};
+inline constexpr Rule kWorkerPool = {.min = 1,
+                                     .max = limits::kNameBytesMax,
+                                     .text = "Name of the worker's pool. Default: 'default'.",
+                                     .example = R"("default")",
+                                     .resource = ResourceRole::kName};
 
 // A worker from which the leader has received a heartbeat, and the time since that heartbeat.
 struct LiveWorker {
@@ -65,7 +65,8 @@ class RenewedLeases {
     }
   }
   // Returns when a worker's renewed lease expires: `lease` after the worker's last heartbeat.
-  // Returns nothing if the worker is not listed in `heard`, or has been silent for `lease` or more.
+  // Returns nothing if the worker is not listed in `live_workers`, or has been silent for `lease`
+  // or more.
   [[nodiscard]] std::optional<Stamp> expiry_of(std::string_view subject, Duration lease,
                                                Stamp at) const {
     const auto found = silences_.find(subject);
@@ -79,10 +80,10 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Decides whether the leader must propose an expiry command; see AnyMachine::due_step(). If the
-// only overdue timers are leases of workers that still send heartbeats, no command is needed, and
-// the result is a time to wait. Otherwise the result is `command`, with the live workers listed in
-// it.
+// Decides whether the leader must propose an expiry command; see AnyMachine::expiry_decision(). If
+// the only overdue timers are leases of workers that still send heartbeats, no command is needed,
+// and the result is a time to wait. Otherwise the result is `command`, with the live workers listed
+// in it.
 //
 // Applying the command removes every unlisted worker whose lease ends by `command.through`. This
 // function examines a limited number of timers. If it reaches that limit, it lowers `through` to
@@ -94,27 +95,27 @@ template <class Command, class RunDue, class LeaseOf>
                                            ServiceId service, const HeartbeatView& heartbeats,
                                            LeaseOf lease_of) {
   const Stamp now = command.through;
-  Duration pause = Duration::seconds(3'600);
+  Duration retry_delay = Duration::seconds(3'600);
   bool is_due = false;
-  size_t seen = 0;
-  Stamp last;
+  size_t non_lease_timer_count = 0;
+  Stamp last_deadline;
   const Stamp next = deadlines.for_each_due(now, [&](Stamp at, std::string_view item) {
-    if (seen >= limits::kExpireItemsMax && at != last) {
-      command.through = last;
+    if (non_lease_timer_count >= limits::kExpireItemsMax && at != last_deadline) {
+      command.through = last_deadline;
       return false;
     }
-    last = at;
+    last_deadline = at;
     const std::optional<Duration> lease = lease_of(item);
     if (!lease.has_value()) {
-      ++seen;
+      ++non_lease_timer_count;
     }
     Duration silence;
     if (lease.has_value()) {
       silence = heartbeats.silence_of(service, item);
     }
     if (lease.has_value() && silence < *lease) {
-      command.heard.push_back({item, silence});
-      pause = std::min(pause, *lease - silence);
+      command.live_workers.push_back({item, silence});
+      retry_delay = std::min(retry_delay, *lease - silence);
     } else {
       is_due = true;
     }
@@ -125,7 +126,7 @@ template <class Command, class RunDue, class LeaseOf>
     (void)write_verb<Command>(command, bytes);
     return {std::move(bytes), {}};
   }
-  return {{}, next == Stamp::never() ? pause : std::min(pause, next - now)};
+  return {{}, next == Stamp::never() ? retry_delay : std::min(retry_delay, next - now)};
 }
 
 }  // namespace quorate::verb

@@ -70,7 +70,7 @@ class DumpRecord {
     return raw(key, std::to_string(value));
   }
   // REQUIRES: `value` needs no JSON escaping.
-  DumpRecord& word(std::string_view key, std::string_view value) {
+  DumpRecord& text_field(std::string_view key, std::string_view value) {
     return raw(key, json_ ? "\"" + std::string(value) + "\"" : std::string(value));
   }
   DumpRecord& damage(std::string_view message) {
@@ -81,7 +81,7 @@ class DumpRecord {
     }
     return *this;
   }
-  [[nodiscard]] std::string end() const { return out_ + (json_ ? "}\n" : "\n"); }
+  [[nodiscard]] std::string to_string() const { return out_ + (json_ ? "}\n" : "\n"); }
 
  private:
   DumpRecord& raw(std::string_view key, const std::string& value) {
@@ -102,12 +102,12 @@ class SegmentDumper {
       : segment_(segment), options_(options) {}
 
   DumpResult run() {
-    DumpRecord head = row(0, "segment");
+    DumpRecord head = make_record(0, "segment");
     head.number("number", segment_.number).number("bytes", segment_.bytes.size());
     if (segment_.unreadable_bytes > 0) {
       report_damage(head, std::to_string(segment_.unreadable_bytes) + " bytes cannot be read");
     }
-    dump_.text += head.end();
+    dump_.text += head.to_string();
     uint64_t at = 0;
     while (const auto found = next_batch(segment_, 0, at)) {
       if (found->offset > at) {
@@ -123,9 +123,11 @@ class SegmentDumper {
   }
 
  private:
-  DumpRecord row(int depth, std::string_view label) { return {options_.json, depth, label}; }
-  void report_damage(DumpRecord& row, std::string_view message) {
-    row.damage(message);
+  DumpRecord make_record(int depth, std::string_view label) {
+    return {options_.json, depth, label};
+  }
+  void report_damage(DumpRecord& record, std::string_view message) {
+    record.damage(message);
     ++dump_.corruption_count;
   }
 
@@ -134,19 +136,19 @@ class SegmentDumper {
   void dump_gap(uint64_t begin, uint64_t end, bool is_between_batches) {
     const std::string_view bytes = std::string_view(segment_.bytes).substr(begin, end - begin);
     const bool is_all_zeros = bytes.find_first_not_of('\0') == std::string_view::npos;
-    DumpRecord out = row(1, is_between_batches ? "gap" : "rest");
+    DumpRecord out = make_record(1, is_between_batches ? "gap" : "rest");
     out.number("at", begin)
         .number("bytes", end - begin)
-        .word("holds", is_all_zeros ? "zeros" : "others");
+        .text_field("holds", is_all_zeros ? "zeros" : "others");
     if (is_between_batches) {
       report_damage(out, "no batch can be read here");
     }
-    dump_.text += out.end();
+    dump_.text += out.to_string();
   }
 
   void dump_batch(const FoundBatch& found) {
     const BatchHeader& header = found.header;
-    DumpRecord out = row(1, "batch");
+    DumpRecord out = make_record(1, "batch");
     out.number("number", header.number)
         .number("at", found.offset)
         .number("bytes", header.total_bytes())
@@ -160,7 +162,7 @@ class SegmentDumper {
     if (found.tail_damaged) {
       report_damage(out, "its last header");
     }
-    dump_.text += out.end();
+    dump_.text += out.to_string();
     BatchItemIterator items(segment_, found);
     DirectoryItem item;
     while (items.next(item)) {
@@ -169,17 +171,17 @@ class SegmentDumper {
       }
     }
     if (items.repaired() || items.has_lost_items()) {
-      DumpRecord note = row(2, "directory");
+      DumpRecord note = make_record(2, "directory");
       report_damage(note, items.has_lost_items() ? "the rest of both copies" : "one of its copies");
-      dump_.text += note.end();
+      dump_.text += note.to_string();
     }
   }
 
   void dump_item(const DirectoryItem& item, const BatchItemIterator& items) {
-    DumpRecord out = row(2, name_of(item.kind));
+    DumpRecord out = make_record(2, name_of(item.kind));
     out.number("group", item.group.value());
-    if (item.suspect) {
-      out.word("tail", "suspect");
+    if (item.tail_suspect) {
+      out.text_field("tail", "suspect");
     }
     if (item.has_state()) {
       out.number("term", item.state.term.value())
@@ -196,27 +198,27 @@ class SegmentDumper {
     if (item.has_records() || item.kind == ItemKind::kMissing) {
       out.number("first", item.first.value()).number("count", item.count);
     }
-    dump_.text += out.end();
+    dump_.text += out.to_string();
     for (size_t i = 0; i < item.records.size(); ++i) {
-      entry(item, i, items);
+      dump_entry(item, i, items);
     }
   }
 
-  void entry(const DirectoryItem& item, size_t i, const BatchItemIterator& items) {
+  void dump_entry(const DirectoryItem& item, size_t i, const BatchItemIterator& items) {
     const EntryDescriptor& record = item.records[i];
-    DumpRecord out = row(3, "entry");
+    DumpRecord out = make_record(3, "entry");
     out.number("index", (item.first + i).value())
         .number("term", record.term.value())
         .number("kind", record.kind)
         .signed_number("stamp", record.timestamp.micros())
         .number("bytes", record.bytes);
     if (options_.payloads) {
-      out.word("payload", hex(items.payload(record)));
+      out.text_field("payload", hex(items.payload(record)));
     }
     if (!items.is_payload_intact(record)) {
       report_damage(out, "its payload");
     }
-    dump_.text += out.end();
+    dump_.text += out.to_string();
   }
 
   const SegmentContents& segment_;
@@ -238,7 +240,7 @@ Result<DumpResult> dump_file(const std::filesystem::path& path, const DumpOption
   if (name.starts_with("snapshot-")) {
     return dump_snapshot(name, file, options);
   }
-  return DumpResult{DumpRecord(options.json, 0, "file").word("name", name).end(), 0};
+  return DumpResult{DumpRecord(options.json, 0, "file").text_field("name", name).to_string(), 0};
 }
 
 }  // namespace
@@ -250,7 +252,7 @@ DumpResult dump_segment(const SegmentContents& segment, const DumpOptions& optio
 DumpResult dump_snapshot(const std::string& name, env::File& file, const DumpOptions& options) {
   DumpResult dump;
   DumpRecord out(options.json, 0, "snapshot");
-  out.word("name", name);
+  out.text_field("name", name);
   // If the header is damaged, the group is unknown, so the file is shown even if options.group asks
   // for a single group.
   const auto head = read_snapshot_head(file);
@@ -273,7 +275,7 @@ DumpResult dump_snapshot(const std::string& name, env::File& file, const DumpOpt
     out.damage(verified.status().message());
     dump.corruption_count = 1;
   }
-  dump.text = out.end();
+  dump.text = out.to_string();
   return dump;
 }
 

@@ -15,7 +15,7 @@
 namespace quorate::wal {
 namespace {
 
-const std::string kGolden = testing::in_tree(QUORATE_TESTDATA "/golden_v1");
+const std::string kGolden = testing::repository_path(QUORATE_TESTDATA "/golden_v1");
 
 std::string read_file(const std::string& path) {
   std::ifstream in(path, std::ios::binary);
@@ -25,7 +25,7 @@ std::string read_file(const std::string& path) {
 }
 
 void expect_file(const std::string& name, const std::string& text) {
-  const std::string path = testing::in_tree(QUORATE_TESTDATA "/dump/" + name);
+  const std::string path = testing::repository_path(QUORATE_TESTDATA "/dump/" + name);
   if (std::getenv("QUORATE_REWRITE") != nullptr) {
     std::ofstream(path, std::ios::binary) << text;
   }

@@ -25,23 +25,23 @@ int64_t unzigzag(uint64_t value) {
 }
 
 // A buffer large enough for the fixed fields of an item, or for the fields of one record.
-using Fields = FixedBufferWriter<128>;
+using FieldBuffer = FixedBufferWriter<128>;
 
-void write_records(const DirectoryItem& item, Fields& out, std::string& directory) {
+void write_records(const DirectoryItem& item, FieldBuffer& out, std::string& directory) {
   out.id(item.first);
   out.id(item.previous_term);
   out.varint(item.records.size());
   // The payloads of these records are contiguous, so only the first record's offset is stored.
   out.varint(item.records.empty() ? 0 : item.records.front().offset);
-  int64_t at = 0;
+  int64_t previous_micros = 0;
   for (const EntryDescriptor& record : item.records) {
     out.id(record.term);
     out.u8(record.kind);
     // Store the timestamp as the difference from the previous one. The subtraction is unsigned, so
     // that extreme values wrap instead of overflowing.
     out.varint(zigzag(static_cast<int64_t>(static_cast<uint64_t>(record.timestamp.micros()) -
-                                           static_cast<uint64_t>(at))));
-    at = record.timestamp.micros();
+                                           static_cast<uint64_t>(previous_micros))));
+    previous_micros = record.timestamp.micros();
     out.varint(record.bytes);
     out.u32(record.crc);
     out.move_to(directory);
@@ -54,7 +54,7 @@ void read_records(Reader& in, DirectoryItem& item) {
   // A record takes at least 8 bytes: four fields of one byte, and its checksum.
   const uint64_t count = in.count(8);
   uint64_t offset = in.varint();
-  int64_t at = 0;
+  int64_t timestamp_micros = 0;
   if (!in.ok() || count > kItemRecordsMax) {
     in.fail();
     return;
@@ -64,9 +64,9 @@ void read_records(Reader& in, DirectoryItem& item) {
   for (EntryDescriptor& record : item.records) {
     record.term = in.id<Term>();
     record.kind = in.u8();
-    at = static_cast<int64_t>(static_cast<uint64_t>(at) +
-                              static_cast<uint64_t>(unzigzag(in.varint())));
-    record.timestamp = Stamp::from_micros(at);
+    timestamp_micros = static_cast<int64_t>(static_cast<uint64_t>(timestamp_micros) +
+                                            static_cast<uint64_t>(unzigzag(in.varint())));
+    record.timestamp = Stamp::from_micros(timestamp_micros);
     const uint64_t bytes = in.varint();
     record.crc = in.u32();
     if (bytes > UINT32_MAX || offset + bytes > UINT32_MAX) {
@@ -79,7 +79,7 @@ void read_records(Reader& in, DirectoryItem& item) {
   }
 }
 
-void write_state(const StoredHardState& state, Fields& out) {
+void write_state(const StoredHardState& state, FieldBuffer& out) {
   out.id(state.term);
   out.id(state.vote);
   out.id(state.commit);
@@ -95,7 +95,7 @@ StoredHardState read_state(Reader& in) {
 
 void read_item_body(Reader& in, DirectoryItem& item) {
   item.kind = static_cast<ItemKind>(in.u8());
-  item.suspect = (in.u8() & kFlagSuspect) != 0;
+  item.tail_suspect = (in.u8() & kFlagSuspect) != 0;
   item.group = in.id<GroupId>();
   item.incarnation = in.u16();
   item.previous_item_distance = in.varint();
@@ -205,11 +205,11 @@ uint32_t checksum_seed(uint64_t log_id, uint64_t number) {
 void encode_item(const DirectoryItem& item, uint32_t seed, std::string& directory) {
   const size_t begin = directory.size();
   // The checksum and the size are filled in below, when the body is known.
-  Fields out;
+  FieldBuffer out;
   out.u32(0);
   out.u16(0);
   out.u8(static_cast<uint8_t>(item.kind));
-  out.u8(item.suspect ? kFlagSuspect : 0);
+  out.u8(item.tail_suspect ? kFlagSuspect : 0);
   out.id(item.group);
   out.u16(item.incarnation);
   out.varint(item.previous_item_distance);
@@ -289,8 +289,8 @@ std::string_view clamped_substr(std::string_view bytes, uint64_t at, uint64_t si
   return bytes.substr(at, size);
 }
 
-bool matches(const std::optional<BatchHeader>& header, const SegmentContents& segment,
-             uint64_t log_id) {
+bool header_matches_segment(const std::optional<BatchHeader>& header,
+                            const SegmentContents& segment, uint64_t log_id) {
   return header.has_value() && header->segment == segment.number &&
          (log_id == 0 || header->log_id == log_id);
 }
@@ -299,7 +299,7 @@ std::optional<FoundBatch> find_batch_by_head(const SegmentContents& segment, uin
                                              uint64_t at) {
   const std::string_view bytes(segment.bytes);
   const auto header = decode_header(clamped_substr(bytes, at, kHeaderBytes), HeaderCopy::kHead);
-  if (!matches(header, segment, log_id)) {
+  if (!header_matches_segment(header, segment, log_id)) {
     return std::nullopt;
   }
   FoundBatch found{*header, at, false, true};
@@ -313,7 +313,8 @@ std::optional<FoundBatch> find_batch_by_tail(const SegmentContents& segment, uin
                                              uint64_t at, uint64_t from) {
   const auto header =
       decode_header(clamped_substr(segment.bytes, at, kHeaderBytes), HeaderCopy::kTail);
-  if (!matches(header, segment, log_id) || header->total_bytes() > at + kHeaderBytes ||
+  if (!header_matches_segment(header, segment, log_id) ||
+      header->total_bytes() > at + kHeaderBytes ||
       at + kHeaderBytes - header->total_bytes() < from) {
     return std::nullopt;
   }
@@ -376,22 +377,22 @@ BatchItemIterator::BatchItemIterator(const SegmentContents& segment, const Found
       seed_(checksum_seed(batch.header.log_id, batch.header.number)) {
   const std::string_view bytes(segment.bytes);
   const BatchHeader& header = batch.header;
-  copies_[0] = clamped_substr(bytes, batch.offset + kHeaderBytes, header.directory_bytes);
-  copies_[1] =
+  directory_copies_[0] = clamped_substr(bytes, batch.offset + kHeaderBytes, header.directory_bytes);
+  directory_copies_[1] =
       clamped_substr(bytes, batch.offset + header.directory_copy_offset(), header.directory_bytes);
   payloads_ = clamped_substr(bytes, batch.offset + header.payloads_offset(), header.payload_bytes);
 }
 
 bool BatchItemIterator::next(DirectoryItem& item) {
   item_offset_ = next_offset_;
-  const size_t size = decode_item(copies_, next_offset_, seed_, item);
+  const size_t size = decode_item(directory_copies_, next_offset_, seed_, item);
   if (size == 0) {
     ended_ = true;
     return false;
   }
   next_offset_ += static_cast<uint32_t>(size);
-  repaired_ = repaired_ || clamped_substr(copies_[0], item_offset_, size) !=
-                               clamped_substr(copies_[1], item_offset_, size);
+  repaired_ = repaired_ || clamped_substr(directory_copies_[0], item_offset_, size) !=
+                               clamped_substr(directory_copies_[1], item_offset_, size);
   return true;
 }
 

@@ -104,7 +104,7 @@ struct EntryDescriptor {
 // log or state.
 struct DirectoryItem {
   ItemKind kind = ItemKind::kState;
-  bool suspect = false;  // this group's log may lack entries at its end
+  bool tail_suspect = false;  // this group's log may lack entries at its end
   GroupId group;
   uint16_t incarnation = 0;  // the group's incarnation: a removed group may be created again
   // The distance to the batch with the group's previous item: 1 for the same batch, 2 for the batch
@@ -190,7 +190,7 @@ class BatchItemIterator {
   [[nodiscard]] bool repaired() const { return repaired_; }
 
  private:
-  std::string_view copies_[2];
+  std::string_view directory_copies_[2];
   std::string_view payloads_;
   uint32_t directory_bytes_;
   uint32_t seed_;

@@ -37,7 +37,7 @@ BatchHeader some_header() {
 DirectoryItem some_item(Prng& prng, ItemKind kind) {
   DirectoryItem item;
   item.kind = kind;
-  item.suspect = prng.bernoulli(1, 2);
+  item.tail_suspect = prng.bernoulli(1, 2);
   item.group = GroupId(static_cast<uint32_t>(prng.next()));
   item.incarnation = static_cast<uint16_t>(prng.next());
   item.previous_item_distance = prng.next() >> prng.below(64);
@@ -163,7 +163,7 @@ TEST(wal_format, one_flipped_bit_is_distinguished_from_a_torn_write) {
 // ---- the golden files --------------------------------------------------------------------------
 
 std::string golden_path(const std::string& name) {
-  return testing::in_tree(QUORATE_TESTDATA "/golden_v1/" + name);
+  return testing::repository_path(QUORATE_TESTDATA "/golden_v1/" + name);
 }
 
 std::string golden(const std::string& name, const std::string& bytes) {

@@ -11,20 +11,20 @@ namespace {
 
 // `terms` is a sorted list of index ranges, in which each range ends where the next begins. Returns
 // the position of the range that contains `index`.
-size_t find_part(const std::vector<TermRun>& terms, Index index) {
+size_t find_term_run(const std::vector<TermRun>& terms, Index index) {
   const auto next = std::ranges::upper_bound(terms, index, {}, &TermRun::first);
   ASSERT(next != terms.begin());
   return static_cast<size_t>(next - terms.begin()) - 1;
 }
 
-// Inserts `part` into the list as the range part.first..last. Existing ranges that it covers
+// Inserts `term_run` into the list as the range part.first..last. Existing ranges that it covers
 // completely are removed, and those that it covers partly are shortened or split. `log_last` is the
 // last index of the log. REQUIRES: `terms` already covers part.first..log_last.
-void assign(std::vector<TermRun>& terms, Index last, Index log_last, TermRun part) {
-  const TermRun rest{last.next(), terms[find_part(terms, last.next())].term};
-  const auto begin = std::ranges::lower_bound(terms, part.first, {}, &TermRun::first);
+void assign_term_run(std::vector<TermRun>& terms, Index last, Index log_last, TermRun term_run) {
+  const TermRun rest{last.next(), terms[find_term_run(terms, last.next())].term};
+  const auto begin = std::ranges::lower_bound(terms, term_run.first, {}, &TermRun::first);
   const auto end = std::ranges::upper_bound(terms, rest.first, {}, &TermRun::first);
-  const auto at = terms.insert(terms.erase(begin, end), part);
+  const auto at = terms.insert(terms.erase(begin, end), term_run);
   if (last < log_last) {
     terms.insert(at + 1, rest);
   }
@@ -33,8 +33,8 @@ void assign(std::vector<TermRun>& terms, Index last, Index log_last, TermRun par
 // Trims the list of index ranges, so that it covers only log indexes after `index`. REQUIRES: the
 // last range extends beyond `index`.
 void drop_through(std::vector<TermRun>& terms, Index index) {
-  const auto keep = static_cast<ptrdiff_t>(find_part(terms, index.next()));
-  terms.erase(terms.begin(), terms.begin() + keep);
+  const auto first_kept = static_cast<ptrdiff_t>(find_term_run(terms, index.next()));
+  terms.erase(terms.begin(), terms.begin() + first_kept);
   terms.front().first = index.next();
   if (terms.capacity() > 64 && terms.capacity() > 4 * terms.size()) {
     shrink_to_fit(terms);
@@ -50,7 +50,7 @@ void GroupLogIndex::append(Index first, Index last, EntryRun run) {
   }
   run.first = first;
   runs_.push_back(run);
-  grow(last, last_term());
+  extend_to(last, last_term());
 }
 
 void GroupLogIndex::put(Index first, Index last, EntryRun run) {
@@ -60,13 +60,13 @@ void GroupLogIndex::put(Index first, Index last, EntryRun run) {
   }
   if (first > last_.next()) {
     runs_.push_back(EntryRun::with_unknown_term(last_.next()));
-    grow(first.previous(), last_term());
+    extend_to(first.previous(), last_term());
   }
   if (last > last_) {
     if (first > last_) {
       runs_.push_back({first, 0, 0, 0});
     }
-    grow(last, last_term());
+    extend_to(last, last_term());
   }
   run.first = first;
   replace_runs(last, run);
@@ -77,15 +77,16 @@ void GroupLogIndex::replace_runs(Index last, EntryRun run) {
   // run may cover only part of an old run, whose size (`bytes`) must still be counted exactly once.
   // If a remainder of the old run precedes the new run, that remainder keeps the whole size. If
   // not, the remainder after the new run gets it.
-  const BoundedRun cut = run_at(last);
+  const BoundedRun last_overlapped_run = run_at(last);
   runs_.erase(run.first, last);
   runs_.insert(run);
-  if (last < cut.last) {
-    runs_.insert({last.next(), cut.batch, cut.item, cut.first >= run.first ? cut.bytes : 0});
+  if (last < last_overlapped_run.last) {
+    runs_.insert({last.next(), last_overlapped_run.batch, last_overlapped_run.item_offset,
+                  last_overlapped_run.first >= run.first ? last_overlapped_run.bytes : 0});
   }
 }
 
-void GroupLogIndex::grow(Index last, Term term) {
+void GroupLogIndex::extend_to(Index last, Term term) {
   if (terms_.empty()) {
     terms_.push_back({last_.next(), term});
   }
@@ -101,11 +102,11 @@ void GroupLogIndex::set_term(Index first, Index last, Term term) {
   if (terms_.back().first <= first && terms_.back().term == term) {
     return;  // the common case: more entries of the newest term
   }
-  const size_t at = find_part(terms_, first);
+  const size_t at = find_term_run(terms_, first);
   const bool is_already_set =
       terms_[at].term == term && (at + 1 == terms_.size() || terms_[at + 1].first > last);
   if (!is_already_set) {
-    assign(terms_, last, last_, TermRun{first, term});
+    assign_term_run(terms_, last, last_, TermRun{first, term});
     const auto end = std::unique(terms_.begin(), terms_.end(),
                                  [](const auto& a, const auto& b) { return a.term == b.term; });
     terms_.erase(end, terms_.end());
@@ -164,13 +165,13 @@ Term GroupLogIndex::term_at(Index index) const {
   if (terms_.back().first <= index) {
     return terms_.back().term;
   }
-  return terms_[find_part(terms_, index)].term;
+  return terms_[find_term_run(terms_, index)].term;
 }
 
 BoundedRun GroupLogIndex::run_at(Index index) const {
   ASSERT(index > compacted_ && index <= last_);
   const RunList::FoundRun found = runs_.find(index);
-  return {found.run, found.next.none() ? last_ : found.next.previous()};
+  return {found.run, found.next_first_index.none() ? last_ : found.next_first_index.previous()};
 }
 
 std::vector<LogHole> GroupLogIndex::holes() const {

@@ -64,7 +64,7 @@ class GroupLogIndex {
 
  private:
   void truncate(Index index);
-  void grow(Index last, Term term);
+  void extend_to(Index last, Term term);
   void replace_runs(Index last, EntryRun run);
 
   GroupId group_;

@@ -35,7 +35,7 @@ void expect_same(const GroupLogIndex& log, const Expected& expected) {
     }
   }
   ASSERT_EQ(log.runs().oldest_batch(), oldest);
-  ASSERT_EQ(log.runs().first_before(oldest + 1), first_of_oldest);
+  ASSERT_EQ(log.runs().first_index_before_batch(oldest + 1), first_of_oldest);
   ASSERT_EQ(log.runs().bytes_after(log.compacted()), log.bytes());
   uint64_t holes = 0;
   for (const LogHole& hole : log.holes()) {
@@ -138,7 +138,7 @@ TEST(group_log, a_million_runs_are_relocated_in_small_steps) {
   }
   for (uint64_t i = 1; i <= kRuns; i += kStep) {
     ASSERT_EQ(log.runs().oldest_batch(), i);
-    ASSERT_EQ(log.runs().first_before(kRuns + 1), Index(i));
+    ASSERT_EQ(log.runs().first_index_before_batch(kRuns + 1), Index(i));
     log.put(Index(i), Index(i + kStep - 1), {Index(i), kRuns + i, 0, kStep});
   }
   log.check_invariants();

@@ -68,7 +68,7 @@ struct LogFixture {
     if (result.ok()) {
       wal = std::move(result->wal);
       groups = std::move(result->groups);
-      groups_unknown = result->groups_unknown;
+      groups_unknown = result->may_have_lost_groups;
       damages = result->corruption_count;
       for (const std::string& note : result->messages) {
         notes += note + "\n";

@@ -35,7 +35,7 @@ class LogReplayer {
       : preloaded_kinds_(std::move(preloaded_kinds)) {}
 
   // The replay begins at this batch. Earlier ones were freed, so they do not count as missing.
-  void begin(uint64_t batch) { begin_ = batch; }
+  void begin(uint64_t batch) { first_batch_ = batch; }
   // Applies the items of one batch. Payload checksums are verified again only if `check` found a
   // bad payload.
   void apply(const SegmentContents& segment, const FoundBatch& batch,
@@ -50,7 +50,7 @@ class LogReplayer {
   // The position of an item: its batch, and its offset and size in the directory.
   struct ItemLocation {
     uint64_t batch;
-    uint32_t item;
+    uint32_t item_offset;
     uint32_t item_bytes;
   };
 
@@ -65,8 +65,9 @@ class LogReplayer {
                      const BatchItemIterator& items);
 
   std::vector<uint8_t> preloaded_kinds_;
-  bool verify_ = true;  // true if the current batch has a bad payload, so each must be checked
-  uint64_t begin_ = 1;
+  bool verify_payloads_ =
+      true;  // true if the current batch has a bad payload, so each must be checked
+  uint64_t first_batch_ = 1;
   std::map<GroupId, RebuiltGroup> groups_;
 };
 
@@ -110,7 +111,7 @@ BatchCheckResult check_batch(const SegmentContents& segment, const FoundBatch& b
 
 void LogReplayer::apply(const SegmentContents& segment, const FoundBatch& batch,
                         const BatchCheckResult& check) {
-  verify_ = !check.damage_reports.empty();
+  verify_payloads_ = !check.damage_reports.empty();
   BatchItemIterator items(segment, batch);
   DirectoryItem item;
   while (items.next(item)) {
@@ -142,12 +143,12 @@ RebuiltGroup& LogReplayer::group_of(const DirectoryItem& item, uint64_t batch) {
   RebuiltGroup& group = at->second;
   group.incarnation = item.incarnation;
   // `previous_batch` is the batch that holds the group's previous item. An item that the replay has
-  // not seen counts as lost, unless its batch was freed (is older than begin_).
+  // not seen counts as lost, unless its batch was freed (is older than first_batch_).
   const uint64_t previous_batch =
       item.previous_item_distance == 0
           ? 0
           : batch + 1 - std::min(item.previous_item_distance, batch + 1);
-  if (previous_batch != group.last_batch && (!inserted || previous_batch >= begin_)) {
+  if (previous_batch != group.last_batch && (!inserted || previous_batch >= first_batch_)) {
     group.has_lost_item = true;
   }
   group.may_have_lost_batches =
@@ -217,7 +218,7 @@ void LogReplayer::truncate_from(RebuiltGroup& group, Index first) {
   const Index last_kept = std::max(first.previous(), group.log.compacted());
   group.log.set_last(last_kept, group.log.term_at(last_kept));
   std::erase_if(group.preloaded_indexes, [last_kept](Index index) { return index > last_kept; });
-  group.suspect = true;
+  group.marked_tail_suspect = true;
 }
 
 std::map<GroupId, RebuiltGroup> LogReplayer::take_groups() {
@@ -245,11 +246,12 @@ void LogReplayer::apply_item(const DirectoryItem& item, ItemLocation source,
       mark_uncommitted_lost(group, item.first.previous(), item.previous_term);
     }
     group.has_lost_item = false;
-    group.suspect = item.suspect;
+    group.marked_tail_suspect = item.tail_suspect;
     group.log.set_state(item.state);
     group.state_batch = source.batch;
   }
-  const EntryRun run{item.first, source.batch, source.item, disk_bytes_of(item, source.item_bytes)};
+  const EntryRun run{item.first, source.batch, source.item_offset,
+                     disk_bytes_of(item, source.item_bytes)};
   const Index last = item.count == 0 ? item.first : item.first + (item.count - 1);
   switch (item.kind) {
     case ItemKind::kAppend: apply_append(group, item, source); break;
@@ -281,9 +283,9 @@ void LogReplayer::apply_append(RebuiltGroup& group, const DirectoryItem& item,
     log.set_last(item.first.previous(), item.previous_term);
   }
   std::erase_if(group.preloaded_indexes, [&](Index index) { return index >= item.first; });
-  log.append(
-      item.first, item.first + (item.count - 1),
-      EntryRun{item.first, source.batch, source.item, disk_bytes_of(item, source.item_bytes)});
+  log.append(item.first, item.first + (item.count - 1),
+             EntryRun{item.first, source.batch, source.item_offset,
+                      disk_bytes_of(item, source.item_bytes)});
 }
 
 // Records the term of each entry of the item, marks entries with a bad payload as lost, and lists
@@ -298,7 +300,7 @@ void LogReplayer::apply_records(RebuiltGroup& group, const DirectoryItem& item,
       continue;
     }
     group.log.set_term(index, index, record.term);
-    if (verify_ && !items.is_payload_intact(record)) {
+    if (verify_payloads_ && !items.is_payload_intact(record)) {
       group.log.put(index, index, EntryRun{});
     }
     const bool is_preloaded = std::find(preloaded_kinds_.begin(), preloaded_kinds_.end(),
@@ -314,7 +316,7 @@ void LogReplayer::apply_records(RebuiltGroup& group, const DirectoryItem& item,
 
 // ---- recovery -----------------------------------------------------------------------------------
 
-constexpr uint64_t kUnknown = std::numeric_limits<uint64_t>::max();
+constexpr uint64_t kUnknownBatch = std::numeric_limits<uint64_t>::max();
 
 struct SegmentFile {
   uint32_t number;
@@ -329,12 +331,12 @@ class Recovery {
   Result<RecoveredLog> run() {
     RETURN_IF_ERROR(list_files());
     RETURN_IF_ERROR(scan_headers());
-    if (out_.log_id == 0) {
+    if (recovered_.log_id == 0) {
       RETURN_IF_ERROR(check_never_written());
-      check_newest();
-      return std::move(out_);
+      check_newest_segment();
+      return std::move(recovered_);
     }
-    drop_freed();
+    drop_freed_segments();
     for (size_t i = 0; i < files_.size() && !ended_; ++i) {
       if (options_.on_progress) {
         options_.on_progress(i, files_.size());
@@ -344,45 +346,45 @@ class Recovery {
     if (!ended_ && expected_batch_ <= durable_batch_) {
       record_lost_batches(durable_batch_, "the end of the log");
     }
-    check_newest();
+    check_newest_segment();
     finish();
-    return std::move(out_);
+    return std::move(recovered_);
   }
 
  private:
   Status list_files();
   Status scan_headers();
   Status check_never_written();
-  void check_newest();
-  void drop_freed();
+  void check_newest_segment();
+  void drop_freed_segments();
   Result<SegmentContents*> load(size_t i);
   Result<uint64_t> first_batch_number(size_t i);
   Status replay_segment(size_t i);
-  bool recover_batch(const SegmentContents& bytes, const FoundBatch& batch, Segment& segment);
+  bool recover_batch(const SegmentContents& contents, const FoundBatch& batch, Segment& segment);
   void record_lost_batches(uint64_t last, const std::string& location);
   void truncate_log_at(size_t file, const std::string& reason);
   void finish();
   // report() reports what a crash normally leaves behind, such as a torn write. report_damage()
   // reports the loss of durable data, and also counts it.
-  void report(std::string text) { out_.messages.push_back(std::move(text)); }
+  void report(std::string text) { recovered_.messages.push_back(std::move(text)); }
   void report_damage(std::string text) {
-    ++out_.corruption_count;
+    ++recovered_.corruption_count;
     report(std::move(text));
   }
 
   env::Disk& disk_;
   const Options& options_;
-  RecoveredLog out_;
+  RecoveredLog recovered_;
   LogReplayer replayer_;
   std::vector<SegmentFile> files_;
-  SegmentContents loaded_;           // only one segment is held in memory at a time
-  std::unique_ptr<env::File> file_;  // the open file of loaded_
+  SegmentContents loaded_segment_;   // only one segment is held in memory at a time
+  std::unique_ptr<env::File> file_;  // the open file of loaded_segment_
   uint64_t durable_batch_ = 0;
   uint64_t expected_batch_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
   // True if a batch was found in the newest synced segment. The name of the marker file "newest-N"
   // records that segment's number.
-  bool has_newest_ = false;
+  bool found_newest_segment_ = false;
 };
 
 Status Recovery::list_files() {
@@ -391,36 +393,36 @@ Status Recovery::list_files() {
   for (std::string& name : *names) {
     if (const uint32_t number = segment_number(name); number != 0) {
       files_.push_back({number, std::move(name)});
-    } else if (const uint32_t newest = newest_number(name); newest != 0) {
-      out_.newest_segment = std::max(out_.newest_segment, newest);
+    } else if (const uint32_t newest = newest_marker_number(name); newest != 0) {
+      recovered_.newest_segment = std::max(recovered_.newest_segment, newest);
     } else {
-      out_.spares.push_back(std::move(name));
+      recovered_.spares.push_back(std::move(name));
     }
   }
   std::sort(files_.begin(), files_.end(),
             [](const SegmentFile& a, const SegmentFile& b) { return a.number < b.number; });
-  out_.next_segment = files_.empty() ? 1 : files_.back().number + 1;
+  recovered_.next_segment = files_.empty() ? 1 : files_.back().number + 1;
   return Status::success();
 }
 
 Result<SegmentContents*> Recovery::load(size_t i) {
-  if (loaded_.number == files_[i].number) {
-    return &loaded_;
+  if (loaded_segment_.number == files_[i].number) {
+    return &loaded_segment_;
   }
-  std::string buffer = std::move(loaded_.bytes);
-  loaded_ = {};
+  std::string buffer = std::move(loaded_segment_.bytes);
+  loaded_segment_ = {};
   auto file = disk_.open(options_.directory + "/" + files_[i].name, env::OpenMode::kWrite);
   RETURN_IF_ERROR(file);
   auto bytes = load_segment(**file, files_[i].number, std::move(buffer));
   RETURN_IF_ERROR(bytes);
   if (bytes->unreadable_bytes > 0) {
-    out_.had_read_error = true;
+    recovered_.had_read_error = true;
     report_damage("the disk cannot read " + std::to_string(bytes->unreadable_bytes) + " bytes of " +
                   files_[i].name);
   }
   file_ = std::move(file).value();
-  loaded_ = std::move(bytes).value();
-  return &loaded_;
+  loaded_segment_ = std::move(bytes).value();
+  return &loaded_segment_;
 }
 
 // The first pass: reads batch headers to find the last durable batch and the oldest needed segment.
@@ -440,32 +442,35 @@ Status Recovery::scan_headers() {
       ++blank_segments;
       continue;
     }
-    std::vector<BatchHeader> oldest;  // the first header with each value of `oldest`
+    std::vector<BatchHeader>
+        oldest_segment_changes;  // the first header with each value of `oldest_segment_changes`
     uint64_t at = 0;
-    while (const auto found = next_batch(**bytes, out_.log_id, at)) {
-      out_.log_id = found->header.log_id;
+    while (const auto found = next_batch(**bytes, recovered_.log_id, at)) {
+      recovered_.log_id = found->header.log_id;
       durable_batch_ = std::max(durable_batch_, found->header.durable_batch);
-      if (oldest.empty() || oldest.back().oldest_segment != found->header.oldest_segment) {
-        oldest.push_back(found->header);
+      if (oldest_segment_changes.empty() ||
+          oldest_segment_changes.back().oldest_segment != found->header.oldest_segment) {
+        oldest_segment_changes.push_back(found->header);
       }
       at = found->end();
     }
-    for (const BatchHeader& header : oldest) {
-      if (header.number <= durable_batch_ && header.oldest_segment >= out_.oldest_segment) {
-        out_.oldest_segment = header.oldest_segment;
-        out_.first_needed_batch = header.first_needed_batch();
+    for (const BatchHeader& header : oldest_segment_changes) {
+      if (header.number <= durable_batch_ && header.oldest_segment >= recovered_.oldest_segment) {
+        recovered_.oldest_segment = header.oldest_segment;
+        recovered_.first_needed_batch = header.first_needed_batch();
       }
     }
-    const bool missing = files_.front().number > out_.oldest_segment;
-    if (!oldest.empty() && oldest.front().number <= durable_batch_ && !missing) {
+    const bool is_oldest_segment_missing = files_.front().number > recovered_.oldest_segment;
+    if (!oldest_segment_changes.empty() &&
+        oldest_segment_changes.front().number <= durable_batch_ && !is_oldest_segment_missing) {
       break;
     }
   }
   // Remove the all-zero segments and reuse their numbers, because segment numbers must have no
   // gaps.
-  for (; out_.log_id != 0 && blank_segments > 0; --blank_segments) {
-    out_.next_segment = files_.back().number;
-    out_.obsolete_files.push_back(files_.back().name);
+  for (; recovered_.log_id != 0 && blank_segments > 0; --blank_segments) {
+    recovered_.next_segment = files_.back().number;
+    recovered_.obsolete_files.push_back(files_.back().name);
     files_.pop_back();
   }
   return Status::success();
@@ -476,7 +481,7 @@ Status Recovery::scan_headers() {
 // kFirstBatchBytesMax, shows that a log existed and was destroyed. That is an error.
 Status Recovery::check_never_written() {
   constexpr size_t kFirstBatchBytesMax = 4096;
-  if (out_.had_read_error) {
+  if (recovered_.had_read_error) {
     return {Code::kUnavailable, "the disk cannot read the log's segments"};
   }
   for (size_t i = 0; i < files_.size(); ++i) {
@@ -488,46 +493,46 @@ Status Recovery::check_never_written() {
     if (files_[i].number > 1 || rest.find_first_not_of('\0') != std::string_view::npos) {
       return {Code::kCorrupted, "no batch can be read in the log's segments"};
     }
-    out_.obsolete_files.push_back(files_[i].name);
+    recovered_.obsolete_files.push_back(files_[i].name);
   }
-  out_.next_segment = 1;
+  recovered_.next_segment = 1;
   return Status::success();
 }
 
 // Detects that the newest segment was deleted, zeroed or truncated within its first header. The
 // only evidence is the marker file "newest-N", which names a segment that has had a synced batch.
-void Recovery::check_newest() {
+void Recovery::check_newest_segment() {
   // The file "newest-N" may be outdated and name a segment that was freed. That is not damage.
-  if (out_.newest_segment == 0 || has_newest_ ||
-      (out_.log_id != 0 && out_.newest_segment < out_.oldest_segment)) {
+  if (recovered_.newest_segment == 0 || found_newest_segment_ ||
+      (recovered_.log_id != 0 && recovered_.newest_segment < recovered_.oldest_segment)) {
     return;
   }
-  report_damage(segment_name(out_.newest_segment) + " was synced, but is missing or empty");
+  report_damage(segment_name(recovered_.newest_segment) + " was synced, but is missing or empty");
   replayer_.on_batches_lost(expected_batch_);
-  out_.groups_unknown = true;
-  if (out_.log_id != 0) {
+  recovered_.may_have_lost_groups = true;
+  if (recovered_.log_id != 0) {
     // Do not reuse the lost segment's number. If the process crashed before the log has recorded
     // the loss, the next recovery would mistake the new file for the lost one.
-    out_.next_segment = std::max(out_.next_segment, out_.newest_segment + 1);
+    recovered_.next_segment = std::max(recovered_.next_segment, recovered_.newest_segment + 1);
   }
 }
 
-void Recovery::drop_freed() {
-  while (!files_.empty() && files_.front().number < out_.oldest_segment) {
-    out_.obsolete_files.push_back(files_.front().name);
+void Recovery::drop_freed_segments() {
+  while (!files_.empty() && files_.front().number < recovered_.oldest_segment) {
+    recovered_.obsolete_files.push_back(files_.front().name);
     files_.erase(files_.begin());
   }
   // If the oldest needed segment is missing, replay_segment() normally reports the lost batches. It
   // cannot do so if the segment's first batch number (first_needed_batch) is unknown, so report
   // that case here.
-  if (!files_.empty() && files_.front().number > out_.oldest_segment &&
-      out_.first_needed_batch == 0) {
-    report_damage("segment " + std::to_string(out_.oldest_segment) + " is missing");
-    out_.groups_unknown = true;
+  if (!files_.empty() && files_.front().number > recovered_.oldest_segment &&
+      recovered_.first_needed_batch == 0) {
+    report_damage("segment " + std::to_string(recovered_.oldest_segment) + " is missing");
+    recovered_.may_have_lost_groups = true;
   }
 }
 
-// Returns the number of the first batch found in files_[i] or a later file, or kUnknown. The
+// Returns the number of the first batch found in files_[i] or a later file, or kUnknownBatch. The
 // previous segment must end just before that batch.
 Result<uint64_t> Recovery::first_batch_number(size_t i) {
   for (; i < files_.size(); ++i) {
@@ -544,15 +549,15 @@ Result<uint64_t> Recovery::first_batch_number(size_t i) {
     const auto bytes_read = (*file)->read(0, head);
     const auto header = decode_header(head, HeaderCopy::kHead);
     if (bytes_read.ok() && header && header->segment == files_[i].number &&
-        header->log_id == out_.log_id) {
+        header->log_id == recovered_.log_id) {
       return header->number;
     }
     const auto bytes = load_segment(**file, files_[i].number);
-    if (const auto found = bytes.ok() ? next_batch(*bytes, out_.log_id, 0) : std::nullopt) {
+    if (const auto found = bytes.ok() ? next_batch(*bytes, recovered_.log_id, 0) : std::nullopt) {
       return found->header.number;
     }
   }
-  return kUnknown;
+  return kUnknownBatch;
 }
 
 Status Recovery::replay_segment(size_t i) {
@@ -560,25 +565,26 @@ Status Recovery::replay_segment(size_t i) {
   RETURN_IF_ERROR(bytes);
   const Result<uint64_t> next_first_batch = first_batch_number(i + 1);
   RETURN_IF_ERROR(next_first_batch);
-  const uint64_t next_first = *next_first_batch;
+  const uint64_t next_segment_first_batch = *next_first_batch;
   if (expected_batch_ == 0) {
-    const auto first = next_batch(loaded_, out_.log_id, 0);
-    expected_batch_ = first ? first->header.number : next_first;
-    if (out_.first_needed_batch != 0) {
-      expected_batch_ = std::min(expected_batch_, out_.first_needed_batch);
+    const auto first = next_batch(loaded_segment_, recovered_.log_id, 0);
+    expected_batch_ = first ? first->header.number : next_segment_first_batch;
+    if (recovered_.first_needed_batch != 0) {
+      expected_batch_ = std::min(expected_batch_, recovered_.first_needed_batch);
     }
-    replayer_.begin(expected_batch_ == kUnknown ? 1 : expected_batch_);
+    replayer_.begin(expected_batch_ == kUnknownBatch ? 1 : expected_batch_);
   }
   Segment segment;
   segment.number = files_[i].number;
   segment.first_batch = expected_batch_;
   uint32_t file_bytes = 0;
   while (!ended_) {
-    const auto found = next_batch(loaded_, out_.log_id, segment.end);
-    has_newest_ = has_newest_ || (found && segment.number == out_.newest_segment);
+    const auto found = next_batch(loaded_segment_, recovered_.log_id, segment.end);
+    found_newest_segment_ =
+        found_newest_segment_ || (found && segment.number == recovered_.newest_segment);
     // If the next segment starts with this batch number or a lower one, this batch is left over
     // from before a crash, and an earlier recovery has already discarded it.
-    if (!found || found->header.number >= next_first) {
+    if (!found || found->header.number >= next_segment_first_batch) {
       break;
     }
     file_bytes = std::max(file_bytes, found->header.segment_file_bytes);
@@ -595,36 +601,37 @@ Status Recovery::replay_segment(size_t i) {
       record_lost_batches(found->header.number - 1, files_[i].name);
       segment.batch_layouts.resize(expected_batch_ - segment.first_batch);
     }
-    if (!recover_batch(loaded_, *found, segment)) {
+    if (!recover_batch(loaded_segment_, *found, segment)) {
       truncate_log_at(
           i, "batch " + std::to_string(expected_batch_) + " was never synced and is incomplete");
     }
   }
   // A crash never shortens a file whose size was synced. So a file that is shorter than its headers
   // say is damaged, even if its last remaining batch looks like an ordinary torn write.
-  if (loaded_.bytes.size() < file_bytes) {
+  if (loaded_segment_.bytes.size() < file_bytes) {
     report_damage(files_[i].name + " is shorter than its allocated size");
     replayer_.on_batches_lost(expected_batch_);
-    out_.groups_unknown = true;
+    recovered_.may_have_lost_groups = true;
   }
-  if (!ended_ && next_first != kUnknown && next_first > expected_batch_) {
+  if (!ended_ && next_segment_first_batch != kUnknownBatch &&
+      next_segment_first_batch > expected_batch_) {
     if (expected_batch_ <= durable_batch_) {
-      record_lost_batches(next_first - 1, files_[i].name);
+      record_lost_batches(next_segment_first_batch - 1, files_[i].name);
     } else {
       truncate_log_at(
           i, "batch " + std::to_string(expected_batch_) + " was never synced and is missing");
     }
   }
   segment.file = std::move(file_);
-  loaded_.number = 0;
-  out_.segments.push_back(std::move(segment));
+  loaded_segment_.number = 0;
+  recovered_.segments.push_back(std::move(segment));
   return Status::success();
 }
 
 // Returns false if the log ends before this batch.
-bool Recovery::recover_batch(const SegmentContents& bytes, const FoundBatch& batch,
+bool Recovery::recover_batch(const SegmentContents& contents, const FoundBatch& batch,
                              Segment& segment) {
-  const BatchCheckResult check = check_batch(bytes, batch);
+  const BatchCheckResult check = check_batch(contents, batch);
   const std::string name = "batch " + std::to_string(batch.header.number);
   bool synced = batch.header.number <= durable_batch_;
   if (MUTANT(cut_damaged_synced_record)) {
@@ -643,12 +650,12 @@ bool Recovery::recover_batch(const SegmentContents& bytes, const FoundBatch& bat
   }
   if (check.lost_items) {
     report_damage(name + ": a part of its directory cannot be read");
-    out_.groups_unknown = true;
+    recovered_.may_have_lost_groups = true;
   }
   for (const std::string& text : check.damage_reports) {
     report_damage(name + ": " + text);
   }
-  replayer_.apply(bytes, batch, check);
+  replayer_.apply(contents, batch, check);
   segment.batch_layouts.push_back({static_cast<uint32_t>(batch.offset),
                                    batch.header.directory_bytes, batch.header.payload_bytes});
   segment.end = batch.end();
@@ -662,22 +669,23 @@ void Recovery::record_lost_batches(uint64_t last, const std::string& location) {
   report_damage("batches " + std::to_string(expected_batch_) + " to " + std::to_string(last) +
                 " cannot be read in " + location);
   replayer_.on_batches_lost(expected_batch_);
-  out_.groups_unknown = true;
+  recovered_.may_have_lost_groups = true;
   expected_batch_ = last + 1;
 }
 
 void Recovery::truncate_log_at(size_t file, const std::string& reason) {
   report(reason + "; the log ends before it");
-  ended_ = out_.was_truncated = true;
+  ended_ = recovered_.was_truncated = true;
   for (size_t i = file + 1; i < files_.size(); ++i) {
-    out_.obsolete_files.push_back(files_[i].name);
+    recovered_.obsolete_files.push_back(files_[i].name);
   }
 }
 
 void Recovery::finish() {
-  out_.durable_batch = durable_batch_;
-  out_.next_batch = expected_batch_ == 0 || expected_batch_ == kUnknown ? 1 : expected_batch_;
-  out_.groups = replayer_.take_groups();
+  recovered_.durable_batch = durable_batch_;
+  recovered_.next_batch =
+      expected_batch_ == 0 || expected_batch_ == kUnknownBatch ? 1 : expected_batch_;
+  recovered_.groups = replayer_.take_groups();
 }
 
 }  // namespace

@@ -34,7 +34,8 @@ struct RebuiltGroup {
   uint64_t state_batch = 0;              // the batch with its newest state
   uint64_t bounds_batch = 0;             // the batch with its newest compaction point
   std::vector<Index> preloaded_indexes;  // entries whose kind is in Options::preloaded_kinds
-  bool suspect = false;  // an item records that the group may have lost its last entries
+  bool marked_tail_suspect =
+      false;  // an item records that the group may have lost its last entries
   // All groups share the WAL. True if whole WAL batches were lost after this group's last readable
   // record. Recovery cannot tell whether those batches held more records of this group.
   bool may_have_lost_batches = false;
@@ -42,7 +43,7 @@ struct RebuiltGroup {
   // record gives the group's state and last entry.
   bool has_lost_item = false;
   [[nodiscard]] bool tail_suspect() const {
-    return suspect || may_have_lost_batches || has_lost_item;
+    return marked_tail_suspect || may_have_lost_batches || has_lost_item;
   }
 };
 
@@ -63,7 +64,7 @@ struct RecoveredLog {
   std::map<GroupId, RebuiltGroup> groups;
   std::vector<std::string> messages;
   size_t corruption_count = 0;
-  bool groups_unknown = false;
+  bool may_have_lost_groups = false;
   bool had_read_error = false;  // there was a read error
   bool was_truncated = false;   // the log was truncated before an incomplete batch
 };

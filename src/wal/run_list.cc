@@ -38,11 +38,11 @@ RunList::Summary RunList::RunChunk::summarize() const {
 }
 
 void RunList::push_back(const EntryRun& run) {
-  if (newest_.runs.size() >= chunk_runs_max_) {
-    older_.push_back(std::exchange(newest_, {}));
+  if (newest_chunk_.runs.size() >= chunk_runs_max_) {
+    older_chunks_.push_back(std::exchange(newest_chunk_, {}));
   }
-  newest_.runs.push_back(run);
-  newest_.summary.add(run);
+  newest_chunk_.runs.push_back(run);
+  newest_chunk_.summary.add(run);
   ++size_;
   bytes_ += run.bytes;
 }
@@ -71,12 +71,12 @@ void RunList::erase(Index first, Index last) {
     size_ += current.runs.size();
     bytes_ += current.summary.bytes;
   }
-  std::erase_if(older_, [](const RunChunk& current) { return current.runs.empty(); });
-  if (newest_.runs.empty() && !older_.empty()) {
-    newest_ = std::move(older_.back());
-    older_.pop_back();
+  std::erase_if(older_chunks_, [](const RunChunk& current) { return current.runs.empty(); });
+  if (newest_chunk_.runs.empty() && !older_chunks_.empty()) {
+    newest_chunk_ = std::move(older_chunks_.back());
+    older_chunks_.pop_back();
   }
-  trim_capacity(older_);
+  trim_capacity(older_chunks_);
 }
 
 void RunList::split_chunk(size_t at) {
@@ -86,16 +86,16 @@ void RunList::split_chunk(size_t at) {
   upper.runs.erase(upper.runs.begin(), middle);
   lower.summary = lower.summarize();
   upper.summary = upper.summarize();
-  older_.insert(older_.begin() + static_cast<ptrdiff_t>(at), std::move(lower));
+  older_chunks_.insert(older_chunks_.begin() + static_cast<ptrdiff_t>(at), std::move(lower));
 }
 
 size_t RunList::chunk_of(Index index) const {
-  if (older_.empty() || newest_.runs.front().first <= index) {
-    return older_.size();
+  if (older_chunks_.empty() || newest_chunk_.runs.front().first <= index) {
+    return older_chunks_.size();
   }
   const auto next = std::ranges::upper_bound(
-      older_, index, {}, [](const RunChunk& current) { return current.runs.front().first; });
-  return std::max<size_t>(static_cast<size_t>(next - older_.begin()), 1) - 1;
+      older_chunks_, index, {}, [](const RunChunk& current) { return current.runs.front().first; });
+  return std::max<size_t>(static_cast<size_t>(next - older_chunks_.begin()), 1) - 1;
 }
 
 RunList::FoundRun RunList::find(Index index) const {
@@ -105,9 +105,9 @@ RunList::FoundRun RunList::find(Index index) const {
   ASSERT(next != runs.begin());
   FoundRun found{*(next - 1), Index()};
   if (next != runs.end()) {
-    found.next = next->first;
-  } else if (at + 1 < chunks()) {
-    found.next = chunk(at + 1).runs.front().first;
+    found.next_first_index = next->first;
+  } else if (at + 1 < chunk_count()) {
+    found.next_first_index = chunk(at + 1).runs.front().first;
   }
   return found;
 }
@@ -120,25 +120,25 @@ uint64_t RunList::bytes_after(Index index) const {
       bytes += run.bytes;
     }
   }
-  for (size_t at = first + 1; at < chunks(); ++at) {
+  for (size_t at = first + 1; at < chunk_count(); ++at) {
     bytes += chunk(at).summary.bytes;
   }
   return bytes;
 }
 
 uint64_t RunList::oldest_batch() const {
-  uint64_t oldest = newest_.summary.oldest_batch;
-  for (const RunChunk& current : older_) {
+  uint64_t oldest = newest_chunk_.summary.oldest_batch;
+  for (const RunChunk& current : older_chunks_) {
     oldest = std::min(oldest, current.summary.oldest_batch);
   }
   return oldest;
 }
 
-Index RunList::first_before(uint64_t batch) const {
+Index RunList::first_index_before_batch(uint64_t batch) const {
   const auto is_before = [batch](const EntryRun& run) {
     return !run.is_hole() && run.batch < batch;
   };
-  for (size_t at = 0; at < chunks(); ++at) {
+  for (size_t at = 0; at < chunk_count(); ++at) {
     if (chunk(at).summary.oldest_batch < batch) {
       return std::ranges::find_if(chunk(at).runs, is_before)->first;
     }
@@ -148,7 +148,7 @@ Index RunList::first_before(uint64_t batch) const {
 
 std::vector<EntryRun> RunList::holes() const {
   std::vector<EntryRun> found;
-  for (size_t at = 0; at < chunks(); ++at) {
+  for (size_t at = 0; at < chunk_count(); ++at) {
     if (chunk(at).summary.has_holes) {
       std::ranges::copy_if(chunk(at).runs, std::back_inserter(found), &EntryRun::is_hole);
     }
@@ -160,9 +160,10 @@ void RunList::check_invariants() const {
   uint64_t size = 0;
   uint64_t bytes = 0;
   Index previous;
-  for (size_t at = 0; at < chunks(); ++at) {
+  for (size_t at = 0; at < chunk_count(); ++at) {
     const RunChunk& current = chunk(at);
-    ASSERT(current.runs.size() <= chunk_runs_max_ && (!current.runs.empty() || older_.empty()));
+    ASSERT(current.runs.size() <= chunk_runs_max_ &&
+           (!current.runs.empty() || older_chunks_.empty()));
     ASSERT(current.summary == current.summarize());
     for (const EntryRun& run : current.runs) {
       ASSERT(std::exchange(previous, run.first) < run.first);

@@ -27,10 +27,10 @@ struct EntryRun {
 
   Index first;
   uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
-  uint32_t item = 0;   // the item's offset in the directory of the batch
-  uint32_t bytes = 0;  // disk space of its entries, including their headers
+  uint32_t item_offset = 0;  // the item's offset in the directory of the batch
+  uint32_t bytes = 0;        // disk space of its entries, including their headers
   [[nodiscard]] bool is_hole() const { return batch == 0; }
-  [[nodiscard]] bool is_term_unknown() const { return is_hole() && item != 0; }
+  [[nodiscard]] bool is_term_unknown() const { return is_hole() && item_offset != 0; }
 };
 
 class RunList {
@@ -41,7 +41,7 @@ class RunList {
 
   struct FoundRun {
     EntryRun run;
-    Index next;  // the first index of the following run; none if this is the last run
+    Index next_first_index;  // the first index of the following run; none if this is the last run
   };
 
   explicit RunList(uint32_t chunk_runs_max = kChunkRunsMax) : chunk_runs_max_(chunk_runs_max) {}
@@ -59,14 +59,14 @@ class RunList {
   // Returns the bytes of the runs that begin after `index`.
   [[nodiscard]] uint64_t bytes_after(Index index) const;
   // REQUIRES: the list is not empty.
-  [[nodiscard]] const EntryRun& back() const { return newest_.runs.back(); }
+  [[nodiscard]] const EntryRun& back() const { return newest_chunk_.runs.back(); }
   // Returns the last run that begins at or before `index`. REQUIRES: there is one.
   [[nodiscard]] FoundRun find(Index index) const;
   // Returns the lowest batch number of any run that is not a hole, or kNoBatch.
   [[nodiscard]] uint64_t oldest_batch() const;
   // Returns where the first run begins that is stored in a batch with a lower number than `batch`,
   // or none.
-  [[nodiscard]] Index first_before(uint64_t batch) const;
+  [[nodiscard]] Index first_index_before_batch(uint64_t batch) const;
   [[nodiscard]] std::vector<EntryRun> holes() const;
   void check_invariants() const;
 
@@ -86,18 +86,20 @@ class RunList {
     [[nodiscard]] Summary summarize() const;
   };
 
-  [[nodiscard]] size_t chunks() const { return older_.size() + 1; }
-  [[nodiscard]] RunChunk& chunk(size_t at) { return at < older_.size() ? older_[at] : newest_; }
+  [[nodiscard]] size_t chunk_count() const { return older_chunks_.size() + 1; }
+  [[nodiscard]] RunChunk& chunk(size_t at) {
+    return at < older_chunks_.size() ? older_chunks_[at] : newest_chunk_;
+  }
   [[nodiscard]] const RunChunk& chunk(size_t at) const {
-    return at < older_.size() ? older_[at] : newest_;
+    return at < older_chunks_.size() ? older_chunks_[at] : newest_chunk_;
   }
   // Returns the position of the last chunk that begins at or before `index`, or 0 if there is none.
   [[nodiscard]] size_t chunk_of(Index index) const;
   void split_chunk(size_t at);
 
   // The last chunk is stored inline, which saves each append a cache miss.
-  RunChunk newest_;
-  std::vector<RunChunk> older_;
+  RunChunk newest_chunk_;
+  std::vector<RunChunk> older_chunks_;
   uint64_t size_ = 0;
   uint64_t bytes_ = 0;
   uint32_t chunk_runs_max_;

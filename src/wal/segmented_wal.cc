@@ -22,8 +22,9 @@ bool may_have_hidden_entries(const RecoveredLog& recovered, const Options& optio
                              std::span<const RecoveredGroup> groups) {
   return recovered.had_read_error && options.is_sole_replica != nullptr &&
          std::any_of(groups.begin(), groups.end(), [&](const RecoveredGroup& group) {
-           const bool may_have_lost_data = recovered.was_truncated || recovered.groups_unknown ||
-                                           group.tail_suspect || !group.holes.empty();
+           const bool may_have_lost_data = recovered.was_truncated ||
+                                           recovered.may_have_lost_groups || group.tail_suspect ||
+                                           !group.holes.empty();
            return may_have_lost_data && options.is_sole_replica(group.group, &group);
          });
 }
@@ -56,7 +57,7 @@ void set_terms(GroupLogIndex& log, std::span<const Record> records) {
   }
 }
 
-RecoveredGroup describe(const RebuiltGroup& group) {
+RecoveredGroup to_recovered_group(const RebuiltGroup& group) {
   RecoveredGroup out;
   out.group = group.log.group();
   out.state = group.log.state();
@@ -76,12 +77,13 @@ constexpr Duration kIdleMarkerDelay = Duration::millis(20);
 // Pads a write with zeros up to the next block boundary, if that lies in the preallocated part of
 // the segment. Preallocated blocks are not in the page cache, so the kernel would have to read a
 // block from disk before it could write only a part of it.
-void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t end) {
+void pad_to_block_boundary(std::vector<std::string_view>& pieces, const Segment& segment,
+                           uint64_t end) {
   constexpr size_t kBlock = env::File::kBlockBytes;
   static constexpr char kZeros[kBlock] = {};
-  const uint64_t left = (kBlock - end % kBlock) % kBlock;
-  if (left > 0 && end + left <= segment.preallocated_bytes) {
-    pieces.emplace_back(kZeros, left);
+  const uint64_t padding_bytes = (kBlock - end % kBlock) % kBlock;
+  if (padding_bytes > 0 && end + padding_bytes <= segment.preallocated_bytes) {
+    pieces.emplace_back(kZeros, padding_bytes);
   }
 }
 
@@ -165,11 +167,11 @@ Result<Wal::OpenResult> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer
   OpenResult opened;
   opened.messages = recovered->messages;
   opened.corruption_count = recovered->corruption_count;
-  opened.groups_unknown = recovered->groups_unknown;
+  opened.may_have_lost_groups = recovered->may_have_lost_groups;
   auto log = std::make_unique<SegmentedWal>(disk, clock, timer, options);
   log->adopt(*recovered);
   for (const auto& [id, group] : recovered->groups) {
-    opened.groups.push_back(describe(group));
+    opened.groups.push_back(to_recovered_group(group));
     RETURN_IF_ERROR(read_preloaded(*log, group.preloaded_indexes, opened.groups.back()));
   }
   if (may_have_hidden_entries(*recovered, options, opened.groups)) {
@@ -198,12 +200,12 @@ SegmentedWal::~SegmentedWal() {
   timer_.cancel(retry_timer_);
 }
 
-// Rewrites the segment's batches after number `durable`, so that the next sync really stores them.
-// If a sync failed before the restart, the page cache may still return bytes that never reached the
-// disk. The kernel considers those pages clean, so a sync alone would not write them.
-static Status rewrite_unsynced(Segment& segment, uint64_t durable) {
-  for (size_t i = segment.batch_layouts.size(); i > 0 && segment.first_batch + i > durable + 1;
-       --i) {
+// Rewrites the segment's batches after number `durable_batch`, so that the next sync really stores
+// them. If a sync failed before the restart, the page cache may still return bytes that never
+// reached the disk. The kernel considers those pages clean, so a sync alone would not write them.
+static Status rewrite_unsynced(Segment& segment, uint64_t durable_batch) {
+  for (size_t i = segment.batch_layouts.size();
+       i > 0 && segment.first_batch + i > durable_batch + 1; --i) {
     const BatchLayout& layout = segment.batch_layouts[i - 1];
     if (layout.directory_bytes == 0) {
       continue;  // recovery could not read this batch
@@ -229,8 +231,8 @@ void SegmentedWal::adopt(RecoveredLog& recovered) {
   }
   next_batch_ = recovered.next_batch;
   written_batch_ = durable_batch_ = next_batch_ - 1;
-  oldest_segment_ = durable_oldest_ = std::max(recovered.oldest_segment, 1u);
-  take_open_batch();
+  oldest_segment_ = durable_oldest_segment_ = std::max(recovered.oldest_segment, 1u);
+  open_next_batch();
   for (auto& [id, rebuilt] : recovered.groups) {
     std::unique_ptr<GroupEntry>& slot = slot_of(id);
     slot = std::make_unique<GroupEntry>(rebuilt.log);
@@ -239,11 +241,11 @@ void SegmentedWal::adopt(RecoveredLog& recovered) {
     group.last_batch = rebuilt.last_batch;
     group.state_batch = rebuilt.state_batch;
     group.bounds_batch = rebuilt.bounds_batch;
-    group.suspect = rebuilt.tail_suspect();
+    group.tail_suspect = rebuilt.tail_suspect();
     pin(group);
     // Write down which entries the group has lost or may have lost. So far the only evidence is in
     // the damaged segments, and a later recovery could not see it once they are freed.
-    if (group.suspect || !group.log.holes().empty()) {
+    if (group.tail_suspect || !group.log.holes().empty()) {
       rewrite_group_state(group);
     }
   }
@@ -264,7 +266,7 @@ Status SegmentedWal::begin(const RecoveredLog& recovered) {
     }
   }
   segments_.adopt_spares(recovered.spares);
-  segments_.adopt_newest(recovered.newest_segment);
+  segments_.adopt_newest_marker(recovered.newest_segment);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
   // Write a batch into the new segment at once. The number of this batch tells a later recovery
@@ -288,11 +290,11 @@ std::unique_ptr<GroupEntry>& SegmentedWal::slot_of(GroupId id) {
   return groups_[id.value()];
 }
 
-GroupEntry& SegmentedWal::group_of(GroupId id) {
+GroupEntry& SegmentedWal::find_or_create_group(GroupId id) {
   std::unique_ptr<GroupEntry>& group = slot_of(id);
   if (group == nullptr) {
     group = std::make_unique<GroupEntry>(GroupLogIndex(id));
-    group->incarnation = static_cast<uint16_t>(open_->batch.number());
+    group->incarnation = static_cast<uint16_t>(open_batch_->batch.number());
   }
   return *group;
 }
@@ -302,7 +304,7 @@ GroupEntry& SegmentedWal::group_of(GroupId id) {
 // add_item(), which adds it to the open batch.
 DirectoryItem& SegmentedWal::start_item(GroupEntry& group, ItemKind kind) {
   item_.kind = kind;
-  item_.suspect = group.suspect;
+  item_.tail_suspect = group.tail_suspect;
   item_.group = group.log.group();
   item_.incarnation = group.incarnation;
   item_.previous_item_distance = 0;
@@ -317,7 +319,7 @@ DirectoryItem& SegmentedWal::start_item(GroupEntry& group, ItemKind kind) {
 }
 
 uint32_t SegmentedWal::add_item(GroupEntry& group) {
-  Batch& batch = open_->batch;
+  Batch& batch = open_batch_->batch;
   // The items (change records) of a group form a chain: `previous_item_distance` encodes how many
   // batches ago the previous one was written. start_item() cannot set it, because the item's batch
   // is not yet known there.
@@ -327,7 +329,7 @@ uint32_t SegmentedWal::add_item(GroupEntry& group) {
     item_.previous_item_distance = batch.number() - group.last_batch + 1;
   }
   if (group.last_batch != batch.number()) {
-    open_->touched_groups.push_back(&group);
+    open_batch_->touched_groups.push_back(&group);
     group.last_batch = batch.number();
   }
   if (item_.has_state()) {
@@ -342,11 +344,11 @@ uint32_t SegmentedWal::add_item(GroupEntry& group) {
 
 // Seals the open batch if `bytes` more would exceed its limit. Sealed batches are written in order.
 void SegmentedWal::reserve_batch_space(uint64_t bytes) {
-  if (open_->batch.empty() || open_->batch.bytes() + bytes <= batch_bytes_max_) {
+  if (open_batch_->batch.empty() || open_batch_->batch.bytes() + bytes <= batch_bytes_max_) {
     return;
   }
-  sealed_.push_back(std::move(open_));
-  take_open_batch();
+  sealed_.push_back(std::move(open_batch_));
+  open_next_batch();
 }
 
 void SegmentedWal::append(GroupId id, const StoredHardState* state,
@@ -354,7 +356,7 @@ void SegmentedWal::append(GroupId id, const StoredHardState* state,
   if (!error_.ok()) {
     return;  // the log has failed; the next flush() reports the error
   }
-  GroupEntry& group = group_of(id);
+  GroupEntry& group = find_or_create_group(id);
   if (state != nullptr) {
     group.log.set_state(*state);
   }
@@ -376,9 +378,9 @@ void SegmentedWal::append(GroupId id, const StoredHardState* state,
 }
 
 void SegmentedWal::prefetch(GroupId id) const {
-  constexpr size_t kLineBytes = 64;
+  constexpr size_t kCacheLineBytes = 64;
   const auto* const begin = static_cast<const char*>(static_cast<const void*>(find(id)));
-  for (size_t at = 0; begin != nullptr && at < sizeof(GroupEntry); at += kLineBytes) {
+  for (size_t at = 0; begin != nullptr && at < sizeof(GroupEntry); at += kCacheLineBytes) {
     __builtin_prefetch(begin + at, 1);
   }
 }
@@ -395,21 +397,21 @@ size_t SegmentedWal::append_into_holes(GroupEntry& group, std::span<const Record
   if (records.front().index > log.last() || !log.is_hole_at(records.front().index)) {
     return 0;
   }
-  size_t done = 0;
-  while (done < records.size() && matches_log(records[done])) {
-    size_t end = done;
+  size_t consumed = 0;
+  while (consumed < records.size() && matches_log(records[consumed])) {
+    size_t end = consumed;
     while (end < records.size() && matches_log(records[end]) &&
            log.is_hole_at(records[end].index)) {
       ++end;
     }
-    if (end == done) {
-      ++done;  // this entry is intact
+    if (end == consumed) {
+      ++consumed;  // this entry is intact
       continue;
     }
-    append_records(group, ItemKind::kPut, records.subspan(done, end - done));
-    done = end;
+    append_records(group, ItemKind::kPut, records.subspan(consumed, end - consumed));
+    consumed = end;
   }
-  return done;
+  return consumed;
 }
 
 void SegmentedWal::append_state(GroupEntry& group) {
@@ -437,12 +439,12 @@ void SegmentedWal::append_records(GroupEntry& group, ItemKind kind,
         std::max(group.log.compacted(), std::min(item.first.previous(), group.log.last())));
     for (const Record& record : records.first(count)) {
       ASSERT(record.index == item.first + item.records.size(), "entry indexes must be contiguous");
-      const uint32_t offset = open_->batch.add_payload(record.payload);
+      const uint32_t offset = open_batch_->batch.add_payload(record.payload);
       item.records.push_back({record.term, record.kind, record.timestamp,
                               static_cast<uint32_t>(record.payload.size()),
                               crc32c(record.payload.view()), offset});
     }
-    const uint64_t number = open_->batch.number();
+    const uint64_t number = open_batch_->batch.number();
     const Index last = item.first + (count - 1);
     const EntryRun run{item.first, number, add_item(group), static_cast<uint32_t>(bytes)};
     if (kind == ItemKind::kAppend) {
@@ -456,7 +458,7 @@ void SegmentedWal::append_records(GroupEntry& group, ItemKind kind,
 }
 
 void SegmentedWal::compact(GroupId id, Index index, Term term) {
-  GroupEntry& group = group_of(id);
+  GroupEntry& group = find_or_create_group(id);
   if (!error_.ok() || (index <= group.log.compacted() && group.last_batch != 0)) {
     return;
   }
@@ -480,21 +482,21 @@ void SegmentedWal::remove_group(GroupId id) {
   start_item(*group, ItemKind::kRemove);
   add_item(*group);
   unpin(*group);
-  const auto forget = [&](OpenBatch& batch) {
+  const auto remove_from_touched = [&](OpenBatch& batch) {
     std::replace(batch.touched_groups.begin(), batch.touched_groups.end(), group,
                  static_cast<GroupEntry*>(nullptr));
   };
-  forget(*open_);
+  remove_from_touched(*open_batch_);
   for (auto& batch : sealed_) {
-    forget(*batch);
+    remove_from_touched(*batch);
   }
   groups_[id.value()].reset();
 }
 
 void SegmentedWal::clear_tail_suspect(GroupId id) {
   GroupEntry* group = find(id);
-  if (group != nullptr && group->suspect && error_.ok()) {
-    group->suspect = false;
+  if (group != nullptr && group->tail_suspect && error_.ok()) {
+    group->tail_suspect = false;
     append_state(*group);
   }
 }
@@ -570,10 +572,11 @@ Stats SegmentedWal::stats() const {
 // says that the previous batch is durable. Without that empty batch, corruption in the last batch
 // could not be told from a torn write.
 
-bool SegmentedWal::dirty() const { return !open_->batch.empty() || !sealed_.empty(); }
+bool SegmentedWal::dirty() const { return !open_batch_->batch.empty() || !sealed_.empty(); }
 
 void SegmentedWal::flush(FlushDone done) {
-  const uint64_t number = open_->batch.empty() ? next_batch_ - 2 : open_->batch.number();
+  const uint64_t number =
+      open_batch_->batch.empty() ? next_batch_ - 2 : open_batch_->batch.number();
   if (error_.ok() && number > written_batch_) {
     flush_waiters_.push_back({number, std::move(done)});
     flush_through_ = std::max(flush_through_, number);
@@ -582,26 +585,27 @@ void SegmentedWal::flush(FlushDone done) {
   }
   // The result is already known: nothing is left to write, or the log has failed. Defer `done`
   // anyway, because it must never run before this function returns.
-  deferred_.push_back(std::move(done));
-  if (deferred_.size() == 1) {
-    timer_.defer(lifetime_.guard([this] { run_callbacks(std::exchange(deferred_, {}), error_); }));
+  deferred_callbacks_.push_back(std::move(done));
+  if (deferred_callbacks_.size() == 1) {
+    timer_.defer(
+        lifetime_.guard([this] { run_callbacks(std::exchange(deferred_callbacks_, {}), error_); }));
   }
 }
 
 bool SegmentedWal::needs_write() const {
-  const Batch& next = sealed_.empty() ? open_->batch : sealed_.front()->batch;
+  const Batch& next = sealed_.empty() ? open_batch_->batch : sealed_.front()->batch;
   return next.number() <= flush_through_ || durable_marker_due_ || sync_due_;
 }
 
-void SegmentedWal::take_open_batch() {
+void SegmentedWal::open_next_batch() {
   if (spare_batch_ != nullptr) {
-    open_ = std::move(spare_batch_);
+    open_batch_ = std::move(spare_batch_);
   } else {
-    open_ = std::make_unique<OpenBatch>(log_id_, next_batch_);
+    open_batch_ = std::make_unique<OpenBatch>(log_id_, next_batch_);
   }
-  open_->batch.reset(log_id_, next_batch_++);
-  open_->oldest_segment = oldest_segment_;
-  open_->touched_groups.clear();
+  open_batch_->batch.reset(log_id_, next_batch_++);
+  open_batch_->oldest_segment = oldest_segment_;
+  open_batch_->touched_groups.clear();
 }
 
 void SegmentedWal::start_write() {
@@ -651,8 +655,8 @@ Result<std::vector<std::string_view>> SegmentedWal::start_batch_write() {
     inflight_ = std::move(sealed_.front());
     sealed_.pop_front();
   } else {
-    inflight_ = std::move(open_);
-    take_open_batch();
+    inflight_ = std::move(open_batch_);
+    open_next_batch();
   }
   const uint64_t bytes = inflight_->batch.bytes();
   RETURN_IF_ERROR(reserve_segment_space(bytes));
@@ -670,15 +674,15 @@ Result<std::vector<std::string_view>> SegmentedWal::start_batch_write() {
   segment.batch_layouts.push_back(
       {static_cast<uint32_t>(segment.end), header.directory_bytes, header.payload_bytes});
   segment.end += bytes;
-  pad(pieces, segment, segment.end);
+  pad_to_block_boundary(pieces, segment, segment.end);
   for (GroupEntry* group : inflight_->touched_groups) {
     if (group != nullptr && group->pinned_segment == 0) {
       pin(*group);
     }
   }
   inflight_->touched_groups.clear();
-  recorded_durable_ = durable_batch_;
-  inflight_durable_oldest_ = durable_oldest_;
+  recorded_durable_batch_ = durable_batch_;
+  inflight_durable_oldest_ = durable_oldest_segment_;
   last_write_ = clock_.now();
   stats_.bytes += bytes;
   return pieces;
@@ -713,7 +717,7 @@ Status SegmentedWal::reserve_segment_space(uint64_t bytes) {
     RETURN_IF_ERROR(segment.file->sync_blocking());
     ++stats_.syncs;
     durable_batch_ = written_batch_;
-    durable_oldest_ = written_oldest_;
+    durable_oldest_segment_ = written_oldest_segment_;
     segments_.free_before(freeable_before_);
   }
   const uint32_t next = segments_.newest().number + 1;
@@ -736,26 +740,26 @@ Status SegmentedWal::write_initial_batches() {
   } while (dirty());
   RETURN_IF_ERROR(segments_.newest().file->sync_blocking());
   durable_batch_ = written_batch_;
-  return segments_.record_newest();
+  return segments_.update_newest_marker();
 }
 
 void SegmentedWal::on_written(Status status, bool synced) {
   if (status.ok() && synced) {
-    status = segments_.record_newest();
+    status = segments_.update_newest_marker();
   }
   if (!status.ok()) {
     fail(std::move(status));
     return;
   }
   written_batch_ = inflight_->batch.number();
-  written_oldest_ = inflight_->oldest_segment;
+  written_oldest_segment_ = inflight_->oldest_segment;
   freeable_before_ = inflight_durable_oldest_;
   if (synced) {
     durable_batch_ = written_batch_;
-    durable_oldest_ = written_oldest_;
-    const Duration took =
+    durable_oldest_segment_ = written_oldest_segment_;
+    const Duration sync_duration =
         segments_.newest().file->last_sync_time().value_or(clock_.now() - last_write_);
-    stats_.sync_time = stats_.sync_time + took;
+    stats_.sync_time = stats_.sync_time + sync_duration;
     segments_.free_before(freeable_before_);
     ++stats_.syncs;
   }
@@ -769,7 +773,7 @@ void SegmentedWal::on_written(Status status, bool synced) {
 
 void SegmentedWal::complete_flushes() {
   std::vector<FlushDone> done;
-  while (!flush_waiters_.empty() && flush_waiters_.front().number <= written_batch_) {
+  while (!flush_waiters_.empty() && flush_waiters_.front().batch_number <= written_batch_) {
     done.push_back(std::move(flush_waiters_.front().done));
     flush_waiters_.pop_front();
   }
@@ -791,9 +795,10 @@ void SegmentedWal::fail(Status status) {
   }
   flush_waiters_.clear();
   for (FlushDone& each : done) {
-    deferred_.push_back(std::move(each));
+    deferred_callbacks_.push_back(std::move(each));
   }
-  timer_.defer(lifetime_.guard([this] { run_callbacks(std::exchange(deferred_, {}), error_); }));
+  timer_.defer(
+      lifetime_.guard([this] { run_callbacks(std::exchange(deferred_callbacks_, {}), error_); }));
 }
 
 void SegmentedWal::run_callbacks(std::vector<FlushDone> callbacks, const Status& status) {
@@ -809,13 +814,14 @@ void SegmentedWal::run_callbacks(std::vector<FlushDone> callbacks, const Status&
 
 void SegmentedWal::arm_timer() {
   const bool needs_durable_marker =
-      options_.sync == SyncPolicy::kAlways && recorded_durable_ < durable_batch_;
-  const bool interval = options_.sync == SyncPolicy::kInterval && durable_batch_ < written_batch_;
-  if (timer_id_ != env::TimerId::kNone || !(needs_durable_marker || interval)) {
+      options_.sync == SyncPolicy::kAlways && recorded_durable_batch_ < durable_batch_;
+  const bool needs_interval_sync =
+      options_.sync == SyncPolicy::kInterval && durable_batch_ < written_batch_;
+  if (timer_id_ != env::TimerId::kNone || !(needs_durable_marker || needs_interval_sync)) {
     return;
   }
-  const Duration after = interval ? options_.sync_interval : kIdleMarkerDelay;
-  timer_id_ = timer_.start(clock_.now() + after, [this] { on_timer(); });
+  const Duration delay = needs_interval_sync ? options_.sync_interval : kIdleMarkerDelay;
+  timer_id_ = timer_.start(clock_.now() + delay, [this] { on_timer(); });
 }
 
 void SegmentedWal::on_timer() {
@@ -837,8 +843,8 @@ void SegmentedWal::on_timer() {
 
 SegmentedWal::BatchAddress SegmentedWal::locate_batch(uint64_t batch) {
   BatchAddress address;
-  if (open_->batch.number() == batch) {
-    address.batch = &open_->batch;
+  if (open_batch_->batch.number() == batch) {
+    address.batch = &open_batch_->batch;
   } else if (inflight_ != nullptr && inflight_->batch.number() == batch) {
     address.batch = &inflight_->batch;
   } else {
@@ -855,7 +861,7 @@ SegmentedWal::BatchAddress SegmentedWal::locate_batch(uint64_t batch) {
 Status SegmentedWal::load_item(const BatchAddress& address, const EntryRun& run,
                                DirectoryItem& item) {
   if (address.batch != nullptr) {
-    if (address.batch->read_item(run.item, item) == 0) {
+    if (address.batch->read_item(run.item_offset, item) == 0) {
       return unreadable_item();
     }
     return Status::success();
@@ -868,10 +874,10 @@ Status SegmentedWal::load_item(const BatchAddress& address, const EntryRun& run,
       address.segment->batch_layouts[run.batch - address.segment->first_batch];
   const uint32_t seed = checksum_seed(log_id_, run.batch);
   if (!address.bytes.empty() &&
-      decode_item(address.bytes.substr(kHeaderBytes + run.item), seed, item) != 0) {
+      decode_item(address.bytes.substr(kHeaderBytes + run.item_offset), seed, item) != 0) {
     return Status::success();
   }
-  const uint64_t first_copy = uint64_t{layout.offset} + kHeaderBytes + run.item;
+  const uint64_t first_copy = uint64_t{layout.offset} + kHeaderBytes + run.item_offset;
   const uint64_t other_copy = first_copy + layout.directory_bytes + layout.payload_bytes;
   const Status first = read_item(file, first_copy, seed, item);
   if (first.ok()) {
@@ -946,8 +952,9 @@ std::string_view SegmentedWal::read_ahead(const GroupEntry& group, const Bounded
                                           const Segment& segment, LogRead& read) {
   const BatchLayout& layout = segment.batch_layouts[run.batch - segment.first_batch];
   const auto has_batch = [&] {
-    return read.ahead_segment == &segment && layout.offset >= read.ahead_offset &&
-           layout.offset + layout.total_bytes() <= read.ahead_offset + read.ahead.size();
+    return read.read_ahead_segment == &segment && layout.offset >= read.read_ahead_offset &&
+           layout.offset + layout.total_bytes() <=
+               read.read_ahead_offset + read.read_ahead_buffer.size();
   };
   const auto is_next_run_close = [&] {
     const uint64_t next = group.log.run_at(run.last.next()).batch;
@@ -956,19 +963,19 @@ std::string_view SegmentedWal::read_ahead(const GroupEntry& group, const Bounded
                layout.offset + kReadAheadGapBytes;
   };
   if (!has_batch() && read.may_read_ahead && run.last < read.last && is_next_run_close()) {
-    read.ahead.resize(std::min<uint64_t>(kReadAheadBytes, segment.end - layout.offset));
-    const Result<size_t> bytes_read = segment.file->read(layout.offset, read.ahead);
+    read.read_ahead_buffer.resize(std::min<uint64_t>(kReadAheadBytes, segment.end - layout.offset));
+    const Result<size_t> bytes_read = segment.file->read(layout.offset, read.read_ahead_buffer);
     // After an error, the separate reads find out which entries are affected, if any.
     read.may_read_ahead = bytes_read.ok();
-    read.ahead.resize(bytes_read.ok() ? *bytes_read : 0);
-    read.ahead_segment = &segment;
-    read.ahead_offset = layout.offset;
+    read.read_ahead_buffer.resize(bytes_read.ok() ? *bytes_read : 0);
+    read.read_ahead_segment = &segment;
+    read.read_ahead_offset = layout.offset;
   }
   if (!has_batch()) {
     return {};
   }
-  return std::string_view(read.ahead)
-      .substr(layout.offset - read.ahead_offset, layout.total_bytes());
+  return std::string_view(read.read_ahead_buffer)
+      .substr(layout.offset - read.read_ahead_offset, layout.total_bytes());
 }
 
 // Reads the entries from `first` to the end of its run, as far as `read` wants them.
@@ -1113,27 +1120,27 @@ void SegmentedWal::unpin(GroupEntry& group) {
 }
 
 // Releases old segments by copying what is still needed from them into the open batch, at most
-// about kWalMaintenanceBytesMax per call. It runs just before that batch is written, so that the
+// about kWalCompactionBytesMax per call. It runs just before that batch is written, so that the
 // copies need no flush of their own.
 void SegmentedWal::collect_garbage() {
-  if (window_segment_ != segments_.newest().number) {
+  if (window_planned_at_segment_ != segments_.newest().number) {
     plan_relocation();
   }
-  MaintenanceBudget budget{
-      .bytes = limits::kWalMaintenanceBytesMax,
-      .entries = std::max(kRelocatedEntriesMin, open_->batch.bytes() / kBytesPerRelocatedEntry),
-      .deadline = clock_.now() + kReadTimeSlice};
+  MaintenanceBudget budget{.bytes = limits::kWalCompactionBytesMax,
+                           .entries = std::max(kRelocatedEntriesMin, open_batch_->batch.bytes() /
+                                                                         kBytesPerRelocatedEntry),
+                           .deadline = clock_.now() + kReadTimeSlice};
   for (size_t i = 0; i + 1 < segments_.size() && budget.bytes > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_segment_) {
       continue;  // already released; the file is freed once that decision is durable
     }
-    if (!collect_oldest(segment, budget)) {
+    if (!evacuate_segment(segment, budget)) {
       return;
     }
     // Everything needed from this segment is now in the open batch or an earlier one, so the header
     // of the open batch can tell recovery to begin after this segment.
-    open_->oldest_segment = oldest_segment_ = segment.number + 1;
+    open_batch_->oldest_segment = oldest_segment_ = segment.number + 1;
   }
 }
 
@@ -1144,12 +1151,12 @@ void SegmentedWal::collect_garbage() {
 // A fragmented log is copied as a whole. The limit on its fragments grows with the live entries
 // too, so that each small write pays for copying at most kLiveBytesPerFragment.
 void SegmentedWal::plan_relocation() {
-  window_segment_ = segments_.newest().number;
-  uint64_t needed = 0;
+  window_planned_at_segment_ = segments_.newest().number;
+  uint64_t live_bytes = 0;
   uint64_t fragments = 0;
   for (const auto& group : groups_) {
     if (group != nullptr) {
-      needed += group->log.bytes();
+      live_bytes += group->log.bytes();
       fragments += group->log.runs().size();
     }
   }
@@ -1158,17 +1165,17 @@ void SegmentedWal::plan_relocation() {
       fragments += segments_.at(i).batch_layouts.size();
     }
   }
-  if (fragments >= std::max(options_.fragments_max, needed / kLiveBytesPerFragment)) {
+  if (fragments >= std::max(options_.fragments_max, live_bytes / kLiveBytesPerFragment)) {
     rewrite_window_ = 1;
     return;
   }
-  rewrite_window_ =
-      std::max<uint64_t>(options_.rewrite_after_segments, 2 * needed / options_.segment_bytes + 2);
+  rewrite_window_ = std::max<uint64_t>(options_.rewrite_after_segments,
+                                       2 * live_bytes / options_.segment_bytes + 2);
 }
 
 // Copies what groups still need from `segment` into the open batch, as far as `budget` allows.
 // Returns true if no group needs the segment any more.
-bool SegmentedWal::collect_oldest(Segment& segment, MaintenanceBudget& budget) {
+bool SegmentedWal::evacuate_segment(Segment& segment, MaintenanceBudget& budget) {
   const bool is_outside_window = segments_.newest().number - segment.number >= rewrite_window_;
   while (segment.pinning_groups != nullptr) {
     if (budget.is_spent() || (segment.pinned_by_entries > 0 && !is_outside_window)) {
@@ -1188,16 +1195,17 @@ bool SegmentedWal::collect_oldest(Segment& segment, MaintenanceBudget& budget) {
       if (!is_outside_window || group.rewrite_failed) {
         return false;
       }
-      rewrite(group, segment, budget);
+      relocate_entries(group, segment, budget);
       if (clock_.now() >= budget.deadline) {
         return false;
       }
       continue;
     }
-    const uint64_t before = open_->batch.bytes();
+    const uint64_t bytes_before = open_batch_->batch.bytes();
     rewrite_group_state(group);
-    const uint64_t now = open_->batch.bytes();
-    budget.spend_bytes(now > before ? now - before : kItemFixedBytesMax);
+    const uint64_t bytes_after = open_batch_->batch.bytes();
+    budget.spend_bytes(bytes_after > bytes_before ? bytes_after - bytes_before
+                                                  : kItemFixedBytesMax);
     pin(group);
   }
   return true;
@@ -1208,9 +1216,10 @@ bool SegmentedWal::collect_oldest(Segment& segment, MaintenanceBudget& budget) {
 // use. If it cannot be marked, the group is stuck. REQUIRES: the segment has entries of the group.
 //
 // Consecutive runs are merged, because under a light load a group has one run per entry.
-void SegmentedWal::rewrite(GroupEntry& group, const Segment& segment, MaintenanceBudget& budget) {
+void SegmentedWal::relocate_entries(GroupEntry& group, const Segment& segment,
+                                    MaintenanceBudget& budget) {
   const uint64_t end_batch = segment.first_batch + segment.batch_layouts.size();
-  const Index first = group.log.runs().first_before(end_batch);
+  const Index first = group.log.runs().first_index_before_batch(end_batch);
   ASSERT(!first.none() && !budget.is_spent());
   const Index last_max = std::min(group.log.last(), first + (budget.entries - 1));
   Index last = first.previous();

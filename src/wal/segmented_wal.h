@@ -102,7 +102,7 @@ struct GroupEntry {
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
   uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
-  bool suspect = false;
+  bool tail_suspect = false;
   bool is_pinned_by_entries =
       false;  // the pinned segment holds an entry of the group, not just its state
   // True if a read error kept an entry from being copied forward, so its segment cannot be freed.
@@ -149,7 +149,7 @@ class SegmentedWal final : public Wal {
     std::vector<GroupEntry*> touched_groups;  // groups with items in the batch; null if removed
   };
   struct FlushWaiter {
-    uint64_t number;
+    uint64_t batch_number;
     FlushDone done;
   };
   struct BatchAddress {
@@ -164,9 +164,9 @@ class SegmentedWal final : public Wal {
     std::vector<Record> records = {};
     DirectoryItem item = {};  // reused to avoid allocations
     // The bytes that were read ahead: their segment, and their offset in it.
-    std::string ahead = {};
-    const Segment* ahead_segment = nullptr;
-    uint64_t ahead_offset = 0;
+    std::string read_ahead_buffer = {};
+    const Segment* read_ahead_segment = nullptr;
+    uint64_t read_ahead_offset = 0;
     bool may_read_ahead = true;
   };
   // The work that garbage collection may still do in the current flush.
@@ -181,7 +181,7 @@ class SegmentedWal final : public Wal {
 
   // Opening and appending.
   [[nodiscard]] Status write_initial_batches();
-  GroupEntry& group_of(GroupId id);
+  GroupEntry& find_or_create_group(GroupId id);
   GroupEntry* find(GroupId id) const;
   std::unique_ptr<GroupEntry>& slot_of(GroupId id);
   DirectoryItem& start_item(GroupEntry& group, ItemKind kind);
@@ -197,7 +197,7 @@ class SegmentedWal final : public Wal {
   void postpone_write(const Status& status);
   [[nodiscard]] bool needs_write() const;
   [[nodiscard]] Status reserve_segment_space(uint64_t bytes);
-  void take_open_batch();
+  void open_next_batch();
   [[nodiscard]] Result<std::vector<std::string_view>> start_batch_write();
   [[nodiscard]] uint32_t live_batch_count(const OpenBatch& batch);
   void on_written(Status status, bool synced);
@@ -225,10 +225,10 @@ class SegmentedWal final : public Wal {
   void pin(GroupEntry& group);
   void unpin(GroupEntry& group);
   void collect_garbage();
-  [[nodiscard]] bool collect_oldest(Segment& segment, MaintenanceBudget& budget);
+  [[nodiscard]] bool evacuate_segment(Segment& segment, MaintenanceBudget& budget);
   // Decides which segments are so old that their entries are copied forward to free them.
   void plan_relocation();
-  void rewrite(GroupEntry& group, const Segment& segment, MaintenanceBudget& budget);
+  void relocate_entries(GroupEntry& group, const Segment& segment, MaintenanceBudget& budget);
 
   env::Disk& disk_;
   env::Clock& clock_;
@@ -238,10 +238,10 @@ class SegmentedWal final : public Wal {
   uint64_t log_id_ = 0;
   Segments segments_;
   uint64_t rewrite_window_ = 0;  // an entry is copied forward if it is this many segments back
-  uint32_t window_segment_ = 0;  // the newest segment when rewrite_window_ was computed
+  uint32_t window_planned_at_segment_ = 0;  // the newest segment when rewrite_window_ was computed
   std::vector<std::unique_ptr<GroupEntry>> groups_;  // indexed by group id
 
-  std::unique_ptr<OpenBatch> open_;
+  std::unique_ptr<OpenBatch> open_batch_;
   std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full batches that wait to be written
   // The batch that is being written. There is at most one at a time.
   std::unique_ptr<OpenBatch> inflight_;
@@ -250,20 +250,20 @@ class SegmentedWal final : public Wal {
   uint64_t flush_through_ = 0;
   uint64_t written_batch_ = 0;
   uint64_t durable_batch_ = 0;
-  uint64_t recorded_durable_ = 0;  // the last batch that a written header reports as durable
-  uint32_t oldest_segment_ = 1;    // the number of the oldest segment that is still needed
+  uint64_t recorded_durable_batch_ = 0;  // the last batch that a written header reports as durable
+  uint32_t oldest_segment_ = 1;          // the number of the oldest segment that is still needed
   // Recovery must be able to tell a freed segment from a lost one. So a segment is only freed after
   // two batches are on disk. The first declares the segment unneeded, in the header field
   // `oldest_segment`. The second records in its header that the first is durable.
-  uint32_t written_oldest_ = 1;  // `oldest_segment` of the last written batch
-  uint32_t durable_oldest_ = 1;  // `oldest_segment` of the last durable batch
+  uint32_t written_oldest_segment_ = 1;  // `oldest_segment` of the last written batch
+  uint32_t durable_oldest_segment_ = 1;  // `oldest_segment` of the last durable batch
   uint32_t inflight_durable_oldest_ =
-      1;  // durable_oldest_ at the time when the batch in flight was sealed
+      1;  // durable_oldest_segment_ at the time when the batch in flight was sealed
   // inflight_durable_oldest_ of the last written batch. Once that batch is synced, both batches
   // described above are on disk for the segments before this number, so they can be freed.
   uint32_t freeable_before_ = 1;
   std::deque<FlushWaiter> flush_waiters_;
-  std::vector<FlushDone> deferred_;
+  std::vector<FlushDone> deferred_callbacks_;
   Status error_;
   bool begun_ = false;
 

@@ -18,13 +18,13 @@ constexpr std::string_view kPreallocatingSuffix = ".new";
 // Writing to a sparse file is slow, so the files for future segments ("spares") are filled with
 // zeros in advance, in pieces of this size. A piece takes less time than two small flushes, so a
 // flush that has to wait for it is not delayed much.
-constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
+constexpr size_t kPreallocationChunkBytes = env::File::kZeroBytesMax;
 // Preallocation syncs the file each time it has written this many bytes. Otherwise the zeros would
 // collect in the device's write cache, and the log's next sync would have to wait for all of them.
-constexpr size_t kUnsyncedBytesMax = 8 * kPieceBytes;
+constexpr size_t kUnsyncedBytesMax = 8 * kPreallocationChunkBytes;
 // Preallocation waits this long between two writes of zeros, so that it does not saturate the disk
 // and slow down the log's own writes.
-constexpr Duration kPause = Duration::millis(1);
+constexpr Duration kPreallocationPause = Duration::millis(1);
 // How often schedule_preallocation() checks whether to resume preallocating a spare segment file.
 // Preallocation is suspended while the log is busy, unless the spare will be needed soon.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
@@ -58,7 +58,9 @@ std::string segment_name(uint32_t number) {
 
 uint32_t segment_number(const std::string& name) { return parse_file_number(name, kSegmentPrefix); }
 
-uint32_t newest_number(const std::string& name) { return parse_file_number(name, kNewestPrefix); }
+uint32_t newest_marker_number(const std::string& name) {
+  return parse_file_number(name, kNewestPrefix);
+}
 
 Segments::Segments(env::Disk& disk, env::Clock& clock, env::Timer& timer, const Options& options)
     : disk_(disk), clock_(clock), timer_(timer), options_(options) {}
@@ -118,19 +120,19 @@ Status Segments::extend_newest(uint64_t bytes) {
   return Status::success();
 }
 
-Status Segments::record_newest() {
+Status Segments::update_newest_marker() {
   const uint32_t number = newest().number;
-  if (recorded_newest_ == number) {
+  if (newest_marker_number_ == number) {
     return Status::success();
   }
   const std::string prefix = path(std::string(kNewestPrefix));
   const std::string target = prefix + std::to_string(number);
-  if (recorded_newest_ == 0) {
+  if (newest_marker_number_ == 0) {
     RETURN_IF_ERROR(disk_.open(target, env::OpenMode::kCreate).status());
   } else {
-    RETURN_IF_ERROR(disk_.rename(prefix + std::to_string(recorded_newest_), target));
+    RETURN_IF_ERROR(disk_.rename(prefix + std::to_string(newest_marker_number_), target));
   }
-  recorded_newest_ = number;
+  newest_marker_number_ = number;
   return disk_.sync_directory(options_.directory);
 }
 
@@ -158,12 +160,12 @@ void Segments::free_before(uint32_t number) {
     // Reusing the file for a future segment (as a "spare") saves preallocating one. Do so only if
     // its allocated part has about the normal segment size.
     const uint64_t size = std::max<uint64_t>(segment.preallocated_bytes, segment.end);
-    const bool usual_size = size <= options_.segment_bytes &&
-                            size >= options_.segment_bytes - options_.segment_bytes / 4;
+    const bool has_normal_size = size <= options_.segment_bytes &&
+                                 size >= options_.segment_bytes - options_.segment_bytes / 4;
     segment.file.reset();
     // A failure to remove or rename the file only wastes space. Recovery ignores the file, because
     // the log has durably recorded that all segments before `number` are unneeded.
-    if (spares_.size() >= target_spare_count() || !usual_size) {
+    if (spares_.size() >= target_spare_count() || !has_normal_size) {
       (void)disk_.remove(source);
     } else if (disk_.rename(source, path(spare_name(next_spare_))).ok()) {
       spares_.push_back(next_spare_++);
@@ -210,10 +212,10 @@ void Segments::schedule_preallocation() {
   }
   const Segment& newest = segments_.back();
   const bool log_is_busy = std::exchange(last_seen_end_, newest.end) != newest.end;
-  const bool is_ready = !spares_.empty() || prealloc_offset_ >= newest.end + newest.end / 4;
-  const bool can_wait = log_is_busy && newest.end <= newest.preallocated_bytes && is_ready;
-  prealloc_timer_ =
-      timer_.start(clock_.now() + (can_wait ? kIdleCheckInterval : kPause), [this, can_wait] {
+  const bool is_on_schedule = !spares_.empty() || prealloc_offset_ >= newest.end + newest.end / 4;
+  const bool can_wait = log_is_busy && newest.end <= newest.preallocated_bytes && is_on_schedule;
+  prealloc_timer_ = timer_.start(
+      clock_.now() + (can_wait ? kIdleCheckInterval : kPreallocationPause), [this, can_wait] {
         if (can_wait) {
           schedule_preallocation();
         } else {
@@ -224,7 +226,7 @@ void Segments::schedule_preallocation() {
 
 void Segments::preallocate_chunk() {
   const uint64_t left = options_.segment_bytes - prealloc_offset_;
-  const auto chunk_bytes = static_cast<size_t>(std::min<uint64_t>(left, kPieceBytes));
+  const auto chunk_bytes = static_cast<size_t>(std::min<uint64_t>(left, kPreallocationChunkBytes));
   const bool should_sync =
       chunk_bytes == left || (prealloc_offset_ + chunk_bytes) % kUnsyncedBytesMax == 0;
   prealloc_file_->write_zeros(prealloc_offset_, chunk_bytes,
@@ -242,9 +244,9 @@ void Segments::preallocate_chunk() {
 }
 
 void Segments::finish_spare() {
-  const std::string ready = path(spare_name(prealloc_number_));
+  const std::string spare_path = path(spare_name(prealloc_number_));
   if (spares_.size() >= options_.spare_segments ||
-      !disk_.rename(ready + std::string(kPreallocatingSuffix), ready).ok()) {
+      !disk_.rename(spare_path + std::string(kPreallocatingSuffix), spare_path).ok()) {
     abort_spare();
     return;
   }

@@ -69,7 +69,7 @@ struct Segment {
 // The number in a segment's name, or 0 for any other name.
 [[nodiscard]] uint32_t segment_number(const std::string& name);
 // Returns the N of a marker file "newest-N", or 0 for any other name.
-[[nodiscard]] uint32_t newest_number(const std::string& name);
+[[nodiscard]] uint32_t newest_marker_number(const std::string& name);
 
 class Segments {
  public:
@@ -79,7 +79,7 @@ class Segments {
   // Adds the segments and spare files that recovery found in the directory.
   void adopt(Segment segment) { segments_.push_back(std::move(segment)); }
   void adopt_spares(const std::vector<std::string>& names);
-  void adopt_newest(uint32_t number) { recorded_newest_ = number; }
+  void adopt_newest_marker(uint32_t number) { newest_marker_number_ = number; }
   // Starts a new segment, in a preallocated (spare) file if there is one, and syncs the directory.
   // After Reason::kOutOfDescriptors, the call must be repeated before anything else is written.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
@@ -87,7 +87,7 @@ class Segments {
   [[nodiscard]] Status extend_newest(uint64_t bytes);
   // Renames the marker file "newest-N" to name the newest segment, so that recovery notices if that
   // segment disappears. Must be called after each sync. Only the first call for a segment blocks.
-  [[nodiscard]] Status record_newest();
+  [[nodiscard]] Status update_newest_marker();
   // Frees the segments before `number`.
   void free_before(uint32_t number);
   // Deletes the spare files beyond Options::spare_segments, to free disk space.
@@ -126,7 +126,7 @@ class Segments {
   // one whenever segments are freed, so that an old peak does not occupy disk space for ever.
   size_t target_file_count_ = 0;
   uint32_t next_spare_ = 1;
-  uint32_t recorded_newest_ = 0;  // the N of the marker file "newest-N"; 0 if there is none
+  uint32_t newest_marker_number_ = 0;  // the N of the marker file "newest-N"; 0 if there is none
   // The spare segment that is being preallocated by writing zeros.
   std::unique_ptr<env::File> prealloc_file_;
   uint32_t prealloc_number_ = 0;

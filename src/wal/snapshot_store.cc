@@ -52,8 +52,8 @@ struct CompleteSnapshot {
 // A snapshot that is being received.
 struct PartialSnapshot {
   PartialSnapshot(SnapshotInfo info, std::unique_ptr<env::File> opened)
-      : file(std::move(info), std::move(opened), SnapshotBlockWriter::TailPolicy::kInFile) {}
-  SnapshotBlockWriter file;
+      : writer(std::move(info), std::move(opened), SnapshotBlockWriter::TailPolicy::kInFile) {}
+  SnapshotBlockWriter writer;
   ObjectLifetime lifetime;
 };
 
@@ -91,12 +91,12 @@ class FileSnapshotStore final : public SnapshotStore {
   Status verify(SnapshotInfo& info);
   void insert(const SnapshotInfo& info);
   Status start_partial(const SnapshotInfo& info);
-  void end_piece(GroupId group, Status status, Done& done);
+  void complete_receive_step(GroupId group, Status status, Done& done);
   void drop_partial(GroupId group);
   [[nodiscard]] Status publish_now(const SnapshotInfo& info, std::string_view suffix);
   void on_published(const SnapshotInfo& info, std::string_view suffix, bool is_caller_alive,
                     const Status& status);
-  [[nodiscard]] bool is_known(const SnapshotInfo& info) const;
+  [[nodiscard]] bool has_complete_snapshot(const SnapshotInfo& info) const;
 
   env::Disk& disk_;
   std::string directory_;
@@ -261,7 +261,7 @@ Status FileSnapshotStore::load_partial(const std::string& name) {
   const GroupId group = info->group;
   PartialSnapshot& partial =
       partial_.try_emplace(group, std::move(*info), std::move(*file)).first->second;
-  return partial.file.resume(*valid_prefix);
+  return partial.writer.resume(*valid_prefix);
 }
 
 void FileSnapshotStore::insert(const SnapshotInfo& info) {
@@ -312,12 +312,12 @@ void FileSnapshotStore::on_published(const SnapshotInfo& info, std::string_view 
     (void)disk_.remove(path(name + std::string(suffix)));
   } else if (is_caller_alive) {
     insert(info);
-  } else if (!is_known(info) && !publishing_.contains(name)) {
+  } else if (!has_complete_snapshot(info) && !publishing_.contains(name)) {
     (void)disk_.remove(path(name));
   }
 }
 
-bool FileSnapshotStore::is_known(const SnapshotInfo& info) const {
+bool FileSnapshotStore::has_complete_snapshot(const SnapshotInfo& info) const {
   const auto snapshots = complete_.find(info.group);
   return snapshots != complete_.end() &&
          std::any_of(
@@ -372,12 +372,12 @@ Result<std::unique_ptr<SnapshotWriter>> FileSnapshotStore::create(SnapshotInfo i
 uint64_t FileSnapshotStore::received_bytes(GroupId group, Index index, Term term) const {
   const auto partial = partial_.find(group);
   const bool is_same_transfer = partial != partial_.end() &&
-                                partial->second.file.info().index == index &&
-                                partial->second.file.info().term == term;
+                                partial->second.writer.info().index == index &&
+                                partial->second.writer.info().term == term;
   if (!is_same_transfer) {
     return 0;
   }
-  return partial->second.file.bytes();
+  return partial->second.writer.bytes();
 }
 
 Status FileSnapshotStore::start_partial(const SnapshotInfo& info) {
@@ -398,7 +398,7 @@ void FileSnapshotStore::drop_partial(GroupId group) {
   if (partial == partial_.end()) {
     return;
   }
-  const std::string name = name_of(partial->second.file.info()) + std::string(kPartSuffix);
+  const std::string name = name_of(partial->second.writer.info()) + std::string(kPartSuffix);
   partial_.erase(partial);
   (void)disk_.remove(path(name));  // if this fails, the next open() sees the file again
 }
@@ -411,17 +411,19 @@ void FileSnapshotStore::receive(const SnapshotInfo& info, uint64_t offset, std::
     return;
   }
   const auto at = partial_.find(info.group);
-  if (at == partial_.end() || !is_same_snapshot(at->second.file.info(), info) ||
-      offset != at->second.file.bytes()) {
+  if (at == partial_.end() || !is_same_snapshot(at->second.writer.info(), info) ||
+      offset != at->second.writer.bytes()) {
     done({Code::kPreconditionFailed, "a piece of a snapshot arrived out of order"});
     return;
   }
-  at->second.file.add(bytes, [this, group = info.group, done = std::move(done)](
-                                 const Status& status) mutable { end_piece(group, status, done); });
+  at->second.writer.add(
+      bytes, [this, group = info.group, done = std::move(done)](const Status& status) mutable {
+        complete_receive_step(group, status, done);
+      });
 }
 
 // After a failure the contents of the file are unknown, so the sender starts over.
-void FileSnapshotStore::end_piece(GroupId group, Status status, Done& done) {
+void FileSnapshotStore::complete_receive_step(GroupId group, Status status, Done& done) {
   Done callback = std::move(done);
   if (!status.ok()) {
     drop_partial(group);
@@ -431,24 +433,24 @@ void FileSnapshotStore::end_piece(GroupId group, Status status, Done& done) {
 
 void FileSnapshotStore::receive_finish(const SnapshotInfo& info, Done done) {
   const auto at = partial_.find(info.group);
-  if (at == partial_.end() || !is_same_snapshot(at->second.file.info(), info)) {
+  if (at == partial_.end() || !is_same_snapshot(at->second.writer.info(), info)) {
     done({Code::kPreconditionFailed, "no such snapshot was being received"});
     return;
   }
   PartialSnapshot& partial = at->second;
-  if (info.bytes != 0 && info.bytes != partial.file.bytes()) {
+  if (info.bytes != 0 && info.bytes != partial.writer.bytes()) {
     done({Code::kPreconditionFailed, "the snapshot is not complete"});
     return;
   }
-  if (info.crc != 0 && info.crc != partial.file.crc()) {
-    end_piece(info.group, {Code::kCorrupted, "the received snapshot does not match its checksum"},
-              done);
+  if (info.crc != 0 && info.crc != partial.writer.crc()) {
+    complete_receive_step(
+        info.group, {Code::kCorrupted, "the received snapshot does not match its checksum"}, done);
     return;
   }
-  partial.file.finish([this, &partial, done = std::move(done)](const Status& status) mutable {
-    const SnapshotInfo verified = partial.file.info();
+  partial.writer.finish([this, &partial, done = std::move(done)](const Status& status) mutable {
+    const SnapshotInfo verified = partial.writer.info();
     if (!status.ok()) {
-      end_piece(verified.group, status, done);
+      complete_receive_step(verified.group, status, done);
       return;
     }
     publish(
@@ -474,7 +476,7 @@ void FileSnapshotStore::prune(GroupId group) {
   }
   const std::shared_ptr<CompleteSnapshot> retained = *newest;
   if (const auto partial = partial_.find(group);
-      partial != partial_.end() && partial->second.file.info().index <= retained->info.index) {
+      partial != partial_.end() && partial->second.writer.info().index <= retained->info.index) {
     drop_partial(group);
   }
   std::erase_if(snapshots, [&](const std::shared_ptr<CompleteSnapshot>& snapshot) {
@@ -632,8 +634,8 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   }
   info.header.resize(header_bytes);
   RETURN_IF_ERROR(read_exactly(file, kSnapshotHeadBytes, info.header, "head"));
-  const uint32_t first = crc32c(std::string_view(bytes).substr(8));
-  if (crc != crc32c(info.header, first)) {
+  const uint32_t fixed_fields_crc = crc32c(std::string_view(bytes).substr(8));
+  if (crc != crc32c(info.header, fixed_fields_crc)) {
     return corruption_error("head");
   }
   // The version is checked after the checksum, so that damage is not reported as an unknown
@@ -702,15 +704,15 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
     std::string framed(layout.footer_offset(body_end) - at, '\0');
     RETURN_IF_ERROR(read_exactly(file, at, framed, "body"));
     for (; block < last; ++block) {
-      const std::string_view whole = std::string_view(framed).substr(
+      const std::string_view framed_block = std::string_view(framed).substr(
           layout.block_offset(block) - at, kBlockHeadBytes + kBlockBytes);
-      if (!is_block_intact(whole, block, seed)) {
+      if (!is_block_intact(framed_block, block, seed)) {
         return corruption_error("body");
       }
       // Copy only the requested bytes: the range may begin or end in the middle of a block.
       const uint64_t begin = std::max(offset, block * kBlockBytes) - block * kBlockBytes;
       const uint64_t block_stop = std::min(end - block * kBlockBytes, uint64_t{kBlockBytes});
-      out.append(whole.substr(kBlockHeadBytes + begin, block_stop - begin));
+      out.append(framed_block.substr(kBlockHeadBytes + begin, block_stop - begin));
     }
   }
   return out;
@@ -722,7 +724,7 @@ Status SnapshotBlockWriter::resume(const ValidPrefix& valid_prefix) {
   bytes_ = valid_prefix.bytes;
   crc_ = valid_prefix.crc;
   block_ = valid_prefix.bytes / kBlockBytes;
-  unsynced_ = valid_prefix.bytes;
+  unsynced_bytes_ = valid_prefix.bytes;
   const uint64_t end = SnapshotLayout{info_.header.size()}.block_offset(block_);
   RETURN_IF_ERROR(file_->truncate(end));
   // Background writes must be whole, aligned disk blocks. So the bytes of the last, partial block
@@ -763,10 +765,10 @@ void SnapshotBlockWriter::add(std::string_view body, Done done) {
   if (tail_policy_ == TailPolicy::kInFile && error_.ok()) {
     error_ = file_->write_blocking(file_offset_ + blocks.size(), pending_);
   }
-  unsynced_ += blocks.size();
-  const bool should_sync = unsynced_ >= kBytesPerSync;
+  unsynced_bytes_ += blocks.size();
+  const bool should_sync = unsynced_bytes_ >= kBytesPerSync;
   if (should_sync) {
-    unsynced_ = 0;
+    unsynced_bytes_ = 0;
   }
   write_background(std::move(blocks), should_sync ? env::SyncMode::kData : env::SyncMode::kNone,
                    std::move(done));

@@ -143,11 +143,11 @@ class SnapshotBlockWriter {
   // little as possible in a crash.
   enum class TailPolicy : uint8_t { kInMemory, kInFile };
 
-  SnapshotBlockWriter(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy rest)
+  SnapshotBlockWriter(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy tail_policy)
       : info_(std::move(info)),
         file_(std::move(file)),
         seed_(checksum_seed(info_)),
-        tail_policy_(rest),
+        tail_policy_(tail_policy),
         pending_(encode_snapshot_head(info_)) {}
   SnapshotBlockWriter(const SnapshotBlockWriter&) = delete;
   SnapshotBlockWriter& operator=(const SnapshotBlockWriter&) = delete;
@@ -182,7 +182,7 @@ class SnapshotBlockWriter {
   // Encoded bytes that wait to be written until they fill a whole disk block.
   std::string pending_;
   uint64_t file_offset_ = 0;  // file offset of pending_
-  uint64_t unsynced_ = 0;
+  uint64_t unsynced_bytes_ = 0;
   Status error_;
 };
 

@@ -128,7 +128,7 @@ class Wal {
     // group, which is then missing from `groups`. This node may have forgotten its votes and
     // acknowledged entries in such a group, so a new replica of it must not vote until it has
     // caught up.
-    bool groups_unknown = false;
+    bool may_have_lost_groups = false;
   };
 
   // Recovers the log from its segments. Blocks. Damage to the logs of individual groups is reported

@@ -14,10 +14,10 @@ ROWS = {
     "arguments of a blocking command": ["kHandlerArgumentsMax"],
     "a pattern": ["kRedisPatternBytesMax"],
     "a set member": ["kRedisMemberBytesMax"],
-    "server and connection commands in a MULTI": ["kSlowCommandsMax", "kClusterReadsMax"],
+    "server and connection commands in a MULTI": ["kSlowCommandsMax", "kPostCommitCommandsMax"],
     "keys of a `KV.*` command": ["kBatchItemsMax"],
     "the commands and the watched keys of a MULTI": [
-        "kTransactionBytesMax", "kArgumentBytes", "kWatchedKeyBytes", "kHandlerCommandBytes"],
+        "kTransactionBytesMax", "kArgumentOverheadBytes", "kWatchedKeyBytes", "kHandlerCommandBytes"],
     "strings that a MULTI writes": ["kKvWorkBytesMax"],
     "work and memory": [],
     "pending commands": ["kRespInFlightMax"],

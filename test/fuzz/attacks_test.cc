@@ -48,7 +48,7 @@ constexpr bool kIsMeasured = QUORATE_IS_RELEASE;
 const std::vector<Words>& examples() {
   static const std::vector<Words> kExamples = [] {
     std::vector<Words> all;
-    std::ifstream file(testing::in_tree(QUORATE_TESTDATA "/commands.list"));
+    std::ifstream file(testing::repository_path(QUORATE_TESTDATA "/commands.list"));
     for (std::string line; std::getline(file, line) && !line.starts_with("# The remaining");) {
       if (std::istringstream words(line); !line.empty() && line.front() != '#') {
         all.emplace_back(std::istream_iterator<std::string>(words),
@@ -278,7 +278,7 @@ class Victim {
       return "-ERR no node proposes an unknown subcommand";
     }
     TimedYielder yielder;
-    yielder.is_speculating = machine_.effort_of(body) == state::ExecutionMode::kSpeculative;
+    yielder.is_speculating = machine_.execution_mode_of(body) == state::ExecutionMode::kSpeculative;
     std::string answer;
     if (attack.mode == Mode::kAlone && !yielder.is_speculating) {
       // A node first attempts a read without yielding. A write ends at once.
@@ -340,7 +340,7 @@ class Victim {
     std::string body;
     kv::encode(run_of(words, commands), body);
     const state::ApplyContext context{.at = kNow, .index = ++index_};
-    if (machine_.effort_of(body) == state::ExecutionMode::kSpeculative) {
+    if (machine_.execution_mode_of(body) == state::ExecutionMode::kSpeculative) {
       state::SpeculationResult result;
       machine_.begin_speculation();
       machine_.speculate(body, context, result);
@@ -487,7 +487,7 @@ TEST(attacks, every_command_that_can_add_data_is_flagged_in_the_command_table) {
   for (size_t example = 0; example < examples().size(); ++example) {
     const Words& words = examples()[example];
     if (const redis::Command& command = row_of(words);
-        redis::may_grow(command) || command.keys.uses_reserve) {
+        redis::may_grow_state(command) || command.keys.uses_memory_reserve) {
       continue;
     }
     for (size_t position = 1; position < words.size(); ++position) {

@@ -30,10 +30,10 @@ std::vector<std::string> parsed(std::string_view bytes, size_t piece) {
   for (size_t begin = 0, end = 0; begin < bytes.size();) {
     const resp::Parser::Outcome outcome = parser.next(bytes.substr(begin, end - begin));
     if (outcome == resp::Parser::Outcome::kError ||
-        (outcome == resp::Parser::Outcome::kMore && end == bytes.size())) {
+        (outcome == resp::Parser::Outcome::kNeedMore && end == bytes.size())) {
       break;
     }
-    if (outcome == resp::Parser::Outcome::kMore) {
+    if (outcome == resp::Parser::Outcome::kNeedMore) {
       end = std::min(end + piece, bytes.size());
       continue;
     }
@@ -58,7 +58,7 @@ void run_resp(Input& input) {
       const std::string_view bytes = input.bytes(255);
       ASSERT(parsed(bytes, 1 + input.below(8)) == parsed(bytes, bytes.size()),
              "it makes no difference how the bytes arrive");
-      (void)peer.ask(bytes);
+      (void)peer.round_trip(bytes);
     } else if (step == 15) {
       harness.clock.advance(Duration::seconds(input.byte()));
       harness.timer.fire();
@@ -72,7 +72,7 @@ void run_resp(Input& input) {
       for (size_t left = input.below(9); left > 0; --left) {
         words.push_back(input.below(4) == 3 ? std::string(input.one_of(kOptions)) : input.text());
       }
-      (void)peer.ask(resp::command_of(words));
+      (void)peer.round_trip(resp::command_of(words));
     }
   }
 }
@@ -106,8 +106,8 @@ class Callers {
  public:
   ~Callers() {
     for (const std::shared_ptr<http::RecordingExchange>& exchange : exchanges_) {
-      exchange->leave();
-      expect_valid(exchange->answer);
+      exchange->disconnect();
+      expect_valid(exchange->sent_response);
     }
   }
   void add(std::shared_ptr<http::RecordingExchange> exchange) {
@@ -131,7 +131,7 @@ void run_json(Input& input) {
       example.back() = ',';
       example += route.doc.body_extra_fields.substr(1);
     }
-    callers.add(http::begin(router, route.doc.method, target, input.changed(example)));
+    callers.add(http::start_test_request(router, route.doc.method, target, input.changed(example)));
     harness.clock.advance(Duration::millis(input.below(4) == 3 ? 100'000 : 1));
   }
 }
@@ -157,7 +157,7 @@ void run_http(Input& input) {
     const http::TestHeaders headers = {{input.one_of(kHeaders), values[0]},
                                        {input.one_of(kHeaders), values[1]}};
     const std::string body(input.bytes(255));
-    callers.add(http::begin(router, route.doc.method, target, body, headers));
+    callers.add(http::start_test_request(router, route.doc.method, target, body, headers));
   }
 }
 

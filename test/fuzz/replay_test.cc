@@ -38,7 +38,7 @@ decltype(Target::run) target_named(std::string_view name) {
 }
 
 TEST(replay, inputs_that_the_fuzzer_once_found_no_longer_fail) {
-  std::ifstream file(testing::in_tree(QUORATE_TESTDATA "/found.txt"));
+  std::ifstream file(testing::repository_path(QUORATE_TESTDATA "/found.txt"));
   ASSERT_TRUE(file.is_open());
   std::string bytes;
   for (std::string line; std::getline(file, line);) {

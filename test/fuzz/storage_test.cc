@@ -155,7 +155,7 @@ void run_backups(Input& input) {
   const std::string entry = input.changed(std::string_view("\0\0\0\0\0\0\0\0\0\1\1", 11));
   const std::string path =
       std::filesystem::temp_directory_path() / ("quorate-fuzz-" + std::to_string(::getpid()));
-  auto file = cli::BlockWriter::create(path, cli::BlockWriter::Mode::kWhole);
+  auto file = cli::BlockWriter::create(path, cli::BlockWriter::Mode::kPublishOnFinish);
   ASSERT(file.ok());
   const auto bytes = static_cast<uint32_t>(image.size());
   const bool is_written =

@@ -144,7 +144,7 @@ KINDS = (
     Kind("locks", "lock /v1/locks /v1/lock-owners /lock /unlock /api/lock",
          (f"LOCK.ACQUIRE lock:@ EXCLUSIVE owner:@ LEASE {HOUR_MS}",),
          ("LOCK.RELEASE lock:@ owner:@",)),
-    Kind("queues", "queue queue.kQueue queue.kNumbers queue.kRemovedCounts /v1/queues "
+    Kind("queues", "queue queue.kQueue queue.kCounters queue.kRemovedCounts /v1/queues "
          "/queue/produce /api/queue",
          ("QUEUE.PRODUCE reply:@ x",), ("QUEUE.PURGE reply:@",)),
     Kind("messages", "queue.kMessage queue.kDeliveryState queue.kDedup",
@@ -158,7 +158,7 @@ KINDS = (
          ("QUEUE.PURGE fenced",)),
     Kind("runs", "task task.kRun task.kTotals /v1/runs /api/tasks",
          ("TASK.SUBMIT run@ task payload LAST",), ("TASK.CANCEL run@",)),
-    Kind("tasks", "task.kTask task.kShared task.kTest task.kUnfit /v1/attempts", (run_tests,)),
+    Kind("tasks", "task.kTask task.kSharedData task.kTestHistory task.kUnfitWorker /v1/attempts", (run_tests,)),
     Kind("workers", "task.kWorker /v1/workers /api/workers",
          (f"TASK.REGISTER worker@ POOL pool@ LEASE {HOUR_MS}",), ("TASK.LEAVE worker@ POOL pool@",),
          idle_max=10_000 - ROOM),

@@ -11,21 +11,21 @@ using quorate::Client;
 using quorate::Duration;
 
 int main(int count, char** arguments) {
-  std::unique_ptr<quorate::Database> own;
+  std::unique_ptr<quorate::Database> embedded_node;
   std::string address = count > 4 ? arguments[2] : "";
-  const std::string name = count > 4 ? arguments[3] : example::fresh("start");
+  const std::string name = count > 4 ? arguments[3] : example::unique_name("start");
   const uint32_t parties =
       count > 4 ? static_cast<uint32_t>(std::strtoul(arguments[4], nullptr, 10)) : 1;
   if (address.empty()) {
-    own = example::must(
+    embedded_node = example::value_or_exit(
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(own->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
-    address = "127.0.0.1:" + std::to_string(own->resp_port());
+    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
-  const auto client = example::must(Client::connect({.nodes = {address}}), "connect");
+  const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
   quorate::Barrier barrier(*client, name, parties);
-  std::cout << example::must(barrier.wait(Duration::seconds(60)), "barrier") << "\n";
+  std::cout << example::value_or_exit(barrier.wait(Duration::seconds(60)), "barrier") << "\n";
   return 0;
 }

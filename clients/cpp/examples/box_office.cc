@@ -17,8 +17,8 @@ bool sell(Database& shows, const std::string& show, const std::string& seat,
           const std::string& buyer) {
   const quorate::Txn sale = {.compares = {{.key = "seat:" + seat}},  // must not exist
                              .then = {{"SET", "seat:" + seat, buyer}, {"INCR", "sold"}}};
-  return example::must(shows.txn(sale, {.idempotency_key = show + "/" + seat + "/" + buyer}),
-                       "sell")
+  return example::value_or_exit(
+             shows.txn(sale, {.idempotency_key = show + "/" + seat + "/" + buyer}), "sell")
       .held;
 }
 
@@ -28,32 +28,36 @@ int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
   // The keyspace has a single partition. So a transaction may use any of its keys, and a watch sees
   // all changes in order.
-  const std::string show = example::fresh("hamlet");
-  example::must(cluster.front()->create_keyspace(show), "create a keyspace");
-  const auto here = example::must(cluster.front()->keyspace(show), "open the keyspace");
-  const auto there = example::must(cluster.back()->keyspace(show), "open it on another node");
+  const std::string show = example::unique_name("hamlet");
+  example::value_or_exit(cluster.front()->create_keyspace(show), "create a keyspace");
+  const auto first_node =
+      example::value_or_exit(cluster.front()->keyspace(show), "open the keyspace");
+  const auto last_node =
+      example::value_or_exit(cluster.back()->keyspace(show), "open it on another node");
 
-  std::unique_ptr<Watch> display = example::must(here->watch("seat:"), "watch");
-  example::check(sell(*here, show, "12A", "ada"), "the first buyer gets the seat");
-  example::check(sell(*here, show, "12A", "ada"), "a retry gets the same response");
-  example::check(!sell(*there, show, "12A", "eve"), "a sold seat cannot be sold again");
-  example::check(sell(*there, show, "12B", "eve"), "another seat can be sold");
-  example::check(example::must(here->get("sold"), "get the counter").value == "2",
+  std::unique_ptr<Watch> display = example::value_or_exit(first_node->watch("seat:"), "watch");
+  example::check(sell(*first_node, show, "12A", "ada"), "the first buyer gets the seat");
+  example::check(sell(*first_node, show, "12A", "ada"), "a retry gets the same response");
+  example::check(!sell(*last_node, show, "12A", "eve"), "a sold seat cannot be sold again");
+  example::check(sell(*last_node, show, "12B", "eve"), "another seat can be sold");
+  example::check(example::value_or_exit(first_node->get("sold"), "get the counter").value == "2",
                  "two seats were sold");
 
-  const Change first = example::must(display->next().wait(), "read the watch");
+  const Change first = example::value_or_exit(display->next().wait(), "read the watch");
   example::check(first.key == "seat:12A" && first.value == "ada",
                  "the watch reports the first sale");
-  display = example::must(there->watch("seat:", first.cursor), "resume the watch on another node");
-  example::check(example::must(display->next().wait(), "read the watch").value == "eve",
+  display = example::value_or_exit(last_node->watch("seat:", first.cursor),
+                                   "resume the watch on another node");
+  example::check(example::value_or_exit(display->next().wait(), "read the watch").value == "eve",
                  "the resumed watch reports the second sale");
 
   // A refund: the seat is released only if it still belongs to this buyer.
-  example::check(!there->remove_if("seat:12A", {.if_value = "eve"}).ok(),
+  example::check(!last_node->remove_if("seat:12A", {.if_value = "eve"}).ok(),
                  "only the buyer can return a seat");
-  example::check(example::must(there->remove_if("seat:12B", {.if_value = "eve"}), "refund"),
-                 "the seat is free again");
-  example::must(cluster.front()->drop_keyspace(show), "drop the keyspace");
+  example::check(
+      example::value_or_exit(last_node->remove_if("seat:12B", {.if_value = "eve"}), "refund"),
+      "the seat is free again");
+  example::value_or_exit(cluster.front()->drop_keyspace(show), "drop the keyspace");
   std::cout << "box office: ok\n";
   return 0;
 }

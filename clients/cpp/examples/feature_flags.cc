@@ -33,10 +33,10 @@ class Flags {
     return ObservedFlag{entry->value == "on", entry->version};
   }
   // Returns false if another client has changed the flag since it was read.
-  bool set(const std::string& name, bool on, const ObservedFlag& seen) {
+  bool set(const std::string& name, bool on, const ObservedFlag& observed) {
     quorate::PutOptions options;
-    options.if_absent = seen.version == 0;
-    options.if_version = seen.version;
+    options.if_absent = observed.version == 0;
+    options.if_version = observed.version;
     return database_.put("flag:" + name, on ? "on" : "off", options).ok();
   }
 
@@ -48,20 +48,22 @@ class Flags {
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  Flags here(*cluster.front());
-  Flags there(*cluster.back());
+  Flags first_node(*cluster.front());
+  Flags last_node(*cluster.back());
 
-  example::check(!there.is_on("new-checkout"), "a flag that was never set is off");
-  const Flags::ObservedFlag seen = here.get_latest("new-checkout");
-  example::check(here.set("new-checkout", true, seen), "turned on");
-  example::check(!there.set("new-checkout", false, seen),
+  example::check(!last_node.is_on("new-checkout"), "a flag that was never set is off");
+  const Flags::ObservedFlag observed = first_node.get_latest("new-checkout");
+  example::check(first_node.set("new-checkout", true, observed), "turned on");
+  example::check(!last_node.set("new-checkout", false, observed),
                  "a write based on a stale read is rejected");
-  example::check(there.get_latest("new-checkout").on, "a linearizable read sees the write at once");
-  for (int tries = 0; !there.is_on("new-checkout"); ++tries) {
+  example::check(last_node.get_latest("new-checkout").on,
+                 "a linearizable read sees the write at once");
+  for (int tries = 0; !last_node.is_on("new-checkout"); ++tries) {
     example::check(tries < 10'000, "the local copy is updated soon");
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
-  example::check(there.set("new-checkout", false, there.get_latest("new-checkout")), "turned off");
+  example::check(last_node.set("new-checkout", false, last_node.get_latest("new-checkout")),
+                 "turned off");
   std::cout << "feature flags: ok\n";
   return 0;
 }

@@ -26,32 +26,32 @@ constexpr int kTransferThreads = 16;
 // Keys with the same {tag} are in one group, so one transaction can change several of them.
 struct Ledger {
   Client& client;
-  std::string tag = "{" + example::fresh("ledger") + "}";
+  std::string tag = "{" + example::unique_name("ledger") + "}";
   std::atomic<bool> is_closing = false;
 
   [[nodiscard]] std::string account(int number) const {
     return tag + "account" + std::to_string(number % kAccounts);
   }
-  [[nodiscard]] std::string moves() const { return tag + "moves"; }
+  [[nodiscard]] std::string counter_key() const { return tag + "moves"; }
 };
 
 // Transfers one coin at a time until the ledger closes. Returns the number of transfers.
-Task<int64_t> clerk(Ledger& ledger, int number) {
-  int64_t done = 0;
-  for (int turn = number; !ledger.is_closing; ++turn) {
-    const quorate::Txn move = {.then = {{"DECR", ledger.account(turn)},
-                                        {"INCR", ledger.account(turn + number + 1)},
-                                        {"INCR", ledger.moves()}}};
-    const auto moved = co_await ledger.client.txn(move);
-    example::check(moved.ok(), "every transfer completes, even if a node dies");
-    ++done;
+Task<int64_t> run_transfers(Ledger& ledger, int number) {
+  int64_t transfers = 0;
+  for (int source = number; !ledger.is_closing; ++source) {
+    const quorate::Txn transfer = {.then = {{"DECR", ledger.account(source)},
+                                            {"INCR", ledger.account(source + number + 1)},
+                                            {"INCR", ledger.counter_key()}}};
+    const auto result = co_await ledger.client.txn(transfer);
+    example::check(result.ok(), "every transfer completes, even if a node dies");
+    ++transfers;
   }
-  co_return done;
+  co_return transfers;
 }
 
 // Watches the transfer counter until it is deleted, and checks that no value is skipped. Returns
 // the number of transfers.
-Task<int64_t> listener(quorate::Watch& watch) {
+Task<int64_t> watch_transfers(quorate::Watch& watch) {
   for (int64_t number = 1;; ++number) {
     const Result<quorate::Change> change = co_await watch.next();
     if (!change.ok() ||
@@ -67,13 +67,14 @@ Task<int64_t> listener(quorate::Watch& watch) {
   }
 }
 
-int64_t sum_of(Ledger& ledger) {
+int64_t total_balance(Ledger& ledger) {
   Client::Keys keys;
   for (int number = 0; number < kAccounts; ++number) {
     keys.push_back(ledger.account(number));
   }
   int64_t sum = 0;
-  for (const auto& entry : example::must(ledger.client.get_many(keys).wait(), "get_many")) {
+  for (const auto& entry :
+       example::value_or_exit(ledger.client.get_many(keys).wait(), "get_many")) {
     sum += std::stoll(entry->value);
   }
   return sum;
@@ -82,44 +83,45 @@ int64_t sum_of(Ledger& ledger) {
 }  // namespace
 
 int main(int count, char** arguments) {
-  std::unique_ptr<quorate::Database> own;
+  std::unique_ptr<quorate::Database> embedded_node;
   std::vector<std::string> nodes(arguments + std::min(count, 3), arguments + count);
   if (nodes.empty()) {
-    own = example::must(
+    embedded_node = example::value_or_exit(
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(own->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
-    nodes = {"127.0.0.1:" + std::to_string(own->resp_port())};
+    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    nodes = {"127.0.0.1:" + std::to_string(embedded_node->resp_port())};
   }
-  const auto client =
-      example::must(Client::connect({.nodes = nodes, .timeout = Duration::seconds(60)}), "connect");
+  const auto client = example::value_or_exit(
+      Client::connect({.nodes = nodes, .timeout = Duration::seconds(60)}), "connect");
   Ledger ledger{*client};
   Client::Pairs accounts;
   for (int number = 0; number < kAccounts; ++number) {
     accounts.emplace_back(ledger.account(number), std::to_string(kInitialBalance));
   }
-  example::must(client->put_many(accounts, {.if_absent = true}).wait(), "put_many");
-  const auto watch = example::must(client->watch(ledger.moves()).wait(), "watch");
+  example::value_or_exit(client->put_many(accounts, {.if_absent = true}).wait(), "put_many");
+  const auto watch = example::value_or_exit(client->watch(ledger.counter_key()).wait(), "watch");
 
-  Pending<int64_t> heard = listener(*watch).start();
-  std::vector<Pending<int64_t>> clerks;
+  Pending<int64_t> watched_transfers = watch_transfers(*watch).start();
+  std::vector<Pending<int64_t>> workers;
   for (int number = 0; number < kTransferThreads; ++number) {
-    clerks.push_back(clerk(ledger, number).start());
+    workers.push_back(run_transfers(ledger, number).start());
   }
   std::this_thread::sleep_for(std::chrono::seconds(count > 2 ? std::stoi(arguments[2]) : 1));
   ledger.is_closing = true;
-  int64_t moves = 0;
-  for (Pending<int64_t>& each : clerks) {
-    moves += example::must(each.wait(), "a clerk");
+  int64_t transfers = 0;
+  for (Pending<int64_t>& worker : workers) {
+    transfers += example::value_or_exit(worker.wait(), "a clerk");
   }
-  const std::string counted = example::must(client->entry(ledger.moves()).wait(), "entry").value;
-  example::check(counted == std::to_string(moves), "each transfer was applied once");
-  example::check(sum_of(ledger) == kAccounts * kInitialBalance,
+  const std::string counter_value =
+      example::value_or_exit(client->entry(ledger.counter_key()).wait(), "entry").value;
+  example::check(counter_value == std::to_string(transfers), "each transfer was applied once");
+  example::check(total_balance(ledger) == kAccounts * kInitialBalance,
                  "the total number of coins is unchanged");
-  example::must(client->remove(ledger.moves()).wait(), "remove");
-  example::check(example::must(heard.wait(), "the listener") == moves,
+  example::value_or_exit(client->remove(ledger.counter_key()).wait(), "remove");
+  example::check(example::value_or_exit(watched_transfers.wait(), "the listener") == transfers,
                  "the watch reported each transfer once");
-  std::cout << "ledger: ok, " << moves << " moves\n";
+  std::cout << "ledger: ok, " << transfers << " moves\n";
   return 0;
 }

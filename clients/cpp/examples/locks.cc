@@ -18,25 +18,26 @@ using quorate::LockSession;
 namespace {
 
 std::unique_ptr<LockSession> session_at(Database& database) {
-  return example::must(LockSession::open(database, {.lease = Duration::seconds(10)}), "session");
+  return example::value_or_exit(LockSession::open(database, {.lease = Duration::seconds(10)}),
+                                "session");
 }
 
 // Twelve threads on three nodes increment a shared number. The lock prevents lost updates.
-void one_writer_at_a_time(const example::Cluster& cluster) {
-  const std::string name = example::fresh("stock");
+void show_mutual_exclusion(const example::Cluster& cluster) {
+  const std::string name = example::unique_name("stock");
   std::atomic<uint64_t> number = 0;  // read and written in two steps, as a file would be
   std::vector<std::thread> workers;
   for (size_t n = 0; n < 12; ++n) {
     workers.emplace_back([&, n] {
       const auto session = session_at(*cluster[n % cluster.size()]);
-      uint64_t last = 0;
-      for (int turn = 0; turn < 5; ++turn) {
-        const LockGuard held = example::must(session->acquire(name), "acquire");
-        example::check(held.token() > last, "fencing tokens increase");
-        last = held.token();
-        const uint64_t seen = number;
+      uint64_t last_token = 0;
+      for (int round = 0; round < 5; ++round) {
+        const LockGuard held = example::value_or_exit(session->acquire(name), "acquire");
+        example::check(held.token() > last_token, "fencing tokens increase");
+        last_token = held.token();
+        const uint64_t value = number;
         std::this_thread::yield();
-        number = seen + 1;
+        number = value + 1;
       }
     });
   }
@@ -47,36 +48,38 @@ void one_writer_at_a_time(const example::Cluster& cluster) {
   std::cout << "locks: " << number << " additions under a lock\n";
 }
 
-void a_leader_and_its_successor(const example::Cluster& cluster) {
-  const std::string name = example::fresh("leader");
+void show_leader_election(const example::Cluster& cluster) {
+  const std::string name = example::unique_name("leader");
   const auto first = session_at(*cluster[0]);
-  quorate::Election one(*first, name);
-  const uint64_t term = example::must(one.campaign(), "campaign");
-  std::promise<void> seen;
+  quorate::Election first_candidate(*first, name);
+  const uint64_t term = example::value_or_exit(first_candidate.campaign(), "campaign");
+  std::promise<void> leader_observed;
   std::thread successor([&] {
     const auto second = session_at(*cluster[1]);
-    quorate::Election two(*second, name);
-    example::check(two.leader()->first == first->owner(), "another session sees the leader");
-    seen.set_value();
-    example::check(example::must(two.campaign(), "campaign") > term, "the term increases");
-    example::check(two.leads(), "the successor leads");
+    quorate::Election second_candidate(*second, name);
+    example::check(second_candidate.leader()->first == first->owner(),
+                   "another session sees the leader");
+    leader_observed.set_value();
+    example::check(example::value_or_exit(second_candidate.campaign(), "campaign") > term,
+                   "the term increases");
+    example::check(second_candidate.leads(), "the successor leads");
   });
-  seen.get_future().wait();
+  leader_observed.get_future().wait();
   std::this_thread::sleep_for(std::chrono::milliseconds(50));  // let the successor queue up
-  one.resign();
+  first_candidate.resign();
   successor.join();
 }
 
-void a_barrier(const example::Cluster& cluster) {
-  const std::string name = example::fresh("barrier");
-  std::atomic<int> came = 0;
+void show_barrier(const example::Cluster& cluster) {
+  const std::string name = example::unique_name("barrier");
+  std::atomic<int> arrived = 0;
   std::vector<std::thread> parties;
   for (const auto& node : cluster) {
-    parties.emplace_back([&came, &node, &name] {
+    parties.emplace_back([&arrived, &node, &name] {
       quorate::Barrier barrier(*node, name, 3);
-      ++came;
-      example::must(barrier.wait(Duration::seconds(30)), "barrier");
-      example::check(came == 3, "no party passes the barrier before all have arrived");
+      ++arrived;
+      example::value_or_exit(barrier.wait(Duration::seconds(30)), "barrier");
+      example::check(arrived == 3, "no party passes the barrier before all have arrived");
     });
   }
   for (std::thread& party : parties) {
@@ -88,41 +91,41 @@ void a_barrier(const example::Cluster& cluster) {
 class Store {
  public:
   bool write(uint64_t token) {
-    if (token < newest_) {
+    if (token < newest_token_) {
       return false;
     }
-    newest_ = token;
+    newest_token_ = token;
     return true;
   }
 
  private:
-  uint64_t newest_ = 0;
+  uint64_t newest_token_ = 0;
 };
 
-void a_late_write_is_refused(const example::Cluster& cluster) {
-  const std::string name = example::fresh("report");
+void show_fencing(const example::Cluster& cluster) {
+  const std::string name = example::unique_name("report");
   Store store;
-  uint64_t old = 0;
+  uint64_t old_token = 0;
   {
     const auto session = session_at(*cluster[0]);
-    const LockGuard held = example::must(session->acquire(name), "acquire");
-    old = held.token();
-    example::check(store.write(old), "the holder writes");
+    const LockGuard held = example::value_or_exit(session->acquire(name), "acquire");
+    old_token = held.token();
+    example::check(store.write(old_token), "the holder writes");
   }
   const auto session = session_at(*cluster[2]);
-  const LockGuard held = example::must(session->acquire(name), "acquire");
+  const LockGuard held = example::value_or_exit(session->acquire(name), "acquire");
   example::check(store.write(held.token()), "the next holder writes");
-  example::check(!store.write(old), "a stale holder is rejected");
+  example::check(!store.write(old_token), "a stale holder is rejected");
 }
 
 }  // namespace
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  one_writer_at_a_time(cluster);
-  a_leader_and_its_successor(cluster);
-  a_barrier(cluster);
-  a_late_write_is_refused(cluster);
+  show_mutual_exclusion(cluster);
+  show_leader_election(cluster);
+  show_barrier(cluster);
+  show_fencing(cluster);
   std::cout << "locks: ok\n";
   return 0;
 }

@@ -15,7 +15,7 @@ int main(int count, char** arguments) {
   // A burst of twenty requests, then one per hour.
   const quorate::RateLimit limit = {.burst = 20, .tokens = 1, .period = Duration::seconds(3600)};
 
-  const std::string user = example::fresh("user:7");
+  const std::string user = example::unique_name("user:7");
   std::atomic<int> served = 0;
   std::atomic<int> refused = 0;
   std::vector<std::thread> servers;
@@ -24,7 +24,7 @@ int main(int count, char** arguments) {
       Database& database = *cluster[n % cluster.size()];
       for (int request = 0; request < 10; ++request) {
         const quorate::RateLimitResult result =
-            example::must(database.rate_limit(user, limit), "rate limit");
+            example::value_or_exit(database.rate_limit(user, limit), "rate limit");
         ++(result.allowed ? served : refused);
         example::check(result.allowed || result.retry_after > Duration(),
                        "a rejected call returns the time to retry");
@@ -37,7 +37,8 @@ int main(int count, char** arguments) {
   std::cout << "rate limits: " << served << " served, " << refused << " refused\n";
   example::check(served == 20 && refused == 100, "exactly the burst size is allowed");
 
-  const int64_t hits = example::must(cluster[0]->increment(user + ":hits", served), "count");
+  const int64_t hits =
+      example::value_or_exit(cluster[0]->increment(user + ":hits", served), "count");
   example::check(hits == 20, "counted");
   std::cout << "rate limits: ok\n";
   return 0;

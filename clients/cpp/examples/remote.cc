@@ -16,45 +16,46 @@ namespace {
 
 // Moves one unit from one counter to another, with two calls that block no thread.
 Task<int64_t> move_one(Client& client, std::string from, std::string to) {
-  const auto left = co_await client.increment(from, -1);
-  const auto right = co_await client.increment(to, 1);
-  co_return left.ok() && right.ok() ? *right : -1;
+  const auto from_count = co_await client.increment(from, -1);
+  const auto to_count = co_await client.increment(to, 1);
+  co_return from_count.ok() && to_count.ok() ? *to_count : -1;
 }
 
 }  // namespace
 
 int main(int count, char** arguments) {
-  std::unique_ptr<quorate::Database> own;
+  std::unique_ptr<quorate::Database> embedded_node;
   std::string address = count > 2 ? arguments[2] : "";
   if (address.empty()) {
-    own = example::must(
+    embedded_node = example::value_or_exit(
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(own->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
-    address = "127.0.0.1:" + std::to_string(own->resp_port());
+    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
-  const auto client = example::must(Client::connect({.nodes = {address}}), "connect");
+  const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
 
-  const std::string key = example::fresh("greeting");
-  example::must(client->set(key, "hello", {.ttl = Duration::seconds(60)}).wait(), "set");
-  const auto value = example::must(client->get(key).wait(), "get");
+  const std::string key = example::unique_name("greeting");
+  example::value_or_exit(client->set(key, "hello", {.ttl = Duration::seconds(60)}).wait(), "set");
+  const auto value = example::value_or_exit(client->get(key).wait(), "get");
   example::check(value == "hello", "get returns the value that was set");
-  example::check(!example::must(client->set(key, "other", {.if_absent = true}).wait(), "set"),
-                 "a failed condition returns false, not an error");
+  example::check(
+      !example::value_or_exit(client->set(key, "other", {.if_absent = true}).wait(), "set"),
+      "a failed condition returns false, not an error");
 
   // Start all calls before waiting for any, so that they share packets and rounds of consensus.
   std::vector<Pending<int64_t>> visits;
-  const std::string page = example::fresh("visits");
+  const std::string page = example::unique_name("visits");
   for (int i = 0; i < 1000; ++i) {
     visits.push_back(client->increment(page));
   }
   for (Pending<int64_t>& visit : visits) {
-    example::must(visit.wait(), "increment");
+    example::value_or_exit(visit.wait(), "increment");
   }
   const int64_t moved = move_one(*client, page, page + "-moved").wait();
   example::check(moved == 1, "one visit was moved");
-  example::check(example::must(client->get(page).wait(), "get") == "999",
+  example::check(example::value_or_exit(client->get(page).wait(), "get") == "999",
                  "each increment was applied once");
   std::cout << "remote: ok\n";
   return 0;

@@ -13,12 +13,12 @@ namespace {
 
 class Sessions {
  public:
-  Sessions(Database& database, Duration lifetime) : database_(database), lifetime_(lifetime) {}
+  Sessions(Database& database, Duration ttl) : database_(database), ttl_(ttl) {}
 
   // Returns false if a session with this id exists. Ids are random, so the caller picks another.
   bool create(const std::string& id, const std::string& user) {
-    const auto made = database_.put(key(id), user, {.ttl = lifetime_, .if_absent = true});
-    return made.ok();
+    const auto result = database_.put(key(id), user, {.ttl = ttl_, .if_absent = true});
+    return result.ok();
   }
   // Returns the user, or an empty string if there is no such session. Extends the TTL.
   std::string user_of(const std::string& id) {
@@ -26,40 +26,40 @@ class Sessions {
     if (!entry.ok()) {
       return "";
     }
-    example::must(database_.touch(key(id), lifetime_), "keep alive");
+    example::value_or_exit(database_.touch(key(id), ttl_), "keep alive");
     return entry->value;
   }
-  void end(const std::string& id) { example::must(database_.remove(key(id)), "end"); }
+  void end(const std::string& id) { example::value_or_exit(database_.remove(key(id)), "end"); }
 
  private:
   static std::string key(const std::string& id) { return "session:" + id; }
 
   Database& database_;
-  const Duration lifetime_;
+  const Duration ttl_;
 };
 
 }  // namespace
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  const Duration lifetime = Duration::seconds(3);  // a real service would use half an hour
-  Sessions here(*cluster.front(), lifetime);
-  Sessions there(*cluster.back(), lifetime);
+  const Duration ttl = Duration::seconds(3);  // a real service would use half an hour
+  Sessions first_node(*cluster.front(), ttl);
+  Sessions last_node(*cluster.back(), ttl);
 
-  const std::string first = example::fresh("8f3a");
-  example::check(here.create(first, "ada"), "a session is created");
-  example::check(!there.create(first, "eve"), "an existing session cannot be overwritten");
+  const std::string first = example::unique_name("8f3a");
+  example::check(first_node.create(first, "ada"), "a session is created");
+  example::check(!last_node.create(first, "eve"), "an existing session cannot be overwritten");
   for (int request = 0; request < 5; ++request) {
     std::this_thread::sleep_for(std::chrono::milliseconds(750));
-    example::check(there.user_of(first) == "ada", "an active session does not expire");
+    example::check(last_node.user_of(first) == "ada", "an active session does not expire");
   }
   std::this_thread::sleep_for(std::chrono::milliseconds(3500));
-  example::check(here.user_of(first).empty(), "an idle session expires");
+  example::check(first_node.user_of(first).empty(), "an idle session expires");
 
-  const std::string second = example::fresh("77b0");
-  example::check(here.create(second, "bob"), "a second session is created");
-  here.end(second);
-  example::check(there.user_of(second).empty(), "a logout is visible on other nodes");
+  const std::string second = example::unique_name("77b0");
+  example::check(first_node.create(second, "bob"), "a second session is created");
+  first_node.end(second);
+  example::check(last_node.user_of(second).empty(), "a logout is visible on other nodes");
   std::cout << "sessions: ok\n";
   return 0;
 }

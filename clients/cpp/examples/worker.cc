@@ -17,12 +17,12 @@ namespace {
 void resize(const QueueMessage& job) { std::cout << "resized " << job.body << std::endl; }
 
 // Processes jobs until the queue has been empty for a while. Returns the number of jobs done.
-uint64_t work(Queue& jobs) {
+uint64_t process_jobs(Queue& jobs) {
   uint64_t done = 0;
   Queue::Messages batch;
   do {
     // One request acknowledges the previous batch and receives the next.
-    batch = example::must(
+    batch = example::value_or_exit(
         jobs.receive({.limit = 32, .wait = Duration::seconds(2), .ack = &batch}).wait(), "receive");
     for (const QueueMessage& job : batch) {
       resize(job);
@@ -35,25 +35,25 @@ uint64_t work(Queue& jobs) {
 }  // namespace
 
 int main(int count, char** arguments) {
-  std::unique_ptr<quorate::Database> own;
+  std::unique_ptr<quorate::Database> embedded_node;
   std::string address = count > 3 ? arguments[2] : "";
-  const std::string name = count > 3 ? arguments[3] : example::fresh("images");
+  const std::string name = count > 3 ? arguments[3] : example::unique_name("images");
   if (address.empty()) {
-    own = example::must(
+    embedded_node = example::value_or_exit(
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(own->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
-    address = "127.0.0.1:" + std::to_string(own->resp_port());
+    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
-  const auto client = example::must(Client::connect({.nodes = {address}}), "connect");
+  const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
   Queue jobs(*client, name);
-  if (own != nullptr) {
-    example::must(jobs.send("cat.png", {.key = "user-7"}).wait(), "send");
-    example::must(jobs.send_many({"dog.png", "owl.png"}).wait(), "send a batch");
+  if (embedded_node != nullptr) {
+    example::value_or_exit(jobs.send("cat.png", {.key = "user-7"}).wait(), "send");
+    example::value_or_exit(jobs.send_many({"dog.png", "owl.png"}).wait(), "send a batch");
   }
-  const uint64_t done = work(jobs);
-  example::check(own == nullptr || done == 3, "all jobs were done");
+  const uint64_t done = process_jobs(jobs);
+  example::check(embedded_node == nullptr || done == 3, "all jobs were done");
   std::cout << "worker: ok, " << done << " done\n";
   return 0;
 }

@@ -47,11 +47,11 @@ Result<json::object> grant_to_json(std::string_view text, const std::string& sco
 Result<json::array> grants_of(const Arguments& arguments) {
   json::array grants;
   const std::string scope = arguments.value("--keyspace").value_or("");
-  const std::vector<std::string> denied = split_nodes(arguments.value("--deny").value_or(""));
+  const std::vector<std::string> denied = split_comma_list(arguments.value("--deny").value_or(""));
   if (!denied.empty() && !arguments.has("--grant")) {
     return Status(Code::kInvalidArgument, "--deny needs --grant");
   }
-  for (const std::string& text : split_nodes(arguments.value("--grant").value_or(""))) {
+  for (const std::string& text : split_comma_list(arguments.value("--grant").value_or(""))) {
     Result<json::object> grant = grant_to_json(text, scope);
     RETURN_IF_ERROR(grant);
     if (!denied.empty()) {
@@ -88,8 +88,8 @@ std::string format_grant(const json::object& grant) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-ExitCode finish(CommandContext& context, const Result<HttpResponse>& response,
-                const std::string& success_text) {
+ExitCode print_result(CommandContext& context, const Result<HttpResponse>& response,
+                      const std::string& success_text) {
   if (!response.ok()) {
     return context.fail(response.status());
   }
@@ -107,7 +107,7 @@ std::string format_time(uint64_t millis) {
 
 ExitCode list_principals(CommandContext& context, std::string_view kind) {
   std::string after;
-  json::array all;
+  json::array principals;
   while (true) {
     client::HttpRequest request;
     request.target =
@@ -118,21 +118,21 @@ ExitCode list_principals(CommandContext& context, std::string_view kind) {
     }
     const json::object page = response_object(response);
     const json::array& names = get_list(page, kind);
-    all.insert(all.end(), names.begin(), names.end());
+    principals.insert(principals.end(), names.begin(), names.end());
     if (names.empty() || !get_flag(page, "more")) {
       break;
     }
-    after = std::string(all.back().as_object()["name"].as_string());
+    after = std::string(principals.back().as_object()["name"].as_string());
   }
   if (context.json()) {
-    context.print(json::serialize(all) + "\n");
+    context.print(json::serialize(principals) + "\n");
     return ExitCode::kDone;
   }
-  for (const json::value& each : all) {
-    const json::object& object = each.as_object();
+  for (const json::value& principal : principals) {
+    const json::object& object = principal.as_object();
     std::string line = std::string(object.at("name").as_string());
-    if (const uint64_t end = get_number(object, "expires_at_ms"); end != 0) {
-      line += "  until " + format_time(end);
+    if (const uint64_t expires_at_ms = get_number(object, "expires_at_ms"); expires_at_ms != 0) {
+      line += "  until " + format_time(expires_at_ms);
     }
     for (const json::value& grant : object.at("grants").as_array()) {
       line += "\n    " + format_grant(grant.as_object());
@@ -147,7 +147,7 @@ ExitCode remove_principal(CommandContext& context, std::string_view kind) {
   const std::string& name = context.arguments().words[0];
   request.method = "DELETE";
   request.target = "/access/" + std::string(kind) + "/" + percent_encode(name);
-  return finish(context, context.write(request), "removed " + name);
+  return print_result(context, context.write(request), "removed " + name);
 }
 
 ExitCode list_users(CommandContext& context) { return list_principals(context, "users"); }
@@ -175,7 +175,7 @@ ExitCode put_user(CommandContext& context) {
   request.method = "PUT";
   request.target = "/access/users/" + percent_encode(name);
   request.body = json::serialize(body);
-  return finish(context, context.write(request), "ok");
+  return print_result(context, context.write(request), "ok");
 }
 
 ExitCode create_token(CommandContext& context) {
@@ -195,7 +195,7 @@ ExitCode create_token(CommandContext& context) {
   // The request is not retried. If the first attempt had created the token, a second one would be
   // refused, and could not return the secret.
   const Result<HttpResponse> response = context.call_once(request);
-  return finish(context, response, get_bytes(response_object(response), "token"));
+  return print_result(context, response, get_bytes(response_object(response), "token"));
 }
 
 ExitCode show_self(CommandContext& context) {
@@ -203,7 +203,7 @@ ExitCode show_self(CommandContext& context) {
   request.target = "/access/self";
   const Result<HttpResponse> response = context.call(request);
   if (!response.ok() || context.json()) {
-    return finish(context, response, "");
+    return print_result(context, response, "");
   }
   const std::string name = get_bytes(response_object(response), "name");
   if (name.empty()) {

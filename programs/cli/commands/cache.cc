@@ -63,10 +63,10 @@ ExitCode load(CommandContext& context) {
     if (!answer.ok() || !cache::Load::is_empty(*answer)) {
       const ExitCode exit =
           print_response(context, answer, [&context](const cache::LoadResult& loaded) {
-            return loaded.load.none() ? format_value(context, loaded.value)
-                                      : std::to_string(loaded.load.value()) + "\n";
+            return loaded.load_token.none() ? format_value(context, loaded.value)
+                                            : std::to_string(loaded.load_token.value()) + "\n";
           });
-      if (answer.ok() && !answer->load.none()) {
+      if (answer.ok() && !answer->load_token.none()) {
         return ExitCode::kRefused;
       }
       return exit;
@@ -95,7 +95,7 @@ ExitCode write_value(CommandContext& context, V verb) {
 }
 
 Result<uint64_t> number_flag(const CommandContext& context, std::string_view flag) {
-  return parse_whole(context.arguments().value(flag).value_or("0"), flag);
+  return parse_unsigned_flag(context.arguments().value(flag).value_or("0"), flag);
 }
 
 ExitCode put(CommandContext& context) { return write_value(context, cache::Put()); }
@@ -113,7 +113,7 @@ ExitCode store(CommandContext& context) {
   if (!number.ok()) {
     return context.fail_input(number.status());
   }
-  return write_value(context, cache::CompleteLoad{.load = cache::LoadAttemptId(*number)});
+  return write_value(context, cache::CompleteLoad{.load_token = cache::LoadAttemptId(*number)});
 }
 
 ExitCode put_many(CommandContext& context) {
@@ -132,12 +132,12 @@ ExitCode put_many(CommandContext& context) {
 
 std::string describe_backing(const cache::RegionInfo& region) {
   using Kind = cache::BackingKind;
-  const Duration delay = region.write_back;
+  const Duration delay = region.write_back_delay;
   std::string text = "values are in the keyspace of the same name";
   if (region.backing == Kind::kNone) {
     text = "values are only in the memory of the nodes";
   } else if (region.backing == Kind::kRedis) {
-    text = "values are in the Redis server " + std::string(region.redis);
+    text = "values are in the Redis server " + std::string(region.redis_address);
   }
   return text + (delay == Duration()
                      ? "\n"

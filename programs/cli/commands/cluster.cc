@@ -43,15 +43,15 @@ std::string get_text(const json::object& object, std::string_view name) {
 
 std::vector<json::object> get_objects(const json::object& object, std::string_view name) {
   std::vector<json::object> list;
-  for (const json::value& each : get_list(object, name)) {
-    if (each.is_object()) {
-      list.push_back(each.get_object());
+  for (const json::value& element : get_list(object, name)) {
+    if (element.is_object()) {
+      list.push_back(element.get_object());
     }
   }
   return list;
 }
 
-std::string plain_text(const json::value& value) {
+std::string unquoted_text(const json::value& value) {
   if (value.is_string()) {
     return std::string(value.get_string());
   }
@@ -60,11 +60,11 @@ std::string plain_text(const json::value& value) {
 
 std::string format_numbers(const json::object& object, std::string_view name) {
   std::string text;
-  for (const json::value& each : get_list(object, name)) {
+  for (const json::value& element : get_list(object, name)) {
     if (!text.empty()) {
       text += ",";
     }
-    text += json::serialize(each);
+    text += json::serialize(element);
   }
   return text.empty() ? "-" : text;
 }
@@ -83,8 +83,8 @@ bool awaits_initial_nodes(const json::object& status) {
 std::string summary(const json::object& status) {
   const std::vector<json::object> groups = get_objects(status, "groups");
   const uint64_t replication_factor = get_number(status, "replication");
-  uint64_t fewest = replication_factor;  // the fewest voters of any group but the meta group
-  size_t led = 0;
+  uint64_t voters_min = replication_factor;  // the fewest voters of any group but the meta group
+  size_t groups_with_leader = 0;
   uint64_t lag = 0;
   size_t members = 0;
   bool all_are_up = true;
@@ -96,10 +96,10 @@ std::string summary(const json::object& status) {
   }
   for (const json::object& group : groups) {
     if (get_number(group, "leader") != 0) {
-      ++led;
+      ++groups_with_leader;
     }
     if (get_number(group, "id") != 0) {
-      fewest = std::min<uint64_t>(fewest, get_list(group, "voters").size());
+      voters_min = std::min<uint64_t>(voters_min, get_list(group, "voters").size());
     }
     for (const json::object& peer : get_objects(group, "peers")) {
       lag = std::max(lag, get_number(peer, "lag_entries"));
@@ -107,9 +107,10 @@ std::string summary(const json::object& status) {
   }
   const std::string ready = get_text(status, "ready");
   std::string text = "cluster " + get_text(status, "cluster") + ": " + pluralize(members, "node") +
-                     ", " + std::to_string(led) + " of " + std::to_string(groups.size()) +
-                     " groups have a leader";
-  text += ", " + (fewest < replication_factor ? std::to_string(fewest) + " of " : std::string()) +
+                     ", " + std::to_string(groups_with_leader) + " of " +
+                     std::to_string(groups.size()) + " groups have a leader";
+  text += ", " +
+          (voters_min < replication_factor ? std::to_string(voters_min) + " of " : std::string()) +
           pluralize(replication_factor, "replica") + " each\n";
   text += "node " + get_text(status, "node") + " (" + get_text(status, "version") + ", up " +
           format_duration(get_number(status, "uptime_seconds") * 1'000) + ") is " +
@@ -122,8 +123,8 @@ std::string summary(const json::object& status) {
   };
   const bool is_halted =
       reports_halt(status) || std::ranges::any_of(get_objects(status, "nodes"), reports_halt);
-  const bool may_lack_nodes = !awaits_initial_nodes(status) && !(is_halted && all_are_up);
-  if (led < groups.size() && ready != "yes" && may_lack_nodes) {
+  const bool may_have_nodes_down = !awaits_initial_nodes(status) && !(is_halted && all_are_up);
+  if (groups_with_leader < groups.size() && ready != "yes" && may_have_nodes_down) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
         "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
@@ -168,13 +169,13 @@ std::string upgrade_note(const json::object& status) {
 std::string layout_notes(const json::object& status) {
   std::string text;
   for (const json::value& zone : get_list(status, "leader_zones")) {
-    text += (text.empty() ? "leaders prefer " : ", then ") + plain_text(zone);
+    text += (text.empty() ? "leaders prefer " : ", then ") + unquoted_text(zone);
   }
   if (!text.empty()) {
     text += "\n";
   }
   for (const json::value& warning : get_list(status, "warnings")) {
-    text += "WARNING: " + plain_text(warning) + "\n";
+    text += "WARNING: " + unquoted_text(warning) + "\n";
   }
   return text;
 }
@@ -197,8 +198,8 @@ std::string nodes_table(const json::object& status) {
                  " was down too long, so its replicas move to other nodes; remove it if it will "
                  "not return\n";
     }
-    const bool meta = get_number(node, "id") == get_number(status, "leader");
-    rows.push_back({get_text(node, "id") + (meta ? "*" : ""), get_text(node, "state"),
+    const bool leads_meta_group = get_number(node, "id") == get_number(status, "leader");
+    rows.push_back({get_text(node, "id") + (leads_meta_group ? "*" : ""), get_text(node, "state"),
                     get_text(node, "alive"), get_text(node, "ready"), get_text(node, "may_stop"),
                     get_text(node, "leaders"), get_text(node, "replicas"), get_text(node, "http"),
                     get_text(node, "raft"), get_text(node, "zone"), get_text(node, "host"),
@@ -213,11 +214,11 @@ std::string groups_table(const json::object& status) {
                                                  "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
                                                  "LEADER UPTIME"}};
   for (const json::object& group : get_objects(status, "groups")) {
-    const bool meta = get_number(group, "id") == 0;
+    const bool is_meta_group = get_number(group, "id") == 0;
     rows.push_back({get_text(group, "id"),
-                    meta ? "meta"
-                         : get_text(group, "slot_begin") + "-" +
-                               std::to_string(get_number(group, "slot_end") - 1),
+                    is_meta_group ? "meta"
+                                  : get_text(group, "slot_begin") + "-" +
+                                        std::to_string(get_number(group, "slot_end") - 1),
                     get_text(group, "leader"), get_text(group, "term"),
                     format_numbers(group, "voters"), format_numbers(group, "learners"),
                     get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
@@ -285,7 +286,7 @@ ExitCode events(CommandContext& context) {
 }
 
 ExitCode send_change(CommandContext& context, client::HttpRequest request,
-                     const std::string& done) {
+                     const std::string& success_text) {
   const Result<HttpResponse> response = context.write(std::move(request));
   if (response.status().code() == Code::kUnknownOutcome) {
     return context.fail(
@@ -293,10 +294,10 @@ ExitCode send_change(CommandContext& context, client::HttpRequest request,
                                           "; the change may still take effect once a majority of "
                                           "the nodes is up. Check with 'quorate cluster status'"));
   }
-  return print_response(context, response, [&done](const json::object& changed) {
+  return print_response(context, response, [&success_text](const json::object& changed) {
     const uint64_t replicas = get_number(changed, "replicas_to_move");
     const uint64_t leaders = get_number(changed, "leaders_to_move");
-    std::string text = done;
+    std::string text = success_text;
     if (get_number(changed, "node") != 0) {
       text += " (node " + get_text(changed, "node") + ")";
     }
@@ -309,7 +310,7 @@ ExitCode send_change(CommandContext& context, client::HttpRequest request,
 }
 
 // Parses the number of a node or group. Returns kInvalidArgument if the word is not a number.
-Result<uint64_t> parse_id(const std::string& word) {
+Result<uint64_t> parse_number_argument(const std::string& word) {
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), number);
   if (error != std::errc() || end != word.data() + word.size()) {
@@ -325,7 +326,7 @@ ExitCode add(CommandContext& context) {
     body["http"] = *http;
   }
   if (const auto weight = arguments.value("--weight")) {
-    const Result<uint64_t> number = parse_id(*weight);
+    const Result<uint64_t> number = parse_number_argument(*weight);
     if (!number.ok()) {
       return context.usage_error(number.status().message());
     }
@@ -338,7 +339,7 @@ ExitCode add(CommandContext& context) {
 
 ExitCode remove(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  const Result<uint64_t> node = parse_id(arguments.words[0]);
+  const Result<uint64_t> node = parse_number_argument(arguments.words[0]);
   if (!node.ok()) {
     return context.usage_error(node.status().message());
   }
@@ -350,8 +351,8 @@ ExitCode remove(CommandContext& context) {
 }
 
 ExitCode replace(CommandContext& context) {
-  const Result<uint64_t> source = parse_id(context.arguments().words[0]);
-  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
+  const Result<uint64_t> source = parse_number_argument(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_number_argument(context.arguments().words[1]);
   if (!source.ok() || !target.ok()) {
     return context.usage_error((source.ok() ? target : source).status().message());
   }
@@ -364,8 +365,8 @@ ExitCode replace(CommandContext& context) {
 }
 
 ExitCode transfer(CommandContext& context) {
-  const Result<uint64_t> group = parse_id(context.arguments().words[0]);
-  const Result<uint64_t> target = parse_id(context.arguments().words[1]);
+  const Result<uint64_t> group = parse_number_argument(context.arguments().words[0]);
+  const Result<uint64_t> target = parse_number_argument(context.arguments().words[1]);
   if (!group.ok() || !target.ok()) {
     return context.usage_error((group.ok() ? target : group).status().message());
   }
@@ -391,7 +392,7 @@ ExitCode upgrade(CommandContext& context) {
 }
 
 ExitCode replication(CommandContext& context) {
-  const Result<uint64_t> replicas = parse_id(context.arguments().words[0]);
+  const Result<uint64_t> replicas = parse_number_argument(context.arguments().words[0]);
   if (!replicas.ok()) {
     return context.usage_error(replicas.status().message());
   }

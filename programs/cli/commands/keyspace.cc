@@ -21,8 +21,8 @@ Status for_each_keyspace(CommandContext& context,
         context.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
     RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
-    for (const json::value& each : get_list(page, "keyspaces")) {
-      visit(each.as_object());
+    for (const json::value& keyspace : get_list(page, "keyspaces")) {
+      visit(keyspace.as_object());
     }
     after = get_bytes(page, "after");
   } while (!after.empty());
@@ -91,7 +91,7 @@ Status put_settings_update(const Arguments& arguments, json::object& body) {
       body[name] = nullptr;
       continue;
     }
-    const Result<uint64_t> number = parse_whole(*text, flag);
+    const Result<uint64_t> number = parse_unsigned_flag(*text, flag);
     RETURN_IF_ERROR(number);
     body[name] = *number;
   }
@@ -111,7 +111,7 @@ ExitCode create(CommandContext& context) {
     return context.usage_error(status.message());
   }
   if (const auto text = arguments.value("--partitions")) {
-    const Result<uint64_t> partitions = parse_whole(*text, "--partitions");
+    const Result<uint64_t> partitions = parse_unsigned_flag(*text, "--partitions");
     if (!partitions.ok()) {
       return context.usage_error(partitions.status().message());
     }

@@ -66,7 +66,7 @@ constexpr FlagSpec kImportFlags[] = {
     kKeyspace};
 
 // Each documented, optional field of a request struct becomes a command-line flag, except these.
-constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
+constexpr std::string_view kFieldsWithoutFlag[] = {"by", "return_previous"};
 // The help shows a placeholder after each flag, as in "--start KEY". The field's type normally
 // determines the placeholder. This table overrides it for some fields.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
@@ -90,16 +90,16 @@ Command with_verb_help(const VerbInfo& verb, Command command) {
   for (const FieldInfo& field : verb::fields_of(verb)) {
     has_value = has_value || field.name == "value";
     if (field.is_required || field.rule->text.empty() ||
-        std::ranges::count(kNoFlags, field.name) != 0) {
+        std::ranges::count(kFieldsWithoutFlag, field.name) != 0) {
       continue;
     }
     FlagSpec& flag = flags.emplace_back(make_flag_spec(field, texts));
     if (field.type == FieldType::kText) {
-      flag.value = "VALUE";
+      flag.value_name = "VALUE";
     }
     for (const auto& [name, value] : kValueNames) {
       if (name == field.name) {
-        flag.value = value;
+        flag.value_name = value;
       }
     }
   }
@@ -122,7 +122,7 @@ Command with_verb_help(const VerbInfo& verb, Command command) {
 
 template <class V>
 ExitCode run_default(CommandContext& context) {
-  return run_declared(context, kv::kInfoOf<V>);
+  return run_declared_verb(context, kv::kInfoOf<V>);
 }
 
 struct CommandDefinition {
@@ -134,14 +134,15 @@ struct CommandDefinition {
 };
 
 template <class V>
-Command make_command(const CommandDefinition& row,
+Command make_command(const CommandDefinition& definition,
                      ExitCode (*run)(CommandContext&) = run_default<V>) {
-  const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
-  const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
-  const bool is_variadic = row.usage.find("...") != std::string_view::npos;
-  return with_verb_help(kv::kInfoOf<V>,
-                        {row.name, row.usage, row.summary, row.help, row.flags, words - optional,
-                         is_variadic ? kVariadicArgsMax : words, run});
+  const auto words =
+      static_cast<size_t>(std::ranges::count(definition.usage, ' ') + !definition.usage.empty());
+  const auto optional = static_cast<size_t>(std::ranges::count(definition.usage, '['));
+  const bool is_variadic = definition.usage.find("...") != std::string_view::npos;
+  return with_verb_help(kv::kInfoOf<V>, {definition.name, definition.usage, definition.summary,
+                                         definition.help, definition.flags, words - optional,
+                                         is_variadic ? kVariadicArgsMax : words, run});
 }
 
 const Command kKvCommands[] = {
@@ -317,7 +318,7 @@ Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string
   if (field.type == FieldType::kFlag) {
     fields[name] = true;
   } else if (field.type == FieldType::kNumber && (is_json || field.is_required)) {
-    const Result<uint64_t> number = parse_whole(text, display_name);
+    const Result<uint64_t> number = parse_unsigned_flag(text, display_name);
     RETURN_IF_ERROR(number);
     fields[name] = *number;
   } else if (kv::is_bytes_field(name) && name != "key") {
@@ -333,19 +334,19 @@ Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string
 Result<json::object> fields_from_arguments(const CommandContext& context, const VerbInfo& verb) {
   const Arguments& arguments = context.arguments();
   json::object fields;
-  size_t word = 0;
+  size_t argument_index = 0;
   for (const FieldInfo& field : verb::fields_of(verb)) {
     const std::string flag = flag_name_of(field);
-    const bool is_word =
-        field.is_required || (field.name == "equals" && word < arguments.words.size());
+    const bool is_positional =
+        field.is_required || (field.name == "equals" && argument_index < arguments.words.size());
     if (field.name == "persist" && arguments.has("--ttl") == arguments.has(flag)) {
       return Status(Code::kInvalidArgument, "give either --ttl or --persist");
     }
     if (field.name == "keys") {
       fields["keys"] = key_list(arguments.words);
-    } else if (is_word && field.name != "value") {
-      RETURN_IF_ERROR(
-          put_field(verb, field, upper_case(field.name), arguments.words[word++], fields));
+    } else if (is_positional && field.name != "value") {
+      RETURN_IF_ERROR(put_field(verb, field, upper_case(field.name),
+                                arguments.words[argument_index++], fields));
     } else if (const auto text = arguments.value(flag)) {
       RETURN_IF_ERROR(put_field(verb, field, flag, *text, fields));
     }
@@ -383,18 +384,20 @@ Result<client::HttpResponse> send_verb(CommandContext& context, const VerbInfo& 
   return context.call(std::move(request));
 }
 
-ExitCode run_declared(CommandContext& context, const VerbInfo& verb) {
+ExitCode run_declared_verb(CommandContext& context, const VerbInfo& verb) {
   const Result<json::object> fields = fields_from_arguments(context, verb);
   if (!fields.ok()) {
     return context.usage_error(fields.status().message());
   }
   // Each required field is a positional argument. So the position of "value" is the number of
   // required fields that are declared before it.
-  const std::vector<FieldInfo> all = verb::fields_of(verb);
-  const auto at = std::ranges::find(all, "value", &FieldInfo::name);
-  const auto word = std::count_if(all.begin(), at, std::mem_fn(&FieldInfo::is_required));
-  Result<std::string> value =
-      at == all.end() ? std::string() : read_value(context, static_cast<size_t>(word));
+  const std::vector<FieldInfo> declared_fields = verb::fields_of(verb);
+  const auto at = std::ranges::find(declared_fields, "value", &FieldInfo::name);
+  const auto argument_index =
+      std::count_if(declared_fields.begin(), at, std::mem_fn(&FieldInfo::is_required));
+  Result<std::string> value = at == declared_fields.end()
+                                  ? std::string()
+                                  : read_value(context, static_cast<size_t>(argument_index));
   if (!value.ok()) {
     return context.fail_input(value.status());
   }

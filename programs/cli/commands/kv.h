@@ -35,9 +35,9 @@ namespace quorate::cli {
 // Runs a CLI command that needs no code of its own. Builds the request for `verb` from the command
 // line, sends it, and prints the response. The output format is the template Verb::cli_text, such
 // as "ok, version {version}".
-[[nodiscard]] ExitCode run_declared(CommandContext& context, const verb::VerbInfo& verb);
+[[nodiscard]] ExitCode run_declared_verb(CommandContext& context, const verb::VerbInfo& verb);
 
-// ---- commands that need more than run_declared() ------------------------------------------------
+// ---- commands that need more than run_declared_verb() ------------------------------------------------
 
 // Commands on one key (kv_keys.cc).
 [[nodiscard]] ExitCode kv_put(CommandContext& context);

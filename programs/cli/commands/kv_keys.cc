@@ -24,7 +24,7 @@ namespace quorate::cli {
 // (kv/verbs/http_bodies.h).
 
 template <class V>
-[[nodiscard]] auto query_keys(CommandContext& context, const boost::json::object& fields) {
+[[nodiscard]] auto call_kv_verb(CommandContext& context, const boost::json::object& fields) {
   return client::decode_response<kv::ResponseOf<V>>(
       client::body_of(send_verb(context, kv::kInfoOf<V>, fields)));
 }
@@ -130,9 +130,10 @@ ExitCode touch(CommandContext& context, const Result<json::object>& fields) {
   if (!fields.ok()) {
     return context.usage_error(fields.status().message());
   }
-  return print_response(context, query_keys<kv::Touch>(context, *fields), [](const auto& touched) {
-    return (touched.count == 0 ? "unchanged, " : "ok, ") + describe_expiry(touched) + "\n";
-  });
+  return print_response(
+      context, call_kv_verb<kv::Touch>(context, *fields), [](const auto& touched) {
+        return (touched.count == 0 ? "unchanged, " : "ok, ") + describe_expiry(touched) + "\n";
+      });
 }
 
 Result<DecodedResponse<kv::ResponseItem>> decode_item(const Result<HttpResponse>& response) {
@@ -145,14 +146,14 @@ ExitCode kv_put(CommandContext& context) {
   if (count_conditions(context) > 1) {
     return context.usage_error("give at most one of the --if- flags");
   }
-  return run_declared(context, kv::kInfoOf<kv::Put>);
+  return run_declared_verb(context, kv::kInfoOf<kv::Put>);
 }
 
 ExitCode kv_cas(CommandContext& context) {
   if (count_conditions(context) != 1) {
     return context.usage_error("give exactly one of the --if- flags");
   }
-  return run_declared(context, kv::kInfoOf<kv::Put>);
+  return run_declared_verb(context, kv::kInfoOf<kv::Put>);
 }
 
 ExitCode kv_get(CommandContext& context) {
@@ -188,8 +189,8 @@ ExitCode kv_del(CommandContext& context) {
   if (count_conditions(context) > (is_single_key ? 1 : 0)) {
     return context.usage_error("give at most one --if- flag, and only when deleting a single key");
   }
-  return run_declared(context,
-                      is_single_key ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
+  return run_declared_verb(context,
+                           is_single_key ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
 
 ExitCode kv_touch(CommandContext& context) {
@@ -209,7 +210,7 @@ ExitCode kv_rate_limit(CommandContext& context) {
   if (!fields.ok()) {
     return context.usage_error(fields.status().message());
   }
-  const auto answer = query_keys<kv::RateLimit>(context, *fields);
+  const auto answer = call_kv_verb<kv::RateLimit>(context, *fields);
   const ExitCode exit_code = print_response(context, answer, [](const kv::RateLimitResult& result) {
     if (result.allowed) {
       return "allowed, " + std::to_string(result.tokens_left) + " left\n";
@@ -298,7 +299,7 @@ std::string format_item(CommandContext& context, const kv::ResponseItem& item, b
 }
 
 auto get_many(CommandContext& context, bool keys_only) {
-  return query_keys<kv::GetMany>(
+  return call_kv_verb<kv::GetMany>(
       context, {{"keys", key_list(context.arguments().words)}, {"keys_only", keys_only}});
 }
 
@@ -365,9 +366,9 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
   return std::string(index.name) + " on " + std::string(index.path) +
          (index.unique ? ", unique: " : ": ") + enum_name(index.stage) + ", " +
          std::to_string(index.entries) + " entries" +
-         (index.conflict.empty()
+         (index.conflicting_key.empty()
               ? ""
-              : "; duplicate or oversized value in key " + std::string(index.conflict)) +
+              : "; duplicate or oversized value in key " + std::string(index.conflicting_key)) +
          "\n";
 }
 
@@ -470,7 +471,7 @@ ExitCode kv_delete_range(CommandContext& context) {
   }
   uint64_t count = 0;
   for (bool more = true; more;) {
-    const auto answer = query_keys<kv::DeleteRange>(context, *fields);
+    const auto answer = call_kv_verb<kv::DeleteRange>(context, *fields);
     if (!answer.ok()) {
       context.report_partial_progress("deleted", count);
       return context.fail(answer.status());
@@ -482,7 +483,7 @@ ExitCode kv_delete_range(CommandContext& context) {
 }
 
 ExitCode kv_indexes(CommandContext& context) {
-  return print_response(context, query_keys<kv::Indexes>(context, {}), [](const auto& list) {
+  return print_response(context, call_kv_verb<kv::Indexes>(context, {}), [](const auto& list) {
     std::string lines;
     for (const kv::IndexesResponse::Index& index : list.indexes) {
       lines += index_line(index);
@@ -504,8 +505,8 @@ constexpr Duration kWatchIdleTimeout = Duration::seconds(15);
 std::string describe_txn_results(const json::object& body, bool conditions_held) {
   std::string text = conditions_held ? "then" : "else";
   text += ", revision " + std::to_string(get_number(body, "revision")) + "\n";
-  for (const json::value& each : get_list(body, "answers")) {
-    text += "  " + json::serialize(each) + "\n";
+  for (const json::value& answer : get_list(body, "answers")) {
+    text += "  " + json::serialize(answer) + "\n";
   }
   return text;
 }
@@ -519,19 +520,19 @@ class WatchPrinter {
   // Returns false when enough events were printed, or the watch has ended with an error.
   bool handle_chunk(std::string_view chunk) {
     size_t begin = 0;
-    size_t from = rest_.size();  // the earlier bytes contain no line feed
-    rest_ += chunk;
-    for (size_t end; (end = rest_.find('\n', from)) != std::string::npos; from = begin) {
-      const std::string line = rest_.substr(begin, end - begin);
+    size_t from = partial_line_.size();  // the earlier bytes contain no line feed
+    partial_line_ += chunk;
+    for (size_t end; (end = partial_line_.find('\n', from)) != std::string::npos; from = begin) {
+      const std::string line = partial_line_.substr(begin, end - begin);
       begin = end + 1;
       if (!print_line(line)) {
         return false;
       }
     }
-    rest_.erase(0, begin);
+    partial_line_.erase(0, begin);
     return true;
   }
-  void reset_buffer() { rest_.clear(); }
+  void reset_buffer() { partial_line_.clear(); }
 
   [[nodiscard]] const std::string& cursor() const { return cursor_; }
   [[nodiscard]] const Status& failure() const { return failure_; }
@@ -576,7 +577,7 @@ class WatchPrinter {
 
   CommandContext& context_;
   uint64_t remaining_;
-  std::string rest_;
+  std::string partial_line_;
   std::string cursor_;
   Status failure_;
   bool made_progress_ = false;
@@ -607,7 +608,8 @@ ExitCode kv_txn(CommandContext& context) {
 // if no node accepts the watch within --timeout.
 ExitCode kv_watch(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
+  const Result<uint64_t> count =
+      parse_unsigned_flag(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok() || (!arguments.words.empty() && arguments.has("--prefix"))) {
     return context.usage_error(count.ok() ? "give either PREFIX or --prefix, not both"
                                           : count.status().message());

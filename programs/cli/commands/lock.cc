@@ -136,19 +136,19 @@ constexpr std::string_view kLockIntro =
 
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
 ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  std::vector<std::string> all = words;
+  std::vector<std::string> full_words = words;
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
   if (!words.empty() && has_command && (words[0] != "run") && !is_command(words[0])) {
-    all.insert(all.begin(), "run");
+    full_words.insert(full_words.begin(), "run");
   }
-  const ExitCode exit = run_command("lock", kLockIntro, lock_commands(), all, io);
+  const ExitCode exit = run_command("lock", kLockIntro, lock_commands(), full_words, io);
   // After a usage error, print a hint. The user may have meant to run a command under a lock, but
   // forgot the "--" or chose a lock name that is also a subcommand.
-  const bool is_name = !all.empty() && !all[0].starts_with('-') && all[0] != "run" &&
-                       has_command == is_command(all[0]);
-  if (exit == ExitCode::kUsage && is_name) {
-    io.error("To run a command under the lock '" + all[0] + "': quorate lock " +
-             (has_command ? "run " : "") + all[0] + " -- COMMAND\n");
+  const bool may_be_lock_name = !full_words.empty() && !full_words[0].starts_with('-') &&
+                                full_words[0] != "run" && has_command == is_command(full_words[0]);
+  if (exit == ExitCode::kUsage && may_be_lock_name) {
+    io.error("To run a command under the lock '" + full_words[0] + "': quorate lock " +
+             (has_command ? "run " : "") + full_words[0] + " -- COMMAND\n");
   }
   return exit;
 }
@@ -222,34 +222,34 @@ ExitCode report_acquire_failure(CommandContext& context, const Status& status, N
   return is_refusal ? ExitCode::kRefused : exit;
 }
 
-Result<LockItems> items_of(const CommandContext& context, Names names) {
+Result<LockItems> lock_items_of(const CommandContext& context, Names names) {
   const Arguments& arguments = context.arguments();
-  lock::Acquire::Item kind = {.mode = arguments.has("--shared") ? lock::Mode::kShared
-                                                                : lock::Mode::kExclusive};
+  lock::Acquire::Item item_template = {.mode = arguments.has("--shared") ? lock::Mode::kShared
+                                                                         : lock::Mode::kExclusive};
   if (arguments.has("--shared") && arguments.has("--permits")) {
     return Status(Code::kInvalidArgument, "--shared and --permits exclude each other");
   }
   if (const auto text = arguments.value("--permits")) {  // "2/10", or "/10" for "1/10"
     const size_t slash = text->find('/');
     const Result<uint64_t> permits =
-        parse_whole(slash == 0 ? "1" : text->substr(0, slash), "--permits");
+        parse_unsigned_flag(slash == 0 ? "1" : text->substr(0, slash), "--permits");
     const Result<uint64_t> limit =
-        parse_whole(slash == std::string::npos ? "" : text->substr(slash + 1), "--permits");
+        parse_unsigned_flag(slash == std::string::npos ? "" : text->substr(slash + 1), "--permits");
     if (!permits.ok() || !limit.ok()) {
       return Status(Code::kInvalidArgument, "--permits must be N/LIMIT, such as 1/4");
     }
-    kind = {.mode = lock::Mode::kPermits, .permits = *permits, .limit = *limit};
+    item_template = {.mode = lock::Mode::kPermits, .permits = *permits, .limit = *limit};
   }
   LockItems items;
   for (const std::string& name : names) {
-    items.emplace_back(kind).name = name;
+    items.emplace_back(item_template).name = name;
   }
   return items;
 }
 
 ExitCode lock_acquire(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  const Result<LockItems> items = items_of(context, arguments.words);
+  const Result<LockItems> items = lock_items_of(context, arguments.words);
   if (!items.ok()) {
     return context.usage_error(items.status().message());
   }
@@ -257,7 +257,7 @@ ExitCode lock_acquire(CommandContext& context) {
   const auto answer =
       call_with_wait(context, lock::Acquire{.owner = {.owner = owner},
                                             .items = *items,
-                                            .lease = Duration::millis(lock::kLeasePresetMillis)});
+                                            .lease = Duration::millis(lock::kLeaseDefaultMillis)});
   if (!answer.ok()) {
     return report_acquire_failure(context, answer.status(), arguments.words);
   }
@@ -275,18 +275,18 @@ ExitCode lock_release(CommandContext& context) {
                            .name = arguments.words[0],
                            .count = arguments.has("--all") ? 0U : 1U};
   if (const auto text = arguments.value("--token")) {
-    const Result<uint64_t> token = parse_whole(*text, "--token");
+    const Result<uint64_t> token = parse_unsigned_flag(*text, "--token");
     if (!token.ok()) {
       return context.usage_error(token.status().message());
     }
     if (*token == 0) {  // in a Release command, token 0 would match any hold
-      return context.fail(Status(Code::kInvalidArgument, std::string(lock::kNoToken)));
+      return context.fail(Status(Code::kInvalidArgument, std::string(lock::kZeroTokenError)));
     }
     release.token = Token(*token);
   }
   return print_response(context, call_verb(context, release, {"--domain"}),
                         [](const lock::ReleaseResult& released) {
-                          const uint64_t remaining = released.left;
+                          const uint64_t remaining = released.remaining_count;
                           if (remaining == 0) {
                             return std::string("released\n");
                           }
@@ -309,7 +309,7 @@ std::string mode_of(const lock::LockSummary& lock) {
   if (lock.limit == 0) {
     return enum_name(lock.mode);
   }
-  return std::to_string(lock.used) + "/" + std::to_string(lock.limit);
+  return std::to_string(lock.used_permits) + "/" + std::to_string(lock.limit);
 }
 
 std::string holder_of(const lock::LockSummary& lock) {
@@ -340,7 +340,8 @@ std::string describe_details(const std::string& name,
   std::string text = escape_for_terminal(name) + ": " + std::to_string(lock.holder_count) +
                      " holder(s), " + std::to_string(lock.waiter_count) + " waiter(s)";
   if (lock.limit != 0) {
-    text += ", " + std::to_string(lock.used) + " of " + std::to_string(lock.limit) + " permits";
+    text +=
+        ", " + std::to_string(lock.used_permits) + " of " + std::to_string(lock.limit) + " permits";
   }
   text += "\n";
   for (const lock::Holder& holder : lock.holders) {
@@ -364,12 +365,12 @@ std::string describe_owner(const std::string& name,
       Duration::millis(static_cast<int64_t>(get_number(fields, "lease_left_ms")));
   std::string text = name + ": lease " + format_seconds(owner.lease) + "; expires within " +
                      format_seconds(remaining) + " if it is not renewed\n";
-  for (const lock::HeldLock& acquired : owner.held) {
+  for (const lock::HeldLock& acquired : owner.held_locks) {
     text += "  holds  " + enum_name(acquired.mode) + "  " + escape_for_terminal(acquired.name) +
             "  token " + std::to_string(acquired.token.value()) + "\n";
   }
-  for (const json::value& each : get_list(get_object(fields, "wait"), "locks")) {
-    text += "  waits  " + escape_for_terminal(get_bytes(each.as_object(), "name")) + "\n";
+  for (const json::value& awaited_lock : get_list(get_object(fields, "wait"), "locks")) {
+    text += "  waits  " + escape_for_terminal(get_bytes(awaited_lock.as_object(), "name")) + "\n";
   }
   return text;
 }
@@ -381,10 +382,11 @@ class LockWatchPrinter {
 
   // Returns false when enough events were printed.
   bool handle_chunk(std::string_view chunk) {
-    rest_ += chunk;
-    for (size_t end = rest_.find('\n'); end != std::string::npos; end = rest_.find('\n')) {
-      const std::string line = rest_.substr(0, end);
-      rest_.erase(0, end + 1);
+    partial_line_ += chunk;
+    for (size_t end = partial_line_.find('\n'); end != std::string::npos;
+         end = partial_line_.find('\n')) {
+      const std::string line = partial_line_.substr(0, end);
+      partial_line_.erase(0, end + 1);
       made_progress_ = true;
       if (!print_line(line)) {
         return false;
@@ -392,7 +394,7 @@ class LockWatchPrinter {
     }
     return true;
   }
-  void reset_buffer() { rest_.clear(); }
+  void reset_buffer() { partial_line_.clear(); }
   [[nodiscard]] bool is_limit_reached() const { return remaining_ == 0; }
   [[nodiscard]] bool take_progress_flag() { return std::exchange(made_progress_, false); }
 
@@ -422,7 +424,7 @@ class LockWatchPrinter {
 
   CommandContext& context_;
   uint64_t remaining_;
-  std::string rest_;
+  std::string partial_line_;
   bool made_progress_ = false;
 };
 
@@ -484,7 +486,8 @@ ExitCode lock_owner(CommandContext& context) {
 // again.
 ExitCode lock_watch(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
+  const Result<uint64_t> count =
+      parse_unsigned_flag(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok()) {
     return context.usage_error(count.status().message());
   }

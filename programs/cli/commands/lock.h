@@ -37,11 +37,12 @@ inline constexpr std::chrono::milliseconds kWaitRetryDelay(50);
 [[nodiscard]] inline client::ExtraFields domain_field(const CommandContext& context) {
   return fields_from_flags(context, {"--domain"});
 }
-// items_of() returns the locks to acquire: one per name, in the mode that --shared or --permits
-// selects. The items point into `names`. Fails with kInvalidArgument if the flags are invalid.
+// lock_items_of() returns the locks to acquire: one per name, in the mode that --shared or
+// --permits selects. The items point into `names`. Fails with kInvalidArgument if the flags are
+// invalid.
 using Names = std::span<const std::string>;
 using LockItems = std::vector<service::lock::Acquire::Item>;
-[[nodiscard]] Result<LockItems> items_of(const CommandContext& context, Names names);
+[[nodiscard]] Result<LockItems> lock_items_of(const CommandContext& context, Names names);
 // Describes the holders of the lock for a message, such as "ci-42" or "ci-42 and 2 more". Returns
 // an empty string if the lock is free or its holders cannot be determined.
 [[nodiscard]] std::string describe_holders(CommandContext& context, std::string_view name);

@@ -68,13 +68,13 @@ class Child {
   // Sends the signal to the command and to all processes that it started.
   void signal_all(int number) const;
   // The exit code of the command, as a shell reports it. REQUIRES: has_exited().
-  [[nodiscard]] int code() const { return code_; }
+  [[nodiscard]] int exit_code() const { return exit_code_; }
 
  private:
   const system::StopSignal& signals_;
   pid_t pid_ = -1;
   bool has_exited_ = false;
-  int code_ = 0;
+  int exit_code_ = 0;
 };
 
 namespace {
@@ -93,8 +93,8 @@ std::vector<int> stop_signals(bool are_ignored) {
 // Returns the parent pid of a process, or zero if the process has ended or is a zombie. It reads
 // /proc/PID/stat, which has the form "pid (name) state parent ...". The name may contain any
 // character.
-pid_t parent_of(const std::string& number) {
-  std::ifstream file("/proc/" + number + "/stat");
+pid_t parent_of(const std::string& pid_text) {
+  std::ifstream file("/proc/" + pid_text + "/stat");
   std::string line;
   std::getline(file, line, '\0');
   const size_t end = line.rfind(')');
@@ -148,7 +148,7 @@ Status Child::start(const std::vector<std::string>& command) {
   if (const int error = process->exec_error(); error != 0) {
     system::write_all(STDERR_FILENO, "quorate: " + command[0] + ": " + std::strerror(error) + "\n");
     has_exited_ = true;
-    code_ = error == ENOENT ? system::kExitNotFound : system::kExitNotExecutable;
+    exit_code_ = error == ENOENT ? system::kExitNotFound : system::kExitNotExecutable;
     return Status::success();
   }
   pid_ = process->release();  // has_exited() reaps it, together with the adopted orphans
@@ -170,9 +170,9 @@ bool Child::has_exited() {
     if (exited_pid == pid_) {
       has_exited_ = true;
       if (WIFEXITED(status)) {
-        code_ = WEXITSTATUS(status);
+        exit_code_ = WEXITSTATUS(status);
       } else {
-        code_ = system::kExitBySignal + WTERMSIG(status);
+        exit_code_ = system::kExitBySignal + WTERMSIG(status);
       }
     }
   }
@@ -182,8 +182,8 @@ bool Child::has_exited() {
 bool Child::have_all_exited() { return has_exited() && descendants().empty(); }
 
 void Child::signal_all(int number) const {
-  for (const pid_t each : descendants()) {
-    kill(each, number);
+  for (const pid_t descendant : descendants()) {
+    kill(descendant, number);
   }
 }
 
@@ -208,7 +208,7 @@ class LockAcquisition {
   void record_prior_holds(const service::lock::OwnerDetails& owner);
   // Acquires the locks, waiting up to `wait`, and returns the fencing token. REQUIRES: the lock
   // owner, which holds the locks under one lease, has been created in the cluster.
-  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const ShouldGiveUp& is_over);
+  [[nodiscard]] Result<uint64_t> acquire(Duration wait, const ShouldGiveUp& should_give_up);
   // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
   // which then sends no further requests. Each request of this function ends within `timeout`.
   void withdraw(Duration timeout);
@@ -237,7 +237,7 @@ class LockAcquisition {
   // those it held before. This is needed once the cluster has forgotten the request's idempotency
   // key.
   [[nodiscard]] Result<AcquireOutcome> query_outcome(client::HttpClient& http,
-                                                     const ShouldGiveUp& is_over) const;
+                                                     const ShouldGiveUp& should_give_up) const;
   // Resends an acquire request with the same idempotency key, only to learn its outcome. If the
   // request is still queued for the locks, it stays queued, and this call does not wait for it.
   [[nodiscard]] Result<AcquireOutcome> poll_acquire(client::HttpClient& http,
@@ -263,8 +263,8 @@ LockAcquisition::LockAcquisition(const CommandContext& context, const std::strin
     : context_(context), owner_(owner), items_(std::move(items)), request_{{owner_ref_, items_}} {}
 
 void LockAcquisition::record_prior_holds(const lock::OwnerDetails& owner) {
-  for (const lock::HeldLock& each : owner.held) {
-    prior_holds_[std::string(each.name)] = each.count;
+  for (const lock::HeldLock& held_lock : owner.held_locks) {
+    prior_holds_[std::string(held_lock.name)] = held_lock.count;
   }
 }
 
@@ -272,7 +272,7 @@ void LockAcquisition::record_prior_holds(const lock::OwnerDetails& owner) {
 // lock is acquired only once. This loop sends a new request, with the remaining wait time, in two
 // cases: a node cancelled the wait because the connection closed, or the idempotency key has
 // expired.
-Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& is_over) {
+Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& should_give_up) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
     const Duration remaining = time_until(end);
@@ -287,15 +287,15 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& is_
     client::HttpRequest request = client::with_idempotency_key(request_.key);
     guard.unlock();
     request.is_blocking = true;
-    request.is_cancelled = is_over;
+    request.is_cancelled = should_give_up;
     client::HttpClient http = context_.blocking_client(remaining);
     const auto response = send(http, verb, request);
     const Result<uint64_t> answer = response.ok() ? Result<uint64_t>(response->token.value())
                                                   : Result<uint64_t>(response.status());
-    const bool is_key_expired = response.status().reason() == Reason::kForgotten;
+    const bool is_key_expired = response.status().reason() == Reason::kOutsideDedupWindow;
     const bool should_retry = http.was_wait_interrupted() || is_key_expired;
     if (is_key_expired) {
-      const Result<AcquireOutcome> outcome = query_outcome(http, is_over);
+      const Result<AcquireOutcome> outcome = query_outcome(http, should_give_up);
       if (!outcome.ok()) {
         return answer;
       }
@@ -310,7 +310,7 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& is_
       }
       guard.unlock();
     }
-    if (!should_retry || Clock::now() >= end || is_over()) {
+    if (!should_retry || Clock::now() >= end || should_give_up()) {
       return answer;
     }
     std::this_thread::sleep_for(kWaitRetryDelay);
@@ -318,9 +318,9 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const ShouldGiveUp& is_
 }
 
 Result<LockAcquisition::AcquireOutcome> LockAcquisition::query_outcome(
-    client::HttpClient& http, const ShouldGiveUp& is_over) const {
+    client::HttpClient& http, const ShouldGiveUp& should_give_up) const {
   const auto owner =
-      send(http, lock::GetOwner{owner_ref_}, {.idempotent = true, .is_cancelled = is_over});
+      send(http, lock::GetOwner{owner_ref_}, {.idempotent = true, .is_cancelled = should_give_up});
   RETURN_IF_ERROR(owner);
   if (!owner->has("wait")) {
     return Status(Code::kCorrupted, "the response does not describe a lock owner");
@@ -330,13 +330,14 @@ Result<LockAcquisition::AcquireOutcome> LockAcquisition::query_outcome(
   }
   AcquireOutcome outcome;
   for (const lock::Acquire::Item& item : items_) {
-    const auto before = prior_holds_.find(item.name);
-    const auto now = std::ranges::find(owner->held, item.name, &lock::HeldLock::name);
-    if (now == owner->held.end() ||
-        now->count <= (before == prior_holds_.end() ? 0 : before->second)) {
+    const auto prior_hold = prior_holds_.find(item.name);
+    const auto current_hold =
+        std::ranges::find(owner->held_locks, item.name, &lock::HeldLock::name);
+    if (current_hold == owner->held_locks.end() ||
+        current_hold->count <= (prior_hold == prior_holds_.end() ? 0 : prior_hold->second)) {
       return AcquireOutcome();
     }
-    outcome.token = std::max(outcome.token, now->token.value());
+    outcome.token = std::max(outcome.token, current_hold->token.value());
   }
   return outcome;
 }
@@ -345,9 +346,9 @@ Result<LockAcquisition::AcquireOutcome> LockAcquisition::poll_acquire(client::Ht
                                                                       Request request) const {
   request.verb.background = true;
   client::HttpRequest http_request = client::with_idempotency_key(request.key);
-  http_request.age = Duration::nanos((Clock::now() - request.sent_at).count());
+  http_request.idempotency_key_age = Duration::nanos((Clock::now() - request.sent_at).count());
   const auto response = send(http, request.verb, http_request);
-  if (response.status().reason() == Reason::kForgotten) {
+  if (response.status().reason() == Reason::kOutsideDedupWindow) {
     return query_outcome(http, {});
   }
   RETURN_IF_ERROR(response);
@@ -381,13 +382,13 @@ void LockAcquisition::withdraw(Duration timeout) {
 }
 
 bool LockAcquisition::release(client::HttpClient& http) const {
-  bool existed = true;
+  bool were_all_held = true;
   for (const lock::Acquire::Item& item : items_) {
     const uint64_t count = item.mode == lock::Mode::kPermits ? item.permits : 1;
     const auto released = send(http, lock::Release{owner_ref_, item.name, count});
-    existed = released.status().code() != Code::kNotFound && existed;
+    were_all_held = released.status().code() != Code::kNotFound && were_all_held;
   }
-  return existed;
+  return were_all_held;
 }
 
 // LeaseRenewer: a thread that renews the lease of a lock's owner, and detects when the lease is
@@ -402,10 +403,11 @@ class LeaseRenewer {
  public:
   using Clock = client::LeaseClock;
 
-  // `renewal` is the request that renews the lease. `since` is the start of the current lease.
-  // REQUIRES: the call that created or last renewed the lock owner began at `since`.
+  // `renewal` is the request that renews the lease. `lease_started_at` is the start of the current
+  // lease. REQUIRES: the call that created or last renewed the lock owner began at
+  // `lease_started_at`.
   LeaseRenewer(client::Options options, client::HttpRequest renewal, Duration lease,
-               Clock::time_point since);
+               Clock::time_point lease_started_at);
   ~LeaseRenewer();
   LeaseRenewer(const LeaseRenewer&) = delete;
   LeaseRenewer& operator=(const LeaseRenewer&) = delete;
@@ -415,7 +417,7 @@ class LeaseRenewer {
   // was force-released. If the callback returns false, the lock counts as lost. After an error, the
   // callback runs again after the next renewal.
   using StillHeldCheck = std::function<Result<bool>(client::HttpClient& http)>;
-  void set_hold_check(StillHeldCheck holds);
+  void set_hold_check(StillHeldCheck hold_check);
   [[nodiscard]] bool lost() const;
 
  private:
@@ -428,14 +430,14 @@ class LeaseRenewer {
   std::mutex mutex_;
   std::condition_variable wake_;
   bool is_stopping_ = false;  // this and the next member are guarded by mutex_
-  StillHeldCheck holds_;
+  StillHeldCheck hold_check_;
   uint64_t last_broken_count_ = 0;  // only used by the thread
   std::thread thread_;
 };
 
 LeaseRenewer::LeaseRenewer(client::Options options, client::HttpRequest renewal, Duration lease,
-                           Clock::time_point since)
-    : lease_(client::nanos(lease)), valid_until_(since + lease_) {
+                           Clock::time_point lease_started_at)
+    : lease_(client::nanos(lease)), valid_until_(lease_started_at + lease_) {
   // A renewal request that hangs must time out early enough for a retry before the lease expires.
   options.timeout = Duration::nanos(lease.nanos() / 3);
   options.attempt_timeout = Duration::nanos(lease.nanos() / 6);
@@ -451,21 +453,21 @@ LeaseRenewer::~LeaseRenewer() {
   thread_.join();
 }
 
-void LeaseRenewer::set_hold_check(StillHeldCheck holds) {
+void LeaseRenewer::set_hold_check(StillHeldCheck hold_check) {
   const std::lock_guard guard(mutex_);
-  holds_ = std::move(holds);
+  hold_check_ = std::move(hold_check);
 }
 
 bool LeaseRenewer::still_holds_locks(client::HttpClient& http, uint64_t broken_count) {
-  StillHeldCheck holds;
+  StillHeldCheck hold_check;
   {
     const std::lock_guard guard(mutex_);
-    holds = holds_;
+    hold_check = hold_check_;
   }
-  if (!holds || broken_count == last_broken_count_) {
+  if (!hold_check || broken_count == last_broken_count_) {
     return true;
   }
-  const Result<bool> still_held = holds(http);
+  const Result<bool> still_held = hold_check(http);
   if (still_held.ok()) {
     last_broken_count_ = broken_count;
   }
@@ -491,7 +493,7 @@ void LeaseRenewer::run(const client::Options& options, const client::HttpRequest
       lost_ = true;
     } else if (answer.ok() && !lost()) {
       valid_until_ = sent_at + lease_;
-      if (!still_holds_locks(http, answer->broken)) {
+      if (!still_holds_locks(http, answer->force_released_count)) {
         lost_ = true;
       }
     }
@@ -509,7 +511,7 @@ namespace {
 using Clock = LeaseRenewer::Clock;
 
 // The exit code that reports a lost lock. The command was then stopped, or never started.
-constexpr int kLost = 5;
+constexpr int kExitLockLost = 5;
 // The lock service rejects longer waits.
 constexpr Duration kWaitMax = Duration::seconds(86'400);
 // The timeout of each cleanup request after a signal. It is short, so that the process exits soon
@@ -567,11 +569,11 @@ struct LockRunOptions {
 Result<LockRunOptions> read_run_options(const CommandContext& context) {
   const Arguments& arguments = context.arguments();
   const std::vector<std::string>& words = arguments.words;
-  const size_t names = std::max<size_t>(arguments.words_before_dashes.value_or(1), 1);
-  if (names >= words.size()) {
+  const size_t name_count = std::max<size_t>(arguments.words_before_dashes.value_or(1), 1);
+  if (name_count >= words.size()) {
     return Status(Code::kInvalidArgument, "there is no command after the lock names");
   }
-  const auto command = words.begin() + static_cast<std::ptrdiff_t>(names);
+  const auto command = words.begin() + static_cast<std::ptrdiff_t>(name_count);
   const bool is_try = arguments.has("--try");
   if (is_try && arguments.has("--wait")) {
     return Status(Code::kInvalidArgument, "--try and --wait cannot be used together");
@@ -579,7 +581,7 @@ Result<LockRunOptions> read_run_options(const CommandContext& context) {
   const Result<Duration> lease = duration_flag(arguments, "--lease", Duration::seconds(10));
   const Result<Duration> wait = duration_flag(arguments, "--wait", is_try ? Duration() : kWaitMax);
   const Result<Duration> grace = duration_flag(arguments, "--grace", Duration::seconds(5));
-  Result<LockItems> items = items_of(context, Names(words).first(names));
+  Result<LockItems> items = lock_items_of(context, Names(words).first(name_count));
   RETURN_IF_ERROR(lease);
   RETURN_IF_ERROR(wait);
   RETURN_IF_ERROR(grace);
@@ -664,7 +666,7 @@ AcquiredLocks acquire_locks(CommandContext& context, const system::StopSignal& s
     cancel_acquire(context, options);
     system::exit_by_signal(number);
   });
-  const Clock::time_point since = Clock::now();
+  const Clock::time_point lease_started_at = Clock::now();
   const Status opened = open_owner(context, options);
   if (!opened.ok()) {
     return {nullptr, opened};
@@ -675,9 +677,9 @@ AcquiredLocks acquire_locks(CommandContext& context, const system::StopSignal& s
       context.client_options(),
       client::make_http_request(renew.kVerb, client::RequestFields(renew), {.idempotent = true},
                                 domain_field(context)),
-      options.lease, since);
-  Result<uint64_t> answer =
-      options.acquisition->acquire(options.wait, [at = renewer.get()] { return at->lost(); });
+      options.lease, lease_started_at);
+  Result<uint64_t> answer = options.acquisition->acquire(
+      options.wait, [raw_renewer = renewer.get()] { return raw_renewer->lost(); });
   return {std::move(renewer), std::move(answer)};
 }
 
@@ -698,8 +700,8 @@ void warn_of_self_deadlock(CommandContext& context, const LockRunOptions& option
 }
 
 // Returns true if the owner still holds every lock named in `options`.
-Result<bool> are_held(client::HttpClient& http, const LockRunOptions& options,
-                      const client::ExtraFields& domain) {
+Result<bool> owner_holds_all_locks(client::HttpClient& http, const LockRunOptions& options,
+                                   const client::ExtraFields& domain) {
   for (const std::string& name : options.names) {
     const auto lock =
         client::call_verb(http, lock::Info{.name = name}, {.idempotent = true}, domain);
@@ -719,28 +721,28 @@ Result<bool> are_held(client::HttpClient& http, const LockRunOptions& options,
   return true;
 }
 
-// Returns the fencing token of the first lock. `granted` is the largest token of all the acquired
-// locks, and is usually the first lock's token too. But an owner given with --owner may already
-// have held the first lock, with an older token. For such an owner, the token is read from the
-// cluster.
-uint64_t token_of(CommandContext& context, const LockRunOptions& options, uint64_t granted) {
+// Returns the fencing token of the first lock. `granted_token` is the largest token of all the
+// acquired locks, and is usually the first lock's token too. But an owner given with --owner may
+// already have held the first lock, with an older token. For such an owner, the token is read from
+// the cluster.
+uint64_t token_of(CommandContext& context, const LockRunOptions& options, uint64_t granted_token) {
   if (!options.has_explicit_owner || options.names.size() == 1) {
-    return granted;
+    return granted_token;
   }
   const auto lock = call_verb(context, lock::Info{.name = options.names.front()}, {"--domain"});
   if (!lock.ok()) {
-    return granted;
+    return granted_token;
   }
   const auto own_hold = std::ranges::find(lock->holders, options.owner, &lock::Holder::owner);
   if (own_hold == lock->holders.end()) {
-    return granted;
+    return granted_token;
   }
   return own_hold->token.value();
 }
 
-ExitCode report_not_run(CommandContext& context) {
+ExitCode report_lost_before_start(CommandContext& context) {
   context.io().error("quorate: the lock was lost before the command began; it did not run\n");
-  return static_cast<ExitCode>(kLost);
+  return static_cast<ExitCode>(kExitLockLost);
 }
 
 // REQUIRES: the locks were granted.
@@ -752,21 +754,21 @@ ExitCode run_with_locks(CommandContext& context, const system::StopSignal& signa
   setenv("QUORATE_LOCK_OWNER", options.owner.c_str(), 1);
   acquired.renewer->set_hold_check(
       [&options, domain = domain_field(context)](client::HttpClient& http) {
-        return are_held(http, options, domain);
+        return owner_holds_all_locks(http, options, domain);
       });
   Child child(signals);
   // This process may have been suspended since the grant, so check that the lease is still valid.
   if (acquired.renewer->lost()) {
-    return report_not_run(context);
+    return report_lost_before_start(context);
   }
   if (const Status started = child.start(options.command); !started.ok()) {
     return context.fail(started);
   }
   if (forward_signals(child, *acquired.renewer, options.grace)) {
     context.io().error("quorate: the lock was lost; the command was sent SIGTERM\n");
-    return static_cast<ExitCode>(kLost);
+    return static_cast<ExitCode>(kExitLockLost);
   }
-  return static_cast<ExitCode>(child.code());
+  return static_cast<ExitCode>(child.exit_code());
 }
 
 // Handles a failed acquire. If the request may still be queued, it is cancelled. This matters for
@@ -779,7 +781,7 @@ ExitCode handle_acquire_failure(CommandContext& context, const LockRunOptions& o
     cancel_acquire(context, options);
   }
   if (acquired.renewer->lost()) {
-    return report_not_run(context);
+    return report_lost_before_start(context);
   }
   return report_acquire_failure(context, acquired.token.status(), options.names);
 }
@@ -802,9 +804,9 @@ ExitCode lock_run(CommandContext& context) {
                                    : handle_acquire_failure(context, *options, acquired);
   const bool was_lost = acquired.renewer->lost();
   acquired.renewer.reset();
-  const bool existed =
+  const bool were_all_held =
       (!is_granted && options->has_explicit_owner) || release_locks(context, *options);
-  if (is_granted && !existed && !was_lost) {
+  if (is_granted && !were_all_held && !was_lost) {
     context.io().error("quorate: the lock was taken away before the command ended\n");
   }
   return exit;

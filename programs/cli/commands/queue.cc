@@ -27,7 +27,7 @@ constexpr FlagSpec kQueueFence = {"--fence", "LOCK=TOKEN",
                                   "fail if the queue has seen a larger fencing token of this lock"};
 constexpr FlagSpec kQueueFenceDomain = {"--fence-domain", "N",
                                         "the domain of the lock in --fence (default: 0)"};
-constexpr FlagSpec kDead = {"--dead", "", "show only the dead-lettered messages"};
+constexpr FlagSpec kDeadLettersFlag = {"--dead", "", "show only the dead-lettered messages"};
 
 constexpr FlagSpec kProduceFlags[] = {
     {"--file", "FILE", "read the message from a file; '-' is standard input"},
@@ -49,7 +49,7 @@ constexpr FlagSpec kConsumeFlags[] = {
 constexpr FlagSpec kPeekFlags[] = {
     {"--limit", "N", "maximum number of messages to show (default: 10)"},
     {"--after", "ID", "continue after this message"},
-    kDead};
+    kDeadLettersFlag};
 const Command kQueueCommands[] = {
     {"produce", "NAME [BODY|-]", "Send a message; prints its number.",
      "On success, a majority of replicas has the message on disk. The first message creates "
@@ -162,9 +162,9 @@ ExitCode produce_lines(CommandContext& context) {
 ExitCode queue_produce(CommandContext& context) {
   const Arguments& arguments = context.arguments();
   if (arguments.has("--lines")) {
-    const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
-                          arguments.has("--id") || arguments.has("--priority");
-    if (has_more) {
+    const bool has_conflicting_args = arguments.words.size() > 1 || arguments.has("--file") ||
+                                      arguments.has("--id") || arguments.has("--priority");
+    if (has_conflicting_args) {
       return context.usage_error(
           "--lines reads its messages from standard input, and cannot be used with "
           "--id or --priority");
@@ -189,7 +189,7 @@ ExitCode queue_produce(CommandContext& context) {
     if (!sent.ids.empty()) {
       id = std::to_string(sent.ids.front().value());
     }
-    return (sent.known == 0 ? "sent " : "known as ") + id + "\n";
+    return (sent.duplicate_count == 0 ? "sent " : "known as ") + id + "\n";
   });
 }
 
@@ -197,7 +197,8 @@ ExitCode queue_produce(CommandContext& context) {
 // retry gets others. They are delivered again when their lease expires.
 ExitCode queue_consume(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");
+  const Result<uint64_t> limit =
+      parse_unsigned_flag(arguments.value("--limit").value_or("1"), "--limit");
   if (!limit.ok()) {
     return context.usage_error(limit.status().message());
   }
@@ -297,13 +298,14 @@ std::string format_queue(const std::string& name,
                      to_string(counts.delayed) + " delayed, " + to_string(counts.in_flight) +
                      " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
                      " bytes\n";
-  if (queue.oldest != Stamp()) {
-    text += "the oldest message arrived " + format_duration(queue.age_of(queue.oldest)) + " ago\n";
+  if (queue.oldest_produced_at != Stamp()) {
+    text += "the oldest message arrived " +
+            format_duration(queue.age_of(queue.oldest_produced_at)) + " ago\n";
   }
   text += "since it was created: " + to_string(counts.produced) + " produced, " +
           to_string(counts.delivered) + " delivered (" + to_string(counts.redelivered) +
           " again), " + to_string(counts.acknowledged) + " acknowledged, " +
-          to_string(counts.expired) + " expired, " + to_string(counts.died) + " died, " +
+          to_string(counts.expired) + " expired, " + to_string(counts.dead_lettered) + " died, " +
           to_string(counts.dropped) + " dropped\n";
   std::vector<std::vector<std::string>> rows = {{"SETTING", "VALUE"}};
   for (const auto& setting : get_object(queue.body->tree.get_object(), "settings")) {
@@ -328,10 +330,10 @@ ExitCode queue_list(CommandContext& context) {
     if (const Status status = print_items(context, page, "queues"); !status.ok()) {
       return context.fail(status);
     }
-    for (const queue::QueuePage::Summary& each : page->queues) {
-      after = each.name;
-      rows.push_back(with_counts({escape_for_terminal(after) + (each.is_paused ? " (paused)" : "")},
-                                 each.counts));
+    for (const queue::QueuePage::Summary& summary : page->queues) {
+      after = summary.name;
+      rows.push_back(with_counts(
+          {escape_for_terminal(after) + (summary.is_paused ? " (paused)" : "")}, summary.counts));
     }
     more = !page->queues.empty() && page->more;
   }
@@ -346,11 +348,11 @@ ExitCode queue_partitions(CommandContext& context) {
   return print_response(context, answer, [](const queue::PartitionList& partition_list) {
     std::vector<std::vector<std::string>> rows = {
         {"PARTITION", "GROUP", "LEADER", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
-    for (const queue::PartitionList::PartitionInfo& each : partition_list.partitions) {
-      rows.push_back(
-          with_counts({std::to_string(each.partition), std::to_string(each.group.value()),
-                       std::to_string(each.node.value())},
-                      each.counts));
+    for (const queue::PartitionList::PartitionInfo& partition_info : partition_list.partitions) {
+      rows.push_back(with_counts(
+          {std::to_string(partition_info.partition), std::to_string(partition_info.group.value()),
+           std::to_string(partition_info.leader.value())},
+          partition_info.counts));
     }
     return table(rows, 0);
   });

@@ -50,14 +50,14 @@ struct SqlScript {
 bool validate_scripts(const std::vector<SqlScript>& scripts,
                       const std::optional<std::string>& runner) {
   system::Program engine = {
-      .words = {std::string(kEngine.name), runner ? "check-flink" : "check-scripts"}};
+      .argv = {std::string(kEngine.name), runner ? "check-flink" : "check-scripts"}};
   std::string texts;
   for (const SqlScript& script : scripts) {
-    engine.words.insert(engine.words.end(), {script.name, std::to_string(script.text.size())});
+    engine.argv.insert(engine.argv.end(), {script.name, std::to_string(script.text.size())});
     texts += script.text;
   }
   if (runner) {
-    engine.words.push_back(*runner);
+    engine.argv.push_back(*runner);
   }
   if (const std::string path = system::sibling_program(kEngine.name);
       ::access(path.c_str(), X_OK) == 0) {
@@ -98,9 +98,9 @@ ExitCode submit(CommandContext& context) {
   jobs::Submit verb = {.job = name, .script = script};
   for (const auto& [flag, field] :
        {std::pair("--failures-max", &verb.failures_max), std::pair("--savepoint", &verb.savepoint),
-        std::pair("--parallel", &verb.parallel)}) {
+        std::pair("--parallel", &verb.parallelism)}) {
     if (const auto value = arguments.value(flag)) {
-      const Result<uint64_t> number = parse_whole(*value, flag);
+      const Result<uint64_t> number = parse_unsigned_flag(*value, flag);
       if (!number.ok()) {
         return context.usage_error(number.status().message());
       }
@@ -119,20 +119,21 @@ ExitCode resume(CommandContext& context) {
   if (!job.ok()) {
     return context.fail(job.status());
   }
-  const Result<uint64_t> parallel =
-      parse_whole(context.arguments().value("--parallel").value_or(std::to_string(job->parallel)),
-                  "--parallel");
+  const Result<uint64_t> parallel = parse_unsigned_flag(
+      context.arguments().value("--parallel").value_or(std::to_string(job->parallelism)),
+      "--parallel");
   if (!parallel.ok()) {
     return context.usage_error(parallel.status().message());
   }
-  const jobs::Submit resubmit = {.job = name,
-                                 .script = job->script,
-                                 .pool = job->pool,
-                                 .interval = job->interval,
-                                 .failures_max = job->failures_max,
-                                 .from = job->progress.checkpoint != 0 ? name : std::string_view(),
-                                 .parallel = *parallel,
-                                 .runner = job->runner};
+  const jobs::Submit resubmit = {
+      .job = name,
+      .script = job->script,
+      .pool = job->pool,
+      .interval = job->interval,
+      .failures_max = job->failures_max,
+      .from_job = job->progress.checkpoint != 0 ? name : std::string_view(),
+      .parallelism = *parallel,
+      .runner = job->runner};
   return print_response(context, call_verb(context, resubmit),
                         [&name](const jobs::SubmitResult& response) {
                           return name + (response.created ? " submitted\n" : " has not ended\n");
@@ -283,10 +284,10 @@ ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io) {
   };
   const bool wants_help = std::any_of(words.begin(), words.end(), is_help);
   // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
-  const size_t command = !words.empty() && is_help(words.front()) ? 1 : 0;
-  const bool is_for_engine =
-      words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
-                                          words[command]) != std::end(kEngineCommands);
+  const size_t command_index = !words.empty() && is_help(words.front()) ? 1 : 0;
+  const bool is_for_engine = words.size() > command_index &&
+                             std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
+                                       words[command_index]) != std::end(kEngineCommands);
   if (is_for_engine) {
     return exec_program(kEngine, wants_help ? std::vector<std::string>{"help"} : words, io);
   }
@@ -339,9 +340,9 @@ std::string describe_progress(const ReceivedJob& job) {
                      (is_running ? ", " + to_string(progress.rows_per_second) + " per second; " +
                                        to_string(load.lag) + " unread rows in the sources\n"
                                  : "\n");
-  if (load.late + load.skipped > 0) {
-    text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
-            ", lines that could not be read: " + to_string(load.skipped) + "\n";
+  if (load.late_rows + load.skipped_lines > 0) {
+    text += "dropped: rows that were late or have no event time: " + to_string(load.late_rows) +
+            ", lines that could not be read: " + to_string(load.skipped_lines) + "\n";
   }
   if (const jobs::JobHealth& health = job.health; health.latency_p99 != Duration()) {
     text += "latency of records: p50 " + to_string(health.latency_p50.millis()) + " ms, p95 " +
@@ -351,7 +352,9 @@ std::string describe_progress(const ReceivedJob& job) {
   if (is_running && is_valid_event_time(progress.event_time)) {
     text +=
         "event time is " + format_duration(job.age_of(progress.event_time)) + " behind the clock" +
-        (load.slowest.empty() ? "" : ", because of " + escape_for_terminal(load.slowest)) + "\n";
+        (load.slowest_source.empty() ? ""
+                                     : ", because of " + escape_for_terminal(load.slowest_source)) +
+        "\n";
   }
   if (progress.checkpoint_at != Stamp()) {
     text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
@@ -369,10 +372,11 @@ std::string describe_steps(const jobs::JobReport& report) {
       {"STEP", "NAME", "INPUTS", "ROWS/S", "BUSY", "HOT KEY"}};
   for (const jobs::JobReport::StepReport& step : report.steps) {
     const std::string key(step.hot_key);
-    rows.push_back(
-        {to_string(rows.size() - 1), std::string(step.name.substr(0, step.name.find('\n'))),
-         format_list(step.inputs), to_string(step.rows_per_second), format_list(step.busy, "%"),
-         key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
+    rows.push_back({to_string(rows.size() - 1),
+                    std::string(step.name.substr(0, step.name.find('\n'))),
+                    format_list(step.inputs), to_string(step.rows_per_second),
+                    format_list(step.busy_percent, "%"),
+                    key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
   }
   if (rows.size() <= 1) {
     return "";

@@ -20,13 +20,13 @@ namespace quorate::cli {
 namespace task = service::task;
 
 std::string describe_counts(const task::TaskCounts& counts) {
-  const std::pair<uint64_t, const char*> all[] = {
+  const std::pair<uint64_t, const char*> labeled_counts[] = {
       {counts.passed, "passed"},   {counts.failed, "failed"},   {counts.lost, "lost"},
       {counts.not_run, "not run"}, {counts.skipped, "skipped"}, {counts.cancelled, "cancelled"},
       {counts.running, "running"}, {counts.waiting, "waiting"}, {counts.blocked, "blocked"},
       {counts.flaky, "flaky"}};
   std::string text;
-  for (const auto& [count, name] : all) {
+  for (const auto& [count, name] : labeled_counts) {
     if (count != 0) {
       if (!text.empty()) {
         text += ", ";
@@ -79,11 +79,12 @@ std::string describe_run(const task::RunView& run) {
   if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
     text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
   }
-  for (const task::WaitReason& each : run.waits) {
-    text += std::to_string(each.tasks) + (each.tasks == 1 ? " task waits: " : " tasks wait: ") +
-            escape_for_terminal(each.why.text) + "\n";
+  for (const task::WaitReason& wait_reason : run.wait_reasons) {
+    text += std::to_string(wait_reason.tasks) +
+            (wait_reason.tasks == 1 ? " task waits: " : " tasks wait: ") +
+            escape_for_terminal(wait_reason.reason.text) + "\n";
   }
-  for (const std::string_view worker : run.unfit) {
+  for (const std::string_view worker : run.worker_refusals) {
     text += "cannot run it: " + escape_for_terminal(worker) + "\n";
   }
   return text;
@@ -116,20 +117,20 @@ ExitCode wait_for_run(CommandContext& context) {
 }
 
 // Sends the command V (Cancel or Rerun). The first argument is the run, and the others are task
-// numbers. `line` formats the result.
-template <class V, class Line>
-ExitCode act_on_tasks(CommandContext& context, Line line) {
+// numbers. `format_result` formats the result.
+template <class V, class Formatter>
+ExitCode act_on_tasks(CommandContext& context, Formatter format_result) {
   const std::vector<std::string>& words = context.arguments().words;
   V verb = {.run = words[0]};
   for (size_t at = 1; at < words.size(); ++at) {
-    const Result<uint64_t> number = parse_whole(words[at], "TASK");
+    const Result<uint64_t> number = parse_unsigned_flag(words[at], "TASK");
     if (!number.ok()) {
       return context.usage_error(number.status().message());
     }
     // Clamp the number, so that truncating it to 32 bits cannot select an existing task.
     verb.tasks.emplace_back(static_cast<uint32_t>(std::min<uint64_t>(*number, UINT32_MAX)));
   }
-  return print_response(context, call_verb(context, verb, {"--pool", "--reason"}), line);
+  return print_response(context, call_verb(context, verb, {"--pool", "--reason"}), format_result);
 }
 
 ExitCode cancel_run(CommandContext& context) {
@@ -236,14 +237,15 @@ constexpr size_t kTaskNameColumn = 18;
 // Formats one task, such as "    7  failed     shrink(a.png)  2.1 s  on build-3, 2 attempts".
 std::string describe_task(const task::TaskView& task) {
   const task::TaskResult& result = task.result;
-  std::string word =
+  std::string status_text =
       task.state == task::TaskState::kEnded ? enum_name(result.verdict) : enum_name(task.state);
   if (task.flaky) {
-    word = "flaky";
+    status_text = "flaky";
   }
   const std::string number = std::to_string(task.task.value());
   std::string text = std::string(std::max<size_t>(number.size(), 5) - number.size(), ' ') + number;
-  text += "  " + word + std::string(std::max<size_t>(word.size() + 2, 11) - word.size(), ' ');
+  text += "  " + status_text +
+          std::string(std::max<size_t>(status_text.size() + 2, 11) - status_text.size(), ' ');
   text += escape_for_terminal(task.name);
   if (!task.arguments.empty()) {
     text += "(" + escape_for_terminal(task.arguments) + ")";
@@ -257,7 +259,7 @@ std::string describe_task(const task::TaskView& task) {
   if (task.tries >= 2) {
     text += ", " + std::to_string(task.tries) + " attempts";
   }
-  for (const std::string_view line : {result.message, std::string_view(task.why.text)}) {
+  for (const std::string_view line : {result.message, std::string_view(task.wait_reason.text)}) {
     if (!line.empty()) {
       text += "\n" + std::string(kTaskNameColumn, ' ') + escape_for_terminal(line);
     }
@@ -301,7 +303,7 @@ Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& setti
        {std::pair("--cpu", &cpu), std::pair("--retries", &settings.retries),
         std::pair("--priority", &settings.priority)}) {
     if (const auto value = arguments.value(flag)) {
-      const Result<uint64_t> number = parse_whole(*value, flag);
+      const Result<uint64_t> number = parse_unsigned_flag(*value, flag);
       RETURN_IF_ERROR(number);
       *field = *number;
     }
@@ -323,7 +325,7 @@ ExitCode run_submit(CommandContext& context) {
   const Arguments& arguments = context.arguments();
   std::vector<std::string> labels;
   if (arguments.has("--labels")) {
-    labels = split_nodes(*arguments.value("--labels"));
+    labels = split_comma_list(*arguments.value("--labels"));
   }
   task::Submit submit = {.run = arguments.words[0]};
   task::Submit::Task task_defaults = {.labels = {labels.begin(), labels.end()}};
@@ -348,7 +350,7 @@ ExitCode run_submit(CommandContext& context) {
       submit.tasks[at - done].name = std::string_view(lines[at]).substr(0, 200);
       submit.tasks[at - done].payload = payloads.emplace_back(json::serialize(payload));
     }
-    submit.last = end == lines.size() && !arguments.has("--open");
+    submit.seals_run = end == lines.size() && !arguments.has("--open");
     if (const Status status = call_verb(context, submit, {"--pool"}); !status.ok()) {
       context.report_partial_progress("submitted", done);
       return context.fail(status);
@@ -366,11 +368,11 @@ ExitCode run_results(CommandContext& context) {
     if (const Status status = print_items(context, page, "tasks"); !status.ok()) {
       return context.fail(status);
     }
-    for (const task::TaskView& each : page->tasks) {
+    for (const task::TaskView& task_view : page->tasks) {
       if (!context.json()) {
-        context.print(describe_task(each) + describe_output(each.result.output));
+        context.print(describe_task(task_view) + describe_output(task_view.result.output));
       }
-      query.after = std::max<uint64_t>(query.after, each.task.value());
+      query.after = std::max<uint64_t>(query.after, task_view.task.value());
     }
     query.after = std::max(query.after, page->next);
     more = page->more;
@@ -379,7 +381,7 @@ ExitCode run_results(CommandContext& context) {
 }
 
 ExitCode run_follow(CommandContext& context) {
-  task::ListEvents query = {.run = context.arguments().words[0], .only_ends = true};
+  task::ListEvents query = {.run = context.arguments().words[0], .only_ended = true};
   client::HttpClient http = context.blocking_client(kRunLongPollTimeout);
   for (bool ended = false; !ended;) {
     const auto updates = client::call_verb(
@@ -388,10 +390,10 @@ ExitCode run_follow(CommandContext& context) {
     if (const Status status = print_items(context, updates, "tasks"); !status.ok()) {
       return context.fail(status);
     }
-    for (const task::TaskView& each : updates->tasks) {
-      query.after = each.sequence;
+    for (const task::TaskView& task_view : updates->tasks) {
+      query.after = task_view.sequence;
       if (!context.json()) {
-        context.print(describe_task(each));
+        context.print(describe_task(task_view));
       }
     }
     ended = updates->ended;
@@ -410,20 +412,20 @@ ExitCode run_follow(CommandContext& context) {
 // from the run's counters, if a task has no verdict, or if it has a result but was never leased.
 ExitCode run_audit(CommandContext& context) {
   task::Audit query = {.run = context.arguments().words[0]};
-  task::AuditPage last = {.more = true};
+  task::AuditPage last_page = {.more = true};
   uint64_t audit_entries = 0;
   uint64_t without_verdict = 0;
   uint64_t superseded = 0;
-  while (last.more) {
+  while (last_page.more) {
     const auto page = call_verb(context, query, {"--pool"});
     if (const Status status = print_items(context, page, "tasks"); !status.ok()) {
       return context.fail(status);
     }
-    last = *page;
-    for (const task::AuditEntry& entry : last.tasks) {
+    last_page = *page;
+    for (const task::AuditEntry& entry : last_page.tasks) {
       const bool never_ran =
           entry.verdict == task::Verdict::kCancelled || entry.verdict == task::Verdict::kNotRun;
-      const bool was_leased = !entry.token.none() && entry.token < entry.counted;
+      const bool was_leased = !entry.token.none() && entry.token < entry.verdict_index;
       ++audit_entries;
       if (entry.verdict == task::Verdict::kNone || !(never_ran || was_leased)) {
         ++without_verdict;
@@ -432,9 +434,9 @@ ExitCode run_audit(CommandContext& context) {
       query.after = std::max<uint64_t>(query.after, entry.task.value());
     }
   }
-  const bool has_ended = last.state == task::RunState::kEnded;
-  const bool is_consistent = has_ended && audit_entries == last.submitted &&
-                             last.ended == last.submitted && without_verdict == 0;
+  const bool has_ended = last_page.state == task::RunState::kEnded;
+  const bool is_consistent = has_ended && audit_entries == last_page.submitted &&
+                             last_page.ended == last_page.submitted && without_verdict == 0;
   if (!context.json()) {
     const char* verdict = "audit FAILED\n";
     if (is_consistent) {
@@ -442,7 +444,7 @@ ExitCode run_audit(CommandContext& context) {
     } else if (!has_ended) {
       verdict = "the run has not ended\n";
     }
-    context.print(std::to_string(last.submitted) + " submitted, " +
+    context.print(std::to_string(last_page.submitted) + " submitted, " +
                   std::to_string(audit_entries - without_verdict) + " counted once, " +
                   std::to_string(without_verdict) + " without a verdict; " +
                   std::to_string(superseded) + " late results were not counted\n" + verdict);
@@ -461,8 +463,8 @@ ExitCode run_tests(CommandContext& context) {
       return context.fail(status);
     }
     for (const task::TestHistoryView& test : page->tests) {
-      rows.push_back({escape_for_terminal(test.name), std::string(test.last),
-                      format_duration(test.expected), std::to_string(test.runs),
+      rows.push_back({escape_for_terminal(test.name), std::string(test.recent_results),
+                      format_duration(test.expected_duration), std::to_string(test.runs),
                       std::to_string(test.failures), std::to_string(test.flakes)});
     }
     more = page->more;
@@ -528,14 +530,14 @@ ExitCode remove_worker(CommandContext& context) {
       });
 }
 
-constexpr FlagSpec kPoolOfWorker[] = {kPoolFlag};
-constexpr FlagSpec kPoolOfList[] = {{"--pool", "POOL", "only in this pool"}};
+constexpr FlagSpec kRemoveWorkerFlags[] = {kPoolFlag};
+constexpr FlagSpec kListWorkersFlags[] = {{"--pool", "POOL", "only in this pool"}};
 constexpr FlagSpec kDrainFlags[] = {kPoolFlag,
                                     {"--undo", "", "let the worker receive tasks again"}};
 
 constexpr Command kWorkersCommands[] = {
     {"ls", "", "List workers with their resources and current load.",
-     "Example:\n  quorate workers ls", kPoolOfList, 0, 0, list_workers},
+     "Example:\n  quorate workers ls", kListWorkersFlags, 0, 0, list_workers},
     {"drain", "WORKER", "Give a worker no new tasks, and let it finish its current ones.",
      "Examples:\n  quorate workers drain build-3\n  quorate workers drain build-3 --undo",
      kDrainFlags, 1, 1, drain_worker},
@@ -543,7 +545,7 @@ constexpr Command kWorkersCommands[] = {
      "A dead worker is removed automatically when its lease expires.\n"
      "Example:\n"
      "  quorate workers rm build-3",
-     kPoolOfWorker, 1, 1, remove_worker},
+     kRemoveWorkerFlags, 1, 1, remove_worker},
 };
 
 }  // namespace

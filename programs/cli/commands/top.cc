@@ -27,7 +27,7 @@ constexpr Duration kMetricsRequestTimeout = Duration::millis(900);
 
 struct MetricsSample {
   bool answered = false;
-  SteadyTime at;
+  SteadyTime sampled_at;
   MetricSums metrics;
 };
 
@@ -36,10 +36,10 @@ struct MonitoredNode {
   std::string http;
   std::string state;
   MetricsSample previous;
-  MetricsSample now;
+  MetricsSample current;
 };
 
-double sum(const MetricsSample& sample, std::string_view name) {
+double metric_value(const MetricsSample& sample, std::string_view name) {
   const auto at = sample.metrics.find(name);
   if (at == sample.metrics.end()) {
     return 0;
@@ -50,11 +50,12 @@ double sum(const MetricsSample& sample, std::string_view name) {
 // Returns the rate of a counter per second. It is zero before the second refresh, and after a
 // restart, which resets the counter.
 double rate(const MonitoredNode& node, std::string_view name) {
-  if (!node.previous.answered || !node.now.answered) {
+  if (!node.previous.answered || !node.current.answered) {
     return 0;
   }
-  const double seconds = std::chrono::duration<double>(node.now.at - node.previous.at).count();
-  const double delta = sum(node.now, name) - sum(node.previous, name);
+  const double seconds =
+      std::chrono::duration<double>(node.current.sampled_at - node.previous.sampled_at).count();
+  const double delta = metric_value(node.current, name) - metric_value(node.previous, name);
   if (seconds > 0 && delta > 0) {
     return delta / seconds;
   }
@@ -72,7 +73,7 @@ struct MetricColumnSpec {
 using Unit = MetricColumnSpec::Unit;
 constexpr MetricColumnSpec kColumns[] = {
     {"leads", "leads",
-     [](const MonitoredNode& n) { return sum(n.now, "quorate_node_groups_led"); }},
+     [](const MonitoredNode& n) { return metric_value(n.current, "quorate_node_groups_led"); }},
     {"writes/s", "writes_per_second",
      [](const MonitoredNode& n) { return rate(n, "quorate_node_proposals_total"); }},
     {"reads/s", "reads_per_second",
@@ -92,14 +93,17 @@ constexpr MetricColumnSpec kColumns[] = {
     {"sent/s", "sent_bytes_per_second",
      [](const MonitoredNode& n) { return rate(n, "quorate_net_sent_bytes_total"); }, Unit::kBytes},
     {"lag", "lag_entries",
-     [](const MonitoredNode& n) { return sum(n.now, "quorate_node_lag_entries_max"); },
+     [](const MonitoredNode& n) { return metric_value(n.current, "quorate_node_lag_entries_max"); },
      Unit::kCount, false},
     {"conns", "connections",
      [](const MonitoredNode& n) {
-       return sum(n.now, "quorate_http_connections") + sum(n.now, "quorate_resp_connections");
+       return metric_value(n.current, "quorate_http_connections") +
+              metric_value(n.current, "quorate_resp_connections");
      }},
     {"memory", "resident_bytes",
-     [](const MonitoredNode& n) { return sum(n.now, "quorate_process_resident_bytes"); },
+     [](const MonitoredNode& n) {
+       return metric_value(n.current, "quorate_process_resident_bytes");
+     },
      Unit::kBytes},
     {"cpu", "cpu_percent",
      [](const MonitoredNode& n) { return rate(n, "quorate_process_cpu_micros_total") / 10'000; },
@@ -218,10 +222,11 @@ class TopDashboard {
     double before = 0;
     double seconds = 0;
     for (const auto& [id, node] : nodes_) {
-      total += sum(node.now, row.metric);
-      before += sum(node.previous, row.metric);
-      if (node.previous.answered && node.now.answered) {
-        seconds = std::chrono::duration<double>(node.now.at - node.previous.at).count();
+      total += metric_value(node.current, row.metric);
+      before += metric_value(node.previous, row.metric);
+      if (node.previous.answered && node.current.answered) {
+        seconds = std::chrono::duration<double>(node.current.sampled_at - node.previous.sampled_at)
+                      .count();
       }
     }
     if (!row.is_rate) {
@@ -234,25 +239,25 @@ class TopDashboard {
   }
 
   void update_nodes(const json::array& list) {
-    std::map<uint64_t, MonitoredNode> fresh;
+    std::map<uint64_t, MonitoredNode> updated_nodes;
     for (const json::value& value : list) {
       if (!value.is_object() || get_bytes(value.get_object(), "state") == "removed") {
         continue;
       }
       const json::object& object = value.get_object();
       const uint64_t id = get_number(object, "id");
-      MonitoredNode& node = fresh[id];
+      MonitoredNode& node = updated_nodes[id];
       node = std::move(nodes_[id]);
       node.id = id;
       node.http = get_bytes(object, "http");
       node.state = get_bytes(object, "state");
     }
-    nodes_ = std::move(fresh);
+    nodes_ = std::move(updated_nodes);
   }
 
   void fetch_metrics(MonitoredNode& node) {
-    node.previous = std::move(node.now);
-    node.now = {};
+    node.previous = std::move(node.current);
+    node.current = {};
     client::Options options = context_.client_options();
     options.nodes = {node.http};
     options.discovery = nullptr;
@@ -261,10 +266,10 @@ class TopDashboard {
     client::HttpClient& client = client_of(node, options);
     const Result<client::HttpResponse> response =
         client.call({.target = "/metrics", .idempotent = true});
-    node.now.at = std::chrono::steady_clock::now();
-    node.now.answered = response.ok();
+    node.current.sampled_at = std::chrono::steady_clock::now();
+    node.current.answered = response.ok();
     if (response.ok()) {
-      node.now.metrics = sum_metrics(response->body);
+      node.current.metrics = sum_metrics(response->body);
     }
   }
 
@@ -277,10 +282,10 @@ class TopDashboard {
   }
 
   [[nodiscard]] static std::string state_of(const MonitoredNode& node) {
-    if (!node.now.answered) {
+    if (!node.current.answered) {
       return "silent";
     }
-    if (sum(node.now, "quorate_node_ready") == 0) {
+    if (metric_value(node.current, "quorate_node_ready") == 0) {
       return "not ready";
     }
     return node.state == "active" ? "ready" : node.state;
@@ -289,7 +294,7 @@ class TopDashboard {
   [[nodiscard]] static std::vector<std::string> row_of(const MonitoredNode& node) {
     std::vector<std::string> row = {std::to_string(node.id), node.http, state_of(node)};
     for (const MetricColumnSpec& column : kColumns) {
-      row.push_back(node.now.answered ? format_metric(column.value(node), column.unit) : "-");
+      row.push_back(node.current.answered ? format_metric(column.value(node), column.unit) : "-");
     }
     return row;
   }
@@ -297,17 +302,19 @@ class TopDashboard {
   [[nodiscard]] std::string summary() const {
     size_t responding = 0;
     for (const auto& [id, node] : nodes_) {
-      if (node.now.answered) {
+      if (node.current.answered) {
         ++responding;
       }
     }
     const json::array& groups = get_list(status_, "groups");
-    const auto led = std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
-      return group.is_object() && get_number(group.get_object(), "leader") != 0;
-    });
+    const auto groups_with_leader =
+        std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
+          return group.is_object() && get_number(group.get_object(), "leader") != 0;
+        });
     return "cluster " + get_bytes(status_, "cluster") + "   " + std::to_string(responding) +
-           " of " + std::to_string(nodes_.size()) + " nodes respond   " + std::to_string(led) +
-           " of " + std::to_string(groups.size()) + " groups have a leader";
+           " of " + std::to_string(nodes_.size()) + " nodes respond   " +
+           std::to_string(groups_with_leader) + " of " + std::to_string(groups.size()) +
+           " groups have a leader";
   }
 
   CommandContext& context_;
@@ -391,7 +398,7 @@ const Command kCommand = {
 std::span<const FlagSpec> top_flags() { return kFlags; }
 
 ExitCode top_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  return run_single(kCommand, words, io);
+  return run_standalone_command(kCommand, words, io);
 }
 
 }  // namespace quorate::cli

@@ -14,9 +14,9 @@ std::span<const ToolAdapter* const> adapters() {
 }
 
 const ToolAdapter* find_adapter(std::string_view name) {
-  for (const ToolAdapter* const each : adapters()) {
-    if (each->name == name) {
-      return each;
+  for (const ToolAdapter* const adapter : adapters()) {
+    if (adapter->name == name) {
+      return adapter;
     }
   }
   return nullptr;
@@ -27,7 +27,7 @@ TestSpec make_suite(const ToolAdapter& adapter, std::string name, const SuiteReq
   TestSpec suite;
   suite.name = std::move(name);
   suite.is_serial = true;
-  suite.command.words = std::move(words);
+  suite.command.argv = std::move(words);
   suite.command.folder = request.folder;
   suite.command.adapter = adapter.name;
   return suite;
@@ -35,12 +35,12 @@ TestSpec make_suite(const ToolAdapter& adapter, std::string name, const SuiteReq
 
 DiscoveredTests unsharded_plan(TestSpec suite, const SuiteRequest& request,
                                const std::string& reason) {
-  DiscoveredTests found;
+  DiscoveredTests plan;
   if (request.shard_count > 1) {
-    found.warnings.push_back(suite.name + " runs as one command, because " + reason);
+    plan.warnings.push_back(suite.name + " runs as one command, because " + reason);
   }
-  found.tests.push_back(std::move(suite));
-  return found;
+  plan.tests.push_back(std::move(suite));
+  return plan;
 }
 
 std::optional<std::string> capture_stdout(const LaunchSpec& command) {

@@ -25,11 +25,11 @@ namespace quorate::runner {
 inline constexpr std::string_view kReportFile = "{report}";
 
 struct SuiteRequest {
-  std::vector<std::string> words;  // the user's arguments for the tool
-  std::string folder;              // the current directory, as an absolute path
-  uint32_t slots = 0;              // zero: the tool decides how many tests run at the same time
-  size_t failures_max = 0;         // zero: run everything
-  uint32_t shard_count = 1;        // if above one, split the tests into about this many suites
+  std::vector<std::string> tool_args;  // the user's arguments for the tool
+  std::string folder;                  // the current directory, as an absolute path
+  uint32_t parallelism = 0;            // zero: the tool decides how many tests run at the same time
+  size_t failures_max = 0;             // zero: run everything
+  uint32_t shard_count = 1;            // if above one, split the tests into about this many suites
   // If not empty, only these groups have to run. A group is the part of a test name before "::".
   std::vector<std::string> groups = {};
 };
@@ -39,7 +39,7 @@ class ReportReader {
   struct Options {
     std::string suite;   // name of the suite
     std::string folder;  // working directory of the command
-    std::vector<std::string> words;
+    std::vector<std::string> argv;
     Environment environment;
     // Receives each result. A test is named "GROUP::TEST", where the group is a package or a file,
     // for example. A name without "::" reports on a group as a whole.
@@ -76,7 +76,7 @@ struct ToolAdapter {
   std::vector<std::string_view> test_path_fragments = {};
   // True if failed tests can mask another failure of the tool, such as a missed coverage threshold.
   // Rerunning only the failed tests is then not enough: once they pass, all tests are run again.
-  bool hides_failures = false;
+  bool masks_tool_failures = false;
 };
 
 extern const ToolAdapter kCargoAdapter;

@@ -20,22 +20,22 @@ namespace quorate::runner {
 namespace {
 
 // Tests run in parallel as one `cargo test` per target, unless the user's flags select targets or
-// tests. These flags select neither. Those in kCargoSettings take a value.
+// tests. These flags select neither. Those in kCargoValueFlags take a value.
 constexpr std::string_view kCargoSwitches[] = {
     "--workspace", "--all",     "--all-features", "--no-default-features", "--release", "-r",
     "--locked",    "--offline", "--frozen",       "--no-fail-fast"};
-constexpr std::string_view kCargoSettings[] = {"-p",         "--package", "--exclude",      "-F",
-                                               "--features", "--profile", "--manifest-path"};
+constexpr std::string_view kCargoValueFlags[] = {"-p",         "--package", "--exclude",      "-F",
+                                                 "--features", "--profile", "--manifest-path"};
 constexpr std::string_view kDocTests = "Doc-tests ";
 
 // Returns the first argument that may select targets or tests, or "".
 std::string find_selection_arg(const std::vector<std::string>& flags) {
   for (size_t at = 0; at < flags.size(); ++at) {
     const std::string name = flags[at].substr(0, flags[at].find('='));
-    if (!is_one_of(name, kCargoSwitches) && !is_one_of(name, kCargoSettings)) {
+    if (!is_one_of(name, kCargoSwitches) && !is_one_of(name, kCargoValueFlags)) {
       return flags[at];
     }
-    if (is_one_of(flags[at], kCargoSettings)) {
+    if (is_one_of(flags[at], kCargoValueFlags)) {
       ++at;
     }
   }
@@ -52,7 +52,7 @@ std::string find_selection_arg(const std::vector<std::string>& flags) {
 std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
-  std::set<std::pair<bool, bool>> libraries;
+  std::set<std::pair<bool, bool>> library_test_settings;
   for (const std::string& line : split_lines(messages)) {
     const boost::json::object message = parse_object_or_empty(line);
     const boost::json::object& target = object_of(message, "target");
@@ -64,18 +64,20 @@ std::map<std::string, std::set<std::string>> find_targets(const std::string& mes
       targets[flag].insert(relative_to(folder, text_of(target, "src_path")));
     }
     if (is_library && text_of(message, "package_id").find("path+file:") != std::string::npos) {
-      libraries.emplace(bool_of(target, "test"), bool_of(target, "doctest"));
+      library_test_settings.emplace(bool_of(target, "test"), bool_of(target, "doctest"));
       if (bool_of(target, "doctest")) {
         targets["--doc"].insert(std::string(kDocTests) + name);
       }
     }
   }
-  const bool is_exact = libraries.empty() || (libraries.size() == 1 && targets.contains("--lib"));
-  return is_exact ? targets : decltype(targets)();
+  const bool matches_default_selection =
+      library_test_settings.empty() ||
+      (library_test_settings.size() == 1 && targets.contains("--lib"));
+  return matches_default_selection ? targets : decltype(targets)();
 }
 
 Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
-  std::vector<std::string> words = request.words;
+  std::vector<std::string> words = request.tool_args;
   std::erase_if(words, [](const auto& word) { return word == "-q" || word == "--quiet"; });
   const auto dashes = std::find(words.begin(), words.end(), "--");
   std::vector<std::string> flags(words.begin(), dashes);
@@ -89,8 +91,9 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
     extra_args.insert(extra_args.end(), dashes, words.end());
     TestSpec suite = make_suite(kCargoAdapter, name, request, concat(flags, extra_args));
     suite.command.environment = {"CARGO_TERM_QUIET=false"};
-    if (request.slots > 0) {
-      suite.command.environment.push_back("RUST_TEST_THREADS=" + std::to_string(request.slots));
+    if (request.parallelism > 0) {
+      suite.command.environment.push_back("RUST_TEST_THREADS=" +
+                                          std::to_string(request.parallelism));
     }
     return suite;
   };
@@ -100,7 +103,7 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
   // Build everything once, to learn the targets from cargo's messages. This also checks that the
   // examples compile, which the per-target commands below do not.
   LaunchSpec build;
-  build.words = concat(flags, {"--no-run", "--quiet"});
+  build.argv = concat(flags, {"--no-run", "--quiet"});
   DiscoveredTests found;
   for (const auto& [flag, groups] :
        find_targets(capture_stdout(build).value_or(""), request.folder)) {
@@ -119,13 +122,13 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
 
 // Sets the location and the message of a failure from a panic in its output: the line "thread
 // 'name' panicked at src/lib.rs:12:5:" and the line after it.
-void explain_panic(AttemptReport& report) {
-  constexpr std::string_view kMark = " panicked at ";
+void parse_panic_details(AttemptReport& report) {
+  constexpr std::string_view kPanicMarker = " panicked at ";
   const std::vector<std::string> lines = split_lines(report.output);
   for (size_t at = 0; at + 1 < lines.size(); ++at) {
-    const size_t marker_pos = lines[at].find(kMark);
+    const size_t marker_pos = lines[at].find(kPanicMarker);
     if (marker_pos != std::string::npos && lines[at].ends_with(":")) {
-      const std::string location = lines[at].substr(marker_pos + kMark.size());
+      const std::string location = lines[at].substr(marker_pos + kPanicMarker.size());
       report.location = location.substr(0, location.rfind(':', location.size() - 2));
       report.message = lines[at + 1];
       return;
@@ -142,7 +145,7 @@ class CargoReader final : public ReportReader {
       const boost::json::object message = parse_object_or_empty(raw);
       const std::string program = text_of(message, "executable");
       if (!program.empty()) {
-        sources_[program.substr(program.rfind('/'))] =
+        source_by_binary_[program.substr(program.rfind('/'))] =
             relative_to(options_.folder, text_of(object_of(message, "target"), "src_path"));
       }
       return true;
@@ -183,7 +186,7 @@ class CargoReader final : public ReportReader {
     std::optional<Instant> running_since;
     std::string current_case;                  // the case that the next lines belong to
     std::vector<std::string> listed_failures;  // the indented lines since "failures:"
-    size_t announced_count = 0;                // test count from "running 12 tests"
+    size_t expected_test_count = 0;            // test count from "running 12 tests"
     bool in_output_section = false;  // in the section with the captured output of the cases
     bool has_harness = false;
     bool has_failed = false;  // cargo has reported that this program failed
@@ -197,7 +200,7 @@ class CargoReader final : public ReportReader {
     if (line.starts_with("   " + std::string(kDocTests))) {
       return std::string(text);
     }
-    for (const auto& [program, source] : sources_) {
+    for (const auto& [program, source] : source_by_binary_) {
       const size_t at = text.starts_with("Running ") ? text.find(program) : std::string::npos;
       if (at != std::string::npos) {
         return source;
@@ -209,7 +212,7 @@ class CargoReader final : public ReportReader {
   void parse_binary_line(const std::string& line, Instant now) {
     TestBinary& program = program_;
     const size_t dots_pos = line.find(" ... ");
-    const size_t test = line.find("test ");
+    const size_t test_prefix_pos = line.find("test ");
     if (line.starts_with("error: test failed") || line.starts_with("error: doctest failed")) {
       program.has_failed = true;
     } else if (line.starts_with("test result: ")) {
@@ -236,11 +239,11 @@ class CargoReader final : public ReportReader {
     } else if (line.starts_with("running ") &&
                (line.ends_with("test") || line.ends_with("tests"))) {
       program.has_harness = true;
-      program.announced_count += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
+      program.expected_test_count += std::strtoull(line.c_str() + line.find(' '), nullptr, 10);
       program.running_since = program.running_since.value_or(now);
-    } else if (program.has_harness && dots_pos != std::string::npos && test + 5 <= dots_pos &&
-               test != std::string::npos) {
-      std::string name = line.substr(test + 5, dots_pos - test - 5);
+    } else if (program.has_harness && dots_pos != std::string::npos &&
+               test_prefix_pos + 5 <= dots_pos && test_prefix_pos != std::string::npos) {
+      std::string name = line.substr(test_prefix_pos + 5, dots_pos - test_prefix_pos - 5);
       for (const std::string_view mode : {" - should panic", " - compile fail", " - compile"}) {
         name.resize(name.size() - (name.ends_with(mode) ? mode.size() : 0));
       }
@@ -255,12 +258,12 @@ class CargoReader final : public ReportReader {
   }
 
   void record_verdict(std::string_view word, Instant now) {
-    Case& each = program_.cases[program_.current_case];
+    Case& test_case = program_.cases[program_.current_case];
     if (word == "ignored" || word.starts_with("ignored, ")) {
-      each.outcome = Outcome::kSkipped;
-      each.message = word.substr(std::min(word.size(), std::string_view("ignored, ").size()));
+      test_case.outcome = Outcome::kSkipped;
+      test_case.message = word.substr(std::min(word.size(), std::string_view("ignored, ").size()));
     } else if (word == "ok" || word == "FAILED") {
-      each.outcome = word == "ok" ? Outcome::kPassed : Outcome::kFailed;
+      test_case.outcome = word == "ok" ? Outcome::kPassed : Outcome::kFailed;
     } else {
       return;
     }
@@ -278,8 +281,8 @@ class CargoReader final : public ReportReader {
   }
 
   [[nodiscard]] std::string describe_early_exit() const {
-    const size_t missing =
-        program_.announced_count - std::min(program_.announced_count, program_.cases.size());
+    const size_t missing = program_.expected_test_count -
+                           std::min(program_.expected_test_count, program_.cases.size());
     return "the program exited before all its tests had finished" +
            (missing == 0 ? "" : "; no result for " + humanize(missing, "test"));
   }
@@ -303,9 +306,9 @@ class CargoReader final : public ReportReader {
   [[nodiscard]] size_t count_threads() const {
     const auto variable = options_.environment.find("RUST_TEST_THREADS");
     std::string text = variable == options_.environment.end() ? "" : variable->second;
-    for (size_t at = 1; at < options_.words.size(); ++at) {
-      const std::string& word = options_.words[at];
-      if (word.starts_with("--test-threads=") || options_.words[at - 1] == "--test-threads") {
+    for (size_t at = 1; at < options_.argv.size(); ++at) {
+      const std::string& word = options_.argv[at];
+      if (word.starts_with("--test-threads=") || options_.argv[at - 1] == "--test-threads") {
         text = word.substr(word.find('=') + 1);
       }
     }
@@ -327,28 +330,29 @@ class CargoReader final : public ReportReader {
     }
     estimate_durations();
     bool has_failure = false;
-    for (auto& [name, each] : program_.cases) {
+    for (auto& [name, test_case] : program_.cases) {
       AttemptReport report;
       // If the program finished and cargo reported no failure, trust cargo over our parser. The
       // parser can see false failures: a test's output may have obscured its "ok", or the test may
       // have run another test program that fails on purpose.
       const bool succeeded = !program_.has_failed && !exited_early;
-      report.outcome = each.outcome.value_or(exited_early ? Outcome::kCrashed : Outcome::kFailed);
+      report.outcome =
+          test_case.outcome.value_or(exited_early ? Outcome::kCrashed : Outcome::kFailed);
       if (succeeded && is_failure(report.outcome)) {
         report.outcome = Outcome::kPassed;
       }
-      report.duration = each.duration;
-      report.message = each.message;
+      report.duration = test_case.duration;
+      report.message = test_case.message;
       if (is_failure(report.outcome)) {
         has_failure = true;
-        report.output = (each.output.empty() ? program_.output : each.output).text();
-        explain_panic(report);
+        report.output = (test_case.output.empty() ? program_.output : test_case.output).text();
+        parse_panic_details(report);
       }
       options_.on_result(program_.group + "::" + name, std::move(report));
     }
     // A target with `harness = false` prints no results per test, so it counts as one test.
-    const bool is_test = !program_.group.empty() && !program_.has_harness;
-    if (exited_early || is_test || (program_.has_failed && !has_failure)) {
+    const bool counts_as_one_test = !program_.group.empty() && !program_.has_harness;
+    if (exited_early || counts_as_one_test || (program_.has_failed && !has_failure)) {
       AttemptReport report;
       if (exited_early) {
         report.outcome = Outcome::kCrashed;
@@ -365,7 +369,7 @@ class CargoReader final : public ReportReader {
   }
 
   // The main source file of each test program, keyed by "/" plus the program's file name.
-  std::map<std::string, std::string> sources_;
+  std::map<std::string, std::string> source_by_binary_;
   TestBinary program_;
 };
 

@@ -12,10 +12,10 @@ namespace quorate::runner {
 namespace {
 
 // These `go test` flags have the same effect whether packages are tested separately or together, so
-// they allow splitting by package. Those in kGoSettings take a value.
+// they allow splitting by package. Those in kGoValueFlags take a value.
 constexpr std::string_view kGoSwitches[] = {"v",     "short",    "race",     "msan",    "asan",
                                             "cover", "failfast", "fullpath", "trimpath"};
-constexpr std::string_view kGoSettings[] = {
+constexpr std::string_view kGoValueFlags[] = {
     "run",  "skip", "count", "timeout", "parallel",  "cpu",     "shuffle",
     "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
 // These flags change which files belong to a package, so they are passed to `go list` too.
@@ -32,64 +32,64 @@ struct GoTestArguments {
   std::vector<std::string> packages;
   std::vector<std::string> trailing_flags;
   std::vector<std::string> build_flags;
-  std::string other;  // an argument that prevents splitting by package
+  std::string unsplittable_arg;  // an argument that prevents splitting by package
 };
 
-GoTestArguments parse_go_arguments(const std::vector<std::string>& words) {
-  GoTestArguments line;
-  for (size_t at = 0; at < words.size(); ++at) {
-    const std::string& word = words[at];
-    if (word == "-args" || word == "--args" ||
-        (!word.starts_with("-") && !line.trailing_flags.empty())) {
-      line.trailing_flags.insert(line.trailing_flags.end(), words.begin() + static_cast<long>(at),
-                                 words.end());
-      line.other = word;
+GoTestArguments parse_go_arguments(const std::vector<std::string>& args) {
+  GoTestArguments parsed;
+  for (size_t at = 0; at < args.size(); ++at) {
+    const std::string& arg = args[at];
+    if (arg == "-args" || arg == "--args" ||
+        (!arg.starts_with("-") && !parsed.trailing_flags.empty())) {
+      parsed.trailing_flags.insert(parsed.trailing_flags.end(),
+                                   args.begin() + static_cast<long>(at), args.end());
+      parsed.unsplittable_arg = arg;
       break;
     }
-    if (!word.starts_with("-")) {
-      line.packages.push_back(word);
-      if (word.ends_with(".go")) {
-        line.other = word;
+    if (!arg.starts_with("-")) {
+      parsed.packages.push_back(arg);
+      if (arg.ends_with(".go")) {
+        parsed.unsplittable_arg = arg;
       }
       continue;
     }
-    const size_t begin = word.starts_with("--") ? 2 : 1;
-    const std::string name = word.substr(begin, word.find('=') - begin);
-    std::vector<std::string> flag = {word};
+    const size_t begin = arg.starts_with("--") ? 2 : 1;
+    const std::string name = arg.substr(begin, arg.find('=') - begin);
+    std::vector<std::string> flag = {arg};
     const bool is_boolean_flag = is_one_of(name, kGoSwitches) || is_one_of(name, kGoOtherSwitches);
-    if (!is_boolean_flag && word.find('=') == std::string::npos && at + 1 < words.size() &&
-        (is_one_of(name, kGoSettings) || !words[at + 1].starts_with("-"))) {
-      flag.push_back(words[++at]);
+    if (!is_boolean_flag && arg.find('=') == std::string::npos && at + 1 < args.size() &&
+        (is_one_of(name, kGoValueFlags) || !args[at + 1].starts_with("-"))) {
+      flag.push_back(args[++at]);
     }
-    if (!is_one_of(name, kGoSwitches) && !is_one_of(name, kGoSettings)) {
-      line.other = word;
+    if (!is_one_of(name, kGoSwitches) && !is_one_of(name, kGoValueFlags)) {
+      parsed.unsplittable_arg = arg;
     }
     if (is_one_of(name, kGoBuildFlags)) {
-      line.build_flags = concat(line.build_flags, flag);
+      parsed.build_flags = concat(parsed.build_flags, flag);
     }
     std::vector<std::string>& flags =
-        line.packages.empty() ? line.leading_flags : line.trailing_flags;
+        parsed.packages.empty() ? parsed.leading_flags : parsed.trailing_flags;
     flags = concat(flags, flag);
   }
-  return line;
+  return parsed;
 }
 
 Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
-  for (const std::string& word : request.words) {
-    if ((word.starts_with("-json=") || word.starts_with("--json=")) && !word.ends_with("=true")) {
+  for (const std::string& arg : request.tool_args) {
+    if ((arg.starts_with("-json=") || arg.starts_with("--json=")) && !arg.ends_with("=true")) {
       return Status(Code::kInvalidArgument,
-                    "quorate test go needs go's JSON output, so it does not take " + word);
+                    "quorate test go needs go's JSON output, so it does not take " + arg);
     }
   }
-  GoTestArguments line = parse_go_arguments(request.words);
-  if (!request.groups.empty() && !line.other.ends_with(".go")) {
-    line.packages = request.groups;
-  } else if (line.packages.empty()) {
-    line.packages = {"./..."};
+  GoTestArguments parsed = parse_go_arguments(request.tool_args);
+  if (!request.groups.empty() && !parsed.unsplittable_arg.ends_with(".go")) {
+    parsed.packages = request.groups;
+  } else if (parsed.packages.empty()) {
+    parsed.packages = {"./..."};
   }
   std::vector<std::string> runner_flags = {"-json"};
-  if (request.slots > 0) {
-    runner_flags.push_back("-p=" + std::to_string(request.slots));
+  if (request.parallelism > 0) {
+    runner_flags.push_back("-p=" + std::to_string(request.parallelism));
   }
   if (request.failures_max == 1) {
     runner_flags.emplace_back("-failfast");
@@ -97,32 +97,32 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   // Find where to insert our flags and the package names. `go test` requires packages to precede
   // any flag that it does not know, so insert them at the front. The exception is "-C DIR", which
   // must remain the first argument.
-  long first = 1;
-  if (line.leading_flags.empty() || !line.leading_flags[0].starts_with("-C")) {
-    first = 0;
-  } else if (line.leading_flags[0] == "-C" && line.leading_flags.size() > 1) {
-    first = 2;
+  long insert_pos = 1;
+  if (parsed.leading_flags.empty() || !parsed.leading_flags[0].starts_with("-C")) {
+    insert_pos = 0;
+  } else if (parsed.leading_flags[0] == "-C" && parsed.leading_flags.size() > 1) {
+    insert_pos = 2;
   }
   const auto make_go_suite = [&](std::string name, const std::vector<std::string>& packages) {
-    std::vector<std::string> words = line.leading_flags;
+    std::vector<std::string> args = parsed.leading_flags;
     const std::vector<std::string> runner_args = concat(runner_flags, packages);
-    words.insert(words.begin() + first, runner_args.begin(), runner_args.end());
+    args.insert(args.begin() + insert_pos, runner_args.begin(), runner_args.end());
     return make_suite(kGoAdapter, std::move(name), request,
-                      concat(concat({"go", "test"}, words), line.trailing_flags));
+                      concat(concat({"go", "test"}, args), parsed.trailing_flags));
   };
-  const char* const variable = std::getenv("GOFLAGS");
-  const std::string flags = variable == nullptr ? "" : variable;
-  if (flags.find("-p=") != std::string::npos || flags.find("profile") != std::string::npos) {
-    line.other = "GOFLAGS";
+  const char* const goflags_env = std::getenv("GOFLAGS");
+  const std::string goflags = goflags_env == nullptr ? "" : goflags_env;
+  if (goflags.find("-p=") != std::string::npos || goflags.find("profile") != std::string::npos) {
+    parsed.unsplittable_arg = "GOFLAGS";
   }
-  TestSpec whole_suite = make_go_suite("go test", line.packages);
-  if (request.shard_count <= 1 || !line.other.empty()) {
-    return unsharded_plan(std::move(whole_suite), request, "of " + line.other);
+  TestSpec whole_suite = make_go_suite("go test", parsed.packages);
+  if (request.shard_count <= 1 || !parsed.unsplittable_arg.empty()) {
+    return unsharded_plan(std::move(whole_suite), request, "of " + parsed.unsplittable_arg);
   }
   LaunchSpec list_command;
-  list_command.words = {"go", "list", "-f",
-                        "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
-  list_command.words = concat(concat(list_command.words, line.build_flags), line.packages);
+  list_command.argv = {"go", "list", "-f",
+                       "{{if or .TestGoFiles .XTestGoFiles}}+{{end}}{{.ImportPath}}"};
+  list_command.argv = concat(concat(list_command.argv, parsed.build_flags), parsed.packages);
   const std::vector<std::string> packages = split_lines(capture_stdout(list_command).value_or(""));
   if (packages.empty()) {
     return unsharded_plan(std::move(whole_suite), request, "'go list' failed or found no packages");
@@ -150,8 +150,9 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
 void extract_go_failure(AttemptReport& report) {
   for (const std::string& each : split_lines(report.output)) {
     const std::string_view line = trimmed(each);
-    const size_t file = line.find(".go:");
-    const size_t end = file == std::string_view::npos ? file : line.find(": ", file);
+    const size_t suffix_pos = line.find(".go:");
+    const size_t end =
+        suffix_pos == std::string_view::npos ? suffix_pos : line.find(": ", suffix_pos);
     if (each.starts_with("panic: ")) {
       report.location.clear();
       report.message = line;
@@ -249,13 +250,14 @@ class GoReader final : public ReportReader {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);
     while (!package.running.empty()) {
-      const auto [test, started] = *package.running.begin();
-      AttemptReport rest;
-      rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
-      rest.duration = now - started.started_at;
-      rest.message = has_failed ? "the process exited while this test was running" : "";
+      const auto [test, running_test] = *package.running.begin();
+      AttemptReport unfinished_report;
+      unfinished_report.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
+      unfinished_report.duration = now - running_test.started_at;
+      unfinished_report.message =
+          has_failed ? "the process exited while this test was running" : "";
       package.running.begin()->second.output.add(package.output.text());
-      end_test(name, test, std::move(rest));
+      end_test(name, test, std::move(unfinished_report));
     }
     if (has_failed && !package.has_failure) {
       report.output += package.output.text();

@@ -75,7 +75,7 @@ export default class {
   }
 }
 )";
-constexpr std::string_view kVitestError = "quorate-error ";
+constexpr std::string_view kVitestErrorPrefix = "quorate-error ";
 
 // Encodes the source of a JavaScript module as a data: URL. Vitest can load the module from the
 // command line that way, so no extra file has to be sent to workers.
@@ -100,10 +100,10 @@ std::vector<std::string> filter_absolute_paths(std::vector<std::string> lines) {
 
 ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) {
   constexpr int kVersionWithShards = 29;
-  command.words = concat({"jest", "--listTests"}, request.words);
+  command.argv = concat({"jest", "--listTests"}, request.tool_args);
   const std::vector<std::string> files =
       filter_absolute_paths(split_lines(capture_stdout(command).value_or("")));
-  command.words = concat({"jest", "--showConfig"}, request.words);
+  command.argv = concat({"jest", "--showConfig"}, request.tool_args);
   const boost::json::object shown_config =
       parse_object_or_empty(capture_stdout(command).value_or(""));
   const boost::json::object& global = object_of(shown_config, "globalConfig");
@@ -127,7 +127,8 @@ ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) 
 }
 
 ShardableFiles list_vitest_files(LaunchSpec command, const SuiteRequest& request) {
-  command.words = concat({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
+  command.argv =
+      concat({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.tool_args);
   const std::vector<std::string> lines =
       concat({""}, split_lines(capture_stdout(command).value_or("")));
   const std::vector<std::string> files = filter_absolute_paths(lines);
@@ -153,21 +154,22 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
   const std::string name(adapter.name);
   constexpr std::string_view kNonTestFlags[] = {"--listTests", "--showConfig", "--clearCache",
                                                 "--listTags",  "--init",       "--version"};
-  for (const std::string& word : request.words) {
-    if (is_one_of(word, kNonTestFlags)) {
-      return Status(Code::kInvalidArgument, word + " runs no test; call " + name + " itself");
+  for (const std::string& arg : request.tool_args) {
+    if (is_one_of(arg, kNonTestFlags)) {
+      return Status(Code::kInvalidArgument, arg + " runs no test; call " + name + " itself");
     }
-    if (word.starts_with("--outputFile") || word == "--watch" || word == "--watchAll") {
-      return Status(Code::kInvalidArgument, "quorate test " + name + " does not take " + word);
+    if (arg.starts_with("--outputFile") || arg == "--watch" || arg == "--watchAll") {
+      return Status(Code::kInvalidArgument, "quorate test " + name + " does not take " + arg);
     }
   }
-  if (request.slots > 0) {
-    base_args.push_back("--maxWorkers=" + std::to_string(request.slots));
+  if (request.parallelism > 0) {
+    base_args.push_back("--maxWorkers=" + std::to_string(request.parallelism));
   }
   if (request.failures_max > 0) {
     base_args.push_back("--bail=" + std::to_string(request.failures_max));
   }
-  TestSpec unsharded_suite = make_suite(adapter, name, request, concat(base_args, request.words));
+  TestSpec unsharded_suite =
+      make_suite(adapter, name, request, concat(base_args, request.tool_args));
   unsharded_suite.command.report_glob = kReportFile;
   // As in an npm script, the nearest node_modules/.bin comes first in PATH.
   std::filesystem::path folder;
@@ -192,31 +194,31 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
     const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
     TestSpec& part = found.tests.emplace_back(unsharded_suite);
     part.name += " " + shard;
-    part.command.words = concat(concat(base_args, {shard}), request.words);
+    part.command.argv = concat(concat(base_args, {shard}), request.tool_args);
   }
   return found;
 }
 
 Result<DiscoveredTests> plan_jest(const SuiteRequest& request) {
-  std::vector<std::string> words = {"jest"};
+  std::vector<std::string> args = {"jest"};
   // Jest treats file arguments as regular expressions, so replace each metacharacter in a file name
   // with the wildcard ".".
   for (const std::string& file : request.groups) {
-    std::string& pattern = words.emplace_back();
+    std::string& pattern = args.emplace_back();
     for (const char c : file.substr(file.starts_with("../") ? file.rfind("../") + 3 : 0)) {
       pattern += std::string_view("\\^$.|?*+()[]{}").find(c) == std::string_view::npos ? c : '.';
     }
   }
-  words = concat(words, {"--json", "--outputFile=" + std::string(kReportFile)});
-  return plan_shards(kJestAdapter, request, words, list_jest_files);
+  args = concat(args, {"--json", "--outputFile=" + std::string(kReportFile)});
+  return plan_shards(kJestAdapter, request, args, list_jest_files);
 }
 
 Result<DiscoveredTests> plan_vitest(const SuiteRequest& request) {
-  const std::vector<std::string> words =
+  const std::vector<std::string> args =
       concat(concat({"vitest", "run"}, request.groups),
              {"--reporter=default", "--reporter=json", "--reporter=" + to_data_url(kVitestReporter),
               "--outputFile.json=" + std::string(kReportFile)});
-  return plan_shards(kVitestAdapter, request, words, list_vitest_files);
+  return plan_shards(kVitestAdapter, request, args, list_vitest_files);
 }
 
 class JestReader final : public ReportReader {
@@ -224,8 +226,9 @@ class JestReader final : public ReportReader {
   using ReportReader::ReportReader;
 
   bool parse_line(std::string_view raw, Instant /*now*/) override {
-    if (raw.starts_with(kVitestError)) {
-      const boost::json::object error = parse_object_or_empty(raw.substr(kVitestError.size()));
+    if (raw.starts_with(kVitestErrorPrefix)) {
+      const boost::json::object error =
+          parse_object_or_empty(raw.substr(kVitestErrorPrefix.size()));
       errors_[text_of(error, "file")].push_back(text_of(error, "text"));
       return true;
     }
@@ -262,7 +265,7 @@ class JestReader final : public ReportReader {
   void parse_file_result(const boost::json::object& file) {
     const std::string path = text_of(file, "name");
     const std::string group = relative_to(options_.folder, path);
-    bool has_failure = false;
+    bool has_failed_test = false;
     for (const boost::json::value& each : array_of(file, "assertionResults")) {
       const boost::json::object test = each.is_object() ? each.get_object() : boost::json::object();
       std::string name = group + "::";
@@ -275,15 +278,15 @@ class JestReader final : public ReportReader {
           report_from_errors(path, strings_of(array_of(test, "failureMessages")));
       report.outcome = outcome_of(text_of(test, "status"));
       report.duration = from_seconds(number_of(test, "duration") / 1'000);
-      has_failure = has_failure || is_failure(report.outcome);
+      has_failed_test = has_failed_test || is_failure(report.outcome);
       options_.on_result(name + text_of(test, "title"), std::move(report));
     }
-    const bool has_failed = text_of(file, "status") == "failed";
+    const bool has_file_failed = text_of(file, "status") == "failed";
     const std::string message = text_of(file, "message");
     const bool has_errors = !path.empty() && errors_.contains(path);
-    has_failure_ = has_failure_ || has_failure || has_failed;
-    if (has_failed && (!has_failure || has_errors ||
-                       message.find("Test suite failed to run") != std::string::npos)) {
+    has_failure_ = has_failure_ || has_failed_test || has_file_failed;
+    if (has_file_failed && (!has_failed_test || has_errors ||
+                            message.find("Test suite failed to run") != std::string::npos)) {
       AttemptReport report =
           report_from_errors(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;

@@ -35,8 +35,8 @@ constexpr std::string_view kJunitFailures[] = {"failure", "error",        "fail"
 void copy_known_elements(const Element& from, Element& to) {
   constexpr std::string_view kNonFailureTags[] = {"testsuites", "testsuite",  "testcase",
                                                   "skipped",    "system-out", "system-err"};
-  for (const auto& [written, child] : from) {
-    const std::string tag = lower_case(written.substr(written.rfind(':') + 1));
+  for (const auto& [raw_tag, child] : from) {
+    const std::string tag = lower_case(raw_tag.substr(raw_tag.rfind(':') + 1));
     if (tag == "<xmlattr>") {
       continue;
     }
@@ -106,15 +106,15 @@ class JunitReader final : public ReportReader {
   }
 
   [[nodiscard]] bool parse_case(const Element& test) const {
-    const std::string owner = attribute_of(test, "classname");
+    const std::string class_name = attribute_of(test, "classname");
     AttemptReport report = report_of(test);
     if (parse_children(test)) {
       report.outcome = Outcome::kFailed;
     }
     const bool has_failed = is_failure(report.outcome);
-    options_.on_result(
-        options_.suite + "::" + owner + (owner.empty() ? "" : ".") + attribute_of(test, "name"),
-        std::move(report));
+    options_.on_result(options_.suite + "::" + class_name + (class_name.empty() ? "" : ".") +
+                           attribute_of(test, "name"),
+                       std::move(report));
     return has_failed;
   }
 

@@ -34,7 +34,7 @@ bool TestLedger::record_attempt(RecordId test, Attempt attempt, bool may_retry) 
     return false;
   }
   record.is_done = true;
-  ++done_;
+  ++done_count_;
   ++counts_[static_cast<size_t>(outcome)];
   if (is_failure(outcome)) {
     ++failures_;

@@ -53,7 +53,7 @@ class TestLedger {
   bool record_attempt(RecordId test, Attempt attempt, bool may_retry = true);
 
   [[nodiscard]] const std::vector<TestResultRecord>& records() const { return records_; }
-  [[nodiscard]] size_t done() const { return done_; }
+  [[nodiscard]] size_t done_count() const { return done_count_; }
   [[nodiscard]] size_t count(Outcome outcome) const {
     return counts_[static_cast<size_t>(outcome)];
   }
@@ -67,8 +67,8 @@ class TestLedger {
   const bool keeps_output_;
   std::vector<TestResultRecord> records_;
   std::vector<RecordId> updates_;
-  std::array<size_t, kOutcomes> counts_ = {};
-  size_t done_ = 0;
+  std::array<size_t, kOutcomeCount> counts_ = {};
+  size_t done_count_ = 0;
   size_t failures_ = 0;
   size_t kept_bytes_ = 0;
 };

@@ -52,18 +52,18 @@ struct TestProcessSpec {
 
 struct ProcessEvent {
   enum class Type : uint8_t {
-    kFiles,     // pytest has found the files `names`
-    kLog,       // pytest is exiting; `name` holds its session log (see PytestController)
-    kBegun,     // the process has started, or has accepted the file
-    kFound,     // kPytest: the file has the tests `names`, which belong to `groups`
-    kStarted,   // the test `name` has started
-    kResult,    // `name` has ended, with `report`
-    kReady,     // pytest can accept its next file, though one result is still to come
-    kComplete,  // kPytest: the file is finished, and the process stays alive
-    kReturned,  // pytest exited before starting this file, which must run elsewhere
-    kEnded,     // the process has exited with `process_exit`; this is its last event
+    kFilesFound,      // pytest has found the files `names`
+    kSessionLog,      // pytest is exiting; `name` holds its session log (see PytestController)
+    kProcessStarted,  // the process has started, or has accepted the file
+    kTestsCollected,  // kPytest: the file has the tests `names`, which belong to `groups`
+    kTestStarted,     // the test `name` has started
+    kResult,          // `name` has ended, with `report`
+    kReadyForFile,    // pytest can accept its next file, though one result is still to come
+    kFileComplete,    // kPytest: the file is finished, and the process stays alive
+    kFileNotStarted,  // pytest exited before starting this file, which must run elsewhere
+    kProcessExited,   // the process has exited with `process_exit`; this is its last event
   };
-  Type type = Type::kEnded;
+  Type type = Type::kProcessExited;
   uint32_t process_id = 0;  // TestProcessSpec::id; zero for a pytest event that belongs to no file
   Instant at;
   std::string name = {};
@@ -71,8 +71,8 @@ struct ProcessEvent {
   AttemptReport report = {};
   ProcessExit process_exit = {};
   std::vector<std::string> groups =
-      {};                         // for kFound with collect_only: the xdist_group of each test
-  bool is_machine_error = false;  // kEnded: the tool cannot start on this machine
+      {};  // for kTestsCollected with collect_only: the xdist_group of each test
+  bool is_machine_error = false;  // kProcessExited: the tool cannot start on this machine
 };
 
 }  // namespace quorate::runner

@@ -21,8 +21,8 @@ TEST(formatting, durations_are_rounded_for_readability) {
   for (const auto& [millis, text] : rows) {
     EXPECT_EQ(humanize(Duration::millis(millis)), text) << millis;
   }
-  EXPECT_EQ(in_seconds(Duration::micros(1'234'567)), "1.235");
-  EXPECT_EQ(in_seconds(Duration::millis(-1'500)), "0.000");
+  EXPECT_EQ(format_seconds(Duration::micros(1'234'567)), "1.235");
+  EXPECT_EQ(format_seconds(Duration::millis(-1'500)), "0.000");
   EXPECT_EQ(humanize(uint64_t{1'234'567}), "1,234,567");
   EXPECT_EQ(humanize(1, "test") + humanize(999, "test"), "1 test999 tests");
 }
@@ -42,15 +42,15 @@ struct Story {
   void add(const std::string& name, int64_t expected_millis) {
     runner::TestSpec test;
     test.name = name;
-    test.command.words = {name};
+    test.command.argv = {name};
     test.expected_duration = Duration::millis(expected_millis);
     run.add_test(test);
   }
 
   uint32_t start() {
     const auto process = run.next_process();
-    run.handle({ProcessEvent::Type::kBegun, process->id, now});
-    run.handle({ProcessEvent::Type::kStarted, process->id, now, ""});
+    run.handle({ProcessEvent::Type::kProcessStarted, process->id, now});
+    run.handle({ProcessEvent::Type::kTestStarted, process->id, now, ""});
     return process->id;
   }
 
@@ -60,7 +60,7 @@ struct Story {
     result.report.duration = Duration::millis(1'500);
     result.report.output = output;
     run.handle(result);
-    run.handle({ProcessEvent::Type::kEnded, process, now});
+    run.handle({ProcessEvent::Type::kProcessExited, process, now});
   }
 };
 

@@ -13,8 +13,8 @@ void ResourcePool::add(const std::string& type, const std::string& id, uint32_t 
 std::map<std::string, uint32_t> ResourcePool::totals() const {
   std::map<std::string, uint32_t> totals;
   for (const auto& [type, resources] : types_) {
-    for (const auto& [id, amount] : resources) {
-      totals[type] += amount.total;
+    for (const auto& [id, capacity] : resources) {
+      totals[type] += capacity.total;
     }
   }
   return totals;
@@ -23,8 +23,8 @@ std::map<std::string, uint32_t> ResourcePool::totals() const {
 bool ResourcePool::can_ever_satisfy(const std::vector<RequirementGroup>& groups) const {
   ResourcePool idle_pool = *this;
   for (auto& [type, ids] : idle_pool.types_) {
-    for (auto& [id, amount] : ids) {
-      amount.free = amount.total;
+    for (auto& [id, capacity] : ids) {
+      capacity.free = capacity.total;
     }
   }
   return idle_pool.allocate(groups).has_value();

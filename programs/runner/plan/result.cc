@@ -59,8 +59,8 @@ std::string json_lines(const RunMetadata& metadata, const std::vector<TestResult
             ",\"outcome\":" + json_string(name_of(report.outcome)) +
             ",\"flaky\":" + (record.is_flaky() ? "true" : "false") +
             ",\"attempts\":" + std::to_string(record.attempts.size()) +
-            ",\"seconds\":" + in_seconds(report.duration) + ",\"started\":" +
-            in_seconds(has_run ? last.started_at - metadata.started_at : Duration()) +
+            ",\"seconds\":" + format_seconds(report.duration) + ",\"started\":" +
+            format_seconds(has_run ? last.started_at - metadata.started_at : Duration()) +
             ",\"slot\":" + std::to_string(last.slot + 1) +
             (last.worker.empty() ? "" : ",\"worker\":" + json_string(last.worker)) +
             (last.attempt_id.empty() ? "" : ",\"attempt\":" + json_string(last.attempt_id)) +
@@ -108,7 +108,7 @@ std::string opening_tag(std::string_view element, const AttemptReport& report) {
          xml_attribute("type", name_of(report.outcome)) + ">";
 }
 
-std::string text_of(const AttemptReport& report) {
+std::string failure_text(const AttemptReport& report) {
   return report.location + (report.location.empty() ? "" : "\n") +
          (report.output.empty() ? report.detail : report.output);
 }
@@ -117,7 +117,7 @@ std::string text_of(const AttemptReport& report) {
 std::string retry_element(std::string_view element, const Attempt& attempt,
                           const RunMetadata& metadata) {
   return opening_tag(element, attempt.report) + "<stackTrace>" +
-         escape_xml(text_of(attempt.report)) + "</stackTrace><system-out>on " +
+         escape_xml(failure_text(attempt.report)) + "</stackTrace><system-out>on " +
          escape_xml(attempt.worker.empty() ? metadata.machine : attempt.worker) + ", slot " +
          std::to_string(attempt.slot + 1) + "</system-out></" + std::string(element) + ">\n";
 }
@@ -130,14 +130,14 @@ std::string testcase_element(const TestResultRecord& record, const RunMetadata& 
   }
   std::string text = "  <testcase" + xml_attribute("name", name) +
                      xml_attribute("classname", class_name) +
-                     xml_attribute("time", in_seconds(duration)) + ">\n";
+                     xml_attribute("time", format_seconds(duration)) + ">\n";
   if (!record.is_done) {
     return text + "    <skipped message=\"not run\"/>\n  </testcase>\n";
   }
   const AttemptReport& last = record.report();
   if (record.has_failed()) {
     const AttemptReport& first = record.attempts.front().report;
-    text += opening_tag("failure", first) + escape_xml(text_of(first)) + "</failure>\n";
+    text += opening_tag("failure", first) + escape_xml(failure_text(first)) + "</failure>\n";
     for (size_t at = 1; at < record.attempts.size(); ++at) {
       text += retry_element("rerunFailure", record.attempts[at], metadata);
     }
@@ -147,8 +147,8 @@ std::string testcase_element(const TestResultRecord& record, const RunMetadata& 
     }
   }
   if (last.outcome == Outcome::kSkipped || last.outcome == Outcome::kExpectedFailure) {
-    const std::string before = last.outcome == Outcome::kSkipped ? "" : "expected failure: ";
-    text += "    <skipped" + xml_attribute("message", before + last.message) + "/>\n";
+    const std::string prefix = last.outcome == Outcome::kSkipped ? "" : "expected failure: ";
+    text += "    <skipped" + xml_attribute("message", prefix + last.message) + "/>\n";
   }
   return text + "  </testcase>\n";
 }
@@ -156,22 +156,23 @@ std::string testcase_element(const TestResultRecord& record, const RunMetadata& 
 }  // namespace
 
 std::string escape_xml(std::string_view text) {
-  std::string plain = strip_control_codes(text);
-  if (!is_utf8(plain)) {
+  std::string stripped = strip_control_codes(text);
+  if (!is_utf8(stripped)) {
     std::replace_if(
-        plain.begin(), plain.end(), [](char c) { return static_cast<uint8_t>(c) >= 0x80; }, '?');
+        stripped.begin(), stripped.end(), [](char c) { return static_cast<uint8_t>(c) >= 0x80; },
+        '?');
   }
-  std::string safe;
-  for (const char c : plain) {
+  std::string escaped;
+  for (const char c : stripped) {
     switch (c) {
-      case '&': safe += "&amp;"; break;
-      case '<': safe += "&lt;"; break;
-      case '>': safe += "&gt;"; break;
-      case '"': safe += "&quot;"; break;
-      default: safe += c;
+      case '&': escaped += "&amp;"; break;
+      case '<': escaped += "&lt;"; break;
+      case '>': escaped += "&gt;"; break;
+      case '"': escaped += "&quot;"; break;
+      default: escaped += c;
     }
   }
-  return safe;
+  return escaped;
 }
 
 std::string junit_xml(const RunMetadata& metadata, const std::vector<TestResultRecord>& records) {
@@ -193,7 +194,7 @@ std::string junit_xml(const RunMetadata& metadata, const std::vector<TestResultR
           xml_attribute("tests", std::to_string(records.size())) +
           xml_attribute("failures", std::to_string(failures)) + xml_attribute("errors", "0") +
           xml_attribute("skipped", std::to_string(skipped)) +
-          xml_attribute("time", in_seconds(metadata.duration)) + ">\n  <properties>\n";
+          xml_attribute("time", format_seconds(metadata.duration)) + ">\n  <properties>\n";
   const std::pair<std::string_view, std::string> properties[] = {
       {"quorate.run", metadata.id},
       {"quorate.machine", metadata.machine},
@@ -206,8 +207,8 @@ std::string junit_xml(const RunMetadata& metadata, const std::vector<TestResultR
 
 namespace {
 
-constexpr int64_t kWidth = 1'000;  // width of the timeline in SVG units
-constexpr int64_t kRow = 22;
+constexpr int64_t kTimelineWidth = 1'000;  // width of the timeline in SVG units
+constexpr int64_t kRowHeight = 22;
 constexpr size_t kSlowestMax = 20;
 // Two boxes of the timeline may overlap by this much and still share a row, because start times
 // from a cluster are not exact.
@@ -286,19 +287,21 @@ std::string worker_timeline_svg(const std::string& worker, const RunMetadata& me
     const Attempt& attempt = *box.attempt;
     rows = std::max(rows, box.row + 1);
     const int64_t x =
-        std::max<int64_t>(0, (attempt.started_at - metadata.started_at).micros()) * kWidth;
-    const int64_t width = attempt.report.duration.micros() * kWidth;
+        std::max<int64_t>(0, (attempt.started_at - metadata.started_at).micros()) * kTimelineWidth;
+    const int64_t width = attempt.report.duration.micros() * kTimelineWidth;
     // Compute the width in tenths of an SVG unit, so that short tests still differ in width.
-    const int64_t tenths = std::max<int64_t>(2, width * 10 / total_micros);
+    const int64_t width_tenths = std::max<int64_t>(2, width * 10 / total_micros);
     text += "<rect class=\"" + std::string(css_class_of(attempt, *box.record)) + "\" x=\"" +
             std::to_string(x / total_micros) + "." + std::to_string(x * 10 / total_micros % 10) +
-            "\" y=\"" + std::to_string(box.row * kRow + 2) + "\" width=\"" +
-            std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + "\" height=\"" +
-            std::to_string(kRow - 4) + "\"><title>" + escape_xml(box.record->name) + ": " +
-            humanize(attempt.report.duration) + "</title></rect>\n";
+            "\" y=\"" + std::to_string(box.row * kRowHeight + 2) + "\" width=\"" +
+            std::to_string(width_tenths / 10) + "." + std::to_string(width_tenths % 10) +
+            "\" height=\"" + std::to_string(kRowHeight - 4) + "\"><title>" +
+            escape_xml(box.record->name) + ": " + humanize(attempt.report.duration) +
+            "</title></rect>\n";
   }
-  return "<svg viewBox=\"0 0 " + std::to_string(kWidth) + " " + std::to_string(rows * kRow) +
-         "\" preserveAspectRatio=\"none\" style=\"height:" + std::to_string(rows * kRow) +
+  return "<svg viewBox=\"0 0 " + std::to_string(kTimelineWidth) + " " +
+         std::to_string(rows * kRowHeight) +
+         "\" preserveAspectRatio=\"none\" style=\"height:" + std::to_string(rows * kRowHeight) +
          "px\">\n" + text + "</svg>\n";
 }
 
@@ -361,7 +364,7 @@ std::string slowest_html(const std::vector<TestResultRecord>& records) {
 }
 
 std::string counts_html(const std::vector<TestResultRecord>& records) {
-  std::array<size_t, kOutcomes> counts = {};
+  std::array<size_t, kOutcomeCount> counts = {};
   size_t not_run = 0;
   for (const TestResultRecord& record : records) {
     if (record.is_done) {
@@ -371,7 +374,7 @@ std::string counts_html(const std::vector<TestResultRecord>& records) {
     }
   }
   std::string text;
-  for (size_t at = kOutcomes; at > 0; --at) {
+  for (size_t at = kOutcomeCount; at > 0; --at) {
     if (counts[at - 1] > 0) {
       if (!text.empty()) {
         text += ", ";

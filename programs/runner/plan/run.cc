@@ -38,11 +38,11 @@ void LocalRun::add_test(TestSpec test) {
     entry.record = ledger_.add(test.name);
   } else {
     entry.shard.file = test.name;
-    has_suites_ = has_new_files_ = true;
+    has_suites_ = has_unknown_test_count_ = true;
     ++file_count_;
   }
   entry.test = std::move(test);
-  add_planned(std::move(entry));
+  schedule_test(std::move(entry));
 }
 
 void LocalRun::add_file(FileShard shard) {
@@ -50,34 +50,34 @@ void LocalRun::add_file(FileShard shard) {
   entry.test.expected_duration = shard.expected_duration;
   entry.test.locks = shard.locks;
   planned_pytest_tests_ += shard.test_count;
-  has_new_files_ = has_new_files_ || shard.test_count == 0;
+  has_unknown_test_count_ = has_unknown_test_count_ || shard.test_count == 0;
   entry.shard = std::move(shard);
-  add_planned(std::move(entry));
+  schedule_test(std::move(entry));
   ++file_count_;
 }
 
 void LocalRun::rerun_tests(const std::vector<std::string>& names) {
-  std::map<TestId, std::vector<std::string>> by_test;
+  std::map<TestId, std::vector<std::string>> names_by_entry;
   for (const std::string& name : names) {
     if (const auto found = entry_by_test_name_.find(name); found != entry_by_test_name_.end()) {
-      by_test[found->second].push_back(name);
+      names_by_entry[found->second].push_back(name);
     }
   }
-  for (auto& [id, tests] : by_test) {
+  for (auto& [id, tests] : names_by_entry) {
     rerun_file_tests(id, std::move(tests), false);
   }
 }
 
 void LocalRun::add_result(const std::string& name, AttemptReport report) {
-  const auto [known, is_new] = pytest_records_.try_emplace(name, 0);
+  const auto [record_it, is_new] = pytest_records_.try_emplace(name, 0);
   // Record each name only once, because every pytest process reports the same collection errors.
   if (is_new) {
-    known->second = ledger_.add(name);
-    ledger_.record_attempt(known->second, {std::move(report), 0, Instant()}, false);
+    record_it->second = ledger_.add(name);
+    ledger_.record_attempt(record_it->second, {std::move(report), 0, Instant()}, false);
   }
 }
 
-void LocalRun::add_planned(TestState entry) {
+void LocalRun::schedule_test(TestState entry) {
   const Duration expected = entry.test.expected_duration;
   expected_duration_ = expected_duration_ + expected;
   if (expected == Duration() && !entry.is_rerun) {
@@ -93,9 +93,9 @@ Status LocalRun::begin() {
                                               tests_[*cyclic_test].test.name);
   }
   for (const TestState& entry : tests_) {
-    for (const auto* others : {&entry.test.run_after, &entry.test.prerequisites}) {
-      for (const TestId other : *others) {
-        ++tests_[other].pending_dependents;
+    for (const auto* dependencies : {&entry.test.run_after, &entry.test.prerequisites}) {
+      for (const TestId dependency : *dependencies) {
+        ++tests_[dependency].pending_dependents;
       }
     }
   }
@@ -141,7 +141,7 @@ LocalRun::ProcessState LocalRun::make_process_state(TestProcessSpec spec) {
   process.id = ++last_process_id_;
   process.slot = find_free_slot();
   TestState& first = tests_[process.tests.front()];
-  const bool is_alone = process.tests.size() == 1;
+  const bool has_single_test = process.tests.size() == 1;
   if (!first.test.command.adapter.empty()) {
     process.kind = ProcessKind::kSuite;
     process.command = first.test.command;
@@ -153,7 +153,7 @@ LocalRun::ProcessState LocalRun::make_process_state(TestProcessSpec spec) {
     process.file = first.shard.file;
     process.names = first.shard.names;
     process.excludes_names = first.shard.excludes_names;
-  } else if (is_alone && !first.test.command.words.empty()) {
+  } else if (has_single_test && !first.test.command.argv.empty()) {
     process.command = first.test.command;
   } else {
     process.kind = ProcessKind::kGtest;
@@ -161,13 +161,13 @@ LocalRun::ProcessState LocalRun::make_process_state(TestProcessSpec spec) {
   }
   for (const TestId test : process.tests) {
     TestState& entry = tests_[test];
-    entry.process = process.id;
+    entry.process_id = process.id;
     state.expected_duration = state.expected_duration + entry.test.expected_duration;
     process.keeps_descendants = process.keeps_descendants || entry.pending_dependents > 0;
     if (entry.shard.file.empty()) {
       process.names.push_back(entry.test.case_name);
       state.records.push_back(entry.record);
-      state.by_name.emplace(entry.test.case_name, entry.record);
+      state.records_by_name.emplace(entry.test.case_name, entry.record);
     }
   }
   if (!process.resources.empty()) {
@@ -185,31 +185,31 @@ void LocalRun::handle(const ProcessEvent& event) {
   }
   ProcessState& state = found->second;
   switch (event.type) {
-    case ProcessEvent::Type::kBegun: state.started_at = event.at; return;
-    case ProcessEvent::Type::kFound: register_collected_tests(state, event.names); return;
-    case ProcessEvent::Type::kStarted:
+    case ProcessEvent::Type::kProcessStarted: state.started_at = event.at; return;
+    case ProcessEvent::Type::kTestsCollected: register_collected_tests(state, event.names); return;
+    case ProcessEvent::Type::kTestStarted:
       register_collected_tests(state, {event.name});
-      state.current = state.by_name.find(event.name)->second;
+      state.current_record = state.records_by_name.find(event.name)->second;
       state.current_started_at = event.at;
       return;
     case ProcessEvent::Type::kResult: handle_result(state, event); return;
-    case ProcessEvent::Type::kReady:
+    case ProcessEvent::Type::kReadyForFile:
       scheduler_.release_slots(state.process.tests.front());
       state.holds_slot = false;
       return;
-    case ProcessEvent::Type::kReturned:
+    case ProcessEvent::Type::kFileNotStarted:
       for (const TestId test : state.process.tests) {
         scheduler_.requeue(test, false);
       }
       processes_.erase(found);
       return;
-    case ProcessEvent::Type::kFiles:
-    case ProcessEvent::Type::kLog: return;
-    case ProcessEvent::Type::kComplete:
-    case ProcessEvent::Type::kEnded: break;
+    case ProcessEvent::Type::kFilesFound:
+    case ProcessEvent::Type::kSessionLog: return;
+    case ProcessEvent::Type::kFileComplete:
+    case ProcessEvent::Type::kProcessExited: break;
   }
   ProcessState ended = std::move(state);
-  // If the process could not be started, there was no kBegun event to set this time.
+  // If the process could not be started, there was no kProcessStarted event to set this time.
   if (ended.started_at == Instant()) {
     ended.started_at = event.at;
   }
@@ -234,15 +234,15 @@ void LocalRun::stop_if_failure_limit_reached() {
 void LocalRun::register_collected_tests(ProcessState& state,
                                         const std::vector<std::string>& names) {
   for (const std::string& name : names) {
-    if (state.by_name.contains(name)) {
+    if (state.records_by_name.contains(name)) {
       continue;
     }
-    const auto [known, is_new] = pytest_records_.try_emplace(name, 0);
+    const auto [record_it, is_new] = pytest_records_.try_emplace(name, 0);
     if (is_new) {
-      known->second = ledger_.add(name);
+      record_it->second = ledger_.add(name);
     }
-    state.by_name.emplace(name, known->second);
-    state.records.push_back(known->second);
+    state.records_by_name.emplace(name, record_it->second);
+    state.records.push_back(record_it->second);
   }
 }
 
@@ -255,12 +255,12 @@ void LocalRun::handle_result(ProcessState& state, const ProcessEvent& event) {
     return;
   }
   register_collected_tests(state, {event.name});
-  const RecordId record_id = state.by_name.find(event.name)->second;
+  const RecordId record_id = state.records_by_name.find(event.name)->second;
   if (!state.reports.emplace(record_id, event.report).second) {
     return;
   }
-  if (state.current == record_id) {
-    state.current = std::nullopt;
+  if (state.current_record == record_id) {
+    state.current_record = std::nullopt;
   }
   if (state.process.kind == ProcessKind::kPytest) {
     record_pytest_attempt(state, record_id, event.report, event.at);
@@ -293,7 +293,7 @@ void LocalRun::on_gtest_exit(const ProcessState& state, const ProcessEvent& even
       continue;
     }
     AttemptReport report = found->second;
-    const bool runs_alone_in_ctest = !tests_[test].test.command.words.empty();
+    const bool runs_alone_in_ctest = !tests_[test].test.command.argv.empty();
     if ((exit_contradicts_results && state.process.tests.size() > 1) ||
         (runs_alone_in_ctest && is_failure(report.outcome))) {
       scheduler_.requeue(test, true);
@@ -315,7 +315,7 @@ void LocalRun::on_gtest_exit(const ProcessState& state, const ProcessEvent& even
 // blamed on the test that was running, or on the next test if none was running. That test fails,
 // unless should_rerun() grants it a rerun in its own process. The others are rescheduled.
 void LocalRun::handle_gtest_crash(const ProcessState& state, const ProcessEvent& event) {
-  std::optional<RecordId> blamed_record = state.current;
+  std::optional<RecordId> blamed_record = state.current_record;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
     const TestId test = state.process.tests[at];
     const RecordId record_id = state.records[at];
@@ -327,7 +327,7 @@ void LocalRun::handle_gtest_crash(const ProcessState& state, const ProcessEvent&
       scheduler_.requeue(test, false);
     } else if (should_rerun(state, test, event)) {
       scheduler_.requeue(test, true);
-    } else if (state.current == record_id) {
+    } else if (state.current_record == record_id) {
       record_test_attempt(
           state, test,
           crash_report(event.report, event.process_exit, event.at - state.current_started_at),
@@ -354,15 +354,15 @@ bool LocalRun::should_rerun(const ProcessState& state, TestId id, const ProcessE
     entry.was_killed = true;
     return true;
   }
-  const bool was_running = state.current == entry.record;
+  const bool was_running = state.current_record == entry.record;
   const bool runs_alone_in_ctest =
-      !entry.test.command.words.empty() && !event.process_exit.timed_out;
+      !entry.test.command.argv.empty() && !event.process_exit.timed_out;
   return state.process.tests.size() > 1 && (!was_running || runs_alone_in_ctest);
 }
 
 void LocalRun::on_file_end(ProcessState& state, const ProcessEvent& event) {
   const TestId test = state.process.tests.front();
-  if (event.type == ProcessEvent::Type::kEnded) {
+  if (event.type == ProcessEvent::Type::kProcessExited) {
     handle_pytest_crash(state, event);
   } else if (!is_stopped_) {
     // The run was not stopped, so every test of the file should have a result. Fail those without.
@@ -391,7 +391,7 @@ void LocalRun::finalize_missing_tests(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = pytest_records_.find(name)->second;
     const TestResultRecord& record = ledger_.records()[record_id];
-    if (state.by_name.contains(name) || record.is_done) {
+    if (state.records_by_name.contains(name) || record.is_done) {
       continue;
     }
     AttemptReport report =
@@ -414,7 +414,7 @@ void LocalRun::handle_pytest_crash(ProcessState& state, const ProcessEvent& even
   // pytest died while importing the file, so the failure is recorded under the file's name.
   if (state.records.empty()) {
     register_collected_tests(state, {state.process.file});
-    state.current = state.records.front();
+    state.current_record = state.records.front();
     state.current_started_at = state.started_at;
   }
   std::vector<std::string> remaining;
@@ -423,7 +423,7 @@ void LocalRun::handle_pytest_crash(ProcessState& state, const ProcessEvent& even
     if (state.reports.contains(record_id)) {
       continue;
     }
-    if (state.current != record_id) {
+    if (state.current_record != record_id) {
       remaining.push_back(name);
     } else if (should_rerun(state, state.process.tests.front(), event)) {
       rerun_file_tests(state.process.tests.front(), {name}, true);
@@ -447,7 +447,7 @@ void LocalRun::rerun_file_tests(TestId test, std::vector<std::string> names, boo
   entry.test.locks = entry.shard.locks;
   entry.is_rerun = true;
   entry.was_killed = was_killed;
-  add_planned(std::move(entry));
+  schedule_test(std::move(entry));
 }
 
 void LocalRun::handle_suite_result(ProcessState& state, const std::string& name,
@@ -489,11 +489,11 @@ void LocalRun::on_suite_exit(ProcessState& state, const ProcessEvent& event) {
     ++entry.retries;
     for (auto& [name, attempt] : state.results) {
       if (is_failure(attempt.report.outcome)) {
-        const auto [known, is_new] = entry.earlier_failures.try_emplace(name, 0);
+        const auto [record_it, is_new] = entry.earlier_failures.try_emplace(name, 0);
         if (is_new) {
-          known->second = ledger_.add(name);
+          record_it->second = ledger_.add(name);
         }
-        ledger_.record_attempt(known->second, std::move(attempt));
+        ledger_.record_attempt(record_it->second, std::move(attempt));
       }
     }
     scheduler_.requeue(test, true);
@@ -562,10 +562,10 @@ void LocalRun::finish(TestId id, bool succeeded) {
   const TestSpec& ended = tests_[id].test;
   // A test that others depend on may have left processes running, such as a fixture's server. Once
   // its last dependent test has finished, those processes may be killed.
-  for (const auto* others : {&ended.run_after, &ended.prerequisites}) {
-    for (const TestId other : *others) {
-      if (--tests_[other].pending_dependents == 0 && tests_[other].process != 0) {
-        released_processes_.push_back(tests_[other].process);
+  for (const auto* dependencies : {&ended.run_after, &ended.prerequisites}) {
+    for (const TestId dependency : *dependencies) {
+      if (--tests_[dependency].pending_dependents == 0 && tests_[dependency].process_id != 0) {
+        released_processes_.push_back(tests_[dependency].process_id);
       }
     }
   }
@@ -580,7 +580,7 @@ size_t LocalRun::planned_tests() const {
   if (file_count_ == 0) {
     return known_count;
   }
-  if (has_new_files_) {
+  if (has_unknown_test_count_) {
     return 0;
   }
   return std::max(known_count, planned_pytest_tests_);
@@ -623,9 +623,9 @@ Duration LocalRun::expected_remaining(Instant now) const {
 std::vector<RunningTest> LocalRun::running() const {
   std::vector<RunningTest> all;
   for (const auto& [id, state] : processes_) {
-    if (state.current) {
-      all.push_back(
-          {ledger_.records()[*state.current].name, state.process.slot, state.current_started_at});
+    if (state.current_record) {
+      all.push_back({ledger_.records()[*state.current_record].name, state.process.slot,
+                     state.current_started_at});
     } else if (state.started_at != Instant()) {
       all.push_back({state.process.file.empty() ? ledger_.records()[state.records.front()].name
                                                 : state.process.file,

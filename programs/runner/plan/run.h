@@ -125,7 +125,7 @@ class LocalRun final : public RunProgressView {
     // failed.
     bool was_killed = false;
     uint32_t pending_dependents = 0;  // number of unfinished tests that depend on this test
-    uint32_t process = 0;             // ID of the test's latest process; zero: none yet
+    uint32_t process_id = 0;          // ID of the test's latest process; zero: none yet
     uint32_t retries = 0;             // retries of a suite so far
     // For a suite that is being retried: the records of the tests that failed in earlier runs.
     std::map<std::string, RecordId> earlier_failures;
@@ -136,9 +136,9 @@ class LocalRun final : public RunProgressView {
     // The ledger records of the process's tests, in execution order. Normally records[i] belongs to
     // process.tests[i]. A pytest file, however, is one element of process.tests with many records.
     std::vector<RecordId> records;
-    std::map<std::string, RecordId, std::less<>> by_name;
+    std::map<std::string, RecordId, std::less<>> records_by_name;
     std::map<RecordId, AttemptReport> reports;
-    std::optional<RecordId> current;
+    std::optional<RecordId> current_record;
     Instant started_at;
     Instant current_started_at;
     Duration expected_duration;
@@ -148,7 +148,7 @@ class LocalRun final : public RunProgressView {
     bool has_failure = false;
   };
 
-  void add_planned(TestState entry);
+  void schedule_test(TestState entry);
   [[nodiscard]] uint32_t find_free_slot() const;
   [[nodiscard]] ProcessState make_process_state(TestProcessSpec spec);
   void register_collected_tests(ProcessState& state, const std::vector<std::string>& names);
@@ -189,7 +189,7 @@ class LocalRun final : public RunProgressView {
   size_t file_count_ = 0;
   size_t files_done_ = 0;
   size_t planned_pytest_tests_ = 0;
-  bool has_new_files_ = false;
+  bool has_unknown_test_count_ = false;
   bool has_suites_ = false;
   Duration expected_duration_;
   size_t tests_without_estimate_ = 0;

@@ -51,23 +51,24 @@ class Player {
     }
     log.push_back(line);
     now_ = now_ + Duration::seconds(1);
-    run_.handle({ProcessEvent::Type::kBegun, process.id, now_});
+    run_.handle({ProcessEvent::Type::kProcessStarted, process.id, now_});
     for (const std::string& name : process.names) {
-      run_.handle({ProcessEvent::Type::kStarted, process.id, now_, name});
+      run_.handle({ProcessEvent::Type::kTestStarted, process.id, now_, name});
       const auto crash = crashes.find(name);
       if (crash != crashes.end()) {
         const ProcessExit process_exit = crash->second;
         if (process_exit.signal == 9) {
           crashes.erase(crash);  // a SIGKILL from a user or the kernel happens only once
         }
-        run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, process_exit});
+        run_.handle(
+            {ProcessEvent::Type::kProcessExited, process.id, now_, {}, {}, {}, process_exit});
         return;
       }
       const Outcome outcome =
           tests.contains(name) ? tests[name](++attempts_[name]) : Outcome::kPassed;
       run_.handle({ProcessEvent::Type::kResult, process.id, now_, name, {}, report(outcome)});
     }
-    run_.handle({ProcessEvent::Type::kEnded, process.id, now_, {}, {}, {}, end});
+    run_.handle({ProcessEvent::Type::kProcessExited, process.id, now_, {}, {}, {}, end});
   }
 
   runner::LocalRun& run_;
@@ -78,7 +79,7 @@ class Player {
 // Adds tests of one GoogleTest program. With `from_ctest`, each also has its own command.
 void add_program(runner::LocalRun& run, const std::vector<std::string>& names, bool from_ctest) {
   LaunchSpec program;
-  program.words = {"program"};
+  program.argv = {"program"};
   run.add_program("family", program);
   for (const std::string& name : names) {
     runner::TestSpec test;
@@ -88,7 +89,7 @@ void add_program(runner::LocalRun& run, const std::vector<std::string>& names, b
     test.is_disabled = name.starts_with("DISABLED_");
     test.unrunnable_reason = test.is_disabled ? "disabled" : "";
     if (from_ctest) {
-      test.command.words = {"program", name};
+      test.command.argv = {"program", name};
     }
     run.add_test(test);
   }
@@ -180,7 +181,7 @@ TEST(run, fail_fast_starts_no_test_after_the_first_failure) {
   for (const std::string& name : kNames) {
     runner::TestSpec test;
     test.name = name;
-    test.command.words = {name};
+    test.command.argv = {name};
     run.add_test(test);
   }
   Player machine(run);
@@ -201,7 +202,7 @@ TEST(run, a_failed_setup_fails_the_tests_that_depend_on_it) {
   tests[3].is_disabled = true;
   for (size_t at = 0; at < tests.size(); ++at) {
     tests[at].name = std::string(1, static_cast<char>('a' + at));
-    tests[at].command.words = {"x"};
+    tests[at].command.argv = {"x"};
     run.add_test(tests[at]);
   }
   Player machine(run);
@@ -223,13 +224,13 @@ TEST(run, an_interrupt_leaves_no_failures) {
   runner::LocalRun run({2, 0, 0, {}}, {});
   runner::TestSpec test;
   test.name = "a";
-  test.command.words = {"a"};
+  test.command.argv = {"a"};
   run.add_test(test);
   const auto process = run.next_process();
   ASSERT_TRUE(process);
   run.interrupt();
   run.handle({ProcessEvent::Type::kResult, process->id, {}, "", {}, report(Outcome::kCrashed)});
-  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 2)});
+  run.handle({ProcessEvent::Type::kProcessExited, process->id, {}, {}, {}, {}, exited(0, 2)});
   EXPECT_EQ(verdicts(run), "a not run");
   EXPECT_TRUE(run.is_finished());
 }
@@ -243,11 +244,12 @@ TEST(run, the_remaining_tests_of_a_file_run_in_a_new_process_after_a_crash) {
   run.add_file(file("f"));
   auto process = run.next_process();
   ASSERT_TRUE(process);
-  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
-  run.handle({ProcessEvent::Type::kStarted, process->id, {}, "f::a"});
+  run.handle(
+      {ProcessEvent::Type::kTestsCollected, process->id, {}, {}, {"f::a", "f::b", "f::c", "f::d"}});
+  run.handle({ProcessEvent::Type::kTestStarted, process->id, {}, "f::a"});
   run.handle({ProcessEvent::Type::kResult, process->id, {}, "f::a", {}, report(Outcome::kPassed)});
-  run.handle({ProcessEvent::Type::kStarted, process->id, {}, "f::b"});
-  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  run.handle({ProcessEvent::Type::kTestStarted, process->id, {}, "f::b"});
+  run.handle({ProcessEvent::Type::kProcessExited, process->id, {}, {}, {}, {}, exited(0, 11)});
   process = run.next_process();
   ASSERT_TRUE(process);
   EXPECT_EQ(process->names, (std::vector<std::string>{"f::c", "f::d"}));
@@ -258,8 +260,8 @@ TEST(run, a_discovered_test_that_reports_no_result_counts_as_failed) {
   runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
-  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a"}});
-  run.handle({ProcessEvent::Type::kComplete, process->id, {}});
+  run.handle({ProcessEvent::Type::kTestsCollected, process->id, {}, {}, {"f::a"}});
+  run.handle({ProcessEvent::Type::kFileComplete, process->id, {}});
   EXPECT_EQ(verdicts(run), "f::a failed");
 }
 
@@ -267,8 +269,8 @@ TEST(run, a_crash_while_importing_a_test_file_marks_the_file_as_crashed) {
   runner::LocalRun run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
-  run.handle({ProcessEvent::Type::kBegun, process->id, {}});
-  run.handle({ProcessEvent::Type::kEnded, process->id, {}, {}, {}, {}, exited(0, 11)});
+  run.handle({ProcessEvent::Type::kProcessStarted, process->id, {}});
+  run.handle({ProcessEvent::Type::kProcessExited, process->id, {}, {}, {}, {}, exited(0, 11)});
   EXPECT_EQ(verdicts(run), "f crashed");
   EXPECT_TRUE(run.is_finished());
 }
@@ -279,12 +281,12 @@ TEST(run, a_ready_worker_gets_the_next_test_file_before_it_reports_its_last_resu
   run.add_file(file("g"));
   const auto first = run.next_process();
   EXPECT_FALSE(run.next_process());
-  run.handle({ProcessEvent::Type::kReady, first->id, {}});
+  run.handle({ProcessEvent::Type::kReadyForFile, first->id, {}});
   const auto second = run.next_process();
   ASSERT_TRUE(second);
   EXPECT_EQ(second->slot, first->slot);
-  run.handle({ProcessEvent::Type::kComplete, first->id, {}});
-  run.handle({ProcessEvent::Type::kReturned, second->id, {}});
+  run.handle({ProcessEvent::Type::kFileComplete, first->id, {}});
+  run.handle({ProcessEvent::Type::kFileNotStarted, second->id, {}});
   EXPECT_EQ(run.next_process()->file, "g");  // its worker died before starting it
 }
 

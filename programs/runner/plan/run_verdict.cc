@@ -14,9 +14,9 @@ RunVerdict compute_run_verdict(const RunProgressView& run) {
   if (ledger.failures() > ledger.count(Outcome::kLost)) {
     return RunVerdict::kFailed;
   }
-  const bool has_all = std::all_of(ledger.records().begin(), ledger.records().end(),
-                                   [](const TestResultRecord& record) { return record.is_done; });
-  if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
+  const bool all_done = std::all_of(ledger.records().begin(), ledger.records().end(),
+                                    [](const TestResultRecord& record) { return record.is_done; });
+  if (ledger.failures() > 0 || !all_done || !run.is_complete()) {
     return RunVerdict::kIncomplete;
   }
   if (ledger.records().empty()) {

@@ -29,9 +29,9 @@ enum class RunVerdict : uint8_t {
 inline constexpr std::string_view kPytestSession = "pytest session";
 // If the runner loses a pytest process, it cannot know whether the teardown of its session fixtures
 // would have passed. It therefore runs the tests of that process again, at most this many times.
-inline constexpr int kRepetitionsMax = 10;
+inline constexpr int kLostSessionRerunsMax = 10;
 [[nodiscard]] std::string rerun_message(size_t test_count);
-// Returns the failure to record when kRepetitionsMax is exhausted.
+// Returns the failure to record when kLostSessionRerunsMax is exhausted.
 [[nodiscard]] AttemptReport lost_session_report(size_t test_count);
 // Returns a failure if a pytest process exited abnormally while it was not running a test file.
 [[nodiscard]] std::optional<AttemptReport> session_failure_report(const ProcessEvent& exit_event);

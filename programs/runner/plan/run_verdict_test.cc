@@ -29,19 +29,19 @@ class RandomPytest {
 
   void play(const TestProcessSpec& process) {
     if (happens()) {
-      run_.handle({ProcessEvent::Type::kReturned, process.id, {}});
+      run_.handle({ProcessEvent::Type::kFileNotStarted, process.id, {}});
       return;
     }
-    run_.handle({ProcessEvent::Type::kBegun, process.id, {}});
+    run_.handle({ProcessEvent::Type::kProcessStarted, process.id, {}});
     if (happens()) {
       has_passed_[process.file] = false;
       crash(process);
       return;
     }
     const std::vector<std::string> names = collect(process);
-    run_.handle({ProcessEvent::Type::kFound, process.id, {}, {}, names});
+    run_.handle({ProcessEvent::Type::kTestsCollected, process.id, {}, {}, names});
     for (const std::string& name : names) {
-      run_.handle({ProcessEvent::Type::kStarted, process.id, {}, name});
+      run_.handle({ProcessEvent::Type::kTestStarted, process.id, {}, name});
       if (happens()) {
         crash(process);
         return;
@@ -52,7 +52,7 @@ class RandomPytest {
         run_.handle({ProcessEvent::Type::kResult, process.id, {}, name, {}, report_with(outcome)});
       }
     }
-    run_.handle({ProcessEvent::Type::kComplete, process.id, {}});
+    run_.handle({ProcessEvent::Type::kFileComplete, process.id, {}});
   }
 
   [[nodiscard]] bool have_all_passed() const {
@@ -81,7 +81,7 @@ class RandomPytest {
     constexpr int kSignals[] = {0, 9, 11};
     ProcessExit process_exit;
     process_exit.signal = kSignals[prng_.below(3)];
-    run_.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, {}, process_exit});
+    run_.handle({ProcessEvent::Type::kProcessExited, process.id, {}, {}, {}, {}, process_exit});
   }
 
   runner::LocalRun& run_;
@@ -133,7 +133,7 @@ std::set<std::string> play_suite(runner::LocalRun& run, const TestProcessSpec& p
     }
   }
   const Outcome outcome = prng.below(4) == 0 ? Outcome::kFailed : Outcome::kPassed;
-  run.handle({ProcessEvent::Type::kEnded, process.id, {}, {}, {}, report_with(outcome)});
+  run.handle({ProcessEvent::Type::kProcessExited, process.id, {}, {}, {}, report_with(outcome)});
   if (is_failure(outcome)) {
     failed.insert("");
   }
@@ -173,9 +173,9 @@ TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   EXPECT_EQ(compute_run_verdict(run), RunVerdict::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
   const auto process = run.next_process();
-  run.handle({ProcessEvent::Type::kFound, process->id, {}, {}, {"f::a"}});
+  run.handle({ProcessEvent::Type::kTestsCollected, process->id, {}, {}, {"f::a"}});
   run.stop();
-  run.handle({ProcessEvent::Type::kComplete, process->id, {}});
+  run.handle({ProcessEvent::Type::kFileComplete, process->id, {}});
   EXPECT_EQ(compute_run_verdict(run), RunVerdict::kIncomplete);
 }
 

@@ -20,9 +20,9 @@ constexpr size_t kListedFailuresMax = 100;
 constexpr size_t kRunningMax = 8;
 constexpr size_t kWorkersMax = 16;
 constexpr size_t kWorkerWidthMax = 20;
-constexpr size_t kBusyWidth = 11;
+constexpr size_t kBusySlotsColumnWidth = 11;
 // The elapsed time of a running test is shown only after this long.
-constexpr Duration kLong = Duration::seconds(1);
+constexpr Duration kShownElapsedMin = Duration::seconds(1);
 // The estimated remaining time is hidden if it is shorter than this, to avoid "0.00 s left".
 constexpr Duration kShownEstimateMin = Duration::millis(50);
 
@@ -46,21 +46,21 @@ std::string failure_reason(const AttemptReport& report) {
 }
 
 std::string padded(std::string text, size_t width) {
-  const size_t now = width_of(text);
-  return text + std::string(now < width ? width - now : 0, ' ');
+  const size_t text_width = width_of(text);
+  return text + std::string(text_width < width ? width - text_width : 0, ' ');
 }
 
 std::string padded_left(const std::string& text, size_t width) {
-  const size_t now = width_of(text);
-  return std::string(now < width ? width - now : 0, ' ') + text;
+  const size_t text_width = width_of(text);
+  return std::string(text_width < width ? width - text_width : 0, ' ') + text;
 }
 
 std::string indented(std::string_view text, size_t columns) {
-  std::string all;
+  std::string result;
   for (const std::string& line : split_lines(strip_control_codes(text))) {
-    all += std::string(columns, ' ') + line + "\n";
+    result += std::string(columns, ' ') + line + "\n";
   }
-  return all;
+  return result;
 }
 
 std::string format_file_count(const RunProgressView& run) {
@@ -81,8 +81,8 @@ std::string ScreenFormatter::colourize(std::string_view text, Colour colour) con
   return "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" + std::string(text) + "\x1b[0m";
 }
 
-std::string ScreenFormatter::label(std::string_view word, Colour colour) const {
-  return colourize(word, colour) + std::string(kLabelWidth - word.size(), ' ');
+std::string ScreenFormatter::label(std::string_view label_text, Colour colour) const {
+  return colourize(label_text, colour) + std::string(kLabelWidth - label_text.size(), ' ');
 }
 
 std::string ScreenFormatter::opening_line() const {
@@ -102,7 +102,7 @@ std::string ScreenFormatter::opening_line() const {
   return text + (expected == Duration() ? "" : ", about " + humanize(expected)) + "\n";
 }
 
-std::string ScreenFormatter::reason_of_flaky(const TestResultRecord& record) const {
+std::string ScreenFormatter::flaky_reason(const TestResultRecord& record) const {
   const Attempt& first = record.attempts.front();
   const std::string reason = failure_reason(first.report);
   std::string text;
@@ -128,12 +128,12 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   const TestResultRecord& record = run_.ledger().records()[test];
   const AttemptReport& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
-  const std::string_view word = record.is_flaky() ? "FLAKY" : outcome_label(report.outcome);
+  const std::string_view label_text = record.is_flaky() ? "FLAKY" : outcome_label(report.outcome);
   const Colour colour = record.is_flaky() ? Colour::kYellow : Colour::kRed;
-  const std::string reason = record.is_flaky() ? reason_of_flaky(record) : failure_reason(report);
+  const std::string reason = record.is_flaky() ? flaky_reason(record) : failure_reason(report);
   const std::string name = strip_control_codes(record.name);
   if (!tty_.is_terminal) {
-    std::string text = std::string(word) + " " + name + " (" + humanize(report.duration);
+    std::string text = std::string(label_text) + " " + name + " (" + humanize(report.duration);
     if (!record.attempts.back().worker.empty()) {
       text += " on " + record.attempts.back().worker;
     }
@@ -148,10 +148,11 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   }
   const size_t width = std::min(tty_.width, kWidthMax);
   if (width < kNarrowTerminalWidth) {
-    return label(word, colour) + truncate_begin(name, width - std::min(width, kLabelWidth)) + "\n";
+    return label(label_text, colour) + truncate_begin(name, width - std::min(width, kLabelWidth)) +
+           "\n";
   }
   const size_t available_width = width - kLabelWidth - kTimeWidth;
-  std::string text = label(word, colour) + padded(name, available_width) +
+  std::string text = label(label_text, colour) + padded(name, available_width) +
                      colourize(padded_left(humanize(report.duration), kTimeWidth), Colour::kGrey) +
                      "\n";
   if (!reason.empty()) {
@@ -181,17 +182,17 @@ std::string ScreenFormatter::progress_bar(Instant now) const {
         static_cast<size_t>(done / std::max<int64_t>(1, expected / static_cast<int64_t>(width)));
   } else {
     const bool by_files = run_.planned_tests() == 0;
-    const size_t all = by_files ? run_.file_count() : run_.planned_tests();
-    const size_t done = by_files ? run_.files_done() : run_.ledger().done();
-    filled = done * width / std::max<size_t>(1, all);
+    const size_t total = by_files ? run_.file_count() : run_.planned_tests();
+    const size_t done = by_files ? run_.files_done() : run_.ledger().done_count();
+    filled = done * width / std::max<size_t>(1, total);
   }
   filled = std::min(filled, width);
   std::string filled_cells;
-  std::string rest;
+  std::string empty_cells;
   for (size_t at = 0; at < width; ++at) {
-    (at < filled ? filled_cells : rest) += at < filled ? "━" : "─";
+    (at < filled ? filled_cells : empty_cells) += at < filled ? "━" : "─";
   }
-  return colourize(filled_cells, Colour::kGreen) + colourize(rest, Colour::kGrey);
+  return colourize(filled_cells, Colour::kGreen) + colourize(empty_cells, Colour::kGrey);
 }
 
 std::string ScreenFormatter::running_line(const RunningTest& running, Instant now) const {
@@ -200,21 +201,22 @@ std::string ScreenFormatter::running_line(const RunningTest& running, Instant no
   const std::string slot = padded_left(std::to_string(running.slot + 1), 3) + "  ";
   const size_t available_width = width - slot.size() - kTimeWidth;
   const std::string name = truncate_begin(strip_control_codes(running.name), available_width);
-  if (elapsed < kLong) {
+  if (elapsed < kShownElapsedMin) {
     return slot + name;
   }
   return slot + padded(name, available_width) +
          colourize(padded_left(humanize(elapsed), kTimeWidth), Colour::kGrey);
 }
 
-// Returns one line for each of up to `max` workers, with its load and its longest-running test.
-std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
-  std::map<std::string, const RunningTest*> longest;
-  const std::vector<RunningTest> all = run_.running();
-  for (const RunningTest& each : all) {
-    const RunningTest*& longest_test = longest[each.worker];
-    if (longest_test == nullptr || each.started_at < longest_test->started_at) {
-      longest_test = &each;
+// Returns one line for each of up to `workers_max` workers, with its load and its longest-running
+// test.
+std::string ScreenFormatter::worker_lines(Instant now, size_t workers_max) const {
+  std::map<std::string, const RunningTest*> oldest_test_by_worker;
+  const std::vector<RunningTest> running_tests = run_.running();
+  for (const RunningTest& each : running_tests) {
+    const RunningTest*& oldest_test = oldest_test_by_worker[each.worker];
+    if (oldest_test == nullptr || each.started_at < oldest_test->started_at) {
+      oldest_test = &each;
     }
   }
   size_t name_width = 0;
@@ -224,27 +226,27 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
   }
   const size_t width = std::min(tty_.width, kWidthMax);
   std::string text;
-  for (size_t at = 0; at < std::min(max, workers.size()); ++at) {
+  for (size_t at = 0; at < std::min(workers_max, workers.size()); ++at) {
     const WorkerState& worker = workers[at];
     text +=
         "\n  " + padded(truncate_end(strip_control_codes(worker.name), name_width), name_width + 2);
     if (worker.is_lost) {
-      text += padded("lost", kBusyWidth) + humanize(now - worker.lost_at) + " ago";
+      text += padded("lost", kBusySlotsColumnWidth) + humanize(now - worker.lost_at) + " ago";
       continue;
     }
     const std::string busy =
         std::to_string(worker.busy_slots) + " of " + std::to_string(worker.slots);
-    const auto found = longest.find(worker.name);
-    text += found == longest.end() ? busy : padded(busy, kBusyWidth);
-    if (found == longest.end()) {
+    const auto found = oldest_test_by_worker.find(worker.name);
+    text += found == oldest_test_by_worker.end() ? busy : padded(busy, kBusySlotsColumnWidth);
+    if (found == oldest_test_by_worker.end()) {
       continue;
     }
     const size_t available_width =
-        width - std::min(width, name_width + 4 + kBusyWidth + kTimeWidth);
+        width - std::min(width, name_width + 4 + kBusySlotsColumnWidth + kTimeWidth);
     const Duration elapsed = now - found->second->started_at;
     const std::string name =
         truncate_begin(strip_control_codes(found->second->name), available_width);
-    if (elapsed < kLong) {
+    if (elapsed < kShownElapsedMin) {
       text += name;
     } else {
       text += padded(name, available_width) +
@@ -257,35 +259,36 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
 std::string ScreenFormatter::status_area(Instant now) const {
   const TestLedger& ledger = run_.ledger();
   const bool is_narrow = tty_.width < kNarrowTerminalWidth;
-  const std::string gap = is_narrow ? "  " : ", ";
+  const std::string separator = is_narrow ? "  " : ", ";
   std::string text = progress_bar(now) + "  ";
   if (run_.planned_tests() == 0) {
-    text += std::to_string(run_.files_done()) + " of " + format_file_count(run_) + gap +
+    text += std::to_string(run_.files_done()) + " of " + format_file_count(run_) + separator +
             humanize(ledger.records().size(), "test");
   } else {
-    text += humanize(ledger.done()) + (is_narrow ? "/" : " of ") + humanize(run_.planned_tests());
+    text +=
+        humanize(ledger.done_count()) + (is_narrow ? "/" : " of ") + humanize(run_.planned_tests());
   }
   if (ledger.failures() > 0) {
-    text += gap + humanize(ledger.failures()) + " failed";
+    text += separator + humanize(ledger.failures()) + " failed";
   }
   const std::string left = time_left(now);
   if (!left.empty()) {
-    text += gap + left;
+    text += separator + left;
   }
   if (is_narrow) {
     return text;
   }
-  const size_t available_width = tty_.height > 6 ? tty_.height - 6 : 1;
+  const size_t available_rows = tty_.height > 6 ? tty_.height - 6 : 1;
   if (!run_.workers().empty()) {
-    return text + worker_lines(now, std::min(kWorkersMax, available_width));
+    return text + worker_lines(now, std::min(kWorkersMax, available_rows));
   }
   std::vector<RunningTest> running = run_.running();
-  const size_t max = std::min(kRunningMax, available_width);
-  if (running.size() > max) {  // not all fit, so show the tests that have been running longest
+  const size_t rows_max = std::min(kRunningMax, available_rows);
+  if (running.size() > rows_max) {  // not all fit, so show the tests that have been running longest
     std::sort(running.begin(), running.end(), [](const RunningTest& a, const RunningTest& b) {
       return a.started_at < b.started_at;
     });
-    running.resize(max);
+    running.resize(rows_max);
   }
   for (const RunningTest& each : running) {
     text += "\n" + running_line(each, now);
@@ -296,7 +299,7 @@ std::string ScreenFormatter::status_area(Instant now) const {
 std::string ScreenFormatter::progress_line(Instant now) const {
   const TestLedger& ledger = run_.ledger();
   std::string text =
-      "quorate: after " + humanize(now - started_at_) + ": " + humanize(ledger.done()) +
+      "quorate: after " + humanize(now - started_at_) + ": " + humanize(ledger.done_count()) +
       (run_.planned_tests() == 0 ? "" : " of " + humanize(run_.planned_tests())) + " done";
   if (ledger.failures() > 0) {
     text += ", " + humanize(ledger.failures()) + " failed";
@@ -309,15 +312,15 @@ std::string format_counts(const TestLedger& ledger) {
   const size_t flaky = static_cast<size_t>(
       std::count_if(ledger.records().begin(), ledger.records().end(),
                     [](const TestResultRecord& record) { return record.is_flaky(); }));
-  const size_t expected = ledger.count(Outcome::kExpectedFailure);
-  const size_t unexpected = ledger.count(Outcome::kUnexpectedPass);
+  const size_t expected_failures = ledger.count(Outcome::kExpectedFailure);
+  const size_t unexpected_passes = ledger.count(Outcome::kUnexpectedPass);
   const std::pair<size_t, std::string> parts[] = {
       {ledger.failures(), "failed"},
       {ledger.count(Outcome::kPassed), "passed"},
       {flaky, "of them flaky"},
       {ledger.count(Outcome::kSkipped), "skipped"},
-      {expected, expected == 1 ? "expected failure" : "expected failures"},
-      {unexpected, unexpected == 1 ? "unexpected pass" : "unexpected passes"}};
+      {expected_failures, expected_failures == 1 ? "expected failure" : "expected failures"},
+      {unexpected_passes, unexpected_passes == 1 ? "unexpected pass" : "unexpected passes"}};
   std::string text;
   for (const auto& [count, word] : parts) {
     if (count > 0) {
@@ -378,12 +381,13 @@ std::string ScreenFormatter::slowest_section() const {
 std::string ScreenFormatter::summary(Instant now) const {
   const TestLedger& ledger = run_.ledger();
   const bool is_complete = run_.is_complete();
-  std::string first = format_counts(ledger) + ", in " + humanize(now - started_at_);
+  std::string headline = format_counts(ledger) + ", in " + humanize(now - started_at_);
   if (!is_complete) {
-    first += "; " + humanize(ledger.done()) + " of " + humanize(ledger.records().size()) + " ran";
+    headline +=
+        "; " + humanize(ledger.done_count()) + " of " + humanize(ledger.records().size()) + " ran";
   }
   const bool all_passed = ledger.failures() == 0 && is_complete;
-  std::string text = (all_passed ? colourize(first, Colour::kGreen) : first) + "\n" +
+  std::string text = (all_passed ? colourize(headline, Colour::kGreen) : headline) + "\n" +
                      failures_section() + flaky_section();
   for (const WorkerState& worker : run_.workers()) {
     if (worker.is_lost) {

@@ -45,11 +45,11 @@ class ScreenFormatter {
   enum class Colour : uint8_t { kRed = 31, kGreen = 32, kYellow = 33, kGrey = 90 };
 
   [[nodiscard]] std::string colourize(std::string_view text, Colour colour) const;
-  [[nodiscard]] std::string label(std::string_view word, Colour colour) const;
+  [[nodiscard]] std::string label(std::string_view label_text, Colour colour) const;
   [[nodiscard]] std::string progress_bar(Instant now) const;
   [[nodiscard]] std::string running_line(const RunningTest& running, Instant now) const;
-  [[nodiscard]] std::string worker_lines(Instant now, size_t max) const;
-  [[nodiscard]] std::string reason_of_flaky(const TestResultRecord& record) const;
+  [[nodiscard]] std::string worker_lines(Instant now, size_t workers_max) const;
+  [[nodiscard]] std::string flaky_reason(const TestResultRecord& record) const;
   [[nodiscard]] std::string time_left(Instant now) const;
   [[nodiscard]] std::string failures_section() const;
   [[nodiscard]] std::string flaky_section() const;

@@ -26,7 +26,7 @@ class RegexCompiler {
     if (!error_.empty()) {
       return Status(Code::kInvalidArgument, error_);
     }
-    patch(root, add({StreamingRegex::Opcode::kFound}));
+    patch(root, add({StreamingRegex::Opcode::kMatch}));
     pattern_.start_ = root.start;
     return std::move(pattern_);
   }
@@ -35,7 +35,7 @@ class RegexCompiler {
   struct Fragment {
     uint32_t start = 0;
     // The outgoing transitions that have no target yet. Each pair holds the index of an
-    // instruction, and which of its fields to fill in: true for `other`, false for `next`.
+    // instruction, and which of its fields to fill in: true for `alternative`, false for `next`.
     std::vector<std::pair<uint32_t, bool>> dangling_exits;
   };
 
@@ -52,7 +52,7 @@ class RegexCompiler {
   void patch(const Fragment& fragment, uint32_t target) {
     for (const auto& [at, is_second_branch] : fragment.dangling_exits) {
       StreamingRegex::Instruction& instruction = pattern_.program_[at];
-      (is_second_branch ? instruction.other : instruction.next) = target;
+      (is_second_branch ? instruction.alternative : instruction.next) = target;
     }
   }
 
@@ -61,30 +61,30 @@ class RegexCompiler {
       error_ = "parentheses are nested too deeply";
       return {};
     }
-    Fragment all = parse_concatenation();
+    Fragment fragment = parse_concatenation();
     while (error_.empty() && position_ < text_.size() && text_[position_] == '|') {
       ++position_;
       const Fragment right = parse_concatenation();
-      all.start = add({StreamingRegex::Opcode::kSplit, all.start, right.start});
-      all.dangling_exits.insert(all.dangling_exits.end(), right.dangling_exits.begin(),
-                                right.dangling_exits.end());
+      fragment.start = add({StreamingRegex::Opcode::kSplit, fragment.start, right.start});
+      fragment.dangling_exits.insert(fragment.dangling_exits.end(), right.dangling_exits.begin(),
+                                     right.dangling_exits.end());
     }
     --depth_;
-    return all;
+    return fragment;
   }
 
   Fragment parse_concatenation() {
     // Start with a no-op instruction, so that an empty sequence is a valid fragment too. The no-op
     // is a split whose two branches both lead to whatever follows.
-    Fragment all = single_instruction_fragment({StreamingRegex::Opcode::kSplit});
-    all.dangling_exits.push_back({all.start, true});
+    Fragment fragment = single_instruction_fragment({StreamingRegex::Opcode::kSplit});
+    fragment.dangling_exits.push_back({fragment.start, true});
     while (error_.empty() && position_ < text_.size() && text_[position_] != '|' &&
            text_[position_] != ')') {
       Fragment part = parse_repetition();
-      patch(all, part.start);
-      all.dangling_exits = std::move(part.dangling_exits);
+      patch(fragment, part.start);
+      fragment.dangling_exits = std::move(part.dangling_exits);
     }
-    return all;
+    return fragment;
   }
 
   Fragment parse_repetition() {
@@ -181,7 +181,7 @@ Result<StreamingRegex> StreamingRegex::compile(std::string_view text) {
 RegexScanner::RegexScanner(StreamingRegex pattern)
     : pattern_(std::move(pattern)), visited_generation_(pattern_.program_.size(), 0) {
   add_epsilon_closure(pattern_.start_, false);
-  states_.swap(next_);
+  states_.swap(next_states_);
   at_begin_ = false;
 }
 
@@ -189,7 +189,7 @@ void RegexScanner::feed(std::string_view chunk) {
   for (size_t at = 0; at < chunk.size() && !found_; ++at) {
     const auto byte = static_cast<uint8_t>(chunk[at]);
     ++generation_;
-    next_.clear();
+    next_states_.clear();
     for (const uint32_t state : states_) {
       const StreamingRegex::Instruction& instruction = pattern_.program_[state];
       if (instruction.opcode == StreamingRegex::Opcode::kByte && instruction.bytes.test(byte)) {
@@ -198,14 +198,14 @@ void RegexScanner::feed(std::string_view chunk) {
     }
     // Restart the pattern at every position, because a match may begin anywhere in the text.
     add_epsilon_closure(pattern_.start_, false);
-    states_.swap(next_);
+    states_.swap(next_states_);
   }
 }
 
 bool RegexScanner::finish() {
-  const std::vector<uint32_t> last = states_;
+  const std::vector<uint32_t> final_states = states_;
   ++generation_;
-  for (const uint32_t state : last) {
+  for (const uint32_t state : final_states) {
     if (pattern_.program_[state].opcode == StreamingRegex::Opcode::kEnd) {
       add_epsilon_closure(state, true);
     }
@@ -213,7 +213,7 @@ bool RegexScanner::finish() {
   return found_;
 }
 
-// Adds the epsilon closure of `at` to next_: all states reachable without consuming a byte.
+// Adds the epsilon closure of `at` to next_states_: all states reachable without consuming a byte.
 void RegexScanner::add_epsilon_closure(uint32_t at, bool is_end) {
   stack_.push_back(at);
   while (!stack_.empty()) {
@@ -225,11 +225,11 @@ void RegexScanner::add_epsilon_closure(uint32_t at, bool is_end) {
     visited_generation_[state] = generation_;
     const StreamingRegex::Instruction& instruction = pattern_.program_[state];
     switch (instruction.opcode) {
-      case StreamingRegex::Opcode::kFound: found_ = true; break;
-      case StreamingRegex::Opcode::kByte: next_.push_back(state); break;
+      case StreamingRegex::Opcode::kMatch: found_ = true; break;
+      case StreamingRegex::Opcode::kByte: next_states_.push_back(state); break;
       case StreamingRegex::Opcode::kSplit:
         stack_.push_back(instruction.next);
-        stack_.push_back(instruction.other);
+        stack_.push_back(instruction.alternative);
         break;
       case StreamingRegex::Opcode::kBegin:
         if (at_begin_) {
@@ -240,7 +240,7 @@ void RegexScanner::add_epsilon_closure(uint32_t at, bool is_end) {
         if (is_end) {
           stack_.push_back(instruction.next);
         } else {
-          next_.push_back(state);
+          next_states_.push_back(state);
         }
         break;
     }

@@ -26,11 +26,11 @@ class StreamingRegex {
   friend class RegexScanner;
   friend class RegexCompiler;
 
-  enum class Opcode : uint8_t { kByte, kSplit, kBegin, kEnd, kFound };
+  enum class Opcode : uint8_t { kByte, kSplit, kBegin, kEnd, kMatch };
   struct Instruction {
-    Opcode opcode = Opcode::kFound;
+    Opcode opcode = Opcode::kMatch;
     uint32_t next = 0;
-    uint32_t other = 0;  // kSplit: the second branch
+    uint32_t alternative = 0;  // kSplit: the second branch
     std::bitset<256> bytes = {};
   };
   std::vector<Instruction> program_;
@@ -51,7 +51,7 @@ class RegexScanner {
 
   StreamingRegex pattern_;
   std::vector<uint32_t> states_;
-  std::vector<uint32_t> next_;
+  std::vector<uint32_t> next_states_;
   std::vector<uint32_t> stack_;
   // For each NFA state, the last generation_ (one per input byte) in which add_epsilon_closure()
   // visited it. This prevents adding a state twice for one input byte, without having to clear a

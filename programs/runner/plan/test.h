@@ -27,7 +27,7 @@ enum class Outcome : uint8_t {
   kTimedOut,
   kLost,  // every worker that ran the test died or became unreachable
 };
-inline constexpr size_t kOutcomes = 8;
+inline constexpr size_t kOutcomeCount = 8;
 
 [[nodiscard]] constexpr bool is_failure(Outcome outcome) { return outcome >= Outcome::kFailed; }
 // Returns "passed", "timed out" and so on, for summaries and JSON.
@@ -52,7 +52,7 @@ struct VerdictRules {
 // How a process is started and judged.
 struct LaunchSpec {
   // The program and its arguments. Empty if there is no program.
-  std::vector<std::string> words;
+  std::vector<std::string> argv;
   std::string folder;                    // working directory; empty: the current one
   std::vector<std::string> environment;  // "NAME=value", added to the inherited one
   std::vector<std::string>
@@ -102,12 +102,12 @@ struct TestSpec {
 struct AttemptReport {
   Outcome outcome = Outcome::kPassed;
   Duration duration;
-  std::string message;   // one line: why it failed or was skipped
-  std::string detail;    // the most relevant lines of the output
-  std::string output;    // head and tail of what the test wrote
-  std::string location;  // source location such as "file.cc:12", if known
-  std::string group;     // pytest's xdist_group: tests of one group never run at the same time
-  uint32_t code = 0;     // exit code of a command, or 128 + the signal number
+  std::string message;     // one line: why it failed or was skipped
+  std::string detail;      // the most relevant lines of the output
+  std::string output;      // head and tail of what the test wrote
+  std::string location;    // source location such as "file.cc:12", if known
+  std::string group;       // pytest's xdist_group: tests of one group never run at the same time
+  uint32_t exit_code = 0;  // exit code of a command, or 128 + the signal number
 };
 
 [[nodiscard]] inline AttemptReport failure_report(std::string message) {

@@ -18,9 +18,9 @@ constexpr Duration kProcessTimeMax = Duration::seconds(1);
 constexpr Duration kProcessTimeMin = Duration::millis(20);
 // The remaining tests are split into about this many batches per CPU slot. Each batch runs in one
 // process.
-constexpr uint32_t kBatchesPerProcessor = 4;
+constexpr uint32_t kBatchesPerSlot = 4;
 // Maximum number of tests with an unknown duration in one process, since they may be slow.
-constexpr size_t kUnestimatedTasksMax = 64;
+constexpr size_t kUnestimatedTestsMax = 64;
 
 }  // namespace
 
@@ -50,9 +50,9 @@ TestId TestScheduler::add(const TestSpec& test) {
   return id;
 }
 
-void TestScheduler::add_dependencies(TestId id, const std::vector<TestId>& others,
+void TestScheduler::add_dependencies(TestId id, const std::vector<TestId>& dependencies,
                                      bool needs_success) {
-  for (const TestId other : others) {
+  for (const TestId other : dependencies) {
     dependents_.resize(std::max<size_t>(dependents_.size(), other + 1));
     dependents_[other].push_back({id, needs_success});
     ++entries_[id].pending_dependencies;
@@ -70,9 +70,9 @@ std::optional<TestId> TestScheduler::find_cycle() const {
       ready.push_back(id);
     }
   }
-  size_t ended = 0;
-  for (; ended < ready.size(); ++ended) {
-    for (const Dependent& dependent : dependents_[ready[ended]]) {
+  size_t visited = 0;
+  for (; visited < ready.size(); ++visited) {
+    for (const Dependent& dependent : dependents_[ready[visited]]) {
       if (--pending_counts[dependent.id] == 0) {
         ready.push_back(dependent.id);
       }
@@ -156,30 +156,30 @@ void TestScheduler::add_family_tests(TestProcessSpec& process) {
   if (first_entry.family.empty()) {
     return;
   }
-  const Duration max = std::clamp(expected_remaining_ / (kBatchesPerProcessor * slots_),
-                                  kProcessTimeMin, kProcessTimeMax);
+  const Duration duration_max = std::clamp(expected_remaining_ / (kBatchesPerSlot * slots_),
+                                           kProcessTimeMin, kProcessTimeMax);
   const size_t unestimated_max =
-      std::clamp<size_t>(waiting_count_ / (kBatchesPerProcessor * slots_), 1, kUnestimatedTasksMax);
-  const bool is_unsplit = family_splitting_ == FamilySplitting::kWhole;
-  Duration length = first_entry.expected_duration;
+      std::clamp<size_t>(waiting_count_ / (kBatchesPerSlot * slots_), 1, kUnestimatedTestsMax);
+  const bool is_unsplit = family_splitting_ == FamilySplitting::kSingleProcess;
+  Duration batch_duration = first_entry.expected_duration;
   size_t unestimated = first_entry.expected_duration == Duration() ? 1 : 0;
   const auto fits = [&](TestId id) {
     const Entry& entry = entries_[id];
     const bool lacks_estimate = entry.expected_duration == Duration();
-    const bool has_room = length + entry.expected_duration <= max &&
+    const bool has_room = batch_duration + entry.expected_duration <= duration_max &&
                           unestimated + (lacks_estimate ? 1 : 0) <= unestimated_max;
     return entry.state == EntryState::kReady && entry.family == first_entry.family &&
            (is_unsplit || has_room);
   };
   const auto add = [&](TestId id) {
     process.tests.push_back(id);
-    length = length + entries_[id].expected_duration;
+    batch_duration = batch_duration + entries_[id].expected_duration;
     if (entries_[id].expected_duration == Duration()) {
       ++unestimated;
     }
   };
   for (TestId id = first + 1; id < entries_.size() && entries_[id].family == first_entry.family &&
-                              (is_unsplit || length <= max);
+                              (is_unsplit || batch_duration <= duration_max);
        ++id) {
     if (fits(id)) {
       add(id);
@@ -336,17 +336,18 @@ std::vector<bool> shard_membership(const std::vector<TestSpec>& tests, uint32_t 
   }
   // Tests that are linked by dependencies go together to the shard with the fewest tests so far.
   std::vector<size_t> loads(count);
-  std::vector<size_t> parts(tests.size());
-  std::vector<bool> chosen(tests.size());
+  std::vector<size_t> shard_of_group(tests.size());
+  std::vector<bool> is_in_shard(tests.size());
   for (TestId id = 0; id < tests.size(); ++id) {
     const TestId first = representatives[id];
     if (first == id) {
-      parts[id] = static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
-      loads[parts[id]] += sizes[id];
+      shard_of_group[id] =
+          static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
+      loads[shard_of_group[id]] += sizes[id];
     }
-    chosen[id] = parts[first] == index;
+    is_in_shard[id] = shard_of_group[first] == index;
   }
-  return chosen;
+  return is_in_shard;
 }
 
 }  // namespace quorate::runner

@@ -30,7 +30,7 @@ enum class FamilySplitting : uint8_t {
   kSplitAcrossProcesses,
   // The tests of one GoogleTest program all run in one process. Workers use this mode, because the
   // cluster has already split the tests into batches.
-  kWhole,
+  kSingleProcess,
 };
 
 class TestScheduler {
@@ -105,7 +105,7 @@ class TestScheduler {
   void start(TestId id);
   void add_family_tests(TestProcessSpec& process);
   void release(TestId id);
-  void add_dependencies(TestId id, const std::vector<TestId>& others, bool needs_success);
+  void add_dependencies(TestId id, const std::vector<TestId>& dependencies, bool needs_success);
 
   const uint32_t slots_;
   const FamilySplitting family_splitting_;

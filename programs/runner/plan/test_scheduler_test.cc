@@ -132,7 +132,7 @@ TEST(schedule, adjacent_short_tests_share_a_process) {
 }
 
 TEST(schedule, an_indivisible_test_family_shares_one_process_however_long_it_takes) {
-  TestScheduler scheduler(1, {}, FamilySplitting::kWhole);
+  TestScheduler scheduler(1, {}, FamilySplitting::kSingleProcess);
   for (const int64_t millis : {900, 0, 2'000, 0, 10}) {
     runner::TestSpec each = lasting(millis);
     each.family = "program";

@@ -18,7 +18,7 @@ TaskPosition RemoteRunTracker::add_task(const std::vector<std::string>& tests, D
   has_unknown_tests_ = has_unknown_tests_ || tests.empty();
   for (const std::string& name : tests) {
     task.tests.push_back(ledger_.add(name));
-    names_.emplace(name, task.tests.back());
+    records_by_name_.emplace(name, task.tests.back());
   }
   task.expected_duration = expected;
   expected_duration_ = expected_duration_ + expected;
@@ -38,13 +38,13 @@ void RemoteRunTracker::add_result(const std::string& name, AttemptReport report)
   ledger_.record_attempt(ledger_.add(name), {std::move(report), 0, Instant()}, false);
 }
 
-void RemoteRunTracker::record_not_run(const std::vector<std::string>& unlisted) {
+void RemoteRunTracker::record_not_run(const std::vector<std::string>& unsubmitted_files) {
   for (const Task& task : tasks_) {
     if (!task.file.empty()) {
       (void)find_or_add_record(task.file);
     }
   }
-  for (const std::string& file : unlisted) {
+  for (const std::string& file : unsubmitted_files) {
     (void)find_or_add_record(file);
   }
 }
@@ -56,8 +56,8 @@ void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, I
   std::map<std::string, Duration> durations;
   for (const TaskUpdate& each : updates) {
     if (each.state == TaskUpdate::State::kEnded && each.report) {
-      Duration& length = durations[batch_id_of(each.attempt_id)];
-      length = length + each.report->duration;
+      Duration& total_duration = durations[batch_id_of(each.attempt_id)];
+      total_duration = total_duration + each.report->duration;
     }
   }
   for (const TaskUpdate& each : updates) {
@@ -66,23 +66,23 @@ void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, I
     }
     Task& task = tasks_[each.task - 1];
     if (each.state != TaskUpdate::State::kWaiting && !each.attempt_id.empty()) {
-      begin(task, each, now - durations[batch_id_of(each.attempt_id)]);
+      attach_to_batch(task, each, now - durations[batch_id_of(each.attempt_id)]);
     }
     if (each.state == TaskUpdate::State::kEnded) {
-      end(task, each, now);
+      finish_task(task, each, now);
     }
     if (each.state != TaskUpdate::State::kRunning) {
-      stop(task, each.task);
+      detach_from_batch(task, each.task);
     }
   }
 }
 
-void RemoteRunTracker::begin(Task& task, const TaskUpdate& update, Instant at) {
+void RemoteRunTracker::attach_to_batch(Task& task, const TaskUpdate& update, Instant at) {
   const std::string batch_id = batch_id_of(update.attempt_id);
   if (task.batch_id == batch_id) {
     return;
   }
-  stop(task, update.task);
+  detach_from_batch(task, update.task);
   const auto [found, is_new] = batches_.try_emplace(batch_id);
   if (is_new) {
     found->second = {update.worker, find_free_slot(update.worker), at, {}};
@@ -91,7 +91,7 @@ void RemoteRunTracker::begin(Task& task, const TaskUpdate& update, Instant at) {
   task.batch_id = batch_id;
 }
 
-void RemoteRunTracker::stop(Task& task, TaskPosition position) {
+void RemoteRunTracker::detach_from_batch(Task& task, TaskPosition position) {
   const auto found = batches_.find(std::exchange(task.batch_id, {}));
   if (found != batches_.end()) {
     if (!task.has_ended) {
@@ -116,14 +116,14 @@ uint32_t RemoteRunTracker::find_free_slot(const std::string& worker) const {
 }
 
 RecordId RemoteRunTracker::find_or_add_record(const std::string& name) {
-  const auto [known, is_new] = names_.try_emplace(name, 0);
+  const auto [record_it, is_new] = records_by_name_.try_emplace(name, 0);
   if (is_new) {
-    known->second = ledger_.add(name);
+    record_it->second = ledger_.add(name);
   }
-  return known->second;
+  return record_it->second;
 }
 
-void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
+void RemoteRunTracker::finish_task(Task& task, const TaskUpdate& update, Instant now) {
   task.has_ended = true;
   ++ended_count_;
   expected_remaining_ = expected_remaining_ - task.expected_duration;
@@ -144,7 +144,7 @@ void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
     return;
   }
   if (found != batches_.end()) {
-    found->second.next = batch.next + update.report->duration;
+    found->second.test_started_at = batch.test_started_at + update.report->duration;
   }
   task.file.clear();
   // The worker reported no individual tests, so record the result under the task's name.
@@ -153,11 +153,12 @@ void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
   }
   for (const RecordId test : task.tests) {
     for (Attempt failure : update.failures) {
-      failure.started_at = batch.next + (failure.started_at - Instant());
+      failure.started_at = batch.test_started_at + (failure.started_at - Instant());
       ledger_.record_attempt(test, std::move(failure));
     }
     ledger_.record_attempt(
-        test, {*update.report, batch.slot, batch.next, update.worker, update.attempt_id}, false);
+        test, {*update.report, batch.slot, batch.test_started_at, update.worker, update.attempt_id},
+        false);
   }
 }
 
@@ -200,7 +201,7 @@ std::vector<RecordId> RemoteRunTracker::match_records(
   std::vector<RecordId> tests;
   for (const TestResultRecord& record : records) {
     const auto [first, end] = missing.equal_range(function_of(record.name));
-    const bool is_renamed = first != end && !names_.contains(record.name);
+    const bool is_renamed = first != end && !records_by_name_.contains(record.name);
     tests.push_back(is_renamed ? first->second : find_or_add_record(record.name));
     if (is_renamed) {
       missing.erase(first);
@@ -222,7 +223,7 @@ void RemoteRunTracker::record_results(const Task& task, const TaskUpdate& update
     }
     for (size_t at = 0; at < record.attempts.size(); ++at) {
       Attempt attempt = record.attempts[at];
-      attempt.started_at = batch.next + (attempt.started_at - Instant());
+      attempt.started_at = batch.test_started_at + (attempt.started_at - Instant());
       attempt.slot += batch.slot;
       attempt.worker = update.worker;
       attempt.attempt_id = update.attempt_id;
@@ -250,16 +251,17 @@ void RemoteRunTracker::record_results(const Task& task, const TaskUpdate& update
         }
       }
       ledger_.record_attempt(
-          test, {report, batch.slot, batch.next, update.worker, update.attempt_id}, false);
+          test, {report, batch.slot, batch.test_started_at, update.worker, update.attempt_id},
+          false);
     }
   }
 }
 
 std::vector<std::pair<std::string, size_t>> RemoteRunTracker::update_workers(
     std::vector<WorkerState> workers, Instant now) {
-  std::map<std::string, size_t> tests = std::exchange(reassigned_counts_, {});
+  std::map<std::string, size_t> task_count_by_worker = std::exchange(reassigned_counts_, {});
   for (const auto& [batch_id, batch] : batches_) {
-    tests[batch.worker] += batch.tasks.size();
+    task_count_by_worker[batch.worker] += batch.tasks.size();
   }
   std::vector<std::pair<std::string, size_t>> lost;
   for (WorkerState& known_worker : workers_) {
@@ -268,11 +270,11 @@ std::vector<std::pair<std::string, size_t>> RemoteRunTracker::update_workers(
         [&known_worker](const WorkerState& each) { return each.name == known_worker.name; });
     // A worker that has disappeared is shown as lost if it was running some of our tests. Otherwise
     // it is simply dropped from the list.
-    if (is_listed || (!known_worker.is_lost && !tests.contains(known_worker.name))) {
+    if (is_listed || (!known_worker.is_lost && !task_count_by_worker.contains(known_worker.name))) {
       continue;
     }
     if (!known_worker.is_lost) {
-      lost.emplace_back(known_worker.name, tests[known_worker.name]);
+      lost.emplace_back(known_worker.name, task_count_by_worker[known_worker.name]);
       known_worker.is_lost = true;
       known_worker.lost_at = now;
     }
@@ -301,7 +303,7 @@ std::vector<RunningTest> RemoteRunTracker::running() const {
     const std::string& name =
         task.tests.empty() ? task.file : ledger_.records()[task.tests.front()].name;
     if (!name.empty()) {
-      all.push_back({name, batch.slot, batch.next, batch.worker});
+      all.push_back({name, batch.slot, batch.test_started_at, batch.worker});
     }
   }
   return all;
@@ -318,7 +320,7 @@ Duration RemoteRunTracker::expected_remaining(Instant now) const {
   Duration remaining = expected_remaining_;
   for (const auto& [batch_id, batch] : batches_) {
     const Duration expected = tasks_[*batch.tasks.begin() - 1].expected_duration;
-    remaining = remaining - std::clamp(now - batch.next, Duration(), expected);
+    remaining = remaining - std::clamp(now - batch.test_started_at, Duration(), expected);
   }
   return std::max(remaining, Duration());
 }

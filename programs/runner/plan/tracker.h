@@ -71,9 +71,9 @@ class RemoteRunTracker final : public RunProgressView {
   }
 
   // Call this after the run was stopped early. pytest finds tests file by file during the run, so
-  // this adds a "not run" record for each file whose tests are still unknown. `unlisted` are the
-  // files for which no task was submitted.
-  void record_not_run(const std::vector<std::string>& unlisted);
+  // this adds a "not run" record for each file whose tests are still unknown. `unsubmitted_files`
+  // are the files for which no task was submitted.
+  void record_not_run(const std::vector<std::string>& unsubmitted_files);
 
   void record_progress(const std::vector<TaskUpdate>& updates, Instant now);
   // Updates the list of workers. Returns the workers that have disappeared while they had tests of
@@ -86,7 +86,7 @@ class RemoteRunTracker final : public RunProgressView {
   [[nodiscard]] const TestLedger& ledger() const override { return ledger_; }
   [[nodiscard]] bool is_complete() const override {
     return files_done_ == file_count_ && ended_count_ == tasks_.size() &&
-           ledger_.done() == ledger_.records().size();
+           ledger_.done_count() == ledger_.records().size();
   }
   [[nodiscard]] uint32_t slots() const override;
   [[nodiscard]] std::vector<RunningTest> running() const override;
@@ -120,13 +120,13 @@ class RemoteRunTracker final : public RunProgressView {
   struct WorkerBatch {
     std::string worker;
     uint32_t slot = 0;
-    Instant next;  // start time of the test that is running now
+    Instant test_started_at;  // start time of the test that is running now
     std::set<TaskPosition> tasks;
   };
 
-  void begin(Task& task, const TaskUpdate& update, Instant at);
-  void stop(Task& task, TaskPosition position);
-  void end(Task& task, const TaskUpdate& update, Instant now);
+  void attach_to_batch(Task& task, const TaskUpdate& update, Instant at);
+  void detach_from_batch(Task& task, TaskPosition position);
+  void finish_task(Task& task, const TaskUpdate& update, Instant now);
   void end_rerun(const TaskUpdate& update);
   void record_results(const Task& task, const TaskUpdate& update, const WorkerBatch& batch);
   [[nodiscard]] std::vector<RecordId> match_records(const Task& task,
@@ -138,8 +138,8 @@ class RemoteRunTracker final : public RunProgressView {
   std::vector<Task> tasks_;  // indexed by position - 1
   size_t ended_count_ = 0;
   std::map<std::string, WorkerBatch> batches_;  // by batch_id_of(); only batches with running tasks
-  std::map<std::string, RecordId> names_;       // records by test name
-  std::vector<WorkerState> workers_;            // sorted by name
+  std::map<std::string, RecordId> records_by_name_;  // records by test name
+  std::vector<WorkerState> workers_;                 // sorted by name
   // For each worker, the number of unfinished tasks that the cluster has reassigned since the last
   // update_workers(). The message about a lost worker must count these tasks too, because the
   // reassignments may be reported before the loss of the worker.

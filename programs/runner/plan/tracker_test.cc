@@ -95,7 +95,7 @@ TEST(tracker, a_result_that_is_reported_repeatedly_counts_once) {
   tracker.record_progress(
       {ended(1, "w", "7-1-50", Outcome::kFailed), ended(9, "w", "7-9-50", Outcome::kFailed)},
       at(1));
-  EXPECT_EQ(tracker.ledger().done(), 1U);
+  EXPECT_EQ(tracker.ledger().done_count(), 1U);
   EXPECT_EQ(tracker.ledger().failures(), 0U);
 }
 

@@ -55,11 +55,11 @@ void apply_modification(Environment& environment, const Environment& unmodified,
   if (operation == "unset") {
     environment.erase(name);
   } else if (operation == "reset") {
-    const auto before = unmodified.find(name);
-    if (before == unmodified.end()) {
+    const auto original = unmodified.find(name);
+    if (original == unmodified.end()) {
       environment.erase(name);
     } else {
-      environment[name] = before->second;
+      environment[name] = original->second;
     }
   } else if (operation == "set") {
     environment[name] = value;
@@ -77,7 +77,7 @@ void apply_modification(Environment& environment, const Environment& unmodified,
 }  // namespace
 
 std::string_view name_of(Outcome outcome) {
-  constexpr std::array<std::string_view, kOutcomes> kNames = {
+  constexpr std::array<std::string_view, kOutcomeCount> kNames = {
       "passed", "skipped", "expected failure", "unexpected pass",
       "failed", "crashed", "timed out",        "lost"};
   return kNames[static_cast<size_t>(outcome)];
@@ -137,19 +137,19 @@ void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_e
   report.message = failed ? reason : "it passed, but WILL_FAIL expects a failure";
 }
 
-AttemptReport crash_report(AttemptReport response, const ProcessExit& process_exit,
+AttemptReport crash_report(AttemptReport report, const ProcessExit& process_exit,
                            Duration duration) {
   if (process_exit.timed_out) {
-    response.outcome = Outcome::kTimedOut;
-    // If `response` already has a failure, keep it: it explains why the process did not start.
-  } else if (!is_failure(response.outcome)) {
-    response.outcome = Outcome::kCrashed;
+    report.outcome = Outcome::kTimedOut;
+    // If `report` already has a failure, keep it: it explains why the process did not start.
+  } else if (!is_failure(report.outcome)) {
+    report.outcome = Outcome::kCrashed;
   }
-  response.duration = duration;
-  if (response.message.empty()) {
-    response.message = "its process ended with " + describe(process_exit);
+  report.duration = duration;
+  if (report.message.empty()) {
+    report.message = "its process ended with " + describe(process_exit);
   }
-  return response;
+  return report;
 }
 
 Environment environment_of(const LaunchSpec& command, const Environment& inherited) {
@@ -168,7 +168,7 @@ Environment environment_of(const LaunchSpec& command, const Environment& inherit
 
 namespace {
 
-constexpr size_t kLinesMax = 10;
+constexpr size_t kDetailLinesMax = 10;
 constexpr size_t kMessageBytesMax = 300;
 // Keywords that identify a failed assertion in test output, as in "file.cc:12: Failure".
 constexpr std::array<std::string_view, 5> kFailureKeywords = {"Failure", "FAILED:", "Assertion ",
@@ -196,11 +196,11 @@ size_t find_location_end(std::string_view line) {
     // name may come between the line number and the keyword.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
-      size_t digits = colon;
-      while (digits > 0 && is_digit(line[digits - 1])) {
-        --digits;
+      size_t digits_begin = colon;
+      while (digits_begin > 0 && is_digit(line[digits_begin - 1])) {
+        --digits_begin;
       }
-      if (digits < colon && digits > 1 && line[digits - 1] == ':') {
+      if (digits_begin < colon && digits_begin > 1 && line[digits_begin - 1] == ':') {
         return colon;
       }
     }
@@ -209,9 +209,9 @@ size_t find_location_end(std::string_view line) {
 }
 
 void parse_location(std::string_view line, size_t end, AttemptReport& report) {
-  const size_t before = line.rfind(' ', end);
-  report.location = line.substr(before == std::string_view::npos ? 0 : before + 1,
-                                end - (before == std::string_view::npos ? 0 : before + 1));
+  const size_t space_pos = line.rfind(' ', end);
+  report.location = line.substr(space_pos == std::string_view::npos ? 0 : space_pos + 1,
+                                end - (space_pos == std::string_view::npos ? 0 : space_pos + 1));
   report.message = trim(line.substr(end + 1));
 }
 
@@ -241,7 +241,7 @@ void extract_failure_details(AttemptReport& report) {
       report.message = "";
     }
     report.detail = lines[at];
-    for (size_t next = at + 1; next < std::min(lines.size(), at + kLinesMax); ++next) {
+    for (size_t next = at + 1; next < std::min(lines.size(), at + kDetailLinesMax); ++next) {
       if (trim(lines[next]).empty() || lines[next].starts_with("[")) {
         break;
       }
@@ -253,14 +253,14 @@ void extract_failure_details(AttemptReport& report) {
     report.message.resize(std::min(report.message.size(), kMessageBytesMax));
     return;
   }
-  std::vector<std::string_view> last;
-  for (size_t at = lines.size(); at > 0 && last.size() < kLinesMax; --at) {
+  std::vector<std::string_view> last_lines;
+  for (size_t at = lines.size(); at > 0 && last_lines.size() < kDetailLinesMax; --at) {
     if (!trim(lines[at - 1]).empty()) {
-      last.push_back(lines[at - 1]);
+      last_lines.push_back(lines[at - 1]);
     }
   }
-  for (size_t at = last.size(); at > 0; --at) {
-    append(report.detail, last[at - 1], '\n');
+  for (size_t at = last_lines.size(); at > 0; --at) {
+    append(report.detail, last_lines[at - 1], '\n');
   }
 }
 

@@ -31,9 +31,9 @@ void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_e
                          AttemptReport& report);
 
 // Returns the failure report for a test whose process exited before the test had a result.
-// `response` is what is known so far. A message in it, such as why the process could not start, is
+// `report` is what is known so far. A message in it, such as why the process could not start, is
 // kept.
-[[nodiscard]] AttemptReport crash_report(AttemptReport response, const ProcessExit& process_exit,
+[[nodiscard]] AttemptReport crash_report(AttemptReport report, const ProcessExit& process_exit,
                                          Duration duration);
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this

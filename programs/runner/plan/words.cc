@@ -8,8 +8,8 @@
 namespace quorate::runner {
 namespace {
 
-constexpr int64_t kMinute = 60;
-constexpr int64_t kHour = 3'600;
+constexpr int64_t kSecondsPerMinute = 60;
+constexpr int64_t kSecondsPerHour = 3'600;
 
 // Returns true for a UTF-8 continuation byte.
 bool is_utf8_continuation(char byte) { return (static_cast<uint8_t>(byte) & 0xC0U) == 0x80; }
@@ -68,17 +68,18 @@ std::string humanize(Duration duration) {
     const int64_t tenths = (millis + 50) / 100;
     return format_decimal(tenths / 10, tenths % 10, 1) + " s";
   }
-  if (seconds < kMinute) {
+  if (seconds < kSecondsPerMinute) {
     return std::to_string(seconds) + " s";
   }
-  if (seconds < kHour) {
-    return std::to_string(seconds / kMinute) + " min " + std::to_string(seconds % kMinute) + " s";
+  if (seconds < kSecondsPerHour) {
+    return std::to_string(seconds / kSecondsPerMinute) + " min " +
+           std::to_string(seconds % kSecondsPerMinute) + " s";
   }
-  return std::to_string(seconds / kHour) + " h " + std::to_string(seconds % kHour / kMinute) +
-         " min";
+  return std::to_string(seconds / kSecondsPerHour) + " h " +
+         std::to_string(seconds % kSecondsPerHour / kSecondsPerMinute) + " min";
 }
 
-std::string in_seconds(Duration duration) {
+std::string format_seconds(Duration duration) {
   const int64_t millis = millis_of(duration);
   return format_decimal(millis / 1'000, millis % 1'000, 3);
 }
@@ -94,14 +95,14 @@ size_t width_of(std::string_view text) {
 }
 
 std::string truncate_begin(std::string_view text, size_t width) {
-  size_t left = width_of(text);
-  if (left <= width) {
+  size_t remaining_width = width_of(text);
+  if (remaining_width <= width) {
     return std::string(text);
   }
   size_t at = 0;
-  while (at < text.size() && (left >= width || is_utf8_continuation(text[at]))) {
+  while (at < text.size() && (remaining_width >= width || is_utf8_continuation(text[at]))) {
     if (!is_utf8_continuation(text[at])) {
-      --left;
+      --remaining_width;
     }
     ++at;
   }
@@ -113,10 +114,10 @@ std::string truncate_end(std::string_view text, size_t width) {
     return std::string(text);
   }
   size_t at = 0;
-  for (size_t taken = 0; at < text.size() && (taken + 1 < width || is_utf8_continuation(text[at]));
-       ++at) {
+  for (size_t kept_width = 0;
+       at < text.size() && (kept_width + 1 < width || is_utf8_continuation(text[at])); ++at) {
     if (!is_utf8_continuation(text[at])) {
-      ++taken;
+      ++kept_width;
     }
   }
   return std::string(text.substr(0, at)) + "…";
@@ -133,7 +134,7 @@ std::vector<std::string> split_lines(std::string_view text) {
 }
 
 std::string strip_control_codes(std::string_view text) {
-  std::string plain;
+  std::string stripped;
   for (size_t at = 0; at < text.size();) {
     const char c = text[at];
     if (c == '\x1b') {
@@ -141,11 +142,11 @@ std::string strip_control_codes(std::string_view text) {
       continue;
     }
     if (static_cast<uint8_t>(c) >= 0x20 || c == '\n' || c == '\t') {
-      plain += c == '\x7f' ? '?' : c;
+      stripped += c == '\x7f' ? '?' : c;
     }
     ++at;
   }
-  return plain;
+  return stripped;
 }
 
 }  // namespace quorate::runner

@@ -11,9 +11,9 @@
 
 namespace quorate::runner {
 
-[[nodiscard]] std::string humanize(uint64_t count);       // "1,386"
-[[nodiscard]] std::string humanize(Duration duration);    // "0.01 s", "2.6 s", "41 s", "1 min 10 s"
-[[nodiscard]] std::string in_seconds(Duration duration);  // "2.605": at most 3 decimals
+[[nodiscard]] std::string humanize(uint64_t count);     // "1,386"
+[[nodiscard]] std::string humanize(Duration duration);  // "0.01 s", "2.6 s", "41 s", "1 min 10 s"
+[[nodiscard]] std::string format_seconds(Duration duration);  // "2.605": at most 3 decimals
 // Returns the count with the noun in singular or plural: "1 test", "2 tests".
 [[nodiscard]] std::string humanize(uint64_t count, std::string_view noun);
 

@@ -51,7 +51,7 @@ void BlockingPopWorkload::push() {
     return schedule_push();
   }
   const std::string job = std::to_string(++job_count_);
-  RedisConnection::Words command = {"RPUSH", queue_name(true), job};
+  RedisConnection::Args command = {"RPUSH", queue_name(true), job};
   if (prng_.bernoulli(1, 2)) {
     command = {"ZADD", queue_name(false), job, job};
   }
@@ -73,7 +73,7 @@ void BlockingPopWorkload::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
     worker.connection = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
                                               {.is_resp3 = prng_.bernoulli(1, 2)});
-    worker.last = {};
+    worker.last_delivery = {};
   }
   if (worker.connection == nullptr) {
     return schedule_pop(worker);
@@ -86,10 +86,10 @@ void BlockingPopWorkload::pop(Worker& worker) {
     }
   }
   const std::string timeout = stopped_ || prng_.bernoulli(1, 2) ? "0" : "0.1";
-  const RedisConnection::Words command = {worker.uses_list ? "BLPOP" : "BZPOPMIN",
-                                          queue_name(worker.uses_list), timeout};
-  for (int64_t left = prng_.bernoulli(1, 4) ? 3 : 1; left > 0; --left) {
-    worker.connection->send(command, [this, &worker, left, previous = worker.last,
+  const RedisConnection::Args command = {worker.uses_list ? "BLPOP" : "BZPOPMIN",
+                                         queue_name(worker.uses_list), timeout};
+  for (int64_t pops_left = prng_.bernoulli(1, 4) ? 3 : 1; pops_left > 0; --pops_left) {
+    worker.connection->send(command, [this, &worker, pops_left, previous = worker.last_delivery,
                                       sent_at = world_.now()](const RedisReply* reply) {
       if (reply != nullptr && reply->kind == '-') {
         report_violation("a blocking pop got an error: " + reply->text);
@@ -97,10 +97,10 @@ void BlockingPopWorkload::pop(Worker& worker) {
         const Delivery delivery{leading_number(reply->elements.at(1).text), sent_at};
         // A worker acknowledges a job by sending its next pop. In a pipeline of pops, only the job
         // from the last pop is acknowledged in this way, so the earlier jobs are not remembered.
-        worker.last = left == 1 ? delivery : Delivery();
+        worker.last_delivery = pops_left == 1 ? delivery : Delivery();
         on_job(delivery, previous);
       }
-      if (left == 1) {
+      if (pops_left == 1) {
         schedule_pop(worker);
       }
     });

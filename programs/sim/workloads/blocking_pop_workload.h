@@ -39,7 +39,7 @@ class BlockingPopWorkload final : public Workload {
   struct Worker {
     bool uses_list = false;
     std::shared_ptr<RedisConnection> connection;
-    Delivery last;  // the last job received on this connection
+    Delivery last_delivery;  // the last job received on this connection
   };
 
   void schedule_push();

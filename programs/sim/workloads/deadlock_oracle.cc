@@ -40,10 +40,10 @@ void DeadlockOracle::add_hypothetical_wait(const lock::Acquire& request, bool is
     const LockKey key(owner_key.second, item.name);
     Lock& lock = locks_[key];
     lock.limit = item.limit;
-    const auto at = !is_upgrade
-                        ? lock.queue.end()
-                        : std::find_if(lock.queue.begin(), lock.queue.end(),
-                                       [](const LockRequest& one) { return !one.is_upgrade; });
+    const auto at =
+        !is_upgrade ? lock.queue.end()
+                    : std::find_if(lock.queue.begin(), lock.queue.end(),
+                                   [](const LockRequest& queued) { return !queued.is_upgrade; });
     lock.queue.insert(at, {owner_key.first, item.mode, item.permits, is_upgrade});
     waits_[owner_key].push_back(key);
   }
@@ -68,18 +68,18 @@ std::set<DeadlockOracle::OwnerKey> DeadlockOracle::unblocked_waiters() const {
 }
 
 std::set<std::string> DeadlockOracle::stuck_owners() const {
-  DeadlockOracle rest = *this;
+  DeadlockOracle remaining = *this;
   for (bool progressed = true; progressed;) {
-    progressed = rest.release_non_waiting();
+    progressed = remaining.release_non_waiting();
     for (const auto& [owner_key, keys] : waits_) {
-      if (rest.waits_.contains(owner_key) && rest.blockers_of(owner_key).empty()) {
-        rest.grant(owner_key);
+      if (remaining.waits_.contains(owner_key) && remaining.blockers_of(owner_key).empty()) {
+        remaining.grant(owner_key);
         progressed = true;
       }
     }
   }
   std::set<std::string> stuck;
-  for (const auto& [owner_key, keys] : rest.waits_) {
+  for (const auto& [owner_key, keys] : remaining.waits_) {
     stuck.insert(owner_key.first);
   }
   return stuck;
@@ -96,13 +96,13 @@ std::set<std::string> DeadlockOracle::owners_in_cycles() const {
   std::set<std::string> found;
   for (const std::string& owner : stuck) {
     std::set<std::string> reached;
-    std::vector<std::string> line{owner};
-    while (!line.empty()) {
-      const std::string one = std::move(line.back());
-      line.pop_back();
-      for (const std::string& next : blockers[one]) {
+    std::vector<std::string> to_visit{owner};
+    while (!to_visit.empty()) {
+      const std::string current = std::move(to_visit.back());
+      to_visit.pop_back();
+      for (const std::string& next : blockers[current]) {
         if (stuck.contains(next) && reached.insert(next).second) {
-          line.push_back(next);
+          to_visit.push_back(next);
         }
       }
     }
@@ -113,8 +113,8 @@ std::set<std::string> DeadlockOracle::owners_in_cycles() const {
   return found;
 }
 
-bool DeadlockOracle::conflicts(const LockRequest& one, const LockRequest& other) {
-  return one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared;
+bool DeadlockOracle::conflicts(const LockRequest& a, const LockRequest& b) {
+  return a.mode != lock::Mode::kShared || b.mode != lock::Mode::kShared;
 }
 
 // Returns the owners that block `owner`: conflicting waiters ahead of it in the queue, and
@@ -124,7 +124,7 @@ std::set<std::string> DeadlockOracle::blockers_of(const Lock& lock, const std::s
   std::set<std::string> names;
   const auto own_request =
       std::find_if(lock.queue.begin(), lock.queue.end(),
-                   [&owner](const LockRequest& one) { return one.owner == owner; });
+                   [&owner](const LockRequest& queued) { return queued.owner == owner; });
   const bool is_holder =
       std::any_of(lock.holders.begin(), lock.holders.end(),
                   [&owner](const LockRequest& holder) { return holder.owner == owner; });
@@ -167,8 +167,8 @@ bool DeadlockOracle::is_waiting(const std::string& owner) const {
 bool DeadlockOracle::release_non_waiting() {
   size_t released = 0;
   for (auto& [key, lock] : locks_) {
-    released += std::erase_if(lock.holders,
-                              [this](const LockRequest& one) { return !is_waiting(one.owner); });
+    released += std::erase_if(
+        lock.holders, [this](const LockRequest& holder) { return !is_waiting(holder.owner); });
   }
   return released != 0;
 }
@@ -176,9 +176,9 @@ bool DeadlockOracle::release_non_waiting() {
 void DeadlockOracle::grant(const OwnerKey& owner_key) {
   for (const LockKey& key : waits_.at(owner_key)) {
     Lock& lock = locks_.at(key);
-    const auto own_request =
-        std::find_if(lock.queue.begin(), lock.queue.end(),
-                     [&owner_key](const LockRequest& one) { return one.owner == owner_key.first; });
+    const auto own_request = std::find_if(
+        lock.queue.begin(), lock.queue.end(),
+        [&owner_key](const LockRequest& queued) { return queued.owner == owner_key.first; });
     lock.holders.push_back(*own_request);
     lock.queue.erase(own_request);
   }

@@ -56,7 +56,7 @@ class DeadlockOracle {
     std::vector<LockRequest> queue;  // in the order in which they will be served
   };
 
-  [[nodiscard]] static bool conflicts(const LockRequest& one, const LockRequest& other);
+  [[nodiscard]] static bool conflicts(const LockRequest& a, const LockRequest& b);
   [[nodiscard]] static std::set<std::string> blockers_of(const Lock& lock,
                                                          const std::string& owner);
   [[nodiscard]] std::set<std::string> blockers_of(const OwnerKey& owner_key) const;

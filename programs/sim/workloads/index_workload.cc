@@ -10,17 +10,17 @@
 namespace quorate::sim {
 namespace {
 
-constexpr kv::KeyspaceId kSpace{7};
+constexpr kv::KeyspaceId kKeyspace{7};
 constexpr GroupId kKeyspaceGroup{1};
 constexpr Duration kTimeout = Duration::seconds(1);
-constexpr Duration kDocumentTimeout =
+constexpr Duration kClientStepTimeout =
     Duration::millis(1'500);  // a process may die before it responds
 constexpr uint64_t kDocuments = 16;
 constexpr uint64_t kDocumentOwners = 4;
 constexpr uint64_t kBadges = 24;
 constexpr uint64_t kChangesPerPage = 3;
-constexpr const char* kOwner = "owner";
-constexpr const char* kBadge = "badge";
+constexpr const char* kOwnerField = "owner";
+constexpr const char* kBadgeField = "badge";
 
 std::string encode_field(std::string_view value, std::string_view field) {
   std::string encoded;
@@ -50,15 +50,16 @@ void IndexWorkload::schedule_next(Client& client) {
   // The watcher (client 0) sometimes sleeps until the group has dropped the changes that it has not
   // read yet. This tests restarting a watch.
   const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
-  const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think_time * 2;
-  world_.schedule_after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
-    if (client.step == step) {
-      begin_operation(client);
-    }
-  });
+  const Duration delay_max = sleeps ? Duration::seconds(4) : cluster_.plan().think_time * 2;
+  world_.schedule_after(Duration::nanos(prng_.between(0, delay_max.nanos())),
+                        [this, &client, step] {
+                          if (client.step == step) {
+                            begin_operation(client);
+                          }
+                        });
 }
 
-void IndexWorkload::next(Client& client, uint64_t step) {
+void IndexWorkload::finish_step(Client& client, uint64_t step) {
   if (client.step == step) {
     schedule_next(client);
   }
@@ -68,7 +69,7 @@ LockFrontend* IndexWorkload::random_lock_frontend() {
   NodeId node;
   LockFrontend* const frontend = random_frontend<LockFrontend>(node);
   if (frontend != nullptr) {
-    frontend->kv().set_partitions(kSpace, {kKeyspaceGroup});
+    frontend->kv().set_partitions(kKeyspace, {kKeyspaceGroup});
   }
   return frontend;
 }
@@ -80,18 +81,18 @@ void IndexWorkload::begin_operation(Client& client) {
     return;
   }
   const uint64_t step = ++client.step;
-  world_.schedule_after(kDocumentTimeout, [this, &client, step] { next(client, step); });
+  world_.schedule_after(kClientStepTimeout, [this, &client, step] { finish_step(client, step); });
   LockFrontend* const frontend = random_lock_frontend();
   if (frontend == nullptr) {
     schedule_next(client);
   } else if (client.number == 0) {
-    if (watch_is_lost_) {
+    if (watch_is_compacted_) {
       restart_watch(client, *frontend);
     } else {
       watch(client, *frontend);
     }
   } else if (needs_badge_index_ || prng_.bernoulli(1, 16)) {
-    change_index(client, *frontend);
+    create_or_drop_index(client, *frontend);
   } else if (stopped_ || prng_.bernoulli(1, 3)) {
     compare_index_with_scan(client, *frontend);
   } else {
@@ -115,13 +116,13 @@ void IndexWorkload::write(Client& client, LockFrontend& frontend) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
   const uint64_t step = client.step;
   if (prng_.bernoulli(1, 5)) {
-    frontend.kv().write(kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
+    frontend.kv().write(kv::Delete{.keyspace = kKeyspace, .key = key}, {.timeout = kTimeout},
                         [this, &client, step, key](const Result<kv::DeleteResult>& removed,
                                                    const state::AnswerOrigin&) {
                           if (removed.ok() && removed->count == 1) {
                             record_write(removed->revision, {key, ""});
                           }
-                          next(client, step);
+                          finish_step(client, step);
                         });
     return;
   }
@@ -131,7 +132,7 @@ void IndexWorkload::write(Client& client, LockFrontend& frontend) {
     value += R"(,"text":")" + std::string(1'500, 'x') + '"';
   }
   value += '}';
-  frontend.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value},
+  frontend.kv().write(kv::Put{.keyspace = kKeyspace, .key = key, .value = value},
                       {.timeout = kTimeout},
                       [this, &client, step, document = Document(key, value)](
                           const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
@@ -140,7 +141,7 @@ void IndexWorkload::write(Client& client, LockFrontend& frontend) {
                         } else if (written.status().code() == Code::kAlreadyExists) {
                           world_.count("document_not_unique");
                         }
-                        next(client, step);
+                        finish_step(client, step);
                       });
 }
 
@@ -156,41 +157,42 @@ void IndexWorkload::record_write(Revision revision, const Document& document) {
   }
 }
 
-void IndexWorkload::change_index(Client& client, LockFrontend& frontend) {
+void IndexWorkload::create_or_drop_index(Client& client, LockFrontend& frontend) {
   const uint64_t step = client.step;
   auto done = [this, &client, step](const Result<kv::AdminResult>& result,
                                     const state::AnswerOrigin&) {
     needs_badge_index_ = needs_badge_index_ && !result.ok();
     if (result.ok() && result->steps != 0) {
       world_.count("index_declared");
-      check_building();
+      count_building_indexes();
     }
-    next(client, step);
+    finish_step(client, step);
   };
   if (needs_badge_index_) {
-    frontend.kv().send_control(kKeyspaceGroup, kv::SetCompression{kSpace, 1, 1'024},
-                               {.timeout = kTimeout}, [](const auto&, const auto&) {});
+    frontend.kv().send_internal_command(kKeyspaceGroup, kv::SetCompression{kKeyspace, 1, 1'024},
+                                        {.timeout = kTimeout}, [](const auto&, const auto&) {});
   }
   if (!needs_badge_index_ && !stopped_ && prng_.bernoulli(1, 3)) {
-    frontend.kv().drop_index({.keyspace = kSpace, .index = kOwner}, {.timeout = kTimeout}, done);
+    frontend.kv().drop_index({.keyspace = kKeyspace, .index = kOwnerField}, {.timeout = kTimeout},
+                             done);
   } else if (!needs_badge_index_ && prng_.bernoulli(1, 2)) {
-    frontend.kv().create_index({.keyspace = kSpace, .index = kOwner, .path = kOwner},
+    frontend.kv().create_index({.keyspace = kKeyspace, .index = kOwnerField, .path = kOwnerField},
                                {.timeout = kTimeout}, done);
   } else {
     frontend.kv().create_index(
-        {.keyspace = kSpace, .index = kBadge, .path = kBadge, .unique = true},
+        {.keyspace = kKeyspace, .index = kBadgeField, .path = kBadgeField, .unique = true},
         {.timeout = kTimeout}, done);
   }
 }
 
 // Counts how often an index is seen while it is still being built. The count shows whether the
 // simulation really covers building an index during concurrent writes.
-void IndexWorkload::check_building() {
+void IndexWorkload::count_building_indexes() {
   LockFrontend* const frontend = random_lock_frontend();
   if (frontend == nullptr) {
     return;
   }
-  frontend->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
+  frontend->kv().indexes({.keyspace = kKeyspace}, {.timeout = kTimeout},
                          [this](const Result<kv::IndexList>& list, const state::AnswerOrigin&) {
                            if (!list.ok()) {
                              return;
@@ -208,29 +210,31 @@ void IndexWorkload::check_building() {
 void IndexWorkload::compare_index_with_scan(Client& client, LockFrontend& frontend) {
   const state::ReadMode mode = random_read_mode();
   auto comparison = std::make_shared<IndexScanComparison>();
-  comparison->index = prng_.bernoulli(1, 2) ? kOwner : kBadge;
+  comparison->index = prng_.bernoulli(1, 2) ? kOwnerField : kBadgeField;
   comparison->min_revision =
       mode.consistency == state::Consistency::kEventual ? Revision() : newest_revision_;
   const uint64_t step = client.step;
-  const auto end = [this, &client, step](IndexScanComparison& results) {
+  const auto on_response = [this, &client, step](IndexScanComparison& results) {
     if (--results.pending_responses == 0) {
       end_comparison(results);
-      next(client, step);
+      finish_step(client, step);
     }
   };
   // Send the index lookup and the scan together, so that they usually see the same revision.
-  frontend.kv().find(
-      {.keyspace = kSpace, .index = comparison->index}, {.mode = mode, .timeout = kTimeout},
-      [this, comparison, end](const Result<kv::FindResult>& hits, const state::AnswerOrigin&) {
+  frontend.kv().find_by_index(
+      {.keyspace = kKeyspace, .index = comparison->index}, {.mode = mode, .timeout = kTimeout},
+      [this, comparison, on_response](const Result<kv::FindResult>& hits,
+                                      const state::AnswerOrigin&) {
         record_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::FindResult());
-        end(*comparison);
+        on_response(*comparison);
       });
-  frontend.kv().scan(
-      {.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
-      [this, comparison, end](const Result<kv::ScanPage>& page, const state::AnswerOrigin&) {
-        record_scan_page(*comparison, page.status(), page.ok() ? *page : kv::ScanPage());
-        end(*comparison);
-      });
+  frontend.kv().scan({.keyspace = kKeyspace}, {.mode = mode, .timeout = kTimeout},
+                     [this, comparison, on_response](const Result<kv::ScanPage>& page,
+                                                     const state::AnswerOrigin&) {
+                       record_scan_page(*comparison, page.status(),
+                                        page.ok() ? *page : kv::ScanPage());
+                       on_response(*comparison);
+                     });
 }
 
 void IndexWorkload::record_hits(IndexScanComparison& comparison, const Status& status,
@@ -240,8 +244,8 @@ void IndexWorkload::record_hits(IndexScanComparison& comparison, const Status& s
   for (const kv::IndexHit& hit : hits.hits) {
     const std::string key(hit.key());
     const std::string sort_key = encode_field(hit.item.value, comparison.index) + key;
-    comparison.found.push_back(sort_key);
-    if (hit.place != sort_key) {
+    comparison.lookup_keys.push_back(sort_key);
+    if (hit.sort_key != sort_key) {
       report_violation("the index " + comparison.index + " returned " + key +
                        " under a value that the document does not have: " +
                        std::string(hit.item.value.substr(0, 40)));
@@ -254,7 +258,7 @@ void IndexWorkload::record_scan_page(IndexScanComparison& comparison, const Stat
   comparison.failed = comparison.failed || !status.ok() || !page.resume.empty();
   comparison.scan_revision = page.revision;
   for (const kv::Item& item : page.items) {
-    comparison.scanned.emplace_back(item.key, item.value);
+    comparison.scanned_documents.emplace_back(item.key, item.value);
   }
 }
 
@@ -272,30 +276,30 @@ void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
     return;
   }
   std::vector<std::string> expected;
-  for (const Document& document : comparison.scanned) {
+  for (const Document& document : comparison.scanned_documents) {
     expected.push_back(encode_field(document.second, comparison.index) + document.first);
   }
   std::sort(expected.begin(), expected.end());
-  if (comparison.found != expected) {
+  if (comparison.lookup_keys != expected) {
     report_violation("at revision " + std::to_string(comparison.lookup_revision.value()) +
                      " the index " + comparison.index + " has " +
-                     std::to_string(comparison.found.size()) +
+                     std::to_string(comparison.lookup_keys.size()) +
                      " documents, which differ from the " + std::to_string(expected.size()) +
                      " found by a scan");
   }
   world_.count("index_compared");
-  has_compared_ = has_compared_ || stopped_;
+  did_final_comparison_ = did_final_comparison_ || stopped_;
 }
 
 // Checks that no two documents have the same value in the field "badge", which has a unique index.
 // Duplicates may exist before the index is fully built, but not once it has served a lookup.
 void IndexWorkload::check_unique(const IndexScanComparison& comparison) {
-  if (comparison.index != kBadge || comparison.lookup_revision != comparison.scan_revision) {
+  if (comparison.index != kBadgeField || comparison.lookup_revision != comparison.scan_revision) {
     return;
   }
   std::set<std::string> badges;
-  for (const Document& document : comparison.scanned) {
-    if (!badges.insert(encode_field(document.second, kBadge)).second) {
+  for (const Document& document : comparison.scanned_documents) {
+    if (!badges.insert(encode_field(document.second, kBadgeField)).second) {
       report_violation("the unique field 'badge' of " + document.first + " is a duplicate");
     }
   }
@@ -307,7 +311,7 @@ void IndexWorkload::watch(Client& client, LockFrontend& frontend) {
   const state::ReadMode mode = random_read_mode();
   const uint64_t step = client.step;
   frontend.kv().changes(
-      kKeyspaceGroup, {.keyspace = kSpace, .after = watched_through_, .limit = kChangesPerPage},
+      kKeyspaceGroup, {.keyspace = kKeyspace, .after = watched_through_, .limit = kChangesPerPage},
       {.mode = mode, .timeout = kTimeout},
       [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::AnswerOrigin&) {
         if (client.step == step) {
@@ -321,7 +325,7 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
                                const kv::ChangeList& list) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("watch_compacted");
-    watch_is_lost_ = true;
+    watch_is_compacted_ = true;
   }
   if (status.code() == Code::kInvalidArgument &&
       mode.consistency != state::Consistency::kEventual) {
@@ -334,7 +338,7 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
   }
   Revision last = watched_through_;
   for (const kv::Change& change : list.changes) {
-    if (change.revision <= last || change.revision > list.through) {
+    if (change.revision <= last || change.revision > list.resume_after) {
       report_violation("a watch is out of order: it went from revision " +
                        std::to_string(last.value()) + " to " +
                        std::to_string(change.revision.value()));
@@ -344,7 +348,7 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
     world_.count("watch_change");
   }
   const Revision from = watched_through_;
-  watched_through_ = std::max(watched_through_, list.through);
+  watched_through_ = std::max(watched_through_, list.resume_after);
   check_no_missed_changes(from, watched_through_);
 }
 
@@ -369,13 +373,13 @@ void IndexWorkload::check_no_missed_changes(Revision from, Revision through) {
 void IndexWorkload::restart_watch(Client& client, LockFrontend& frontend) {
   const uint64_t step = client.step;
   frontend.kv().stats_of(
-      kKeyspaceGroup, {.keyspace = kSpace}, {.timeout = kTimeout},
+      kKeyspaceGroup, {.keyspace = kKeyspace}, {.timeout = kTimeout},
       [this, &client, step](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
         if (client.step != step) {
           return;
         }
         if (usage.ok()) {
-          watch_is_lost_ = false;
+          watch_is_compacted_ = false;
           watched_through_ = usage->revision;
           acknowledged_writes_.erase(acknowledged_writes_.begin(),
                                      acknowledged_writes_.upper_bound(watched_through_));
@@ -389,11 +393,11 @@ void IndexWorkload::restart_watch(Client& client, LockFrontend& frontend) {
 
 bool IndexWorkload::idle() {
   return clients_.empty() ||
-         (has_compared_ && !watch_is_lost_ && watched_through_ >= newest_revision_);
+         (did_final_comparison_ && !watch_is_compacted_ && watched_through_ >= newest_revision_);
 }
 
 std::string IndexWorkload::describe_unfinished() {
-  return std::string(has_compared_ ? "" : "no index has been compared with a scan; ") +
+  return std::string(did_final_comparison_ ? "" : "no index has been compared with a scan; ") +
          "the watch is at revision " + std::to_string(watched_through_.value()) + " of " +
          std::to_string(newest_revision_.value());
 }

@@ -54,15 +54,15 @@ class IndexWorkload final : public Workload {
     Revision lookup_revision;
     Revision scan_revision;
     // One string per document that the index returned: its encoded field value followed by its key.
-    std::vector<std::string> found;
-    std::vector<Document> scanned;
+    std::vector<std::string> lookup_keys;
+    std::vector<Document> scanned_documents;
   };
 
   void schedule_next(Client& client);
   void begin_operation(Client& client);
   void write(Client& client, LockFrontend& frontend);
-  void change_index(Client& client, LockFrontend& frontend);
-  void check_building();
+  void create_or_drop_index(Client& client, LockFrontend& frontend);
+  void count_building_indexes();
   void compare_index_with_scan(Client& client, LockFrontend& frontend);
   void record_hits(IndexScanComparison& comparison, const Status& status,
                    const kv::FindResult& hits);
@@ -75,7 +75,7 @@ class IndexWorkload final : public Workload {
   void check_no_missed_changes(Revision from, Revision through);
   void restart_watch(Client& client, LockFrontend& frontend);
   void record_write(Revision revision, const Document& document);
-  void next(Client& client, uint64_t step);
+  void finish_step(Client& client, uint64_t step);
   [[nodiscard]] state::ReadMode random_read_mode();
   [[nodiscard]] LockFrontend* random_lock_frontend();
 
@@ -86,11 +86,11 @@ class IndexWorkload final : public Workload {
   Revision newest_revision_;                       // the newest acknowledged revision
   Revision watch_start_;                           // the revision at which the watch last restarted
   Revision watched_through_;
-  bool watch_is_lost_ = false;  // the watch fell behind the compacted history and must restart
+  bool watch_is_compacted_ = false;  // the watch fell behind the compacted history and must restart
   // While this is set, clients only try to create the unique index on the field "badge". If they
   // wrote first, that would usually fail, because two documents would already share a badge.
   bool needs_badge_index_ = false;
-  bool has_compared_ = false;  // an index has been compared with a scan since stop()
+  bool did_final_comparison_ = false;  // an index has been compared with a scan since stop()
 };
 
 }  // namespace quorate::sim

@@ -29,7 +29,7 @@ std::string at_revision(uint64_t revision) { return " at revision " + std::to_st
 
 void KvChecker::record_changes(GroupId group, const kv::State& state, Index applied, Instant now) {
   CommittedHistory& history = histories_[group];
-  history.revisions.emplace(applied, state.revision().value());
+  history.revision_by_log_index.emplace(applied, state.revision().value());
   const Revision known_revision(history.events.size());
   if (history.has_gap || state.revision() <= known_revision) {
     return;
@@ -38,14 +38,14 @@ void KvChecker::record_changes(GroupId group, const kv::State& state, Index appl
     history.has_gap = true;
     return;
   }
-  std::deque<std::string> unpacked;
+  std::deque<std::string> decompressed;
   state.history().visit(known_revision, [&](kv::ChangeHistory::Entry& entry) {
-    kv::ChangeHistory::decompress_value(entry, unpacked);
+    kv::ChangeHistory::decompress_value(entry, decompressed);
     history.events.push_back({.kind = entry.change.kind,
                               .in_test_keyspace = entry.keyspace.value() == group.value(),
                               .key = std::string(entry.change.key),
                               .value = std::string(entry.change.value),
-                              .applied_at = entry.at,
+                              .applied_at = entry.timestamp,
                               .expires = entry.expires,
                               .seen_at = now});
     return true;
@@ -71,9 +71,9 @@ std::string KvChecker::check() const {
     if (history == histories_.end() || history->second.has_gap) {
       continue;
     }
-    const std::string why = check(history->second, group);
-    if (!why.empty()) {
-      return "store of group " + std::to_string(id.value()) + ": " + why;
+    const std::string problem = check(history->second, group);
+    if (!problem.empty()) {
+      return "store of group " + std::to_string(id.value()) + ": " + problem;
     }
   }
   return "";
@@ -86,24 +86,24 @@ std::string KvChecker::check(const CommittedHistory& history,
   for (const ObservedLookup& lookup : group.lookups) {
     lookups.emplace(lookup.revision, &lookup);
   }
-  std::string why;
-  for (uint64_t revision = 1; revision <= history.events.size() && why.empty(); ++revision) {
-    why = apply_change(context, revision);
+  std::string problem;
+  for (uint64_t revision = 1; revision <= history.events.size() && problem.empty(); ++revision) {
+    problem = apply_change(context, revision);
     const auto [begin, end] = lookups.equal_range(revision);
-    for (auto lookup = begin; lookup != end && why.empty(); ++lookup) {
-      why = check(context, *lookup->second);
+    for (auto lookup = begin; lookup != end && problem.empty(); ++lookup) {
+      problem = check(context, *lookup->second);
     }
   }
-  const auto all = [&](const auto& observations) {
-    for (size_t i = 0; i < observations.size() && why.empty(); ++i) {
-      why = check(context, observations[i]);
+  const auto check_all = [&](const auto& observations) {
+    for (size_t i = 0; i < observations.size() && problem.empty(); ++i) {
+      problem = check(context, observations[i]);
     }
   };
-  all(group.observed_writes);
-  all(group.reads);
-  all(group.unique_violations);
-  all(group.watches);
-  return why;
+  check_all(group.observed_writes);
+  check_all(group.reads);
+  check_all(group.unique_violations);
+  check_all(group.watches);
+  return problem;
 }
 
 // Applies the change with this revision to the checker's model of the keyspace, and checks that the
@@ -113,40 +113,40 @@ std::string KvChecker::apply_change(CheckContext& context, uint64_t revision) co
   if (!event.in_test_keyspace || !is_key_change(event.kind)) {
     return "";
   }
-  const auto before = context.keys.find(event.key);
+  const auto old_entry = context.keys.find(event.key);
   if (event.kind == Kind::kExpire &&
-      (before == context.keys.end() || before->second.expires > event.applied_at)) {
+      (old_entry == context.keys.end() || old_entry->second.expires > event.applied_at)) {
     return event.key + " expired early" + at_revision(revision);
   }
   if (event.kind == Kind::kExpire) {
-    const Duration ttl = before->second.ttl;
-    const Duration age = event.seen_at - document_of(before->second.value).created_at;
+    const Duration ttl = old_entry->second.ttl;
+    const Duration age = event.seen_at - document_of(old_entry->second.value).created_at;
     if (age < ttl - ttl / kSlewRateDivisor - kEarlyExpirySlack) {
       return event.key + " expired far too early, after " + std::to_string(age.millis()) + " of " +
              std::to_string(ttl.millis()) + " ms" + at_revision(revision);
     }
   }
-  if (before != context.keys.end()) {
-    const WrittenDocument& old = document_of(before->second.value);
+  if (old_entry != context.keys.end()) {
+    const WrittenDocument& old = document_of(old_entry->second.value);
     if (old.owner) {
-      for (UniqueIndexHold& range : context.unique_holds[*old.owner]) {
+      for (UniqueValueInterval& range : context.unique_value_intervals[*old.owner]) {
         if (range.key == event.key) {
           range.end = std::min(range.end, revision);
         }
       }
     }
-    context.keys.erase(before);
+    context.keys.erase(old_entry);
   }
   if (event.kind != Kind::kPut) {
     return "";
   }
-  std::string why = check_put(context, revision);
+  std::string problem = check_put(context, revision);
   const WrittenDocument& value = document_of(event.value);
   if (value.owner) {
-    context.unique_holds[*value.owner].push_back({.key = event.key, .begin = revision});
+    context.unique_value_intervals[*value.owner].push_back({.key = event.key, .begin = revision});
   }
   context.keys[event.key] = {event.value, event.expires, ttl_of(event), revision};
-  return why;
+  return problem;
 }
 
 std::string KvChecker::check_put(const CheckContext& context, uint64_t revision) const {
@@ -162,12 +162,13 @@ std::string KvChecker::check_put(const CheckContext& context, uint64_t revision)
   if (context.keys.size() >= keys_max_) {
     return "more keys than the quota" + at_revision(revision);
   }
-  if (value.part != 0) {
-    const uint64_t other = value.part == 1 ? revision + 1 : revision - 1;
-    const bool exists = other >= 1 && other <= context.history.events.size();
+  if (value.txn_part != 0) {
+    const uint64_t partner_revision = value.txn_part == 1 ? revision + 1 : revision - 1;
+    const bool exists = partner_revision >= 1 && partner_revision <= context.history.events.size();
     const WrittenDocument partner =
-        exists ? document_of(context.history.events[other - 1].value) : WrittenDocument();
-    if (partner.transaction_id != value.transaction_id || partner.part == value.part) {
+        exists ? document_of(context.history.events[partner_revision - 1].value)
+               : WrittenDocument();
+    if (partner.transaction_id != value.transaction_id || partner.txn_part == value.txn_part) {
       return "a transaction was only partly applied" + at_revision(revision);
     }
   }
@@ -175,7 +176,7 @@ std::string KvChecker::check_put(const CheckContext& context, uint64_t revision)
 }
 
 std::string KvChecker::check(const CheckContext& context, const ObservedLookup& lookup) const {
-  const std::string name = lookup.by_owner ? "the unique index" : "an index";
+  const std::string name = lookup.uses_unique_index ? "the unique index" : "an index";
   if (lookup.revision < lookup.min_revision) {
     return name + " was read" + at_revision(lookup.revision) +
            ", older than the required revision " + std::to_string(lookup.min_revision);
@@ -201,7 +202,7 @@ std::string KvChecker::check(const CheckContext& context, const ObservedLookup& 
   }
   for (const auto& [key, live] : context.keys) {
     const WrittenDocument& value = document_of(live.value);
-    const std::optional<uint64_t> field = lookup.by_owner ? value.owner : value.number;
+    const std::optional<uint64_t> field = lookup.uses_unique_index ? value.owner : value.number;
     const bool should_match = field && (!lookup.searched_value || *lookup.searched_value == *field);
     if (should_match != seen.contains(key) && (!should_match || live.expires == Stamp::never())) {
       return name + (should_match ? " misses " : " wrongly returns ") + key +
@@ -252,13 +253,13 @@ std::string KvChecker::check(const CheckContext& context, const ObservedRead& re
   for (uint64_t revision = read.min_revision; revision > read.mod_revision; --revision) {
     const CommittedChange& event = context.history.events[revision - 1];
     if (event.in_test_keyspace && event.key == read.key && is_key_change(event.kind)) {
-      const bool may_be_gone = event.kind != Kind::kPut || event.expires != Stamp::never();
-      const bool is_later =
+      const bool may_be_absent = event.kind != Kind::kPut || event.expires != Stamp::never();
+      const bool has_later_change =
           std::any_of(context.history.events.begin() + static_cast<ptrdiff_t>(revision),
                       context.history.events.end(), [&](const CommittedChange& next) {
                         return next.in_test_keyspace && next.key == read.key;
                       });
-      const bool is_stale = read.mod_revision != 0 || (!may_be_gone && !is_later);
+      const bool is_stale = read.mod_revision != 0 || (!may_be_absent && !has_later_change);
       if (!is_stale) {
         return "";
       }
@@ -271,26 +272,29 @@ std::string KvChecker::check(const CheckContext& context, const ObservedRead& re
 std::string KvChecker::check(const CheckContext& context, const UniqueViolation& violation) {
   // The time of the response is no bound: if a later command of the entry yields, the response is
   // sent before record_changes() sees the entry's changes.
-  const auto seen = context.history.revisions.lower_bound(violation.entry);
-  const uint64_t last =
-      seen == context.history.revisions.end() ? context.history.events.size() : seen->second;
-  const auto holds = context.unique_holds.find(violation.owner);
-  if (holds != context.unique_holds.end()) {
-    for (const UniqueIndexHold& range : holds->second) {
-      if (range.key != violation.key && range.begin <= last && range.end > violation.min_revision) {
+  const auto seen = context.history.revision_by_log_index.lower_bound(violation.log_index);
+  const uint64_t max_revision = seen == context.history.revision_by_log_index.end()
+                                    ? context.history.events.size()
+                                    : seen->second;
+  const auto intervals = context.unique_value_intervals.find(violation.owner);
+  if (intervals != context.unique_value_intervals.end()) {
+    for (const UniqueValueInterval& range : intervals->second) {
+      if (range.key != violation.key && range.begin <= max_revision &&
+          range.end > violation.min_revision) {
         return "";
       }
     }
   }
   return violation.key +
          " was rejected as a duplicate, but no other key had its value between revisions " +
-         std::to_string(violation.min_revision) + " and " + std::to_string(last);
+         std::to_string(violation.min_revision) + " and " + std::to_string(max_revision);
 }
 
 std::string KvChecker::check(const CheckContext& context, const ObservedWatch& watch) {
   size_t next = 0;
-  const uint64_t through = std::min<uint64_t>(watch.through, context.history.events.size());
-  for (uint64_t revision = watch.begin + 1; revision <= through; ++revision) {
+  const uint64_t through =
+      std::min<uint64_t>(watch.through_revision, context.history.events.size());
+  for (uint64_t revision = watch.start_revision + 1; revision <= through; ++revision) {
     const CommittedChange& event = context.history.events[revision - 1];
     if (!event.in_test_keyspace || !is_key_change(event.kind) ||
         !event.key.starts_with(watch.prefix)) {
@@ -312,9 +316,9 @@ std::string KvChecker::check(const CheckContext& context, const ObservedWatch& w
 }
 
 const WrittenDocument& KvChecker::document_of(const std::string& text) const {
-  static const WrittenDocument kNothing;
+  static const WrittenDocument kEmptyDocument;
   const auto found = documents_.find(text);
-  return found == documents_.end() ? kNothing : found->second;
+  return found == documents_.end() ? kEmptyDocument : found->second;
 }
 
 }  // namespace quorate::sim

@@ -40,7 +40,7 @@ struct WrittenDocument {
   std::optional<uint64_t> number;  // the field "n", which has a plain index
   std::optional<uint64_t> owner;   // the field "u", which has a unique index
   uint64_t transaction_id = 0;     // identifies the transaction that wrote this value and another
-  int part = 0;
+  int txn_part = 0;
   Instant created_at;  // when the value was created, just before it was sent
 };
 
@@ -68,14 +68,14 @@ class KvChecker {
   struct ObservedLookup {
     uint64_t min_revision = 0;
     uint64_t revision = 0;
-    bool by_owner = false;
+    bool uses_unique_index = false;
     std::optional<uint64_t>
         searched_value;  // the value searched for; if unset, all keys with the field
     std::vector<LookupHit> hits;
   };
   struct UniqueViolation {  // a write that was rejected by the unique index
     uint64_t min_revision = 0;
-    Index entry;  // the log entry that contained the write
+    Index log_index;  // the log entry that contained the write
     std::string key;
     uint64_t owner = 0;
   };
@@ -88,8 +88,8 @@ class KvChecker {
   // The changes that one watch has received, across all nodes at which it was resumed.
   struct ObservedWatch {
     std::string prefix;
-    uint64_t begin = 0;
-    uint64_t through = 0;
+    uint64_t start_revision = 0;
+    uint64_t through_revision = 0;
     std::vector<ObservedChange> changes;
   };
   struct GroupObservations {
@@ -129,7 +129,8 @@ class KvChecker {
     Instant seen_at;
   };
   struct CommittedHistory {
-    std::map<Index, uint64_t> revisions;  // the revision that was first seen at each applied index
+    std::map<Index, uint64_t>
+        revision_by_log_index;            // the revision that was first seen at each applied index
     std::vector<CommittedChange> events;  // events[i] has revision i + 1
     bool has_gap = false;
   };
@@ -141,7 +142,7 @@ class KvChecker {
   };
   using Keys = std::map<std::string, LiveValue>;
   // The range of revisions during which a key held one value of the unique index.
-  struct UniqueIndexHold {
+  struct UniqueValueInterval {
     std::string key;
     uint64_t begin = 0;
     uint64_t end = UINT64_MAX;
@@ -150,7 +151,7 @@ class KvChecker {
     const CommittedHistory& history;
     const GroupObservations& group;
     Keys keys;
-    std::map<uint64_t, std::vector<UniqueIndexHold>> unique_holds;
+    std::map<uint64_t, std::vector<UniqueValueInterval>> unique_value_intervals;
   };
 
   [[nodiscard]] std::string check(const CommittedHistory& history,

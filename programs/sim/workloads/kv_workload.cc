@@ -14,8 +14,8 @@ constexpr uint64_t kStoreKeys = 16;
 // The maximum number of keys in the keyspace, including the two keys that the transactions write.
 // The clients try to create more keys than this, in order to hit the quota.
 constexpr uint64_t kKeysMax = 14;
-constexpr uint64_t kNumbers = 4;
-constexpr uint64_t kStoreOwners = 8;
+constexpr uint64_t kNumberValues = 4;
+constexpr uint64_t kUniqueFieldValues = 8;
 constexpr uint64_t kBurst = 5;
 constexpr uint64_t kRequestsPerBucket = 8;
 constexpr uint64_t kSetupSteps = 4;
@@ -33,13 +33,13 @@ class KvWorkload::WatcherSink : public kv::Watches::Sink {
   WatcherSink(KvWorkload& workload, Watcher& watcher)
       : workload_(workload), watcher_(watcher), node_(watcher.node) {}
   void detach() { is_detached_ = true; }
-  [[nodiscard]] bool has_room() const override { return true; }
+  [[nodiscard]] bool is_writable() const override { return true; }
   [[nodiscard]] bool is_disconnected() const override { return is_detached_; }
   void on_start() override {
     if (is_listening() && !watcher_.started) {
       watcher_.started = true;
-      watcher_.watch.begin = positions().front().after.value();
-      watcher_.watch.through = watcher_.watch.begin;
+      watcher_.watch.start_revision = positions().front().delivered_through.value();
+      watcher_.watch.through_revision = watcher_.watch.start_revision;
     }
   }
   void on_change(GroupId, const kv::Change& change) override {
@@ -50,13 +50,13 @@ class KvWorkload::WatcherSink : public kv::Watches::Sink {
   }
   void on_page(size_t) override {
     if (is_listening()) {
-      watcher_.watch.through = positions().front().after.value();
+      watcher_.watch.through_revision = positions().front().delivered_through.value();
     }
   }
   void on_end(const Status& status) override {
     if (is_listening()) {
       is_detached_ = true;
-      workload_.on_end(watcher_, status);
+      workload_.on_watch_end(watcher_, status);
     }
   }
 
@@ -140,7 +140,7 @@ bool KvWorkload::accept_response(Client& client, uint64_t operation, NodeId node
     return false;
   }
   if (status.ok() || info_of(status.code()).retry == RetrySafety::kNo) {
-    ++answered_;
+    ++completed_operations_;
   }
   schedule_next(client);
   return true;
@@ -160,11 +160,11 @@ void KvWorkload::run_setup_step(Client& client, kv::Api& api, uint64_t step) {
   switch (step) {
     case 0: api.create_index({keyspace, "numbers", "n", false}, options, done); break;
     case 1: api.create_index({keyspace, "owners", "u", true}, options, done); break;
-    case 2: put_pair(client, api, true); break;
+    case 2: put_pair_in_txn(client, api, true); break;
     default:
-      api.send_control(client.group,
-                       kv::SetKeyspace{.keyspace = keyspace, .revision = 1, .keys_max = kKeysMax},
-                       options, done);
+      api.send_internal_command(
+          client.group, kv::SetKeyspace{.keyspace = keyspace, .revision = 1, .keys_max = kKeysMax},
+          options, done);
   }
 }
 
@@ -181,7 +181,7 @@ void KvWorkload::run_random_operation(Client& client, kv::Api& api) {
   } else if (draw < 50) {
     put_many(client, api);
   } else if (draw < 56) {
-    put_pair(client, api, false);
+    put_pair_in_txn(client, api, false);
   } else if (draw < 64) {
     remove(client, api);
   } else if (draw < 72) {
@@ -198,10 +198,10 @@ void KvWorkload::run_random_operation(Client& client, kv::Api& api) {
 WrittenDocument KvWorkload::random_document() {
   WrittenDocument value;
   if (prng_.bernoulli(4, 5)) {
-    value.number = prng_.below(kNumbers);
+    value.number = prng_.below(kNumberValues);
   }
   if (prng_.bernoulli(3, 5)) {
-    value.owner = prng_.below(kStoreOwners);
+    value.owner = prng_.below(kUniqueFieldValues);
   }
   return value;
 }
@@ -230,77 +230,80 @@ void KvWorkload::put(Client& client, kv::Api& api) {
     ttl = Duration::millis(prng_.between(200, 1'500));
     expiration = kv::Expiration::with_ttl(ttl);
   }
-  api.write(
-      kv::Put{
-          .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = expiration},
-      {.timeout = cluster_.plan().attempt_timeout},
-      [this, &client, operation = client.operation, node = client.node, key, text, value, ttl](
-          const Result<kv::PutResult>& written, const state::AnswerOrigin& origin) {
-        if (!accept_response(client, operation, node, written.status())) {
-          return;
-        }
-        KvChecker::GroupObservations& group = checker_.observations_of(client.group);
-        if (written.ok()) {
-          group.observed_writes.push_back({written->revision.value(), key, text});
-          if (ttl > Duration()) {
-            // Read the key at about the time at which it expires, before the leader has removed it.
-            world_.schedule_after(
-                ttl - Duration::micros(prng_.between(0, 4'000)),
-                [this, group_id = client.group, key] { background_read(group_id, key); });
-          }
-        } else if (written.status().code() == Code::kAlreadyExists) {
-          world_.count("store_not_unique");
-          group.unique_violations.push_back(
-              {client.min_revision, origin.index, key, value.owner.value_or(kStoreOwners)});
-        } else if (written.status().code() == Code::kQuotaExceeded) {
-          world_.count("store_quota");
-        }
-      });
+  api.write(kv::Put{.keyspace = keyspace_of(client.group),
+                    .key = key,
+                    .value = text,
+                    .expiration = expiration},
+            {.timeout = cluster_.plan().attempt_timeout},
+            [this, &client, operation = client.operation, node = client.node, key, text, value,
+             ttl](const Result<kv::PutResult>& written, const state::AnswerOrigin& origin) {
+              if (!accept_response(client, operation, node, written.status())) {
+                return;
+              }
+              KvChecker::GroupObservations& group = checker_.observations_of(client.group);
+              if (written.ok()) {
+                group.observed_writes.push_back({written->revision.value(), key, text});
+                if (ttl > Duration()) {
+                  // Read the key at about the time at which it expires, before the leader has
+                  // removed it.
+                  world_.schedule_after(
+                      ttl - Duration::micros(prng_.between(0, 4'000)),
+                      [this, group_id = client.group, key] { background_read(group_id, key); });
+                }
+              } else if (written.status().code() == Code::kAlreadyExists) {
+                world_.count("store_not_unique");
+                group.unique_violations.push_back({client.min_revision, origin.index, key,
+                                                   value.owner.value_or(kUniqueFieldValues)});
+              } else if (written.status().code() == Code::kQuotaExceeded) {
+                world_.count("store_quota");
+              }
+            });
 }
 
 void KvWorkload::put_many(Client& client, kv::Api& api) {
-  const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
+  const std::string first_key = "k" + std::to_string(prng_.below(kStoreKeys));
   // Append "0" to get a second, different key: "k3" becomes "k30".
-  const std::string last = first + "0";
+  const std::string last_key = first_key + "0";
   const std::string text = encode_document(random_document());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
-  const std::string other = encode_document(random_document());
-  command.items.push_back({.key = first, .value = other});
-  command.items.push_back({.key = last, .value = text});
+  const std::string first_text = encode_document(random_document());
+  command.items.push_back({.key = first_key, .value = first_text});
+  command.items.push_back({.key = last_key, .value = text});
   api.put_many(command, {.timeout = cluster_.plan().attempt_timeout},
-               [this, &client, operation = client.operation, node = client.node, last, text](
+               [this, &client, operation = client.operation, node = client.node, last_key, text](
                    const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
                  if (accept_response(client, operation, node, stored.status()) && stored.ok()) {
                    checker_.observations_of(client.group)
-                       .observed_writes.push_back({stored->revision.value(), last, text});
+                       .observed_writes.push_back({stored->revision.value(), last_key, text});
                  }
                });
 }
 
-void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
+void KvWorkload::put_pair_in_txn(Client& client, kv::Api& api, bool is_setup) {
   kv::Txn txn{.keyspace = keyspace_of(client.group)};
   std::string texts[2];
   WrittenDocument value;
   value.transaction_id = next_value_;
   for (int part = 0; part < 2; ++part) {
-    value.number = prng_.below(kNumbers);
-    value.part = part + 1;
+    value.number = prng_.below(kNumberValues);
+    value.txn_part = part + 1;
     texts[part] = encode_document(value);
     txn.then.push_back(
         kv::Put{.keyspace = txn.keyspace, .key = kTxnKeyPair[part], .value = texts[part]});
   }
   api.txn(
       txn, {.timeout = cluster_.plan().attempt_timeout},
-      [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
-          const Result<kv::TxnResult>& done, const state::AnswerOrigin&) {
-        if (!accept_response(client, operation, node, done.status()) || !done.ok()) {
+      [this, &client, operation = client.operation, node = client.node, text = texts[1], is_setup](
+          const Result<kv::TxnResult>& txn_result, const state::AnswerOrigin&) {
+        if (!accept_response(client, operation, node, txn_result.status()) || !txn_result.ok()) {
           return;
         }
         world_.count("store_txn");
         checker_.observations_of(client.group)
-            .observed_writes.push_back({done->revision.value(), std::string(kTxnKeyPair[1]), text});
-        if (first) {
-          on_setup_step_done(client, 2, done.status());
+            .observed_writes.push_back(
+                {txn_result->revision.value(), std::string(kTxnKeyPair[1]), text});
+        if (is_setup) {
+          on_setup_step_done(client, 2, txn_result.status());
         }
       });
 }
@@ -376,7 +379,7 @@ void KvWorkload::get(Client& client, kv::Api& api) {
           {.mode = {.consistency = mode, .staleness_bound = {}},
            .timeout = cluster_.plan().attempt_timeout},
           [this, &client, operation = client.operation, node = client.node, key,
-           start_stamp = clock_of(client.node), started_at = world_.now()](
+           start_stamp = wall_time_of(client.node), started_at = world_.now()](
               const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
             if (accept_response(client, operation, node, found.status()) &&
                 (found.ok() || found.status().code() == Code::kNotFound)) {
@@ -390,7 +393,7 @@ void KvWorkload::get(Client& client, kv::Api& api) {
 
 // Returns the node's wall-clock time. Returns zero if the plan injects clock errors, because the
 // checks must then not rely on the clock.
-Stamp KvWorkload::clock_of(NodeId node) {
+Stamp KvWorkload::wall_time_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
   const bool clocks_are_correct = std::none_of(
       faults.begin(), faults.end(),
@@ -411,7 +414,7 @@ void KvWorkload::background_read(GroupId group, const std::string& key) {
   }
   frontend->api().get({keyspace_of(group), key}, {.timeout = cluster_.plan().attempt_timeout},
                       [this, group, node, key, min_revision = checker_.newest_revision(group),
-                       start_stamp = clock_of(node), started_at = world_.now()](
+                       start_stamp = wall_time_of(node), started_at = world_.now()](
                           const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
                         if (cluster_.is_alive(node) && found.ok()) {
                           checker_.observations_of(group).reads.push_back(
@@ -424,23 +427,24 @@ void KvWorkload::background_read(GroupId group, const std::string& key) {
 void KvWorkload::find(Client& client, kv::Api& api) {
   KvChecker::ObservedLookup lookup;
   lookup.min_revision = client.min_revision;
-  const bool uses_late_index = prng_.bernoulli(1, 4);
-  lookup.by_owner = !uses_late_index && prng_.bernoulli(1, 3);
+  const bool uses_toggled_index = prng_.bernoulli(1, 4);
+  lookup.uses_unique_index = !uses_toggled_index && prng_.bernoulli(1, 3);
   std::string begin;
   std::string end;
   if (prng_.bernoulli(1, 2)) {
-    lookup.searched_value = prng_.below(lookup.by_owner ? kStoreOwners : kNumbers);
+    lookup.searched_value =
+        prng_.below(lookup.uses_unique_index ? kUniqueFieldValues : kNumberValues);
     const std::string number = std::to_string(*lookup.searched_value);
-    const std::string scalar = lookup.by_owner ? "\"o" + number + "\"" : number;
+    const std::string scalar = lookup.uses_unique_index ? "\"o" + number + "\"" : number;
     (void)kv::append_ordered(kv::parse_scalar(scalar), begin);
     end = kv::prefix_end(begin);
   }
   const auto mode =
       prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
   const char* index = "numbers";
-  if (uses_late_index) {
+  if (uses_toggled_index) {
     index = "late";
-  } else if (lookup.by_owner) {
+  } else if (lookup.uses_unique_index) {
     index = "owners";
   }
   kv::Find query{.keyspace = keyspace_of(client.group),
@@ -448,11 +452,11 @@ void KvWorkload::find(Client& client, kv::Api& api) {
                  .begin = begin,
                  .end = end,
                  .backwards = prng_.bernoulli(1, 4)};
-  api.find(
+  api.find_by_index(
       query,
       {.mode = {.consistency = mode, .staleness_bound = {}},
        .timeout = cluster_.plan().attempt_timeout},
-      [this, &client, operation = client.operation, node = client.node, lookup, uses_late_index](
+      [this, &client, operation = client.operation, node = client.node, lookup, uses_toggled_index](
           const Result<kv::FindResult>& hits, const state::AnswerOrigin&) mutable {
         if (!accept_response(client, operation, node, hits.status())) {
           return;
@@ -463,9 +467,9 @@ void KvWorkload::find(Client& client, kv::Api& api) {
                 {std::string(hit.key()), std::string(hit.item.value), hit.item.modified.value()});
           }
           lookup.revision = hits->revision.value();
-          world_.count(uses_late_index ? "store_found_late" : "store_found");
+          world_.count(uses_toggled_index ? "store_found_late" : "store_found");
           checker_.observations_of(client.group).lookups.push_back(std::move(lookup));
-        } else if (!uses_late_index && info_of(hits.status().code()).retry == RetrySafety::kNo) {
+        } else if (!uses_toggled_index && info_of(hits.status().code()).retry == RetrySafety::kNo) {
           report_violation("a query of a ready index was rejected: " + hits.status().to_string());
         }
       });
@@ -505,13 +509,14 @@ void KvWorkload::open_watch(Watcher& watcher) {
                                     .prefix = watcher.prefix};
         if (watcher.started) {
           world_.count("store_watch_resumed");
-          spec.after.push_back({watcher.group, Revision(watcher.watch.through)});
+          spec.resume_positions.push_back(
+              {watcher.group, Revision(watcher.watch.through_revision)});
         }
         kv_frontend->watches().start(std::move(spec), watcher_sink);
       });
 }
 
-void KvWorkload::on_end(Watcher& watcher, const Status& status) {
+void KvWorkload::on_watch_end(Watcher& watcher, const Status& status) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("store_watch_compacted");
     checker_.observations_of(watcher.group).watches.push_back(std::exchange(watcher.watch, {}));
@@ -538,8 +543,8 @@ void KvWorkload::after_event(NodeId id) {
       continue;
     }
     const state::LocalReadView view =
-        node->read_here(group, state::ServiceId::kKv,
-                        {.consistency = state::Consistency::kEventual, .staleness_bound = {}});
+        node->read_local(group, state::ServiceId::kKv,
+                         {.consistency = state::Consistency::kEventual, .staleness_bound = {}});
     if (const kv::State* const state = state::machine_cast<kv::State>(view.machine)) {
       checker_.record_changes(group, *state, replica->applied(), world_.now());
     }
@@ -555,7 +560,8 @@ std::string KvWorkload::describe_unfinished() {
     }
   }
   for (const Watcher& watcher : watchers_) {
-    if (!watcher.started || watcher.watch.through < checker_.newest_revision(watcher.group)) {
+    if (!watcher.started ||
+        watcher.watch.through_revision < checker_.newest_revision(watcher.group)) {
       return "watcher " + std::to_string(watcher.number) + " at node " +
              std::to_string(watcher.node.value());
     }

@@ -34,7 +34,7 @@ class KvWorkload final : public Workload {
   // Returns a description of the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
-  [[nodiscard]] uint64_t answered() const { return answered_; }
+  [[nodiscard]] uint64_t completed_operations() const { return completed_operations_; }
 
  private:
   class WatcherSink;
@@ -69,10 +69,10 @@ class KvWorkload final : public Workload {
   void run_random_operation(Client& client, kv::Api& api);
   void put(Client& client, kv::Api& api);
   void put_many(Client& client, kv::Api& api);
-  void put_pair(Client& client, kv::Api& api, bool first);
+  void put_pair_in_txn(Client& client, kv::Api& api, bool is_setup);
   void remove(Client& client, kv::Api& api);
   void get(Client& client, kv::Api& api);
-  [[nodiscard]] Stamp clock_of(NodeId node);
+  [[nodiscard]] Stamp wall_time_of(NodeId node);
   void background_read(GroupId group, const std::string& key);
   void find(Client& client, kv::Api& api);
   void acquire_rate_token(Client& client, kv::Api& api);
@@ -87,7 +87,7 @@ class KvWorkload final : public Workload {
 
   void run_watcher(Watcher& watcher);
   void open_watch(Watcher& watcher);
-  void on_end(Watcher& watcher, const Status& status);
+  void on_watch_end(Watcher& watcher, const Status& status);
 
   KvChecker checker_;
   std::vector<Client> clients_;
@@ -98,7 +98,7 @@ class KvWorkload final : public Workload {
   std::map<std::pair<NodeId, GroupId>, Index> applied_;
   uint64_t next_value_ = 1;
   uint64_t operations_ = 0;
-  uint64_t answered_ = 0;
+  uint64_t completed_operations_ = 0;
 };
 
 }  // namespace quorate::sim

@@ -28,12 +28,12 @@ void FencingChecker::write(LockFrontend& frontend, const LockKey& lock, Token to
 
 void FencingChecker::on_written(const LockKey& lock, Token token, Revision revision) {
   world_.count("lock_fenced_write");
-  std::map<Revision, Token>& written = resources_[lock].written;
-  const auto position = written.emplace(revision, token).first;
+  std::map<Revision, Token>& tokens_by_revision = resources_[lock].tokens_by_revision;
+  const auto position = tokens_by_revision.emplace(revision, token).first;
   const bool is_above_previous =
-      position == written.begin() || std::prev(position)->second <= token;
+      position == tokens_by_revision.begin() || std::prev(position)->second <= token;
   const bool is_below_next =
-      std::next(position) == written.end() || token <= std::next(position)->second;
+      std::next(position) == tokens_by_revision.end() || token <= std::next(position)->second;
   if ((!is_above_previous || !is_below_next) && first_violation_.empty()) {
     first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
                        " was accepted out of order, at revision " +
@@ -88,10 +88,10 @@ bool TokenUniquenessChecker::was_reentrant(const Acquire& request, const Acquire
     return false;
   }
   const Tokens& tokens = found->second;
-  const auto own =
+  const auto own_grant =
       std::find_if(std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
                    [&](const auto& entry) { return entry.second.owner == request.owner.owner; });
-  return own != tokens.rend() && still_holds(tokens, std::prev(own.base()));
+  return own_grant != tokens.rend() && still_holds(tokens, std::prev(own_grant.base()));
 }
 
 bool TokenUniquenessChecker::may_be_reentrant(const Acquire& request, Token token) const {
@@ -106,29 +106,31 @@ bool TokenUniquenessChecker::may_be_reentrant(const Acquire& request, Token toke
     const auto is_own = [&](const auto& entry) {
       return entry.second.owner == request.owner.owner;
     };
-    const auto own =
+    const auto own_grant =
         std::find_if(std::make_reverse_iterator(tokens.upper_bound(token)), tokens.rend(), is_own);
-    if (own == tokens.rend() || !still_holds(tokens, std::prev(own.base()))) {
+    if (own_grant == tokens.rend() || !still_holds(tokens, std::prev(own_grant.base()))) {
       return false;
     }
-    matches_a_held_token = matches_a_held_token || own->first == token;
+    matches_a_held_token = matches_a_held_token || own_grant->first == token;
   }
   return matches_a_held_token;
 }
 
-// Returns false if the grant `own` is known to have ended. A later grant of the same lock proves
-// this in two cases:
-// - The later grant went to another owner, and conflicts with `own`.
+// Returns false if the grant `own_grant` is known to have ended. A later grant of the same lock
+// proves this in two cases:
+// - The later grant went to another owner, and conflicts with `own_grant`.
 // - The same owner upgraded from shared to exclusive, which replaces the token.
 // Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
 // when it re-acquires the lock together with another lock.
-bool TokenUniquenessChecker::still_holds(const Tokens& tokens, Tokens::const_iterator own) {
-  const ObservedGrant& own_lock = own->second;
-  return !own_lock.is_expired && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
-    const ObservedGrant& later = entry.second;
-    const bool excludes = later.mode == Mode::kExclusive || own_lock.mode == Mode::kExclusive;
-    return excludes && (later.owner != own_lock.owner || own_lock.mode == Mode::kShared);
-  });
+bool TokenUniquenessChecker::still_holds(const Tokens& tokens, Tokens::const_iterator own_grant) {
+  const ObservedGrant& own_lock = own_grant->second;
+  return !own_lock.is_expired &&
+         std::none_of(std::next(own_grant), tokens.end(), [&](const auto& entry) {
+           const ObservedGrant& later = entry.second;
+           const bool is_conflict =
+               later.mode == Mode::kExclusive || own_lock.mode == Mode::kExclusive;
+           return is_conflict && (later.owner != own_lock.owner || own_lock.mode == Mode::kShared);
+         });
 }
 
 namespace {
@@ -143,9 +145,8 @@ constexpr uint64_t kPermits = 3;
 
 bool is_exclusive(lock::Mode mode) { return mode == lock::Mode::kExclusive; }
 
-bool conflicts(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
-  return one.name == other.name &&
-         (one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared);
+bool conflicts(const lock::Acquire::Item& a, const lock::Acquire::Item& b) {
+  return a.name == b.name && (a.mode != lock::Mode::kShared || b.mode != lock::Mode::kShared);
 }
 
 }  // namespace
@@ -211,18 +212,19 @@ void LockWorkload::send_heartbeat(Client& client, uint64_t session) {
   }
   world_.schedule_after(client.lease / 4,
                         [this, &client, session] { send_heartbeat(client, session); });
-  LockFrontend* const via = frontend(client);
-  for (const auto& [domain, until] : client.lease_valid_until) {
-    if (via == nullptr) {
+  LockFrontend* const entry_frontend = frontend(client);
+  for (const auto& [domain, valid_until] : client.lease_valid_until) {
+    if (entry_frontend == nullptr) {
       return;
     }
-    via->api().call(lock::Renew{{lock::DomainId(domain), client.owner}}, {},
-                    [this, &client, session, domain = domain, sent_at = world_.now()](
-                        const Result<lock::OwnerLease>& answer, const state::AnswerOrigin&) {
-                      if (client.session == session) {
-                        on_heartbeat(client, domain, sent_at, answer.status());
-                      }
-                    });
+    entry_frontend->api().call(
+        lock::Renew{{lock::DomainId(domain), client.owner}}, {},
+        [this, &client, session, domain = domain, sent_at = world_.now()](
+            const Result<lock::OwnerLease>& response, const state::AnswerOrigin&) {
+          if (client.session == session) {
+            on_heartbeat(client, domain, sent_at, response.status());
+          }
+        });
   }
 }
 
@@ -263,17 +265,17 @@ void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant se
 // expired, the client forgets its old locks. The success does not prove that they survived: the
 // server may have expired the owner, and then recreated it for the client's next acquire.
 void LockWorkload::renew(Client& client, uint32_t domain, Instant sent_at) {
-  Instant& until = client.lease_valid_until[domain];
-  if (world_.now() >= until) {
+  Instant& valid_until = client.lease_valid_until[domain];
+  if (world_.now() >= valid_until) {
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
   }
-  until = std::max(until, sent_at + client.lease);
+  valid_until = std::max(valid_until, sent_at + client.lease);
 }
 
 bool LockWorkload::believes_held(const Client& client, const HeldLock& held) const {
-  const auto until = client.lease_valid_until.find(held.key.first);
-  return !client.is_between_sessions && until != client.lease_valid_until.end() &&
-         world_.now() < until->second;
+  const auto valid_until = client.lease_valid_until.find(held.key.first);
+  return !client.is_between_sessions && valid_until != client.lease_valid_until.end() &&
+         world_.now() < valid_until->second;
 }
 
 void LockWorkload::check_exclusion(const Client& client, const HeldLock& held) {
@@ -282,8 +284,8 @@ void LockWorkload::check_exclusion(const Client& client, const HeldLock& held) {
   }
   for (const Client& other : clients_) {
     for (const HeldLock& other_lock : other.held) {
-      const bool excludes = is_exclusive(held.mode) || is_exclusive(other_lock.mode);
-      if (&other != &client && other_lock.key == held.key && excludes &&
+      const bool is_conflict = is_exclusive(held.mode) || is_exclusive(other_lock.mode);
+      if (&other != &client && other_lock.key == held.key && is_conflict &&
           believes_held(other, other_lock)) {
         report_violation(client.owner + " and " + other.owner + " both hold " + held.key.second +
                          " of domain " + std::to_string(held.key.first));
@@ -298,7 +300,7 @@ void LockWorkload::step(Client& client) {
   const uint64_t step = ++client.step;
   if (stopped_ || client.steps_left-- <= 0) {
     if (prng_.bernoulli(1, 6)) {
-      abandon(client);
+      simulate_client_stall(client);
     } else {
       release_all(client);
     }
@@ -312,11 +314,11 @@ void LockWorkload::step(Client& client) {
                         });
 }
 
-void LockWorkload::write(Client& client) {
-  LockFrontend* const via = frontend(client);
+void LockWorkload::write_fenced_keys(Client& client) {
+  LockFrontend* const entry_frontend = frontend(client);
   for (const HeldLock& held : client.held) {
-    if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
-      fencing_checker_.write(*via, held.key, held.token);
+    if (entry_frontend != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
+      fencing_checker_.write(*entry_frontend, held.key, held.token);
     }
   }
 }
@@ -325,8 +327,8 @@ void LockWorkload::write(Client& client) {
 // lock B. The client releases A, and requests B as soon as the release is acknowledged. It cannot
 // request B first, because the workload's checks assume that a waiting owner releases nothing.
 void LockWorkload::release_one(Client& client) {
-  LockFrontend* const via = frontend(client);
-  if (via == nullptr) {
+  LockFrontend* const entry_frontend = frontend(client);
+  if (entry_frontend == nullptr) {
     choose_next_action(client);
     return;
   }
@@ -336,14 +338,15 @@ void LockWorkload::release_one(Client& client) {
   const uint64_t step = ++client.step;
   client.held.erase(client.held.begin() + static_cast<std::ptrdiff_t>(at));
   client.released_keys.insert(held.key);
-  via->api().call(
-      lock::Release{owner, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
-      [this, &client, step](const Result<lock::ReleaseResult>& answer, const state::AnswerOrigin&) {
-        if (client.step == step && answer.ok()) {
-          world_.count("lock_parted_with");
-          choose_next_action(client);
-        }
-      });
+  entry_frontend->api().call(lock::Release{owner, held.key.second, 0, held.token},
+                             {.timeout = Duration::seconds(1)},
+                             [this, &client, step](const Result<lock::ReleaseResult>& response,
+                                                   const state::AnswerOrigin&) {
+                               if (client.step == step && response.ok()) {
+                                 world_.count("lock_parted_with");
+                                 choose_next_action(client);
+                               }
+                             });
   world_.schedule_after(kLockTimeout, [this, &client, step] {
     if (client.step == step) {
       release_all(client);  // no response to the release, so end the session
@@ -352,7 +355,7 @@ void LockWorkload::release_one(Client& client) {
 }
 
 void LockWorkload::use_locks(Client& client) {
-  write(client);
+  write_fenced_keys(client);
   if (!client.held.empty() && prng_.bernoulli(1, 3)) {
     release_one(client);
   } else {
@@ -366,10 +369,10 @@ void LockWorkload::choose_next_action(Client& client) {
                    [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
   if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
     client.is_upgrade = true;
-    client.names = {shared->key.second};
+    client.lock_names = {shared->key.second};
     client.request = {};
     client.request.owner = {lock::DomainId(shared->key.first), client.owner};
-    client.request.items = {{.name = client.names.front()}};
+    client.request.items = {{.name = client.lock_names.front()}};
   } else {
     choose_request(client);
   }
@@ -380,13 +383,13 @@ void LockWorkload::choose_next_action(Client& client) {
 void LockWorkload::choose_request(Client& client) {
   const SimulationPlan& plan = cluster_.plan();
   client.is_upgrade = false;
-  client.names.clear();
+  client.lock_names.clear();
   client.request = {};
   const auto domain = static_cast<uint32_t>(prng_.below(plan.lock_domains));
   client.request.owner = {lock::DomainId(domain), client.owner};
   client.request.lease = client.lease;
   const size_t count = prng_.bernoulli(1, 4) ? 2 : 1;
-  for (int tries = 0; tries < 8 && client.names.size() < count; ++tries) {
+  for (int tries = 0; tries < 8 && client.lock_names.size() < count; ++tries) {
     std::string name;
     if (prng_.bernoulli(1, 8)) {
       name = std::string(kSemaphore);
@@ -397,12 +400,12 @@ void LockWorkload::choose_request(Client& client) {
         client.released_keys.contains(LockKey(domain, name)) ||
         std::any_of(client.held.begin(), client.held.end(),
                     [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
-    if (!already_held &&
-        std::find(client.names.begin(), client.names.end(), name) == client.names.end()) {
-      client.names.push_back(name);
+    if (!already_held && std::find(client.lock_names.begin(), client.lock_names.end(), name) ==
+                             client.lock_names.end()) {
+      client.lock_names.push_back(name);
     }
   }
-  for (const std::string& name : client.names) {
+  for (const std::string& name : client.lock_names) {
     lock::Acquire::Item item{.name = name};
     if (name == kSemaphore) {
       item.mode = lock::Mode::kPermits;
@@ -416,8 +419,8 @@ void LockWorkload::choose_request(Client& client) {
 }
 
 void LockWorkload::send_acquire(Client& client, Duration wait) {
-  LockFrontend* const via = frontend(client);
-  if (client.request.items.empty() || via == nullptr) {
+  LockFrontend* const entry_frontend = frontend(client);
+  if (client.request.items.empty() || entry_frontend == nullptr) {
     step(client);
     return;
   }
@@ -427,7 +430,7 @@ void LockWorkload::send_acquire(Client& client, Duration wait) {
   client.overtakers.clear();
   client.token_floors.clear();
   const uint32_t domain = client.request.owner.domain.value();
-  for (const std::string& name : client.names) {
+  for (const std::string& name : client.lock_names) {
     client.token_floors[LockKey(domain, name)] = observed_tokens_[LockKey(domain, name)].largest;
   }
   client.lease_valid_until.try_emplace(domain, Instant());
@@ -435,17 +438,17 @@ void LockWorkload::send_acquire(Client& client, Duration wait) {
   world_.count("lock_asked");
   trace(client, client.is_upgrade ? "upgrades" : "asks for");
   const verb::CallOptions options = {.timeout = Duration::seconds(1)};
-  const auto on_end = [this, &client, step](const Result<lock::AcquireResult>& answer,
+  const auto on_end = [this, &client, step](const Result<lock::AcquireResult>& response,
                                             const state::AnswerOrigin& origin) {
     if (client.step == step) {
-      on_answer(client, answer, origin);
+      on_acquire_response(client, response, origin);
     }
   };
   const uint64_t id =
-      client.is_upgrade
-          ? via->api().call(lock::Upgrade{client.request.owner, client.names.front(), wait},
-                            options, on_end)
-          : via->api().call(client.request, options, on_end);
+      client.is_upgrade ? entry_frontend->api().call(
+                              lock::Upgrade{client.request.owner, client.lock_names.front(), wait},
+                              options, on_end)
+                        : entry_frontend->api().call(client.request, options, on_end);
   const bool cancels_early = prng_.bernoulli(1, 10);
   const Duration timeout =
       cancels_early ? Duration::millis(prng_.between(5, 400)) : wait + kLockTimeout;
@@ -458,26 +461,26 @@ void LockWorkload::send_acquire(Client& client, Duration wait) {
       report_violation(client.owner + " never received the outcome of its wait");
     }
     if (cluster_.is_running(client.node) && cluster_.incarnation(client.node) == incarnation) {
-      cluster_.frontend<LockFrontend>(client.node)->api().give_up(id);
+      cluster_.frontend<LockFrontend>(client.node)->api().cancel_call(id);
     }
     release_all(client);
   });
 }
 
-void LockWorkload::on_answer(Client& client, const Result<lock::AcquireResult>& answer,
-                             const state::AnswerOrigin& origin) {
-  if (answer.ok()) {
-    on_granted(client, answer->token);
+void LockWorkload::on_acquire_response(Client& client, const Result<lock::AcquireResult>& response,
+                                       const state::AnswerOrigin& origin) {
+  if (response.ok()) {
+    on_granted(client, response->token);
     return;
   }
-  const Status& status = answer.status();
+  const Status& status = response.status();
   world_.count("lock_" + std::string(info_of(status.code()).name));
   if (status.code() == Code::kDeadlock) {
     check_deadlock_error(client, status, origin);
   }
-  const bool is_known =
+  const bool is_outcome_known =
       info_of(status.code()).retry == RetrySafety::kNo && status.code() != Code::kLeaseLost;
-  if (is_known) {
+  if (is_outcome_known) {
     step(client);
   } else {
     release_all(client);
@@ -486,8 +489,8 @@ void LockWorkload::on_answer(Client& client, const Result<lock::AcquireResult>& 
 
 void LockWorkload::on_granted(Client& client, Token token) {
   const uint32_t domain = client.request.owner.domain.value();
-  const bool is_first = is_first_grant(client, token);
-  if (is_first) {
+  const bool is_new_token = record_and_check_grant(client, token);
+  if (is_new_token) {
     check_fairness(client, token);
   } else {
     world_.count("lock_entered_again");
@@ -497,7 +500,7 @@ void LockWorkload::on_granted(Client& client, Token token) {
   trace(client, "has token " + std::to_string(token.value()) + " of");
   for (const lock::Acquire::Item& item : client.request.items) {
     const LockKey key(domain, std::string(item.name));
-    if (is_first && token <= client.token_floors[key]) {
+    if (is_new_token && token <= client.token_floors[key]) {
       report_violation(client.owner + " got a token for " + key.second + " that is not the newest");
     }
     Token& largest = observed_tokens_[key].largest;
@@ -512,7 +515,7 @@ void LockWorkload::on_granted(Client& client, Token token) {
 // Checks that fencing tokens are unique, and returns true if this token is new. A token may repeat
 // only if the client has re-acquired a lock that it still holds. Such a request must not have been
 // queued, unless it asked for more permits of a semaphore.
-bool LockWorkload::is_first_grant(const Client& client, Token token) {
+bool LockWorkload::record_and_check_grant(const Client& client, Token token) {
   const GroupId group = group_of(client.request.owner.domain.value());
   const TokenUniquenessChecker::GrantKind kind =
       token_checker_.record_grant(group, client.request, token, world_.now());
@@ -541,11 +544,12 @@ void LockWorkload::check_fairness(const Client& client, Token token) {
     return;
   }
   for (Client& other : clients_) {
-    const bool was_before = &other != &client && other.queued_at != Instant::never() &&
-                            other.queued_at < client.sent_at && !other.is_between_sessions &&
-                            other.request.owner.domain == client.request.owner.domain;
-    const bool excludes =
-        was_before &&
+    const bool was_queued_earlier = &other != &client && other.queued_at != Instant::never() &&
+                                    other.queued_at < client.sent_at &&
+                                    !other.is_between_sessions &&
+                                    other.request.owner.domain == client.request.owner.domain;
+    const bool is_conflict =
+        was_queued_earlier &&
         std::any_of(client.request.items.begin(), client.request.items.end(),
                     [&](const auto& own_lock) {
                       return !token_checker_.was_reentrant(client.request, own_lock, token) &&
@@ -554,26 +558,27 @@ void LockWorkload::check_fairness(const Client& client, Token token) {
                                            return conflicts(own_lock, other_lock);
                                          });
                     });
-    if (excludes) {
+    if (is_conflict) {
       other.overtakers.emplace_back(client.number, token);
     }
   }
 }
 
 void LockWorkload::release_all(Client& client) {
-  if (LockFrontend* const via = frontend(client)) {
+  if (LockFrontend* const entry_frontend = frontend(client)) {
     const auto ignore_response = [](const auto&, const state::AnswerOrigin&) {};
     // Release some locks by name, without a token. The client may have lost them by now, and the
     // release must not affect the next holder.
     for (const HeldLock& held : client.held) {
       const lock::OwnerRef owner{lock::DomainId(held.key.first), client.owner};
       if (prng_.bernoulli(1, 2)) {
-        via->api().call(lock::Release{owner, held.key.second, 0, {}}, {}, ignore_response);
+        entry_frontend->api().call(lock::Release{owner, held.key.second, 0, {}}, {},
+                                   ignore_response);
       }
     }
-    for (const auto& [domain, until] : client.lease_valid_until) {
+    for (const auto& [domain, valid_until] : client.lease_valid_until) {
       const lock::OwnerRef owner{lock::DomainId(domain), client.owner};
-      via->api().call(lock::CloseOwner{owner}, {}, ignore_response);
+      entry_frontend->api().call(lock::CloseOwner{owner}, {}, ignore_response);
     }
   }
   schedule_next_session(client);
@@ -581,14 +586,14 @@ void LockWorkload::release_all(Client& client) {
 
 // Simulates a client that stops its heartbeats for longer than its lease. It then writes under its
 // stale tokens, and either releases its locks late or never.
-void LockWorkload::abandon(Client& client) {
+void LockWorkload::simulate_client_stall(Client& client) {
   world_.count("lock_abandoned");
   client.heartbeats_stopped = true;
   const uint64_t step = ++client.step;
   const Duration sleep = client.lease * prng_.between(1, 4);
   world_.schedule_after(sleep, [this, &client, step] {
     if (client.step == step) {
-      write(client);  // another client probably holds its locks by now
+      write_fenced_keys(client);  // another client probably holds its locks by now
       if (prng_.bernoulli(1, 2)) {
         release_all(client);
       } else {
@@ -657,8 +662,8 @@ constexpr Duration kDeadlockResolveTimeout = Duration::millis(100);
 
 void add_lock(const lock::State& state, uint32_t domain, std::string_view name,
               DeadlockOracle& oracle) {
-  const lock::Answer answer = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
-  if (const auto* const details = std::get_if<lock::LockDetails>(&answer)) {
+  const lock::Answer response = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
+  if (const auto* const details = std::get_if<lock::LockDetails>(&response)) {
     oracle.add({domain, std::string(name)}, *details);
   }
 }
@@ -667,8 +672,8 @@ void add_lock(const lock::State& state, uint32_t domain, std::string_view name,
 // state.
 DeadlockOracle build_oracle(const lock::State& state, uint32_t domain) {
   DeadlockOracle oracle;
-  const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
-  for (const lock::LockSummary& summary : std::get<lock::LockPage>(answer).locks) {
+  const lock::Answer response = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
+  for (const lock::LockSummary& summary : std::get<lock::LockPage>(response).locks) {
     if (summary.waiters != 0) {
       add_lock(state, domain, summary.name, oracle);
     }
@@ -676,7 +681,7 @@ DeadlockOracle build_oracle(const lock::State& state, uint32_t domain) {
   return oracle;
 }
 
-lock::LockStats usage_of(const lock::State* state) {
+lock::LockStats stats_of(const lock::State* state) {
   if (state == nullptr) {
     return lock::LockStats();
   }
@@ -718,9 +723,9 @@ void LockWorkload::after_event(NodeId id) {
   }
   uint64_t queued = 0;
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
-    queued += usage_of(state_of(GroupId(number))).queued;
+    queued += stats_of(state_of(GroupId(number))).queued;
   }
-  if (std::exchange(waits_begun_, queued) != queued) {
+  if (std::exchange(started_waits_, queued) != queued) {
     DeadlockOracle merged_oracle;
     for (const DeadlockOracle& oracle : waits_by_domain()) {
       merged_oracle.merge(oracle);
@@ -734,7 +739,7 @@ std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     const lock::State* const state = state_of(GroupId(number));
     for (uint32_t domain = 0; domain < cluster_.plan().lock_domains; ++domain) {
-      if (usage_of(state).waits != 0) {
+      if (stats_of(state).waits != 0) {
         found.push_back(build_oracle(*state, domain));
       }
     }
@@ -774,19 +779,20 @@ void LockWorkload::check_domain(const DeadlockOracle& oracle) {
 }
 
 void LockWorkload::check_cycles(const std::set<std::string>& owners) {
-  std::map<std::pair<std::string, uint64_t>, Instant> since;
+  std::map<std::pair<std::string, uint64_t>, Instant> stuck_since;
   for (const std::string& owner : owners) {
-    const auto client = std::find_if(clients_.begin(), clients_.end(),
-                                     [&](const Client& one) { return one.owner == owner; });
+    const auto client =
+        std::find_if(clients_.begin(), clients_.end(),
+                     [&](const Client& candidate) { return candidate.owner == owner; });
     const std::pair key(owner, client == clients_.end() ? 0 : client->step);
     const auto found = stuck_since_.find(key);
-    since[key] = found == stuck_since_.end() ? world_.now() : found->second;
+    stuck_since[key] = found == stuck_since_.end() ? world_.now() : found->second;
     if (cluster_.plan().faults.empty() && cluster_.plan().zone_round_trips.empty() &&
-        world_.now() - since[key] > kDeadlockResolveTimeout) {
+        world_.now() - stuck_since[key] > kDeadlockResolveTimeout) {
       report_violation("a deadlock involving " + owner + " was not resolved in time");
     }
   }
-  stuck_since_ = std::move(since);
+  stuck_since_ = std::move(stuck_since);
 }
 
 void LockWorkload::check_deadlock_error(const Client& client, const Status& status,
@@ -799,15 +805,15 @@ void LockWorkload::check_deadlock_error(const Client& client, const Status& stat
   if (waited) {
     report_violation(client.owner + " got a false deadlock error: " + status.message());
   } else {
-    check_rejection(client, status, origin);
+    check_immediate_deadlock(client, status, origin);
   }
 }
 
 // Called when an acquire was rejected immediately with a deadlock error. Verifies that waiting
 // would really have caused a deadlock. The rejection did not change the lock state, so the check
 // can use the current state, provided that no later log entry has been applied.
-void LockWorkload::check_rejection(const Client& client, const Status& status,
-                                   const state::AnswerOrigin& origin) {
+void LockWorkload::check_immediate_deadlock(const Client& client, const Status& status,
+                                            const state::AnswerOrigin& origin) {
   const GroupId group = group_of(client.request.owner.domain.value());
   const state::LocalReadView view = newest_replica_view(group, state::ServiceId::kLock);
   const auto* const state = state::machine_cast<lock::State>(view.machine);
@@ -817,7 +823,7 @@ void LockWorkload::check_rejection(const Client& client, const Status& status,
   world_.count("lock_refusal_judged");
   const uint32_t domain = client.request.owner.domain.value();
   DeadlockOracle oracle = build_oracle(*state, domain);
-  for (const std::string& name : client.names) {
+  for (const std::string& name : client.lock_names) {
     add_lock(*state, domain, name, oracle);
   }
   oracle.add_hypothetical_wait(client.request, client.is_upgrade);

@@ -72,8 +72,8 @@ class FencingChecker {
 
  private:
   struct FencedResource {
-    Token max_sent_token;               // the largest token sent with any write
-    std::map<Revision, Token> written;  // the acknowledged writes
+    Token max_sent_token;                          // the largest token sent with any write
+    std::map<Revision, Token> tokens_by_revision;  // the acknowledged writes
   };
 
   void on_written(const LockKey& lock, Token token, Revision revision);
@@ -126,7 +126,7 @@ class TokenUniquenessChecker {
   using Tokens = std::map<Token, ObservedGrant>;
 
   [[nodiscard]] bool may_be_reentrant(const service::lock::Acquire& request, Token token) const;
-  [[nodiscard]] static bool still_holds(const Tokens& tokens, Tokens::const_iterator own);
+  [[nodiscard]] static bool still_holds(const Tokens& tokens, Tokens::const_iterator own_grant);
 
   std::map<GroupId, std::set<Token>> tokens_;
   std::map<LockKey, Tokens> observed_tokens_;
@@ -169,7 +169,7 @@ class LockWorkload final : public Workload {
         released_keys;  // locks that this session has released and will not request again
     // The acquire or upgrade request that is in progress.
     service::lock::Acquire request;
-    std::vector<std::string> names;  // owns the strings that `request` points to
+    std::vector<std::string> lock_names;  // owns the strings that `request` points to
     bool is_upgrade = false;
     Instant sent_at;
     // For each lock, the largest token seen before the request was sent. The granted token must be
@@ -193,16 +193,16 @@ class LockWorkload final : public Workload {
   void check_lease(const Client& client, uint32_t domain, Instant sent_at);
   void step(Client& client);
   void use_locks(Client& client);
-  void write(Client& client);
+  void write_fenced_keys(Client& client);
   void release_one(Client& client);
   void choose_next_action(Client& client);
   void choose_request(Client& client);
   void send_acquire(Client& client, Duration wait);
-  void on_answer(Client& client, const Result<service::lock::AcquireResult>& answer,
-                 const state::AnswerOrigin& origin);
+  void on_acquire_response(Client& client, const Result<service::lock::AcquireResult>& response,
+                           const state::AnswerOrigin& origin);
   void on_granted(Client& client, Token token);
   void release_all(Client& client);
-  void abandon(Client& client);
+  void simulate_client_stall(Client& client);
   [[nodiscard]] LockFrontend* frontend(Client& client);
 
   void check_waits();
@@ -215,10 +215,10 @@ class LockWorkload final : public Workload {
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
   void check_deadlock_error(const Client& client, const Status& status,
                             const state::AnswerOrigin& origin);
-  void check_rejection(const Client& client, const Status& status,
-                       const state::AnswerOrigin& origin);
+  void check_immediate_deadlock(const Client& client, const Status& status,
+                                const state::AnswerOrigin& origin);
   void check_exclusion(const Client& client, const HeldLock& held);
-  [[nodiscard]] bool is_first_grant(const Client& client, Token token);
+  [[nodiscard]] bool record_and_check_grant(const Client& client, Token token);
   void check_fairness(const Client& client, Token token);
   [[nodiscard]] bool believes_held(const Client& client, const HeldLock& held) const;
   [[nodiscard]] GroupId group_of(uint32_t domain) const;
@@ -235,7 +235,7 @@ class LockWorkload final : public Workload {
   std::set<std::string> ever_stuck_;  // the owners that were ever seen in a deadlock
   // Per node, the sum of its applied indexes. The deadlock check runs only if this has changed.
   std::map<NodeId, uint64_t> applied_index_sums_;
-  uint64_t waits_begun_ = 0;  // waits begun in all groups, at the last check
+  uint64_t started_waits_ = 0;  // waits begun in all groups, at the last check
 };
 
 }  // namespace quorate::sim

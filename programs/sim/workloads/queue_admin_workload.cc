@@ -6,11 +6,11 @@ namespace {
 
 namespace queue = service::queue;
 
-constexpr Duration kAdministeredLease = Duration::seconds(77);
+constexpr Duration kConfiguredLease = Duration::seconds(77);
 constexpr Duration kAdministratorTimeout = Duration::seconds(2);
 // The keys of the test messages. Using several keys spreads the messages over the queue's
 // partitions.
-constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
+constexpr std::string_view kMessageKeys[] = {"a", "b", "c", "d", "e", "f"};
 
 }  // namespace
 
@@ -28,14 +28,14 @@ void QueueAdminWorkload::attempt() {
   }
   switch (step_) {
     case AdminStep::kCreate:
-      return send(queue::Configure{.queue = queue_, .lease = kAdministeredLease});
-    case AdminStep::kSpread:
+      return send(queue::Configure{.queue = queue_, .lease = kConfiguredLease});
+    case AdminStep::kPartition:
       return send(queue::Configure{
-          .queue = queue_, .lease = kAdministeredLease, .partitions = cluster_.plan().groups});
+          .queue = queue_, .lease = kConfiguredLease, .partitions = cluster_.plan().groups});
     case AdminStep::kFill: {
       queue::Produce produce{.queue = queue_};
-      for (const std::string_view key : kAdministeredKeys) {
-        produce.messages.push_back({.body = key, .key = key, .dedup = key});
+      for (const std::string_view key : kMessageKeys) {
+        produce.messages.push_back({.body = key, .key = key, .dedup_id = key});
       }
       return send(produce);
     }
@@ -57,7 +57,7 @@ void QueueAdminWorkload::send(const Verb& verb) {
   const auto on_result = [this, attempt = attempt_](const Result<typename Verb::Answer>& answer,
                                                     const state::AnswerOrigin&) {
     if (attempt == attempt_) {
-      on_answer(answer);
+      on_response(answer);
     }
   };
   world_.schedule_after(kAdministratorTimeout, [on_result] {
@@ -67,7 +67,7 @@ void QueueAdminWorkload::send(const Verb& verb) {
 }
 
 template <class Answer>
-void QueueAdminWorkload::on_answer(const Result<Answer>& answer) {
+void QueueAdminWorkload::on_response(const Result<Answer>& answer) {
   if (answer.ok()) {
     return advance();
   }
@@ -84,7 +84,7 @@ void QueueAdminWorkload::on_answer(const Result<Answer>& answer) {
   }
 }
 
-void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
+void QueueAdminWorkload::on_response(const Result<queue::QueueDetails>& details) {
   if (!details.ok() && info_of(details.status().code()).retry != RetrySafety::kNo) {
     return schedule_attempt();
   }
@@ -92,9 +92,9 @@ void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
   if (step_ == AdminStep::kVerifyDropped) {
     is_expected = !all_outcomes_known_ || details.status().code() == Code::kNotFound;
   } else if (details.ok()) {
-    const uint64_t sent = step_ == AdminStep::kVerifyFull ? std::size(kAdministeredKeys) : 0;
+    const uint64_t sent = step_ == AdminStep::kVerifyFull ? std::size(kMessageKeys) : 0;
     is_expected =
-        details->settings.lease == kAdministeredLease &&
+        details->settings.lease == kConfiguredLease &&
         details->settings.partitions == cluster_.plan().groups &&
         (all_outcomes_known_ ? details->counts.waiting == sent : details->counts.waiting >= sent);
   }

@@ -43,7 +43,7 @@ class QueueAdminWorkload final : public Workload {
  private:
   enum class AdminStep : uint8_t {
     kCreate,
-    kSpread,
+    kPartition,
     kFill,
     kVerifyFull,
     kPurge,
@@ -57,8 +57,8 @@ class QueueAdminWorkload final : public Workload {
   template <class Verb>
   void send(const Verb& verb);
   template <class Answer>
-  void on_answer(const Result<Answer>& answer);
-  void on_answer(const Result<service::queue::QueueDetails>& details);
+  void on_response(const Result<Answer>& answer);
+  void on_response(const Result<service::queue::QueueDetails>& details);
   void advance();
   void begin_round();
 

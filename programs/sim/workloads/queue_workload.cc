@@ -10,13 +10,13 @@ namespace queue = service::queue;
 
 // The names of the three queues. "patient" redelivers messages without limit, "strict" dead-letters
 // them after a few deliveries, and "spread" is partitioned.
-constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
-constexpr size_t kStrictQueueIndex = 1;
-constexpr size_t kSpread = 2;
+constexpr std::string_view kQueueNames[] = {"patient", "strict", "spread"};
+constexpr size_t kDeadLetteringQueueIndex = 1;
+constexpr size_t kPartitionedQueueIndex = 2;
 constexpr uint64_t kPartitions = 2;
 constexpr uint64_t kDeliveriesMax = 3;
 constexpr uint64_t kQueueKeys = 3;
-constexpr std::string_view kLock = "leader";
+constexpr std::string_view kFenceLockName = "leader";
 // A client repeats a request after this time, which is longer than any request should take.
 constexpr Duration kQueueTimeout = Duration::seconds(2);
 
@@ -31,7 +31,7 @@ std::string body_of(uint64_t number) {
 QueueWorkload::QueueWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().queue_clients),
       client_count_(cluster.plan().queue_clients),
-      fences_(std::size(kNames)) {}
+      fences_(std::size(kQueueNames)) {}
 
 void QueueWorkload::start() {
   for (uint32_t client = 0; client < client_count_; ++client) {
@@ -52,8 +52,8 @@ void QueueWorkload::produce(uint32_t client) {
   if (stopped_) {
     return;
   }
-  TrackedMessage message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
-  if (message.queue == kSpread && !has_partitions_) {
+  TrackedMessage message{.number = ++last_number_, .queue = prng_.below(std::size(kQueueNames))};
+  if (message.queue == kPartitionedQueueIndex && !has_partitions_) {
     message.queue = 0;
   }
   if (prng_.bernoulli(2, 3)) {
@@ -80,15 +80,15 @@ void QueueWorkload::send(uint64_t number, NodeId node) {
   }
   const std::string text = std::to_string(number);
   const std::string body = body_of(number);
-  queue::Produce::Message sent{.body = body, .key = message.key, .dedup = text};
-  sent.priority = prng_.below(3);
+  queue::Produce::Message outgoing{.body = body, .key = message.key, .dedup_id = text};
+  outgoing.priority = prng_.below(3);
   if (prng_.bernoulli(1, 5)) {
-    sent.delay = Duration::millis(prng_.between(1, 400));
+    outgoing.delay = Duration::millis(prng_.between(1, 400));
   } else {
-    sent.delay = Duration();
+    outgoing.delay = Duration();
   }
   frontend->api().call(
-      queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
+      queue::Produce{kQueueNames[message.queue], {outgoing}}, {.timeout = Duration::seconds(1)},
       [this, number](const Result<queue::ProduceResult>& produced, const state::AnswerOrigin&) {
         if (!produced.ok()) {
           return;
@@ -111,27 +111,28 @@ void QueueWorkload::consume(uint32_t client) {
     world_.schedule_after(Duration::millis(50), [this, client] { consume(client); });
     return;
   }
-  const size_t at = prng_.below(std::size(kNames));
+  const size_t queue_index = prng_.below(std::size(kQueueNames));
   // Consumers use no fencing tokens in the final phase, because rejections would only delay
   // draining the queues.
-  const bool is_fenced = !stopped_ && at != kSpread && prng_.bernoulli(1, 4);
+  const bool is_fenced =
+      !stopped_ && queue_index != kPartitionedQueueIndex && prng_.bernoulli(1, 4);
   const Token token = is_fenced ? ++last_token_ : Token();
   verb::Fence fence;
   if (!token.none()) {
-    fence = {{}, kLock, token};
+    fence = {{}, kFenceLockName, token};
   }
   const auto responded = std::make_shared<bool>(false);
-  const queue::Consume command{.queue = kNames[at],
+  const queue::Consume command{.queue = kQueueNames[queue_index],
                                .limit = 1 + prng_.below(4),
                                .lease = Duration::millis(prng_.between(200, 1'500))};
-  const uint64_t wait = frontend->api().call(
+  const uint64_t call_id = frontend->api().call(
       command,
       {.timeout = Duration::seconds(1),
        .fence = fence,
        .wait_until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
       [=, this](const Result<queue::ConsumeResult>& delivered, const state::AnswerOrigin& origin) {
         if (!std::exchange(*responded, true)) {
-          on_consumed(client, at, token, delivered, origin);
+          on_consumed(client, queue_index, token, delivered, origin);
         }
       });
   // One consumer in ten disconnects early. The others give up after a timeout, because the node may
@@ -144,24 +145,24 @@ void QueueWorkload::consume(uint32_t client) {
           return;
         }
         if (cluster_.is_running(node) && cluster_.incarnation(node) == incarnation) {
-          cluster_.frontend<QueueFrontend>(node)->api().give_up(wait);
+          cluster_.frontend<QueueFrontend>(node)->api().cancel_call(call_id);
         }
         world_.count("queue_left");
         consume(client);
       });
 }
 
-void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
+void QueueWorkload::on_consumed(uint32_t client, size_t queue_index, Token token,
                                 const Result<queue::ConsumeResult>& delivered,
                                 const state::AnswerOrigin& origin) {
   if (delivered.ok() && !delivered->messages.empty()) {
     if (!token.none()) {
-      fences_[at].max_token_by_index[origin.index] =
-          std::max(fences_[at].max_token_by_index[origin.index], token);
+      fences_[queue_index].max_token_by_index[origin.index] =
+          std::max(fences_[queue_index].max_token_by_index[origin.index], token);
     }
     for (const queue::MessageView& view : delivered->messages) {
       const auto found = messages_.find(std::stoull(std::string(view.body)));
-      if (found == messages_.end() || found->second.queue != at ||
+      if (found == messages_.end() || found->second.queue != queue_index ||
           view.body != body_of(found->first)) {
         report_violation("a queue delivered a message that was not sent to it: " +
                          std::string(view.body));
@@ -185,7 +186,7 @@ void QueueWorkload::check_delivery(TrackedMessage& message, const queue::Message
   }
   // A message must keep its id. The exception is the queue named "strict", which dead-letters
   // messages: redriving such a message gives it a new id.
-  if (message.queue != kStrictQueueIndex && !message.id.none() && message.id != view.id) {
+  if (message.queue != kDeadLetteringQueueIndex && !message.id.none() && message.id != view.id) {
     report_violation(name + " was enqueued twice");
   }
   message.id = view.id;
@@ -203,7 +204,7 @@ void QueueWorkload::check_delivery(TrackedMessage& message, const queue::Message
 // Checks that no earlier message with the same key is still pending. A message for which an Ack was
 // sent counts as done, because the Ack may have succeeded without a response.
 void QueueWorkload::check_order(const TrackedMessage& message) {
-  if (message.key.empty() || message.queue == kStrictQueueIndex) {
+  if (message.key.empty() || message.queue == kDeadLetteringQueueIndex) {
     return;
   }
   for (const uint64_t number : unacknowledged_) {
@@ -228,17 +229,18 @@ void QueueWorkload::ack_or_nack(const LeasedMessage& leased) {
     acknowledge(leased);
     return;
   }
-  const std::string_view name = kNames[messages_.at(leased.message).queue];
-  const auto undelivered = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
+  const std::string_view name = kQueueNames[messages_.at(leased.message).queue];
+  const auto ignore_response = [](const Result<queue::ReceiptBatchResult>&,
+                                  const state::AnswerOrigin&) {};
   if (choice == 1) {
     Duration delay;
     if (prng_.bernoulli(1, 2)) {
       delay = Duration::millis(100);
     }
-    frontend->api().call(queue::Nack{name, {leased.receipt}, delay, false}, {}, undelivered);
+    frontend->api().call(queue::Nack{name, {leased.receipt}, delay, false}, {}, ignore_response);
   } else {
     frontend->api().call(queue::Extend{name, {leased.receipt}, Duration::seconds(1)}, {},
-                         undelivered);
+                         ignore_response);
     world_.schedule_after(Duration::millis(500), [this, leased] { ack_or_nack(leased); });
   }
 }
@@ -253,12 +255,12 @@ void QueueWorkload::acknowledge(const LeasedMessage& leased) {
   unacknowledged_.erase(message.number);
   verb::Fence fence;
   if (!leased.token.none()) {
-    fence = {{}, kLock, leased.token};
+    fence = {{}, kFenceLockName, leased.token};
   }
   frontend->api().call(
-      queue::Ack{kNames[message.queue], {leased.receipt}},
+      queue::Ack{kQueueNames[message.queue], {leased.receipt}},
       {.timeout = Duration::seconds(1), .fence = fence},
-      [this, leased](const Result<queue::SettleResult>& ack_result,
+      [this, leased](const Result<queue::ReceiptBatchResult>& ack_result,
                      const state::AnswerOrigin& origin) {
         if (ack_result.ok()) {
           on_acknowledged(leased, origin.index);
@@ -294,21 +296,23 @@ void QueueWorkload::redrive() {
   world_.schedule_after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
   if (QueueFrontend* const frontend = random_frontend<QueueFrontend>(node)) {
-    const auto undelivered = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {
-    };
+    const auto ignore_response = [](const Result<queue::ConfigureResult>&,
+                                    const state::AnswerOrigin&) {};
+    frontend->api().call(queue::Configure{.queue = kQueueNames[kDeadLetteringQueueIndex],
+                                          .deliveries_max = kDeliveriesMax},
+                         {}, ignore_response);
+    frontend->api().call(queue::Configure{.queue = kQueueNames[0], .deliveries_max = 0}, {},
+                         ignore_response);
     frontend->api().call(
-        queue::Configure{.queue = kNames[kStrictQueueIndex], .deliveries_max = kDeliveriesMax}, {},
-        undelivered);
-    frontend->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {},
-                         undelivered);
-    frontend->api().call(
-        queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
+        queue::Configure{.queue = kQueueNames[kPartitionedQueueIndex],
+                         .deliveries_max = 0,
+                         .partitions = kPartitions},
         {}, [this](const Result<queue::ConfigureResult>& done, const state::AnswerOrigin&) {
           has_partitions_ = has_partitions_ || done.ok();
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
     frontend->api().call(
-        queue::Redrive{kNames[kStrictQueueIndex], {}}, {},
+        queue::Redrive{kQueueNames[kDeadLetteringQueueIndex], {}}, {},
         [this](const Result<queue::BulkOperationResult>& moved, const state::AnswerOrigin&) {
           if (moved.ok() && moved->count != 0) {
             world_.count("queue_redriven");
@@ -340,7 +344,7 @@ std::string QueueWorkload::describe_unfinished() {
       return "message " + std::to_string(number) + " was never accepted by its queue";
     }
   }
-  for (const std::string_view name : kNames) {
+  for (const std::string_view name : kQueueNames) {
     if (const uint64_t remaining = messages_left_in(name); remaining != 0) {
       return std::string(name) + " still has " + std::to_string(remaining) + " messages";
     }

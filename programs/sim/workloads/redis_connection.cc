@@ -21,8 +21,9 @@ constexpr uint16_t kRedisPort = 6379;
 bool has_access_control(const SimulationPlan& plan) { return plan.redis_clients != 0; }
 
 resp::CommandTable::Families simulated_commands() {
-  static const std::vector<std::span<const resp::CommandSpec>> kFamilies = resp::core_families();
-  return kFamilies;
+  static const std::vector<std::span<const resp::CommandSpec>> kCommandFamilies =
+      resp::core_families();
+  return kCommandFamilies;
 }
 
 // Connects the Redis protocol server (resp::Frontend) to a simulated node, as server::NodeRuntime
@@ -58,9 +59,9 @@ class RedisFrontend final : public Frontend,
  private:
   resp::Frontend::Options options_of(const Dependencies& deps) {
     resp::Frontend::Options options;
-    options.process = deps.incarnation.value();
+    options.process_id = deps.incarnation.value();
     options.authenticator = has_access_control(deps.plan) ? this : nullptr;
-    options.server.defer_to_end_of_turn = [&timer = deps.timer](UniqueFunction<void()> callback) {
+    options.server.defer_to_iteration_end = [&timer = deps.timer](UniqueFunction<void()> callback) {
       timer.defer(std::move(callback));
     };
     // Give half of the simulated server processes a tiny output buffer, so that a slow client
@@ -76,7 +77,7 @@ class RedisFrontend final : public Frontend,
     view.self = node_.id();
     return view;
   }
-  bool leads(GroupId id) override {
+  bool is_leader_of(GroupId id) override {
     const node::Group* const group = node_.group(id);
     return group != nullptr && group->is_leader();
   }
@@ -106,13 +107,13 @@ std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps
 
 std::optional<RedisReply> parse_reply(std::string_view& bytes) {
   std::string_view rest = bytes;
-  redis::ReplyElement part;
-  if (!redis::consume_element(rest, part)) {
+  redis::ReplyElement header;
+  if (!redis::consume_element(rest, header)) {
     return std::nullopt;
   }
-  RedisReply reply{part.kind, std::string(part.text), part.number, {}};
-  const bool is_aggregate = std::string_view("*~>%").find(part.kind) != std::string_view::npos;
-  const int64_t count = part.kind == '%' ? 2 * part.number : part.number;
+  RedisReply reply{header.kind, std::string(header.text), header.number, {}};
+  const bool is_aggregate = std::string_view("*~>%").find(header.kind) != std::string_view::npos;
+  const int64_t count = header.kind == '%' ? 2 * header.number : header.number;
   for (int64_t at = 0; is_aggregate && at < count; ++at) {
     std::optional<RedisReply> element = parse_reply(rest);
     if (!element) {
@@ -171,7 +172,7 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   void read_some(boost::asio::mutable_buffer buffer, Done done) override {
     read_buffer_ = buffer;
     read_done_ = std::move(done);
-    if (!arrived_.empty() || peer_closed_) {
+    if (!read_backlog_.empty() || peer_closed_) {
       connection_->schedule_upstream();
     }
   }
@@ -213,16 +214,17 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   // Delivers bytes from the client. The read callback may destroy this object, so it is called
   // last.
   void on_arrival(std::string_view bytes, bool is_last) {
-    arrived_.append(bytes);
+    read_backlog_.append(bytes);
     peer_closed_ = is_last;
     continue_write();
-    if (!read_done_ || (arrived_.empty() && !peer_closed_)) {
+    if (!read_done_ || (read_backlog_.empty() && !peer_closed_)) {
       return;
     }
-    const size_t size = arrived_.copy(static_cast<char*>(read_buffer_.data()), read_buffer_.size());
-    arrived_.erase(0, size);
-    const listener::IoError end = boost::asio::error::eof;
-    std::exchange(read_done_, nullptr)(size == 0 ? end : listener::IoError(), size);
+    const size_t size =
+        read_backlog_.copy(static_cast<char*>(read_buffer_.data()), read_buffer_.size());
+    read_backlog_.erase(0, size);
+    const listener::IoError eof_error = boost::asio::error::eof;
+    std::exchange(read_done_, nullptr)(size == 0 ? eof_error : listener::IoError(), size);
   }
   // Completes the pending write once its remaining bytes fit into the simulated send buffer.
   void continue_write() {
@@ -255,7 +257,7 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   const size_t buffer_bytes_;
   // The server's connection owns this object, so a reference cycle in the server fails the run.
   const std::shared_ptr<const void> leak_token_ = connection_->cluster_.leak_token();
-  std::string arrived_;
+  std::string read_backlog_;
   bool peer_closed_ = false;
   boost::asio::mutable_buffer read_buffer_;
   Done read_done_;
@@ -290,11 +292,11 @@ RedisConnection::RedisConnection(Cluster& cluster, NodeId node, Prng prng)
       incarnation_(cluster.incarnation(node)),
       prng_(prng) {}
 
-void RedisConnection::send(const Words& words, OnReply on_reply) {
+void RedisConnection::send(const Args& args, OnReply on_reply) {
   ASSERT(is_open());
   redis::ReplyWriter command(unsent_, 2);
-  command.array(words.size());
-  for (const std::string& word : words) {
+  command.array(args.size());
+  for (const std::string& word : args) {
     command.bulk(word);
   }
   if (on_reply) {
@@ -303,7 +305,7 @@ void RedisConnection::send(const Words& words, OnReply on_reply) {
   schedule_upstream();
 }
 
-void RedisConnection::send_all(const std::vector<Words>& commands, OnReply on_reply) {
+void RedisConnection::send_all(const std::vector<Args>& commands, OnReply on_reply) {
   for (size_t at = 0; at + 1 < commands.size(); ++at) {
     send(commands[at], [](const RedisReply*) {});
   }

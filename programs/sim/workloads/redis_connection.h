@@ -49,7 +49,7 @@ inline constexpr std::string_view kGuest = "guest";
 
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:
-  using Words = std::vector<std::string>;
+  using Args = std::vector<std::string>;
   // `reply` is null if the connection was closed without a reply. The callback must not hold a
   // shared_ptr to the connection, because that would create a reference cycle.
   using OnReply = UniqueFunction<void(const RedisReply* reply)>;
@@ -66,9 +66,9 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
 
   // Sends a command without waiting for earlier ones. `on_reply` runs once, in a later event. Pass
   // a null `on_reply` for a command that is answered by push messages. REQUIRES: is_open().
-  void send(const Words& words, OnReply on_reply);
+  void send(const Args& args, OnReply on_reply);
   // Sends several commands, and calls `on_reply` only with the reply to the last command.
-  void send_all(const std::vector<Words>& commands, OnReply on_reply);
+  void send_all(const std::vector<Args>& commands, OnReply on_reply);
   // Sets the callback for push messages. If a push message arrives and no callback is set, the
   // simulation fails.
   void on_push(OnPush on_push) { on_push_ = std::move(on_push); }

@@ -12,7 +12,7 @@ namespace {
 
 enum class CollectionType : uint8_t { kList, kHash, kSet };
 constexpr uint32_t kCollectionTypeCount = 3;
-constexpr uint32_t kNumberKeys = 2 * kCollectionTypeCount;
+constexpr uint32_t kKeyCount = 2 * kCollectionTypeCount;
 constexpr int64_t kListItemsPerAdd = 100;
 constexpr int64_t kSetMembers = 140;  // too many for the compact encoding of small sets
 constexpr int64_t kPipelineCommandsMax = 48;
@@ -22,7 +22,7 @@ constexpr Duration kInvariantCheckInterval = Duration::seconds(1);
 // results, it sets n to -1 while it runs. To expose diverging replicas, it pops a random member of
 // a set. If a replica popped a different member, a later run on that replica finds the original
 // member still in the set, and returns -2.
-constexpr char kAddingScript[] = R"(
+constexpr char kIncrementScript[] = R"(
   local sum = (redis.call('HGET', KEYS[1], 'n') or 0) + 1
   redis.call('HSET', KEYS[1], 'n', -1)
   local drawn, pool = redis.call('HGET', KEYS[1], 'drawn'), KEYS[1] .. ':pool'
@@ -40,7 +40,7 @@ CollectionType collection_type_of(uint32_t key) {
 
 // A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
 struct ExpectedReply {
-  RedisConnection::Words command;
+  RedisConnection::Args command;
   std::string reply;
 };
 
@@ -67,9 +67,10 @@ ExpectedReply next_in_pipeline(Prng& prng, const std::string& key, int64_t& valu
 RedisWorkload::RedisWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().redis_clients),
       clients_(cluster.plan().redis_clients),
-      histories_(kNumberKeys) {
-  for (uint32_t key = 0; key < kNumberKeys; ++key) {
-    names_.push_back(key_in_group(cluster.plan(), group_of(key), "number" + std::to_string(key)));
+      histories_(kKeyCount) {
+  for (uint32_t key = 0; key < kKeyCount; ++key) {
+    key_names_.push_back(
+        key_in_group(cluster.plan(), group_of(key), "number" + std::to_string(key)));
   }
 }
 
@@ -111,7 +112,7 @@ void RedisWorkload::begin_operation(Client& client) {
   if (choice < 10) {
     send_pipeline(client);
   } else {
-    run_operation(client, static_cast<uint32_t>(prng_.below(kNumberKeys)));
+    run_operation(client, static_cast<uint32_t>(prng_.below(kKeyCount)));
   }
 }
 
@@ -134,19 +135,19 @@ void RedisWorkload::run_operation(Client& client, uint32_t key) {
   HistoryOperation operation;
   operation.client = client.number;
   operation.start = world_.now();
-  std::vector<Words> commands = {read_command(key)};
+  std::vector<Args> commands = {read_command(key)};
   if (!prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
     commands = write_commands(key, operation);
   } else if (collection_type_of(key) == CollectionType::kHash && prng_.bernoulli(2, 3)) {
-    commands = {{"EVAL_RO", kReadingScript, "1", names_[key]}};
+    commands = {{"EVAL_RO", kReadingScript, "1", key_names_[key]}};
   }
-  const Words once_command = commands.back().front() == "ONCE" ? commands.back() : Words();
+  const Args once_command = commands.back().front() == "ONCE" ? commands.back() : Args();
   client.connection->send_all(commands, [this, &client, key, operation,
                                          once_command](const RedisReply* reply) {
     const Status status = status_of(reply);
     const bool may_fail = !once_command.empty() && info_of(status.code()).retry != RetrySafety::kNo;
     if (reply != nullptr && !status.ok() && !may_fail) {
-      return report_violation("a command on " + names_[key] + " got an error: " + reply->text);
+      return report_violation("a command on " + key_names_[key] + " got an error: " + reply->text);
     }
     record(key, operation, reply);
     if (status.ok() && !once_command.empty()) {
@@ -157,9 +158,9 @@ void RedisWorkload::run_operation(Client& client, uint32_t key) {
   });
 }
 
-std::vector<RedisWorkload::Words> RedisWorkload::write_commands(uint32_t key,
-                                                                HistoryOperation& operation) {
-  const std::string& name = names_[key];
+std::vector<RedisWorkload::Args> RedisWorkload::write_commands(uint32_t key,
+                                                               HistoryOperation& operation) {
+  const std::string& name = key_names_[key];
   operation.kind = OpKind::kAdd;
   operation.argument = 1;
   if (collection_type_of(key) == CollectionType::kHash) {
@@ -167,15 +168,15 @@ std::vector<RedisWorkload::Words> RedisWorkload::write_commands(uint32_t key,
       return {{"HINCRBY", name, "n", "1"}};
     }
     if (prng_.bernoulli(1, 5)) {
-      return {
-          {"ONCE", "script" + std::to_string(++unique_counter_), "EVAL", kAddingScript, "1", name}};
+      return {{"ONCE", "script" + std::to_string(++unique_counter_), "EVAL", kIncrementScript, "1",
+               name}};
     }
-    return {{"EVAL", kAddingScript, "1", name}};
+    return {{"EVAL", kIncrementScript, "1", name}};
   }
   if (collection_type_of(key) == CollectionType::kSet) {
     operation.kind = OpKind::kWrite;
     operation.argument = ++unique_counter_;
-    Words add = {"SADD", name + ":next"};
+    Args add = {"SADD", name + ":next"};
     for (int64_t member = 0; member < kSetMembers; ++member) {
       add.push_back(std::to_string(operation.argument) + ":" + std::to_string(member));
     }
@@ -185,19 +186,19 @@ std::vector<RedisWorkload::Words> RedisWorkload::write_commands(uint32_t key,
     operation.kind = OpKind::kDelete;
     return {{"DEL", name}};
   }
-  Words push = {"RPUSH", name};
+  Args push = {"RPUSH", name};
   push.resize(push.size() + kListItemsPerAdd, "x");
   return {push};
 }
 
-RedisWorkload::Words RedisWorkload::read_command(uint32_t key) const {
-  const std::string& name = names_[key];
-  const Words reads[kCollectionTypeCount] = {
+RedisWorkload::Args RedisWorkload::read_command(uint32_t key) const {
+  const std::string& name = key_names_[key];
+  const Args reads[kCollectionTypeCount] = {
       {"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
   return reads[key % kCollectionTypeCount];
 }
 
-void RedisWorkload::repeat_idempotent(Client& client, const Words& command,
+void RedisWorkload::repeat_idempotent(Client& client, const Args& command,
                                       const std::string& first_reply) {
   if (!connect(client)) {
     return schedule_next(client);
@@ -250,7 +251,7 @@ int64_t RedisWorkload::value_from_reply(uint32_t key, const RedisReply& reply) {
     }
   }
   if (value < 0) {
-    report_violation(names_[key] + " was read in an intermediate state: " + reply.text);
+    report_violation(key_names_[key] + " was read in an intermediate state: " + reply.text);
   }
   return value;
 }
@@ -262,23 +263,23 @@ void RedisWorkload::after_event(NodeId id) {
   if (clients_.empty()) {
     return;
   }
-  const auto key = static_cast<uint32_t>(prng_.below(kNumberKeys));
+  const auto key = static_cast<uint32_t>(prng_.below(kKeyCount));
   node::Node& node = *cluster_.node(id);
   const node::Group* const group = node.group(group_of(key));
   if (group == nullptr || !group->state().has_paused_command() || cluster_.is_paused(id)) {
     return;
   }
   world_.count("redis_read_in_pause");
-  const Words words = read_command(key);
+  const Args args = read_command(key);
   std::string command;
-  redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+  redis::append_command(std::vector<std::string_view>(args.begin(), args.end()), command);
   std::string body;
   kv::encode(kv::Query(kv::RedisBatch{.commands = command}), body);
   node.query(
       {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
-      [this, key](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+      [this, key](const Status& status, std::string_view response, const state::AnswerOrigin&) {
         const Result<kv::RedisBatchResult> result =
-            kv::result_of<kv::RedisBatchResult>(status, answer);
+            kv::result_of<kv::RedisBatchResult>(status, response);
         std::string_view bytes = result.ok() ? result->replies : "";
         if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
           (void)value_from_reply(key, *reply);
@@ -301,10 +302,10 @@ void RedisWorkload::check_machine_invariants() {
 }
 
 std::string RedisWorkload::check() {
-  for (uint32_t key = 0; key < kNumberKeys; ++key) {
+  for (uint32_t key = 0; key < kKeyCount; ++key) {
     const LinearizabilityResult verdict = check_linearizable(histories_[key]);
     if (verdict.kind != LinearizabilityResult::Kind::kLinearizable) {
-      return names_[key] + ": " + verdict.explanation;
+      return key_names_[key] + ": " + verdict.explanation;
     }
   }
   return "";
@@ -347,8 +348,8 @@ void RedisWorkload::attempt_forbidden_access(Client& client) {
   if (!connect(client, kGuest)) {
     return schedule_next(client);
   }
-  const Words script = {"EVAL", "return redis.pcall('GET', '{' .. KEYS[1] .. '}secret')", "1",
-                        std::string(kGuest)};
+  const Args script = {"EVAL", "return redis.pcall('GET', '{' .. KEYS[1] .. '}secret')", "1",
+                       std::string(kGuest)};
   client.connection->send(script, [this, &client](const RedisReply* reply) {
     if (status_of(reply).ok()) {
       report_violation("a script read a key that its user is not permitted to access");

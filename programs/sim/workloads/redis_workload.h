@@ -40,7 +40,7 @@ class RedisWorkload final : public Workload {
   [[nodiscard]] std::string check();
 
  private:
-  using Words = RedisConnection::Words;
+  using Args = RedisConnection::Args;
   struct Client {
     uint32_t number = 0;
     std::shared_ptr<RedisConnection> connection;
@@ -51,9 +51,9 @@ class RedisWorkload final : public Workload {
   // Replaces the client's connection. Returns false if the chosen node is not running.
   [[nodiscard]] bool connect(Client& client, std::string_view user = "admin");
   void run_operation(Client& client, uint32_t key);
-  [[nodiscard]] std::vector<Words> write_commands(uint32_t key, HistoryOperation& operation);
-  [[nodiscard]] Words read_command(uint32_t key) const;
-  void repeat_idempotent(Client& client, const Words& command, const std::string& first_reply);
+  [[nodiscard]] std::vector<Args> write_commands(uint32_t key, HistoryOperation& operation);
+  [[nodiscard]] Args read_command(uint32_t key) const;
+  void repeat_idempotent(Client& client, const Args& command, const std::string& first_reply);
   void record(uint32_t key, HistoryOperation operation, const RedisReply* reply);
   [[nodiscard]] int64_t value_from_reply(uint32_t key, const RedisReply& reply);
   void send_pipeline(Client& client);
@@ -64,7 +64,7 @@ class RedisWorkload final : public Workload {
 
   std::vector<Client> clients_;
   size_t idle_clients_ = 0;
-  std::vector<std::string> names_;                        // by key
+  std::vector<std::string> key_names_;                    // by key
   std::vector<std::vector<HistoryOperation>> histories_;  // by key
   int64_t unique_counter_ = 0;                            // a counter for unique values and names
 };

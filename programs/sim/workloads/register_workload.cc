@@ -14,9 +14,10 @@ namespace {
 
 // The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt). It is
 // longer, so that the node normally times out first.
-constexpr int64_t kTimeoutPerMille = 1250;
+constexpr int64_t kClientTimeoutPerMille = 1250;
 constexpr Duration kRetryTimeout = Duration::seconds(8);
-constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
+constexpr Duration kStalenessBounds[] = {Duration::millis(50), Duration::millis(300),
+                                         Duration::seconds(2)};
 // The tolerance for clock error when checking the staleness of a bounded read, in thousandths of
 // the bound.
 constexpr int64_t kBoundSlackPerMille = 100;
@@ -30,7 +31,7 @@ int64_t register_value(const RedisReply& reply) {
   return leading_number(reply.text);
 }
 
-RedisConnection::Words read_prefix(const state::ReadMode& mode) {
+RedisConnection::Args read_prefix(const state::ReadMode& mode) {
   switch (mode.consistency) {
     case state::Consistency::kLinearizable: break;
     case state::Consistency::kFollower: return {"READ", "FOLLOWER"};
@@ -51,7 +52,8 @@ RegisterWorkload::RegisterWorkload(Cluster& cluster)
     clients_[i].number = i + 1;
   }
   for (uint32_t key = 0; key < histories_.size(); ++key) {
-    names_.push_back(key_in_group(cluster.plan(), group_of(key), "register" + std::to_string(key)));
+    key_names_.push_back(
+        key_in_group(cluster.plan(), group_of(key), "register" + std::to_string(key)));
   }
 }
 
@@ -78,7 +80,7 @@ void RegisterWorkload::start() {
 }
 
 void RegisterWorkload::schedule_next(Client& client) {
-  Duration rest = think_time() * client.pause_factor;
+  Duration pause = think_time() * client.pipeline_depth;
   // All clients pause together at the beginning of each period, so that groups become idle and stop
   // their heartbeats.
   const Duration period = Duration::seconds(8);
@@ -86,9 +88,9 @@ void RegisterWorkload::schedule_next(Client& client) {
   const int64_t idle_nanos =
       period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
   if (period_offset < idle_nanos) {
-    rest = rest + Duration::nanos(idle_nanos - period_offset);
+    pause = pause + Duration::nanos(idle_nanos - period_offset);
   }
-  world_.schedule_after(rest, [this, &client] { begin_operation(client); });
+  world_.schedule_after(pause, [this, &client] { begin_operation(client); });
 }
 
 // Starts one request, or a short pipeline of requests. The client then pauses in proportion to the
@@ -100,8 +102,8 @@ void RegisterWorkload::begin_operation(Client& client) {
   if (prng_.bernoulli(1, 8)) {
     client.node = NodeId();
   }
-  client.pause_factor = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
-  for (int64_t count = 0; count < client.pause_factor; ++count) {
+  client.pipeline_depth = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
+  for (int64_t count = 0; count < client.pipeline_depth; ++count) {
     Request& request = add_request(client, static_cast<uint32_t>(prng_.below(histories_.size())));
     request.is_awaited = true;
     request.give_up_at = world_.now() + kRetryTimeout;
@@ -109,7 +111,7 @@ void RegisterWorkload::begin_operation(Client& client) {
     if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
       choose_read(request);
     } else {
-      choose_write(request, client.pause_factor == 1);
+      choose_write(request, client.pipeline_depth == 1);
     }
     attempt(request);
   }
@@ -137,7 +139,7 @@ void RegisterWorkload::choose_read(Request& request) {
     request.mode.consistency = state::Consistency::kFollower;
   } else if (draw < 9) {
     request.mode.consistency = state::Consistency::kBounded;
-    request.mode.staleness_bound = kBounds[prng_.below(std::size(kBounds))];
+    request.mode.staleness_bound = kStalenessBounds[prng_.below(std::size(kStalenessBounds))];
   } else {
     request.mode.consistency = state::Consistency::kEventual;
   }
@@ -204,11 +206,12 @@ void RegisterWorkload::attempt(Request& request) {
     return retry(request);
   }
   const AttemptId attempt{request.id, ++request.attempt, client.node};
-  world_.schedule_after(cluster_.plan().attempt_timeout * kTimeoutPerMille / 1000, [this, attempt] {
-    if (Request* const pending = find(attempt)) {
-      on_timeout(*pending);
-    }
-  });
+  world_.schedule_after(cluster_.plan().attempt_timeout * kClientTimeoutPerMille / 1000,
+                        [this, attempt] {
+                          if (Request* const pending = find(attempt)) {
+                            on_timeout(*pending);
+                          }
+                        });
   if (is_in_redis(request.key) && !request.is_cached) {
     return send_to_redis(request, attempt);
   }
@@ -232,13 +235,13 @@ RegisterWorkload::Request* RegisterWorkload::find(const AttemptId& attempt) {
 
 void RegisterWorkload::retry(Request& request) {
   request.client->node = NodeId();
-  const AttemptId waiting{request.id, ++request.attempt, NodeId()};
-  world_.schedule_after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
-    Request& again = *find(waiting);
-    if (world_.now() >= again.give_up_at) {
-      end_with_unknown_outcome(again);
+  const AttemptId retry_id{request.id, ++request.attempt, NodeId()};
+  world_.schedule_after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, retry_id] {
+    Request& retried = *find(retry_id);
+    if (world_.now() >= retried.give_up_at) {
+      end_with_unknown_outcome(retried);
     } else {
-      attempt(again);
+      attempt(retried);
     }
   });
 }
@@ -256,7 +259,7 @@ void RegisterWorkload::on_timeout(Request& request) {
     }
   }
   if (is_in_redis(request.key) && request.op.kind != OpKind::kRead &&
-      request.dedup == DedupMode::kSlot) {
+      request.dedup == DedupMode::kSession) {
     client.node = NodeId();
     release_client(request);
   } else {
@@ -294,20 +297,22 @@ void RegisterWorkload::send_to_node(const Request& request, const AttemptId& att
   node::Node& node = *cluster_.node(attempt.node);
   const SimulationPlan& plan = cluster_.plan();
   if (op.kind == OpKind::kRead) {
-    return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt_timeout},
-                      done);
+    return node.query(
+        {group_of(request.key), kRegisterServiceId, request.mode, body, plan.attempt_timeout},
+        done);
   }
   state::Command command;
   command.group = group_of(request.key);
-  command.service = kRegisters;
-  if (request.dedup == DedupMode::kSlot) {
+  command.service = kRegisterServiceId;
+  if (request.dedup == DedupMode::kSession) {
     command.session = state::kOwnSession;
   } else if (request.dedup == DedupMode::kKey) {
     command.key = state::IdempotencyKey::of(std::to_string(request.id));
   }
   command.body = body;
   command.timeout = plan.attempt_timeout;
-  command.level = plan.mixed_releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerLevel : 0;
+  command.level =
+      plan.mixed_releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerFormatLevel : 0;
   node.propose(command, done);
 }
 
@@ -327,12 +332,12 @@ void RegisterWorkload::read_cached(const Request& request, const AttemptId& atte
       on_failure(*current, found.status());
     }
   };
-  const std::string& name = names_[request.key];
+  const std::string& name = key_names_[request.key];
   std::string body;
   kv::encode(kv::Get{.key = name}, body);
   const state::Query query{
       group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt_timeout};
-  coherence::CacheFront& cache = cluster_.node(attempt.node)->cache();
+  coherence::NodeCacheApi& cache = cluster_.node(attempt.node)->cache();
   cache.set_region(0, {.entries_max = cluster_.plan().cache_capacity});  // lost in a restart
   cache.read({query, service::cache::cache_line_of({}, name)}, done);
 }
@@ -353,21 +358,22 @@ void RegisterWorkload::send_to_redis(const Request& request, const AttemptId& at
   } else if (request.op.kind == OpKind::kCas) {
     watch_and_swap(request, attempt);
   } else {
-    const Words pad = {"SET", names_[request.key] + ":padding", padding_of(request.id)};
-    connection->send_all({{"MULTI"}, command_of(request), pad, {"EXEC"}}, done);
+    const Args padding_command = {"SET", key_names_[request.key] + ":padding",
+                                  padding_of(request.id)};
+    connection->send_all({{"MULTI"}, command_of(request), padding_command, {"EXEC"}}, done);
   }
 }
 
-RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) const {
+RegisterWorkload::Args RegisterWorkload::command_of(const Request& request) const {
   const HistoryOperation& op = request.op;
-  const std::string& name = names_[request.key];
-  Words words = read_prefix(request.mode);
+  const std::string& name = key_names_[request.key];
+  Args args = read_prefix(request.mode);
   if (request.dedup == DedupMode::kKey) {
-    words = {"ONCE", std::to_string(request.id)};
+    args = {"ONCE", std::to_string(request.id)};
   }
-  const auto with_prefix = [&words](const Words& more) {
-    words.insert(words.end(), more.begin(), more.end());
-    return std::move(words);
+  const auto with_prefix = [&args](const Args& suffix) {
+    args.insert(args.end(), suffix.begin(), suffix.end());
+    return std::move(args);
   };
   switch (op.kind) {
     case OpKind::kRead: return with_prefix({"GET", name});
@@ -384,7 +390,7 @@ RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) con
 
 void RegisterWorkload::watch_and_swap(const Request& request, const AttemptId& attempt) {
   RedisConnection& connection = *request.client->connection;
-  const std::string& name = names_[request.key];
+  const std::string& name = key_names_[request.key];
   connection.send({"WATCH", name}, [&connection](const RedisReply* reply) {
     if (reply != nullptr && reply->kind == '-') {
       connection.reset();
@@ -419,7 +425,7 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
     return on_result(*request, false, 0);
   }
   if (!status.ok() && info_of(status.code()).retry == RetrySafety::kNo) {
-    return report_violation("a command on " + names_[request->key] +
+    return report_violation("a command on " + key_names_[request->key] +
                             " was refused: " + reply->text);
   }
   if (!status.ok()) {
@@ -429,7 +435,7 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
     // EXEC was aborted because the key was written since WATCH, perhaps with the same value. That
     // says nothing about the value, so the operation is left out of the history.
     world_.count("redis_exec_aborted");
-    ++answered_;
+    ++completed_operations_;
     return end(*request);
   }
   const RedisReply& result = request->is_transaction ? reply->elements.front() : *reply;
@@ -453,7 +459,7 @@ void RegisterWorkload::on_failure(Request& request, const Status& status) {
   if (retry_safety == RetrySafety::kSafe) {
     return end(request);  // the write had no effect, and its client no longer waits
   }
-  if (retry_safety == RetrySafety::kWithKey && request.dedup == DedupMode::kKey) {
+  if (retry_safety == RetrySafety::kWithIdempotencyKey && request.dedup == DedupMode::kKey) {
     world_.count("retried_by_key");
     return retry(request);
   }
@@ -471,7 +477,7 @@ void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
   op.ok = ok;
   op.result = value;
   op.end = world_.now();
-  ++answered_;
+  ++completed_operations_;
   if (world_.tracing()) {
     world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + format_operation(op));
   }
@@ -566,13 +572,13 @@ std::string RegisterWorkload::check() {
 
 std::string RegisterWorkload::check_write_latency() const {
   // The first leaders have been elected by then.
-  const Instant warm_at = Instant() + Duration::seconds(2);
+  const Instant warmup_end = Instant() + Duration::seconds(2);
   const Duration limit = cluster_.plan().write_p99_max;
   size_t writes = 0;
   size_t slow_writes = 0;
   for (const std::vector<HistoryOperation>& history : histories_) {
     for (const HistoryOperation& op : history) {
-      if (op.kind != OpKind::kRead && op.start >= warm_at) {
+      if (op.kind != OpKind::kRead && op.start >= warmup_end) {
         ++writes;
         slow_writes += op.end - op.start > limit ? 1 : 0;
       }

@@ -42,23 +42,23 @@ class RegisterWorkload final : public Workload {
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t unknown_outcomes() const { return unknown_outcomes_; }
   [[nodiscard]] uint64_t undecided_histories() const { return undecided_histories_; }
-  [[nodiscard]] uint64_t answered() const { return answered_; }
+  [[nodiscard]] uint64_t completed_operations() const { return completed_operations_; }
 
  private:
-  using Words = RedisConnection::Words;
+  using Args = RedisConnection::Args;
   // Determines who retries a write whose outcome is unknown, and how the Raft group deduplicates
   // the retry.
   enum class DedupMode : uint8_t {
-    kSlot,  // the node retries it under its session id; the client does not
-    kKey,   // the client retries it on another node, with the same idempotency key
-    kNone,  // nobody retries it once it may have been applied
+    kSession,  // the node retries it under its session id; the client does not
+    kKey,      // the client retries it on another node, with the same idempotency key
+    kNone,     // nobody retries it once it may have been applied
   };
   struct Client {
     uint32_t number = 0;
     NodeId node;  // the node that the client uses; if unset, a random one is chosen
     std::shared_ptr<RedisConnection> connection;
     size_t pending_requests = 0;  // requests that must end before the client pauses
-    int64_t pause_factor = 1;     // scales the next pause; equals the number of requests just sent
+    int64_t pipeline_depth = 1;   // scales the next pause; equals the number of requests just sent
   };
   struct Request {
     uint64_t id = 0;
@@ -66,7 +66,7 @@ class RegisterWorkload final : public Workload {
     uint32_t key = 0;
     HistoryOperation op;
     state::ReadMode mode;
-    DedupMode dedup = DedupMode::kSlot;
+    DedupMode dedup = DedupMode::kSession;
     bool is_cached = false;       // a read through the node's cache
     bool is_transaction = false;  // a write in MULTI; a compare-and-swap also uses WATCH
     bool is_awaited = false;      // the client still waits for it; see Client::pending_requests
@@ -93,7 +93,7 @@ class RegisterWorkload final : public Workload {
   void read_cached(const Request& request, const AttemptId& attempt);
   void send_to_redis(const Request& request, const AttemptId& attempt);
   void watch_and_swap(const Request& request, const AttemptId& attempt);
-  [[nodiscard]] Words command_of(const Request& request) const;
+  [[nodiscard]] Args command_of(const Request& request) const;
   void on_reply(const AttemptId& attempt, const RedisReply* reply);
 
   void on_failure(Request& request, const Status& status);
@@ -117,7 +117,7 @@ class RegisterWorkload final : public Workload {
 
   std::vector<Client> clients_;
   std::map<uint64_t, Request> requests_;                  // those that have not ended, by id
-  std::vector<std::string> names_;                        // the key of each register in Redis
+  std::vector<std::string> key_names_;                    // the key of each register in Redis
   std::vector<std::vector<HistoryOperation>> histories_;  // by register
   // The highest log index at which a replica has served an eventual read. Later reads must not see
   // a lower index. The key is (process, group, incarnation of the replica from
@@ -126,7 +126,7 @@ class RegisterWorkload final : public Workload {
   std::vector<uint32_t>
       register_by_value_;  // for each unique value, the register that it was written to
   uint64_t operations_ = 0;
-  uint64_t answered_ = 0;
+  uint64_t completed_operations_ = 0;
   uint64_t unknown_outcomes_ = 0;
   uint64_t undecided_histories_ = 0;
 };

@@ -33,7 +33,7 @@ void add_queues(const SimulationPlan&, state::SpillDisk& disk, state::Registry& 
 
 void add_kv(const SimulationPlan& plan, state::SpillDisk&, state::Registry& registry) {
   kv::State::Options options;
-  options.cleanup_items = plan.cleanup_items;
+  options.cleanup_batch_size = plan.cleanup_batch_size;
   options.make_interpreter = redis::make_lua;
   registry.add(state::ServiceId::kKv,
                [options] { return state::make_machine_adapter<kv::State>(options); });
@@ -54,7 +54,7 @@ constexpr ServiceDefinition kSimulatedServices[] = {
            registry.add(state::ServiceId::kCache,
                         [] { return state::make_machine_adapter<coherence::State>(); });
          },
-     .add_rules =
+     .add_node_rules =
          [](node::Options& options) {
            options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
          }},
@@ -80,7 +80,7 @@ constexpr ServiceDefinition kSimulatedServices[] = {
      .open_frontend = open_frontend<KvFrontend>},
     {.is_used = [](const SimulationPlan& plan) { return plan.volatile_clients != 0; },
      .open_frontend = open_frontend<VolatileFrontend>,
-     .add_rules =
+     .add_node_rules =
          [](node::Options& options) {
            options.volatile_rules = kv::volatile_rules({.make_interpreter = redis::make_lua});
          }},

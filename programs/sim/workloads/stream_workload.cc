@@ -13,11 +13,11 @@ namespace stream = service::stream;
 using stream::AttemptOutcome;
 
 constexpr std::string_view kJobPools[] = {"near", "far"};
-constexpr uint64_t kSteadyNames = 4;
+constexpr uint64_t kReusedNameCount = 4;
 constexpr uint64_t kFailuresPerJobMax = 2;
 // A request is repeated after this time, because its response may never arrive.
-constexpr Duration kRepeat = Duration::millis(400);
-constexpr Duration kJobTimeout = Duration::seconds(1);
+constexpr Duration kRetryInterval = Duration::millis(400);
+constexpr Duration kJobRequestTimeout = Duration::seconds(1);
 // The tolerance for the difference between the cluster's timestamps and a worker's clock, when
 // checking that a lease did not expire early.
 constexpr Duration kLeaseMargin = Duration::millis(20);
@@ -67,18 +67,18 @@ void StreamWorkload::submit() {
   const uint64_t number = jobs_.size() + 1;
   TrackedJob& job = jobs_[number];
   if (prng_.bernoulli(2, 3)) {
-    job.name = "steady-" + std::to_string(prng_.below(kSteadyNames));
+    job.name = "steady-" + std::to_string(prng_.below(kReusedNameCount));
   } else {
     job.name = "brief-" + std::to_string(number);
   }
   job.pool = kJobPools[prng_.below(std::size(kJobPools))];
-  job.length = 1 + prng_.below(12);
+  job.checkpoint_count = 1 + prng_.below(12);
   job.is_slow = prng_.bernoulli(1, 5);
-  job.is_fatal = prng_.bernoulli(1, 8);
+  job.fails_permanently = prng_.bernoulli(1, 8);
   const std::string script = std::to_string(number);
   frontend->api().call(
       stream::Submit{.job = job.name, .script = script, .pool = job.pool, .failures_max = 1'000},
-      {.timeout = kJobTimeout},
+      {.timeout = kJobRequestTimeout},
       [this, number](const Result<stream::SubmitResult>& submitted, const state::AnswerOrigin&) {
         if (submitted.ok()) {
           jobs_.at(number).is_submitted = true;
@@ -101,7 +101,7 @@ void StreamWorkload::cancel() {
         prng_.bernoulli(1, 3)) {
       job.may_have_ended = true;
       frontend->api().call(
-          stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
+          stream::Cancel{job.name, job.pool}, {.timeout = kJobRequestTimeout},
           [this](const Result<stream::JobEndResult>& ended, const state::AnswerOrigin&) {
             world_.count(ended.ok() ? "stream_cancelled" : "stream_not_cancelled");
           });
@@ -149,7 +149,7 @@ void StreamWorkload::inject_worker_failure(Worker& worker) {
   if (StreamFrontend* const frontend = random_frontend<StreamFrontend>(node);
       choice == 1 && frontend != nullptr) {
     frontend->api().call(
-        stream::Leave{worker.name, worker.pool}, {.timeout = kJobTimeout},
+        stream::Leave{worker.name, worker.pool}, {.timeout = kJobRequestTimeout},
         [this](const Result<stream::LeaveResult>& leave_result, const state::AnswerOrigin&) {
           world_.count(leave_result.ok() ? "stream_left" : "stream_left_unheard");
         });
@@ -166,9 +166,9 @@ void StreamWorkload::request_jobs(Worker& worker) {
     return;
   }
   const auto responded = std::make_shared<bool>(false);
-  const uint64_t wait = frontend->api().call(
+  const uint64_t call_id = frontend->api().call(
       stream::LeaseJobs{worker.name, worker.pool, worker.slots, worker.lease},
-      {.timeout = kJobTimeout,
+      {.timeout = kJobRequestTimeout,
        .wait_until = world_.now() + Duration::millis(prng_.between(0, 1'000))},
       [this, &worker, responded, incarnation = worker.incarnation](
           const Result<stream::LeasedJobs>& leased, const state::AnswerOrigin&) {
@@ -181,12 +181,13 @@ void StreamWorkload::request_jobs(Worker& worker) {
         schedule_in_worker(worker, think_time(), [this, &worker] { request_jobs(worker); });
       });
   schedule_in_worker(
-      worker, kJobTimeout * 3, [=, this, &worker, node_incarnation = cluster_.incarnation(node)] {
+      worker, kJobRequestTimeout * 3,
+      [=, this, &worker, node_incarnation = cluster_.incarnation(node)] {
         if (std::exchange(*responded, true)) {
           return;
         }
         if (cluster_.is_running(node) && cluster_.incarnation(node) == node_incarnation) {
-          cluster_.frontend<StreamFrontend>(node)->api().give_up(wait);
+          cluster_.frontend<StreamFrontend>(node)->api().cancel_call(call_id);
         }
         world_.count("stream_take_unheard");
         request_jobs(worker);
@@ -222,7 +223,7 @@ void StreamWorkload::send_heartbeat(Worker& worker) {
   }
   const HeartbeatTimes times{.sent_at = world_.now(), .last_acked_at = worker.last_acked_at};
   frontend->api().call(
-      stream::Heartbeat{worker.name, worker.pool}, {.timeout = kRepeat},
+      stream::Heartbeat{worker.name, worker.pool}, {.timeout = kRetryInterval},
       [this, &worker, incarnation = worker.incarnation, times](
           const Result<stream::HeartbeatResult>& heartbeat_result, const state::AnswerOrigin&) {
         if (world_.alive(incarnation) && !world_.paused(incarnation)) {
@@ -253,13 +254,13 @@ void StreamWorkload::on_heartbeat(Worker& worker, const HeartbeatTimes& times,
     if (worker.attempts.contains(job.token)) {
       continue;
     }
-    const auto known = worker.missing_since.find(job.token);
-    const Instant since = known == worker.missing_since.end() ? world_.now() : known->second;
+    const auto previous = worker.missing_since.find(job.token);
+    const Instant since = previous == worker.missing_since.end() ? world_.now() : previous->second;
     missing[job.token] = since;
     // The cluster has assigned this job to the worker, but the worker has not received it. The
     // response to the worker's LeaseJobs request may still be in flight, so return the job to the
     // cluster only after that request has timed out.
-    if (world_.now() - since > kJobTimeout * 3) {
+    if (world_.now() - since > kJobRequestTimeout * 3) {
       return_job(worker, job.name, job.token);
     }
   }
@@ -276,7 +277,7 @@ void StreamWorkload::return_job(Worker& worker, std::string_view job, Token toke
   if (StreamFrontend* const frontend = random_frontend<StreamFrontend>(node)) {
     frontend->api().call(
         stream::EndAttempt{worker.name, worker.pool, job, token, AttemptOutcome::kReturned, {}},
-        {.timeout = kJobTimeout},
+        {.timeout = kJobRequestTimeout},
         [this](const Result<stream::JobEndResult>& ended, const state::AnswerOrigin&) {
           world_.count(ended.ok() ? "stream_returned" : "stream_not_returned");
         });
@@ -291,13 +292,13 @@ void StreamWorkload::run_attempt(Worker& worker, Token token) {
     return;
   }
   TrackedJob& job = jobs_.at(attempt->second.job);
-  if (job.is_fatal) {
+  if (job.fails_permanently) {
     end_attempt(worker, token, AttemptOutcome::kFatal);
-  } else if (attempt->second.completed_checkpoint >= job.length) {
+  } else if (attempt->second.completed_checkpoint >= job.checkpoint_count) {
     end_attempt(worker, token, AttemptOutcome::kFinished);
   } else if (job.failures < kFailuresPerJobMax && prng_.bernoulli(1, 20)) {
     ++job.failures;
-    end_attempt(worker, token, AttemptOutcome::kBroken);
+    end_attempt(worker, token, AttemptOutcome::kTransientError);
   } else {
     // Sometimes send two checkpoints at once, without waiting for the first response.
     const uint64_t count = prng_.bernoulli(1, 4) ? 2 : 1;
@@ -316,7 +317,7 @@ void StreamWorkload::complete_checkpoint(Worker& worker, Token token, uint64_t n
   if (attempt == worker.attempts.end() || attempt->second.completed_checkpoint >= number) {
     return;
   }
-  schedule_in_worker(worker, kRepeat,
+  schedule_in_worker(worker, kRetryInterval,
                      [=, this, &worker] { complete_checkpoint(worker, token, number); });
   NodeId node;
   StreamFrontend* const frontend = random_frontend<StreamFrontend>(node);
@@ -332,7 +333,7 @@ void StreamWorkload::complete_checkpoint(Worker& worker, Token token, uint64_t n
                                .token = token,
                                .number = number,
                                .state = state},
-      {.timeout = kJobTimeout},
+      {.timeout = kJobRequestTimeout},
       [=, this, &worker, incarnation = worker.incarnation](
           const Result<stream::CommitResult>& completed, const state::AnswerOrigin& origin) {
         if (completed.ok()) {
@@ -345,15 +346,15 @@ void StreamWorkload::complete_checkpoint(Worker& worker, Token token, uint64_t n
         if (!world_.alive(incarnation)) {
           return;
         }
-        const auto now = worker.attempts.find(token);
+        const auto current = worker.attempts.find(token);
         if (completed.status().code() == Code::kLeaseLost) {
           worker.attempts.erase(token);
-        } else if (completed.ok() && now != worker.attempts.end() &&
-                   now->second.completed_checkpoint < number) {
-          now->second.completed_checkpoint = number;
-          if (number == now->second.sent_checkpoint) {
-            const Duration next = jobs_.at(job_number).is_slow ? worker.lease * 2 : think_time();
-            schedule_in_worker(worker, next, [=, this, &worker] { run_attempt(worker, token); });
+        } else if (completed.ok() && current != worker.attempts.end() &&
+                   current->second.completed_checkpoint < number) {
+          current->second.completed_checkpoint = number;
+          if (number == current->second.sent_checkpoint) {
+            const Duration delay = jobs_.at(job_number).is_slow ? worker.lease * 2 : think_time();
+            schedule_in_worker(worker, delay, [=, this, &worker] { run_attempt(worker, token); });
           }
         }
       });
@@ -364,25 +365,27 @@ void StreamWorkload::end_attempt(Worker& worker, Token token, AttemptOutcome out
   if (attempt == worker.attempts.end()) {
     return;
   }
-  schedule_in_worker(worker, kRepeat, [=, this, &worker] { end_attempt(worker, token, outcome); });
+  schedule_in_worker(worker, kRetryInterval,
+                     [=, this, &worker] { end_attempt(worker, token, outcome); });
   NodeId node;
   StreamFrontend* const frontend = random_frontend<StreamFrontend>(node);
   if (frontend == nullptr) {
     return;
   }
-  const Attempt ended = attempt->second;
-  TrackedJob& job = jobs_.at(ended.job);
-  const bool is_last = outcome != AttemptOutcome::kBroken;
-  job.may_have_ended |= is_last;
+  const Attempt ending_attempt = attempt->second;
+  TrackedJob& job = jobs_.at(ending_attempt.job);
+  const bool ends_job = outcome != AttemptOutcome::kTransientError;
+  job.may_have_ended |= ends_job;
   frontend->api().call(
       stream::EndAttempt{worker.name, worker.pool, job.name, token, outcome, "no reason"},
-      {.timeout = kJobTimeout},
+      {.timeout = kJobRequestTimeout},
       [=, this, &worker, incarnation = worker.incarnation](
           const Result<stream::JobEndResult>& answer, const state::AnswerOrigin& origin) {
         if (answer.ok()) {
           world_.count("stream_" +
                        std::string(verb::kNamesOf<AttemptOutcome>[static_cast<size_t>(outcome)]));
-          record_observation(ended.job, {origin.index, token, ended.completed_checkpoint, is_last});
+          record_observation(ending_attempt.job,
+                             {origin.index, token, ending_attempt.completed_checkpoint, ends_job});
         }
         const bool has_ended = answer.ok() || answer.status().code() == Code::kLeaseLost;
         if (world_.alive(incarnation) && has_ended) {
@@ -401,13 +404,13 @@ void StreamWorkload::record_observation(uint64_t number, const JobObservation& e
     }
     const JobObservation& before = other.log_index < event.log_index ? other : event;
     const JobObservation& after = other.log_index < event.log_index ? event : other;
-    const std::string what = job.name + " (script " + std::to_string(number) + ")";
+    const std::string label = job.name + " (script " + std::to_string(number) + ")";
     if (before.is_end) {
-      report_violation(what + " was updated after it had ended");
+      report_violation(label + " was updated after it had ended");
     } else if (after.token < before.token) {
-      report_violation(what + " accepted an update from a superseded worker");
+      report_violation(label + " accepted an update from a superseded worker");
     } else if (after.checkpoint < before.checkpoint) {
-      report_violation(what + " went back from checkpoint " + std::to_string(before.checkpoint) +
+      report_violation(label + " went back from checkpoint " + std::to_string(before.checkpoint) +
                        " to " + std::to_string(after.checkpoint));
     }
   }
@@ -417,7 +420,8 @@ void StreamWorkload::record_observation(uint64_t number, const JobObservation& e
 void StreamWorkload::record_checkpoint_state(uint64_t number, uint64_t checkpoint,
                                              std::string_view state) {
   TrackedJob& job = jobs_.at(number);
-  const std::string& recorded_state = job.states.try_emplace(checkpoint, state).first->second;
+  const std::string& recorded_state =
+      job.checkpoint_states.try_emplace(checkpoint, state).first->second;
   if (recorded_state != state) {
     report_violation("checkpoint " + std::to_string(checkpoint) + " of " + job.name +
                      " was completed twice: " + recorded_state + " and " + std::string(state));

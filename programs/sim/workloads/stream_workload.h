@@ -57,15 +57,15 @@ class StreamWorkload final : public Workload {
   struct TrackedJob {
     std::string name = {};
     std::string_view pool = {};
-    uint64_t length = 0;   // the job finishes after this many checkpoints
-    bool is_slow = false;  // the time between checkpoints is longer than a lease
-    bool is_fatal = false;
+    uint64_t checkpoint_count = 0;  // the job finishes after this many checkpoints
+    bool is_slow = false;           // the time between checkpoints is longer than a lease
+    bool fails_permanently = false;
     bool is_submitted = false;    // the submission was acknowledged
     bool may_have_ended = false;  // a request to cancel or end the job has been sent
     uint64_t failures = 0;
     std::vector<JobObservation> observations = {};
     // The state of each completed checkpoint, by number.
-    std::map<uint64_t, std::string> states = {};
+    std::map<uint64_t, std::string> checkpoint_states = {};
   };
   struct Attempt {
     uint64_t job = 0;

@@ -14,9 +14,9 @@ namespace {
 namespace task = service::task;
 
 constexpr std::string_view kPools[] = {"near", "far"};
-constexpr uint64_t kFleetLocks = 2;
+constexpr uint64_t kLockCount = 2;
 constexpr uint64_t kTasksMax = 8;
-constexpr Duration kFleetTimeout = Duration::seconds(1);
+constexpr Duration kRequestTimeout = Duration::seconds(1);
 // A request is repeated after this time, because its response may never arrive.
 constexpr Duration kResendInterval = Duration::millis(1'200);
 
@@ -62,7 +62,7 @@ void TaskWorkload::submit() {
     TrackedTask& task = run.tasks[at];
     task.cpu = 1 + prng_.below(2);
     if (prng_.bernoulli(1, 3)) {
-      task.lock = "lock-" + std::to_string(prng_.below(kFleetLocks));
+      task.lock = "lock-" + std::to_string(prng_.below(kLockCount));
     } else {
       task.lock = "";
     }
@@ -71,7 +71,7 @@ void TaskWorkload::submit() {
       task.dependencies.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
     }
   }
-  send(number);
+  send_batch(number);
   if (prng_.bernoulli(1, 10)) {
     world_.schedule_after(Duration::millis(prng_.between(1, 1'500)),
                           [this, number] { cancel(number); });
@@ -79,12 +79,12 @@ void TaskWorkload::submit() {
 }
 
 // Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
-void TaskWorkload::send(uint64_t number) {
+void TaskWorkload::send_batch(uint64_t number) {
   TrackedRun& run = runs_.at(number);
   if (run.acknowledged_tasks == run.tasks.size()) {
     return;
   }
-  world_.schedule_after(kResendInterval, [this, number] { send(number); });
+  world_.schedule_after(kResendInterval, [this, number] { send_batch(number); });
   NodeId node;
   TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
   if (frontend == nullptr) {
@@ -92,13 +92,14 @@ void TaskWorkload::send(uint64_t number) {
   }
   const uint64_t end =
       run.acknowledged_tasks + 1 + prng_.below(run.tasks.size() - run.acknowledged_tasks);
-  task::Submit part{.run = run.name, .pool = run.pool, .first = run.acknowledged_tasks + 1};
-  part.last = end == run.tasks.size();
-  part.settings.retries = run.retries;
-  part.settings.backoff = Duration::millis(50);
+  task::Submit batch{
+      .run = run.name, .pool = run.pool, .first_position = run.acknowledged_tasks + 1};
+  batch.seals_run = end == run.tasks.size();
+  batch.settings.retries = run.retries;
+  batch.settings.backoff = Duration::millis(50);
   for (uint64_t at = run.acknowledged_tasks; at < end; ++at) {
     const TrackedTask& task = run.tasks[at];
-    task::Submit::Task& sent = part.tasks.emplace_back();
+    task::Submit::Task& sent = batch.tasks.emplace_back();
     sent.name = run.name;
     sent.cpu = task.cpu;
     if (!task.lock.empty()) {
@@ -107,18 +108,18 @@ void TaskWorkload::send(uint64_t number) {
     (task.needs_success ? sent.after_success : sent.after) = task.dependencies;
   }
   frontend->api().call(
-      part, {.timeout = kFleetTimeout},
-      [this, number, end](const Result<task::SubmitResult>& answer, const state::AnswerOrigin&) {
+      batch, {.timeout = kRequestTimeout},
+      [this, number, end](const Result<task::SubmitResult>& response, const state::AnswerOrigin&) {
         TrackedRun& sent = runs_.at(number);
-        if (answer.ok() && end > sent.acknowledged_tasks) {
-          world_.count(answer->known > 0 ? "task_known" : "task_submitted");
+        if (response.ok() && end > sent.acknowledged_tasks) {
+          world_.count(response->duplicates > 0 ? "task_known" : "task_submitted");
           const bool is_first = std::exchange(sent.acknowledged_tasks, end) == 0;
           if (is_first) {
             follow_events(number);
           }
-          send(number);
-        } else if (!answer.ok() && sent.is_cancelled &&
-                   answer.status().code() == Code::kPreconditionFailed) {
+          send_batch(number);
+        } else if (!response.ok() && sent.is_cancelled &&
+                   response.status().code() == Code::kPreconditionFailed) {
           // The run was cancelled, so its remaining tasks can no longer be submitted.
           sent.tasks.resize(sent.acknowledged_tasks);
         }
@@ -131,9 +132,9 @@ void TaskWorkload::cancel(uint64_t number) {
   NodeId node;
   if (TaskFrontend* const frontend = random_frontend<TaskFrontend>(node)) {
     frontend->api().call(
-        task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
-        [this](const Result<task::CancelResult>& answer, const state::AnswerOrigin&) {
-          world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
+        task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kRequestTimeout},
+        [this](const Result<task::CancelResult>& response, const state::AnswerOrigin&) {
+          world_.count(response.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
         });
   }
 }
@@ -160,9 +161,11 @@ void TaskWorkload::follow_events(uint64_t number) {
       task::ListEvents{.run = run.name,
                        .pool = run.pool,
                        .after = run.last_seen_event,
-                       .only_ends = true,
+                       .only_ended = true,
                        .limit = 1 + prng_.below(4)},
-      {.timeout = kFleetTimeout, .mode = mode, .wait_until = world_.now() + Duration::millis(500)},
+      {.timeout = kRequestTimeout,
+       .mode = mode,
+       .wait_until = world_.now() + Duration::millis(500)},
       [this, number, responded](const Result<task::EventPage>& page, const state::AnswerOrigin&) {
         if (std::exchange(*responded, true)) {
           return;
@@ -172,7 +175,7 @@ void TaskWorkload::follow_events(uint64_t number) {
         }
         world_.schedule_after(think_time(), [this, number] { follow_events(number); });
       });
-  world_.schedule_after(kFleetTimeout * 2, [this, number, responded] {
+  world_.schedule_after(kRequestTimeout * 2, [this, number, responded] {
     if (!std::exchange(*responded, true)) {
       follow_events(number);
     }
@@ -182,14 +185,14 @@ void TaskWorkload::follow_events(uint64_t number) {
 void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
   TrackedRun& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
-    if (view.sequence <= run.last_seen_event || !run.ended.insert(view.task).second) {
+    if (view.sequence <= run.last_seen_event || !run.ended_tasks.insert(view.task).second) {
       report_violation("the completion of a task of run " + run.name + " was seen twice");
       return;
     }
     run.last_seen_event = view.sequence;
   }
   if (page.ended && !std::exchange(run.has_ended, true)) {
-    if (run.ended.size() < run.acknowledged_tasks) {
+    if (run.ended_tasks.size() < run.acknowledged_tasks) {
       report_violation("run " + run.name + " has ended, but a task's completion event is missing");
       return;
     }
@@ -207,18 +210,18 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
     return;
   }
   frontend->api().call(
-      task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
+      task::Audit{run.name, run.pool, after, 3}, {.timeout = kRequestTimeout},
       [this, number, after](const Result<task::AuditPage>& page, const state::AnswerOrigin&) {
         if (!page.ok()) {
           world_.schedule_after(kResendInterval, [this, number, after] { audit(number, after); });
           return;
         }
-        TrackedRun& ended = runs_.at(number);
-        if (page->submitted != page->ended || page->submitted < ended.acknowledged_tasks) {
-          report_violation("run " + ended.name + " has unfinished tasks");
+        TrackedRun& ended_run = runs_.at(number);
+        if (page->submitted != page->ended || page->submitted < ended_run.acknowledged_tasks) {
+          report_violation("run " + ended_run.name + " has unfinished tasks");
         }
         for (const task::AuditEntry& entry : page->tasks) {
-          check_audit_entry(ended, entry, audit_entries_[number]);
+          check_audit_entry(ended_run, entry, audit_entries_[number]);
         }
         if (page->more) {
           audit(number, page->tasks.back().task.value());
@@ -249,9 +252,10 @@ void TaskWorkload::check_audit_entry(TrackedRun& run, const task::AuditEntry& en
   if (entry.token.none() || entry.task.value() > run.tasks.size()) {
     return;
   }
-  for (const TaskNumber other : run.tasks[entry.task.value() - 1].dependencies) {
-    const auto before = audit_entries.find(other);
-    if (before == audit_entries.end() || before->second.counted > entry.token) {
+  for (const TaskNumber dependency : run.tasks[entry.task.value() - 1].dependencies) {
+    const auto dependency_entry = audit_entries.find(dependency);
+    if (dependency_entry == audit_entries.end() ||
+        dependency_entry->second.verdict_index > entry.token) {
       report_violation(name + " started before one of its dependencies had ended");
     }
   }
@@ -263,8 +267,8 @@ std::string TaskWorkload::describe_unfinished() {
       return "run " + run.name + " is not submitted";
     }
     if (!run.tasks.empty() && !run.has_ended) {
-      return "run " + run.name + " has not ended: " + std::to_string(run.ended.size()) + " of " +
-             std::to_string(run.tasks.size()) + " tasks have ended";
+      return "run " + run.name + " has not ended: " + std::to_string(run.ended_tasks.size()) +
+             " of " + std::to_string(run.tasks.size()) + " tasks have ended";
     }
   }
   return "";

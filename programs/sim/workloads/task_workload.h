@@ -70,17 +70,17 @@ class TaskWorkload final : public Workload {
     uint64_t acknowledged_tasks = 0;  // how many of the tasks the cluster has acknowledged
     bool is_cancelled = false;        // a user has asked to cancel the run
     Sequence last_seen_event = {};    // the last event seen by the client that follows the run
-    std::set<TaskNumber> ended = {};
+    std::set<TaskNumber> ended_tasks = {};
     bool has_ended = false;
   };
-  // An attempt (one execution of a task) that a worker has received. `is_certain` means that the
-  // cluster cannot have reassigned the task: the worker has not died, lost its lease or been told
-  // to stop the attempt.
+  // An attempt (one execution of a task) that a worker has received. `is_still_owner` means that
+  // the cluster cannot have reassigned the task: the worker has not died, lost its lease or been
+  // told to stop the attempt.
   struct Lease {
     uint64_t run = 0;
     Index log_index = {};
-    bool is_certain = true;
-    Sequence instance = {};  // the worker's registration when it got the attempt
+    bool is_still_owner = true;
+    Sequence registration_id = {};  // the worker's registration when it got the attempt
     service::task::Verdict reported_verdict = {};
   };
   struct Worker {
@@ -88,21 +88,21 @@ class TaskWorkload final : public Workload {
     std::string name = {};
     std::string_view pool = {};
     uint64_t cpu = 1;
-    Sequence instance = {};
+    Sequence registration_id = {};
     uint64_t lease_request_number = 0;
     bool is_push_mode =
-        false;           // the worker is in push mode, and fetches its tasks with FetchAssigned
-    Sequence last = {};  // the cursor for FetchAssigned: the newest lease received
+        false;  // the worker is in push mode, and fetches its tasks with FetchAssigned
+    Sequence fetch_cursor = {};  // the cursor for FetchAssigned: the newest lease received
     Instant last_acked_at = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::set<AttemptId> running = {};
-    std::set<AttemptId> done = {};  // finished; the results are on the worker's simulated disk
+    std::set<AttemptId> finished = {};  // finished; the results are on the worker's simulated disk
     std::set<AttemptId> stopping = {};
     std::set<AttemptId> cancelled_early =
         {};  // attempts that were cancelled before the worker received them
   };
 
   void submit();
-  void send(uint64_t number);
+  void send_batch(uint64_t number);
   void cancel(uint64_t number);
   void follow_events(uint64_t number);
   void on_events(uint64_t number, const service::task::EventPage& page);
@@ -116,7 +116,7 @@ class TaskWorkload final : public Workload {
   void request_tasks(Worker& worker);
   void on_tasks_leased(Worker& worker, const service::task::LeaseResult& result, Index log_index);
   void check_locks(const Worker& worker, const AttemptId& attempt);
-  [[nodiscard]] bool is_registered(const Worker& worker) const;
+  [[nodiscard]] bool has_valid_lease(const Worker& worker) const;
   void stop_process(Worker& worker, const AttemptId& attempt);
   void confirm_stop(const Worker& worker, const AttemptId& attempt);
   void send_heartbeat(Worker& worker);
@@ -125,8 +125,8 @@ class TaskWorkload final : public Workload {
                     Index log_index);
   void check_live_attempts(const Worker& worker, const std::vector<AttemptId>& live_attempts,
                            Index log_index);
-  void finish(Worker& worker, const AttemptId& attempt);
-  void report(Worker& worker);
+  void finish_attempt(Worker& worker, const AttemptId& attempt);
+  void report_results(Worker& worker);
   void on_disposition(const AttemptKey& attempt, service::task::ResultDisposition disposition,
                       Index log_index);
   // Exempts the worker's attempts from the checks that assume it still owns their tasks, because

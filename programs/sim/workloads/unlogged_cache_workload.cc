@@ -35,7 +35,7 @@ void UnloggedCacheWorkload::start() {
 }
 
 std::string UnloggedCacheWorkload::key_of(const Client& client) {
-  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
+  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.key_generation);
 }
 
 void UnloggedCacheWorkload::schedule_next(Client& client) {
@@ -67,7 +67,7 @@ void UnloggedCacheWorkload::begin_operation(Client& client) {
   world_.schedule_after(kUnloggedTimeout, [this, &client, step, is_read] {
     if (client.step == step) {
       if (!is_read) {
-        client = Client{client.number, client.step, client.epoch + 1};
+        client = Client{client.number, client.step, client.key_generation + 1};
       }
       schedule_next(client);
     }
@@ -86,7 +86,7 @@ state::Done UnloggedCacheWorkload::wrap_callback(Client& client, ResponseCallbac
 
 void UnloggedCacheWorkload::write(Client& client, node::Node& node) {
   const std::string key = key_of(client);
-  const std::string value = std::to_string(++client.written);
+  const std::string value = std::to_string(++client.last_written);
   std::string body;
   coherence::encode(
       HomeRequest{
@@ -101,10 +101,10 @@ void UnloggedCacheWorkload::write(Client& client, node::Node& node) {
       request, wrap_callback(client, [this, &client](const Status& status, std::string_view) {
         if (status.ok()) {
           world_.count("unlogged_written");
-          client.acknowledged = client.written;
-          client.min_value = std::max(client.min_value, client.written);
+          client.last_acknowledged = client.last_written;
+          client.min_value = std::max(client.min_value, client.last_written);
         } else if (status.code() == Code::kUnknownOutcome) {
-          client = Client{client.number, client.step, client.epoch + 1};
+          client = Client{client.number, client.step, client.key_generation + 1};
         }
       }));
 }
@@ -123,30 +123,31 @@ void UnloggedCacheWorkload::read(Client& client, node::Node& node) {
   read_request.query.body = body;
   read_request.query.timeout = cluster_.plan().attempt_timeout;
   node.cache().read(
-      read_request,
-      wrap_callback(client, [this, &owner, epoch = owner.epoch, min_value = owner.min_value,
-                             acknowledged = owner.acknowledged](const Status& status,
-                                                                std::string_view answer) {
+      read_request, wrap_callback(client, [this, &owner, key_generation = owner.key_generation,
+                                           min_value = owner.min_value,
+                                           last_acknowledged = owner.last_acknowledged](
+                                              const Status& status, std::string_view answer) {
         const Result<HomeAnswer> found =
             status.ok() ? coherence::decode_home_answer(answer) : Result<HomeAnswer>(status);
         if (found.ok()) {
           const bool has_value = found->state == HomeAnswer::KeyState::kValue;
-          check_read(owner, epoch, min_value, acknowledged,
+          check_read(owner, key_generation, min_value, last_acknowledged,
                      has_value ? std::strtoull(std::string(found->value).c_str(), nullptr, 10) : 0);
         }
       }));
 }
 
-void UnloggedCacheWorkload::check_read(Client& owner, uint64_t epoch, uint64_t min_value,
-                                       uint64_t acknowledged, uint64_t seen) {
-  world_.count(seen != 0 ? "unlogged_read" : "unlogged_missing");
-  if (seen != 0 && seen < min_value) {
-    report_violation("stale read of a memory-only cache value: " + std::to_string(seen) +
+void UnloggedCacheWorkload::check_read(Client& owner, uint64_t key_generation, uint64_t min_value,
+                                       uint64_t last_acknowledged, uint64_t read_value) {
+  world_.count(read_value != 0 ? "unlogged_read" : "unlogged_missing");
+  if (read_value != 0 && read_value < min_value) {
+    report_violation("stale read of a memory-only cache value: " + std::to_string(read_value) +
                      " was read from the key of client " + std::to_string(owner.number) +
                      ", but the value must be at least " + std::to_string(min_value));
   }
-  if (owner.epoch == epoch) {
-    owner.min_value = std::max(owner.min_value, seen != 0 ? seen : acknowledged + 1);
+  if (owner.key_generation == key_generation) {
+    owner.min_value =
+        std::max(owner.min_value, read_value != 0 ? read_value : last_acknowledged + 1);
   }
 }
 

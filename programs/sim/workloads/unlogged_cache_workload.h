@@ -35,9 +35,9 @@ class UnloggedCacheWorkload final : public Workload {
     uint64_t step = 0;  // numbers the requests; responses to earlier ones are ignored
     // Part of the key's name. After a write with an unknown outcome, the client switches to a new
     // key, because that write may still take effect at any time.
-    uint64_t epoch = 0;
-    uint64_t written = 0;
-    uint64_t acknowledged = 0;
+    uint64_t key_generation = 0;
+    uint64_t last_written = 0;
+    uint64_t last_acknowledged = 0;
     uint64_t min_value = 0;  // the minimum that later reads must return
   };
   using ResponseCallback = UniqueFunction<void(const Status& status, std::string_view answer)>;
@@ -46,8 +46,8 @@ class UnloggedCacheWorkload final : public Workload {
   void begin_operation(Client& client);
   void write(Client& client, node::Node& node);
   void read(Client& client, node::Node& node);
-  void check_read(Client& owner, uint64_t epoch, uint64_t min_value, uint64_t acknowledged,
-                  uint64_t seen);
+  void check_read(Client& owner, uint64_t key_generation, uint64_t min_value,
+                  uint64_t last_acknowledged, uint64_t read_value);
   [[nodiscard]] state::Done wrap_callback(Client& client, ResponseCallback callback);
   [[nodiscard]] static std::string key_of(const Client& client);
 

@@ -22,7 +22,7 @@ std::string volatile_key_name(size_t key) { return "page-" + std::to_string(key)
 bool may_be_deleted(size_t key) { return key % 3 == 0; }
 
 uint64_t epoch_start(uint64_t revision) {
-  return coherence::first_number_of(coherence::term_of_number(revision));
+  return coherence::first_version_of(coherence::term_of_version(revision));
 }
 
 }  // namespace
@@ -36,17 +36,18 @@ VolatileFrontend::VolatileFrontend(node::Node& node) : caching_proposer_(node), 
 }
 
 VolatileWorkload::VolatileWorkload(Cluster& cluster)
-    : Workload(cluster, cluster.plan().volatile_clients), steps_(cluster.plan().volatile_clients) {}
+    : Workload(cluster, cluster.plan().volatile_clients),
+      operation_number_by_client_(cluster.plan().volatile_clients) {}
 
 void VolatileWorkload::start() {
-  for (uint32_t client = 0; client < steps_.size(); ++client) {
+  for (uint32_t client = 0; client < operation_number_by_client_.size(); ++client) {
     schedule_next(client);
   }
 }
 
 void VolatileWorkload::schedule_next(uint32_t client) {
-  world_.schedule_after(think_time(), [this, client, step = ++steps_[client]] {
-    if (steps_[client] == step && !stopped_) {
+  world_.schedule_after(think_time(), [this, client, step = ++operation_number_by_client_[client]] {
+    if (operation_number_by_client_[client] == step && !stopped_) {
       begin_operation(client);
     }
   });
@@ -59,7 +60,7 @@ void VolatileWorkload::begin_operation(uint32_t client) {
   if (!cluster_.is_running(id)) {
     return schedule_next(client);
   }
-  const uint64_t step = ++steps_[client];
+  const uint64_t step = ++operation_number_by_client_[client];
   world_.schedule_after(kOperationTimeout, [this, client, step] {
     finish({client, step}, Status(Code::kTimeout, "the node has not responded"));
   });
@@ -75,8 +76,8 @@ void VolatileWorkload::begin_operation(uint32_t client) {
                               step,
                               group,
                               key,
-                              partition.keys[key].newest,
-                              std::max(partition.floor, partition.keys[key].floor)};
+                              partition.keys[key].newest_revision,
+                              std::max(partition.min_revision, partition.keys[key].min_revision)};
     kv::Api& api = cluster_.frontend<VolatileFrontend>(id)->api();
     if (!partition.is_created) {
       create_keyspace(operation, api);
@@ -99,11 +100,11 @@ kv::WriteOptions VolatileWorkload::write_options() const {
 void VolatileWorkload::create_keyspace(const Operation& operation, kv::Api& api) {
   const kv::SetKeyspace command{
       .keyspace = volatile_keyspace_of(operation.group), .revision = 1, .is_volatile = true};
-  api.send_control(GroupId(operation.group), command, {},
-                   [this, operation](const Result<kv::AdminResult>& result, const auto&) {
-                     partitions_[operation.group].is_created |= result.ok();
-                     finish(operation, result.status());
-                   });
+  api.send_internal_command(GroupId(operation.group), command, {},
+                            [this, operation](const Result<kv::AdminResult>& result, const auto&) {
+                              partitions_[operation.group].is_created |= result.ok();
+                              finish(operation, result.status());
+                            });
 }
 
 void VolatileWorkload::put(const Operation& operation, kv::Api& api) {
@@ -122,22 +123,23 @@ void VolatileWorkload::put(const Operation& operation, kv::Api& api) {
 void VolatileWorkload::put_by_script(const Operation& operation, kv::Api& api) {
   const std::string value = std::to_string(++last_value_);
   const std::string key = volatile_key_name(operation.key);
-  const std::string_view words[] = {"eval", kSetScript, "1", key, value};
+  const std::string_view args[] = {"eval", kSetScript, "1", key, value};
   std::string commands;
-  redis::append_command(words, commands);
+  redis::append_command(args, commands);
   const kv::KeyspaceId keyspace = volatile_keyspace_of(operation.group);
   const kv::RedisBatch batch{.is_speculative = true,
                              .keyspace = keyspace,
                              .commands = commands,
-                             .access = api.access_of(nullptr, keyspace, 0, true)};
-  api.run(api.only_group_of(keyspace), batch, write_options(),
-          [this, operation, value](const Result<kv::RedisBatchResult>& result, const auto&) {
-            if (result.ok() && result->replies == "+OK\r\n") {
-              world_.count("volatile_scripted");
-              on_value(operation, value, result->revision);
-            }
-            finish(operation, result.status());
-          });
+                             .access = api.client_access_of(nullptr, keyspace, 0, true)};
+  api.propose_redis_batch(
+      api.only_group_of(keyspace), batch, write_options(),
+      [this, operation, value](const Result<kv::RedisBatchResult>& result, const auto&) {
+        if (result.ok() && result->replies == "+OK\r\n") {
+          world_.count("volatile_scripted");
+          on_value(operation, value, result->revision);
+        }
+        finish(operation, result.status());
+      });
 }
 
 void VolatileWorkload::remove(const Operation& operation, kv::Api& api) {
@@ -178,27 +180,29 @@ void VolatileWorkload::on_value(const Operation& operation, std::string_view val
            " in the volatile group " + std::to_string(operation.group) + " has the revision " +
            std::to_string(revision.value()) + ", compared with " + std::to_string(number);
   };
-  if (revision.value() < operation.floor) {
-    report_violation("stale: " + describe(operation.floor));
+  if (revision.value() < operation.min_revision) {
+    report_violation("stale: " + describe(operation.min_revision));
   }
-  if (const Revision first = revisions_.emplace(value, revision).first->second; first != revision) {
+  if (const Revision first = revision_by_value_.emplace(value, revision).first->second;
+      first != revision) {
     report_violation("applied twice: " + describe(first.value()));
   }
   Partition& partition = partitions_[operation.group];
-  Key& key = partition.keys[operation.key];
-  key.newest = std::max(key.newest, revision.value());
-  key.floor = std::max(key.floor, revision.value());
-  partition.floor = std::max(partition.floor, epoch_start(revision.value()));
+  KeyState& key = partition.keys[operation.key];
+  key.newest_revision = std::max(key.newest_revision, revision.value());
+  key.min_revision = std::max(key.min_revision, revision.value());
+  partition.min_revision = std::max(partition.min_revision, epoch_start(revision.value()));
 }
 
 void VolatileWorkload::on_missing(const Operation& operation) {
   Partition& partition = partitions_[operation.group];
-  Key& key = partition.keys[operation.key];
-  key.floor = std::max(key.floor, operation.newest + 1);
-  if (!may_be_deleted(operation.key) && operation.newest != 0) {
+  KeyState& key = partition.keys[operation.key];
+  key.min_revision = std::max(key.min_revision, operation.newest_revision + 1);
+  if (!may_be_deleted(operation.key) && operation.newest_revision != 0) {
     world_.count("volatile_emptied");
-    partition.floor = std::max(partition.floor,
-                               epoch_start(operation.newest + coherence::first_number_of(Term(1))));
+    partition.min_revision =
+        std::max(partition.min_revision,
+                 epoch_start(operation.newest_revision + coherence::first_version_of(Term(1))));
   }
 }
 
@@ -206,7 +210,7 @@ void VolatileWorkload::finish(const Operation& operation, const Status& status) 
   if (status.code() == Code::kUnknownOutcome) {
     world_.count("volatile_in_doubt");
   }
-  if (steps_[operation.client] == operation.step) {
+  if (operation_number_by_client_[operation.client] == operation.step) {
     schedule_next(operation.client);
   }
 }

@@ -42,14 +42,14 @@ class VolatileWorkload final : public Workload {
   void start() override;
 
  private:
-  struct Key {
-    uint64_t newest = 0;  // the largest revision that has been seen
-    uint64_t floor = 0;   // later operations must not see a smaller revision
+  struct KeyState {
+    uint64_t newest_revision = 0;  // the largest revision that has been seen
+    uint64_t min_revision = 0;     // later operations must not see a smaller revision
   };
   struct Partition {
     bool is_created = false;
-    uint64_t floor = 0;  // the first revision of the oldest epoch that may still be seen
-    std::vector<Key> keys;
+    uint64_t min_revision = 0;  // the first revision of the oldest epoch that may still be seen
+    std::vector<KeyState> keys;
   };
   // An operation in flight, with the state of the model at its start.
   struct Operation {
@@ -57,8 +57,8 @@ class VolatileWorkload final : public Workload {
     uint64_t step = 0;
     uint32_t group = 0;
     size_t key = 0;
-    uint64_t newest = 0;
-    uint64_t floor = 0;
+    uint64_t newest_revision = 0;
+    uint64_t min_revision = 0;
   };
 
   void schedule_next(uint32_t client);
@@ -73,9 +73,10 @@ class VolatileWorkload final : public Workload {
   void finish(const Operation& operation, const Status& status);
   [[nodiscard]] kv::WriteOptions write_options() const;
 
-  std::vector<uint64_t> steps_;  // for each client, the number of its current operation
+  std::vector<uint64_t>
+      operation_number_by_client_;  // for each client, the number of its current operation
   std::map<uint32_t, Partition> partitions_;
-  std::map<std::string, Revision, std::less<>> revisions_;  // by value
+  std::map<std::string, Revision, std::less<>> revision_by_value_;  // by value
   uint64_t last_value_ = 0;
 };
 

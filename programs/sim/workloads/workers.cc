@@ -12,20 +12,20 @@ namespace {
 namespace task = service::task;
 
 constexpr Duration kWorkerLease = Duration::millis(1'500);
-constexpr Duration kWorkerTimeout = Duration::seconds(1);
+constexpr Duration kWorkerRequestTimeout = Duration::seconds(1);
 constexpr Duration kHeartbeatInterval = Duration::millis(300);
 // The tolerance for the difference between the cluster's timestamps and a worker's clock, when
 // checking that a lease did not expire early.
-constexpr Duration kWorkerMargin = Duration::millis(20);
+constexpr Duration kClockSkewMargin = Duration::millis(20);
 
 }  // namespace
 
-// Starts a new worker process. `worker.done` is kept, because it stands for the results that the
-// previous process wrote to its disk.
+// Starts a new worker process. `worker.finished` is kept, because it stands for the results that
+// the previous process wrote to its disk.
 void TaskWorkload::start_worker(Worker& worker) {
   worker.incarnation = world_.begin_incarnation();
   worker.cpu = 2 + prng_.below(3);
-  worker.instance = {};
+  worker.registration_id = {};
   worker.lease_request_number = 0;
   worker.last_acked_at = {};
   worker.is_push_mode = false;
@@ -34,7 +34,7 @@ void TaskWorkload::start_worker(Worker& worker) {
   worker.cancelled_early.clear();
   schedule_in_worker(worker, think_time(), [this, &worker] {
     register_worker(worker);
-    report(worker);
+    report_results(worker);
   });
   schedule_in_worker(worker, Duration::millis(prng_.between(1'000, 8'000)),
                      [this, &worker] { inject_worker_failure(worker); });
@@ -63,9 +63,9 @@ void TaskWorkload::inject_worker_failure(Worker& worker) {
 }
 
 void TaskWorkload::mark_leases_uncertain(const Worker& worker) {
-  for (const std::set<AttemptId>* const all : {&worker.running, &worker.done}) {
-    for (const AttemptId& attempt : *all) {
-      leases_.at({worker.pool, attempt}).is_certain = false;
+  for (const std::set<AttemptId>* const attempts : {&worker.running, &worker.finished}) {
+    for (const AttemptId& attempt : *attempts) {
+      leases_.at({worker.pool, attempt}).is_still_owner = false;
     }
   }
 }
@@ -81,19 +81,19 @@ void TaskWorkload::register_worker(Worker& worker) {
   frontend->api().call(
       task::Register{
           .worker = worker.name, .pool = worker.pool, .cpu = worker.cpu, .lease = kWorkerLease},
-      {.timeout = kWorkerTimeout},
+      {.timeout = kWorkerRequestTimeout},
       [this, &worker, responded, incarnation = worker.incarnation](
-          const Result<task::RegisterResult>& answer, const state::AnswerOrigin&) {
-        if (!world_.alive(incarnation) || !answer.ok() || std::exchange(*responded, true)) {
+          const Result<task::RegisterResult>& response, const state::AnswerOrigin&) {
+        if (!world_.alive(incarnation) || !response.ok() || std::exchange(*responded, true)) {
           return;
         }
-        worker.instance = answer->instance;
+        worker.registration_id = response->instance;
         schedule_in_worker(worker, {}, [this, &worker] {
           request_tasks(worker);
           send_heartbeat(worker);
         });
       });
-  schedule_in_worker(worker, kWorkerTimeout * 2, [this, &worker, responded] {
+  schedule_in_worker(worker, kWorkerRequestTimeout * 2, [this, &worker, responded] {
     if (!std::exchange(*responded, true)) {
       register_worker(worker);
     }
@@ -105,7 +105,7 @@ void TaskWorkload::register_worker(Worker& worker) {
 void TaskWorkload::request_tasks(Worker& worker) {
   NodeId node;
   TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
-  if (frontend == nullptr || worker.instance.none()) {
+  if (frontend == nullptr || worker.registration_id.none()) {
     schedule_in_worker(worker, Duration::millis(50), [this, &worker] { request_tasks(worker); });
     return;
   }
@@ -113,26 +113,26 @@ void TaskWorkload::request_tasks(Worker& worker) {
   const bool uses_fetch_assigned = worker.is_push_mode && !prng_.bernoulli(1, 4);
   worker.is_push_mode = uses_fetch_assigned;  // after a LeaseTasks, the response decides
   const auto responded = std::make_shared<bool>(false);
-  const auto on_answer = [this, &worker, responded, incarnation = worker.incarnation,
-                          number = worker.lease_request_number](
-                             const Result<task::LeaseResult>& result,
-                             const state::AnswerOrigin& origin) {
+  const auto on_response = [this, &worker, responded, incarnation = worker.incarnation,
+                            number = worker.lease_request_number](
+                               const Result<task::LeaseResult>& result,
+                               const state::AnswerOrigin& origin) {
     if (!world_.alive(incarnation) || world_.paused(incarnation) ||
         number != worker.lease_request_number || std::exchange(*responded, true)) {
       return;
     }
     if (result.ok()) {
-      worker.last = result->last;
+      worker.fetch_cursor = result->last_lease_sequence;
       // In push mode, the cluster assigns tasks by itself and the worker fetches them with
-      // FetchAssigned, using `last` as a cursor. A response may have no cursor, for example after a
-      // timeout. The worker then goes back to asking with LeaseTasks. That request lists the
-      // attempts that the worker holds, so that the cluster can detect assignments that never
-      // arrived.
-      worker.is_push_mode = !result->last.none();
+      // FetchAssigned, using `last_lease_sequence` as a cursor. A response may have no cursor, for
+      // example after a timeout. The worker then goes back to asking with LeaseTasks. That request
+      // lists the attempts that the worker holds, so that the cluster can detect assignments that
+      // never arrived.
+      worker.is_push_mode = !result->last_lease_sequence.none();
       on_tasks_leased(worker, *result, origin.index);
     } else if (result.status().code() == Code::kNotFound) {
       mark_leases_uncertain(worker);
-      worker.instance = {};
+      worker.registration_id = {};
       worker.is_push_mode = false;
       schedule_in_worker(worker, think_time(), [this, &worker] { register_worker(worker); });
       return;
@@ -140,32 +140,33 @@ void TaskWorkload::request_tasks(Worker& worker) {
     schedule_in_worker(worker, think_time(), [this, &worker] { request_tasks(worker); });
   };
   const verb::CallOptions options = {
-      .timeout = kWorkerTimeout,
+      .timeout = kWorkerRequestTimeout,
       .wait_until = world_.now() + Duration::millis(prng_.between(0, 700))};
-  uint64_t wait = 0;
+  uint64_t call_id = 0;
   if (uses_fetch_assigned) {
-    wait = frontend->api().call(
-        task::FetchAssigned{worker.name, worker.pool, worker.instance, worker.last}, options,
-        on_answer);
+    call_id = frontend->api().call(
+        task::FetchAssigned{worker.name, worker.pool, worker.registration_id, worker.fetch_cursor},
+        options, on_response);
   } else {
     task::LeaseTasks command{.worker = worker.name,
                              .pool = worker.pool,
-                             .instance = worker.instance,
-                             .number = worker.lease_request_number,
+                             .instance = worker.registration_id,
+                             .request_number = worker.lease_request_number,
                              .limit = 1 + prng_.below(3),
                              .push = prng_.bernoulli(1, 2)};
-    command.held.assign(worker.running.begin(), worker.running.end());
-    command.held.insert(command.held.end(), worker.done.begin(), worker.done.end());
-    wait = frontend->api().call(command, options, on_answer);
+    command.held_attempts.assign(worker.running.begin(), worker.running.end());
+    command.held_attempts.insert(command.held_attempts.end(), worker.finished.begin(),
+                                 worker.finished.end());
+    call_id = frontend->api().call(command, options, on_response);
   }
   schedule_in_worker(
-      worker, kWorkerTimeout * 2,
+      worker, kWorkerRequestTimeout * 2,
       [=, this, &worker, node_incarnation = cluster_.incarnation(node)] {
         if (std::exchange(*responded, true)) {
           return;
         }
         if (cluster_.is_running(node) && cluster_.incarnation(node) == node_incarnation) {
-          cluster_.frontend<TaskFrontend>(node)->api().give_up(wait);
+          cluster_.frontend<TaskFrontend>(node)->api().cancel_call(call_id);
         }
         world_.count("task_take_unheard");
         worker.is_push_mode = false;
@@ -186,37 +187,38 @@ void TaskWorkload::on_tasks_leased(Worker& worker, const task::LeaseResult& resu
       return;
     }
     leases_[{worker.pool, leased_task.attempt}] = {
-        .run = run, .log_index = log_index, .instance = worker.instance};
+        .run = run, .log_index = log_index, .registration_id = worker.registration_id};
     world_.count(worker.is_push_mode ? "task_pushed" : "task_asked_for");
     check_locks(worker, leased_task.attempt);
     worker.running.insert(leased_task.attempt);
-    schedule_in_worker(worker,
-                       Duration::millis(prng_.between(1, prng_.bernoulli(1, 8) ? 2'000 : 200)),
-                       [this, &worker, attempt = leased_task.attempt] { finish(worker, attempt); });
+    schedule_in_worker(
+        worker, Duration::millis(prng_.between(1, prng_.bernoulli(1, 8) ? 2'000 : 200)),
+        [this, &worker, attempt = leased_task.attempt] { finish_attempt(worker, attempt); });
   }
 }
 
 // Returns true if the worker's lease is certainly still valid, so that the cluster cannot have
 // given its tasks to others.
-bool TaskWorkload::is_registered(const Worker& worker) const {
-  return !worker.instance.none() && worker.last_acked_at != Instant() &&
-         world_.now() + kWorkerMargin < worker.last_acked_at + kWorkerLease;
+bool TaskWorkload::has_valid_lease(const Worker& worker) const {
+  return !worker.registration_id.none() && worker.last_acked_at != Instant() &&
+         world_.now() + kClockSkewMargin < worker.last_acked_at + kWorkerLease;
 }
 
 // Called when a worker starts an attempt. Checks that no other running attempt in the pool has the
 // same lock.
 void TaskWorkload::check_locks(const Worker& worker, const AttemptId& attempt) {
   const std::string& lock = task_of({worker.pool, attempt}).lock;
-  if (lock.empty() || !is_registered(worker)) {
+  if (lock.empty() || !has_valid_lease(worker)) {
     return;
   }
   for (const Worker& other : workers_) {
-    if (other.pool != worker.pool || !is_registered(other)) {
+    if (other.pool != worker.pool || !has_valid_lease(other)) {
       continue;
     }
     for (const AttemptId& running : other.running) {
       const AttemptKey attempt_key = {other.pool, running};
-      if (leases_.at(attempt_key).instance == other.instance && task_of(attempt_key).lock == lock) {
+      if (leases_.at(attempt_key).registration_id == other.registration_id &&
+          task_of(attempt_key).lock == lock) {
         report_violation("two running tasks hold the same lock");
       }
     }
@@ -226,14 +228,15 @@ void TaskWorkload::check_locks(const Worker& worker, const AttemptId& attempt) {
 // ---- heartbeats ---------------------------------------------------------------------------------
 
 void TaskWorkload::send_heartbeat(Worker& worker) {
-  if (worker.instance.none()) {
+  if (worker.registration_id.none()) {
     return;  // not registered; register_worker() restarts the heartbeats
   }
-  schedule_in_worker(worker, kHeartbeatInterval, [this, &worker, instance = worker.instance] {
-    if (worker.instance == instance) {
-      send_heartbeat(worker);
-    }
-  });
+  schedule_in_worker(worker, kHeartbeatInterval,
+                     [this, &worker, instance = worker.registration_id] {
+                       if (worker.registration_id == instance) {
+                         send_heartbeat(worker);
+                       }
+                     });
   NodeId node;
   TaskFrontend* const frontend = random_frontend<TaskFrontend>(node);
   if (frontend == nullptr) {
@@ -241,20 +244,20 @@ void TaskWorkload::send_heartbeat(Worker& worker) {
   }
   const std::vector<AttemptId> held(worker.running.begin(), worker.running.end());
   frontend->api().call(
-      task::Heartbeat{worker.name, worker.pool, worker.instance, held},
+      task::Heartbeat{worker.name, worker.pool, worker.registration_id, held},
       {.timeout = kHeartbeatInterval},
-      [this, &worker, held, incarnation = worker.incarnation, instance = worker.instance,
+      [this, &worker, held, incarnation = worker.incarnation, instance = worker.registration_id,
        sent_at = world_.now()](const Result<task::HeartbeatResult>& heartbeat_result,
                                const state::AnswerOrigin& origin) {
         if (!world_.alive(incarnation) || world_.paused(incarnation) ||
-            worker.instance != instance) {
+            worker.registration_id != instance) {
           return;
         }
         if (heartbeat_result.ok()) {
           std::vector<AttemptId> live_attempts;
           std::copy_if(held.begin(), held.end(), std::back_inserter(live_attempts),
                        [&](const AttemptId& attempt) {
-                         const auto& stop = heartbeat_result->stop;
+                         const auto& stop = heartbeat_result->attempts_to_stop;
                          return std::find(stop.begin(), stop.end(), attempt) == stop.end();
                        });
           check_live_attempts(worker, live_attempts, origin.index);
@@ -267,17 +270,17 @@ void TaskWorkload::on_heartbeat(Worker& worker, Instant sent_at,
                                 const Result<task::HeartbeatResult>& heartbeat_result, Index) {
   if (heartbeat_result.ok()) {
     worker.last_acked_at = std::max(worker.last_acked_at, sent_at);
-    for (const AttemptId& attempt : heartbeat_result->stop) {
+    for (const AttemptId& attempt : heartbeat_result->attempts_to_stop) {
       if (worker.running.contains(attempt)) {
         stop_process(worker, attempt);
-      } else if (!worker.done.contains(attempt)) {
+      } else if (!worker.finished.contains(attempt)) {
         worker.cancelled_early.insert(attempt);
         confirm_stop(worker, attempt);
       }
     }
   } else if (heartbeat_result.status().code() == Code::kNotFound) {
     if (worker.last_acked_at != Instant() &&
-        world_.now() + kWorkerMargin < worker.last_acked_at + kWorkerLease) {
+        world_.now() + kClockSkewMargin < worker.last_acked_at + kWorkerLease) {
       report_violation(worker.name + " was declared dead before its lease expired");
     }
     world_.count("task_worker_lost");
@@ -291,7 +294,7 @@ void TaskWorkload::stop_process(Worker& worker, const AttemptId& attempt) {
     return;
   }
   world_.count("task_stopped");
-  leases_.at({worker.pool, attempt}).is_certain = false;
+  leases_.at({worker.pool, attempt}).is_still_owner = false;
   schedule_in_worker(worker, Duration::millis(prng_.between(0, 400)), [this, &worker, attempt] {
     worker.stopping.erase(attempt);
     if (worker.running.erase(attempt) != 0) {
@@ -306,7 +309,7 @@ void TaskWorkload::confirm_stop(const Worker& worker, const AttemptId& attempt) 
   NodeId node;
   if (TaskFrontend* const frontend = random_frontend<TaskFrontend>(node)) {
     frontend->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
-                         {.timeout = kWorkerTimeout},
+                         {.timeout = kWorkerRequestTimeout},
                          [](const Result<task::ReportResult>&, const state::AnswerOrigin&) {});
   }
 }
@@ -322,7 +325,7 @@ void TaskWorkload::check_live_attempts(const Worker& worker,
   for (const AttemptId& attempt : live_attempts) {
     const Lease& lease = leases_.at({worker.pool, attempt});
     const TrackedTask& task = task_of({worker.pool, attempt});
-    if (!lease.is_certain) {
+    if (!lease.is_still_owner) {
       continue;
     }
     cpu += task.cpu;
@@ -345,39 +348,39 @@ void TaskWorkload::check_live_attempts(const Worker& worker,
 
 // ---- results ------------------------------------------------------------------------------------
 
-void TaskWorkload::finish(Worker& worker, const AttemptId& attempt) {
+void TaskWorkload::finish_attempt(Worker& worker, const AttemptId& attempt) {
   if (worker.running.erase(attempt) == 0) {
     return;  // the attempt was stopped before it finished
   }
-  worker.done.insert(attempt);
+  worker.finished.insert(attempt);
   leases_.at({worker.pool, attempt}).reported_verdict =
       prng_.bernoulli(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
 }
 
-void TaskWorkload::report(Worker& worker) {
+void TaskWorkload::report_results(Worker& worker) {
   schedule_in_worker(worker, Duration::millis(prng_.between(1, 300)),
-                     [this, &worker] { report(worker); });
+                     [this, &worker] { report_results(worker); });
   NodeId node;
   TaskFrontend* const frontend =
-      worker.done.empty() ? nullptr : random_frontend<TaskFrontend>(node);
+      worker.finished.empty() ? nullptr : random_frontend<TaskFrontend>(node);
   if (frontend == nullptr) {
     return;
   }
   task::Report command{.pool = worker.pool};
-  for (const AttemptId& attempt : worker.done) {
+  for (const AttemptId& attempt : worker.finished) {
     command.results.push_back({.attempt = attempt,
                                .verdict = leases_.at({worker.pool, attempt}).reported_verdict,
                                .duration = Duration::millis(prng_.between(1, 50))});
   }
   frontend->api().call(
-      command, {.timeout = kWorkerTimeout},
+      command, {.timeout = kWorkerRequestTimeout},
       [this, &worker, results = command.results, incarnation = worker.incarnation](
-          const Result<task::ReportResult>& answer, const state::AnswerOrigin& origin) {
-        for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
-          on_disposition({worker.pool, results[at].attempt}, answer->dispositions[at],
+          const Result<task::ReportResult>& response, const state::AnswerOrigin& origin) {
+        for (size_t at = 0; response.ok() && at < results.size(); ++at) {
+          on_disposition({worker.pool, results[at].attempt}, response->dispositions[at],
                          origin.index);
           if (world_.alive(incarnation)) {
-            worker.done.erase(results[at].attempt);
+            worker.finished.erase(results[at].attempt);
           }
         }
       });
@@ -398,7 +401,7 @@ void TaskWorkload::on_disposition(const AttemptKey& attempt, task::ResultDisposi
   task.accepted_attempt = attempt.second;
   for (const auto& [other, lease] : leases_) {
     if (other.first == attempt.first && other.second.run == attempt.second.run &&
-        other.second.task == attempt.second.task && lease.is_certain &&
+        other.second.task == attempt.second.task && lease.is_still_owner &&
         lease.log_index > leases_.at(attempt).log_index && lease.log_index < log_index) {
       report_violation("the result of a superseded attempt was accepted");
     }

@@ -15,8 +15,9 @@ constexpr uint64_t kWriteBackEntriesMax = 4;
 constexpr Duration kWriteBackDelay = Duration::millis(50);
 constexpr Duration kWriteBackRequestTimeout = Duration::seconds(2);
 constexpr uint64_t kWriteBackReadsPercent = 70;
-constexpr service::cache::Configure kWriteBackSettings = {
-    .region = kWriteBackRegion, .entries_max = kWriteBackEntriesMax, .write_back = kWriteBackDelay};
+constexpr service::cache::Configure kWriteBackSettings = {.region = kWriteBackRegion,
+                                                          .entries_max = kWriteBackEntriesMax,
+                                                          .write_back_delay = kWriteBackDelay};
 
 }  // namespace
 
@@ -47,15 +48,15 @@ void WriteBackWorkload::configure() {
   world_.schedule_after(cluster_.incarnation(id), Duration(), [this, id] {
     // The settings of a cache (region) are stored in the meta group, which must be bootstrapped
     // first. Repeating the bootstrap is harmless.
-    meta::Bootstrap cluster;
-    cluster.settings.cluster_id = 1;
-    cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
+    meta::Bootstrap bootstrap;
+    bootstrap.settings.cluster_id = 1;
+    bootstrap.groups = static_cast<uint32_t>(cluster_.plan().groups);
     for (const NodeId member : cluster_.ids()) {
-      meta::NodeSpec& node = cluster.nodes.emplace_back();
+      meta::NodeSpec& node = bootstrap.nodes.emplace_back();
       node.id = member;
       node.addresses.raft = Network::address_of(member);
     }
-    meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
+    meta::Api(*cluster_.node(id)).apply(bootstrap, [](const auto&, const auto&) {});
     cluster_.frontend<CacheFrontend>(id)->api().call(
         kWriteBackSettings, {},
         [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
@@ -82,25 +83,25 @@ void WriteBackWorkload::toggle_region_settings() {
   if (!cluster_.is_running(id)) {
     return;
   }
-  world_.schedule_after(cluster_.incarnation(id), Duration(),
-                        [this, id, removes = prng_.bernoulli(1, 3)] {
-                          if (!cluster_.is_alive(id)) {
-                            return;
-                          }
-                          const auto count = [this](const auto& done, const state::AnswerOrigin&) {
-                            world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
-                          };
-                          auto& api = cluster_.frontend<CacheFrontend>(id)->api();
-                          if (removes) {
-                            api.call(service::cache::Drop{kWriteBackRegion}, {}, count);
-                          } else {
-                            api.call(kWriteBackSettings, {}, count);
-                          }
-                        });
+  world_.schedule_after(
+      cluster_.incarnation(id), Duration(), [this, id, removes = prng_.bernoulli(1, 3)] {
+        if (!cluster_.is_alive(id)) {
+          return;
+        }
+        const auto count_outcome = [this](const auto& done, const state::AnswerOrigin&) {
+          world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
+        };
+        auto& api = cluster_.frontend<CacheFrontend>(id)->api();
+        if (removes) {
+          api.call(service::cache::Drop{kWriteBackRegion}, {}, count_outcome);
+        } else {
+          api.call(kWriteBackSettings, {}, count_outcome);
+        }
+      });
 }
 
 std::string WriteBackWorkload::key_of(const Client& client) {
-  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
+  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.key_generation);
 }
 
 void WriteBackWorkload::schedule_next(Client& client) {
@@ -132,7 +133,7 @@ void WriteBackWorkload::begin_operation(Client& client) {
   world_.schedule_after(kWriteBackRequestTimeout, [this, &client, step, is_read] {
     if (client.step == step) {
       if (!is_read) {
-        client = Client{client.number, client.step, client.epoch + 1};
+        client = Client{client.number, client.step, client.key_generation + 1};
       }
       schedule_next(client);
     }
@@ -141,7 +142,7 @@ void WriteBackWorkload::begin_operation(Client& client) {
 
 void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
   const std::string key = key_of(client);
-  const std::string value = std::to_string(++client.written);
+  const std::string value = std::to_string(++client.last_written);
   frontend.api().call(
       service::cache::Put{.region = kWriteBackRegion, .key = key, .value = value},
       {.timeout = cluster_.plan().attempt_timeout},
@@ -152,9 +153,9 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
         }
         if (written.ok()) {
           world_.count("saved_later_written");
-          client.floors[coherence::term_of_number(written->version)] = client.written;
+          client.min_values[coherence::term_of_version(written->version)] = client.last_written;
         } else if (info_of(written.status().code()).retry != RetrySafety::kSafe) {
-          client = Client{client.number, client.step, client.epoch + 1};
+          client = Client{client.number, client.step, client.key_generation + 1};
         }
         schedule_next(client);
       });
@@ -163,39 +164,40 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
 void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
-  frontend.api().call(
-      service::cache::Get{.region = kWriteBackRegion, .key = key},
-      {.timeout = cluster_.plan().attempt_timeout},
-      [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
-          const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
-        if (client.step != step) {
-          return;
-        }
-        if (entry.ok()) {
-          const Term term = coherence::term_of_number(entry->version);
-          const uint64_t seen = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
-          check_read(owner, floors, term, seen);
-          if (owner.epoch == epoch) {
-            owner.floors[term] = std::max(owner.floors[term], seen);
-          }
-        }
-        if (entry.status().code() == Code::kNotFound) {
-          check_read(owner, floors, Term(), 0);
-        }
-        world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
-        schedule_next(client);
-      });
+  frontend.api().call(service::cache::Get{.region = kWriteBackRegion, .key = key},
+                      {.timeout = cluster_.plan().attempt_timeout},
+                      [this, &client, step = client.step, &owner,
+                       key_generation = owner.key_generation, min_values = owner.min_values](
+                          const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
+                        if (client.step != step) {
+                          return;
+                        }
+                        if (entry.ok()) {
+                          const Term term = coherence::term_of_version(entry->version);
+                          const uint64_t read_value =
+                              std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
+                          check_read(owner, min_values, term, read_value);
+                          if (owner.key_generation == key_generation) {
+                            owner.min_values[term] = std::max(owner.min_values[term], read_value);
+                          }
+                        }
+                        if (entry.status().code() == Code::kNotFound) {
+                          check_read(owner, min_values, Term(), 0);
+                        }
+                        world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
+                        schedule_next(client);
+                      });
 }
 
-// Checks that a read is not stale. `floors` has the smallest allowed value for each term. A value
-// that was only in a leader's memory may be lost with that leader, so reads in another term may
-// return less. A value that reached the Raft log is recorded under term zero, and no read in any
-// term may return less.
-void WriteBackWorkload::check_read(const Client& owner, const MinValueByTerm& floors, Term term,
-                                   uint64_t seen) {
-  for (const auto& [floor_term, floor] : floors) {
-    if ((floor_term == term || floor_term.none()) && seen < floor) {
-      report_violation("stale read of a write-back cache value: " + std::to_string(seen) +
+// Checks that a read is not stale. `min_values` has the smallest allowed value for each term. A
+// value that was only in a leader's memory may be lost with that leader, so reads in another term
+// may return less. A value that reached the Raft log is recorded under term zero, and no read in
+// any term may return less.
+void WriteBackWorkload::check_read(const Client& owner, const MinValueByTerm& min_values, Term term,
+                                   uint64_t read_value) {
+  for (const auto& [floor_term, floor] : min_values) {
+    if ((floor_term == term || floor_term.none()) && read_value < floor) {
+      report_violation("stale read of a write-back cache value: " + std::to_string(read_value) +
                        " was read from the key of client " + std::to_string(owner.number) +
                        ", expected at least " + std::to_string(floor) + ", in term " +
                        std::to_string(term.value()));

@@ -40,9 +40,9 @@ class WriteBackWorkload final : public Workload {
     uint64_t step = 0;  // numbers the requests; responses to earlier ones are ignored
     // Part of the key's name. After a write with an unknown outcome, the client switches to a new
     // key, because that write may still take effect at any time.
-    uint64_t epoch = 0;
-    uint64_t written = 0;
-    MinValueByTerm floors = {};
+    uint64_t key_generation = 0;
+    uint64_t last_written = 0;
+    MinValueByTerm min_values = {};
   };
 
   void configure();
@@ -51,7 +51,8 @@ class WriteBackWorkload final : public Workload {
   void begin_operation(Client& client);
   void write(Client& client, CacheFrontend& frontend);
   void read(Client& client, CacheFrontend& frontend);
-  void check_read(const Client& owner, const MinValueByTerm& floors, Term term, uint64_t seen);
+  void check_read(const Client& owner, const MinValueByTerm& min_values, Term term,
+                  uint64_t read_value);
   [[nodiscard]] static std::string key_of(const Client& client);
 
   std::vector<Client> clients_;

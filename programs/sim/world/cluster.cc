@@ -21,7 +21,7 @@ Cluster::Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions se
     : world_(world), plan_(plan), services_(services), network_(world), prng_(world.fork_prng()) {
   network_.set_parameters(plan.link);
   network_.set_round_trip([&plan](NodeId from, NodeId to) { return plan.round_trip(from, to); });
-  const bool placement = plan.placement != 0;
+  const bool placement = plan.automatic_placement != 0;
   for (uint64_t i = 1; i <= plan.nodes + (placement ? 0 : plan.spares); ++i) {
     add_machine();
   }
@@ -30,9 +30,10 @@ Cluster::Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions se
   }
 }
 
-void Cluster::add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const {
-  registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::AnyMachine> {
-    if (is_newer) {
+void Cluster::add_services(state::Registry& registry, bool is_newer_release,
+                           state::SpillDisk& disk) const {
+  registry.add(kRegisterServiceId, [is_newer_release]() -> std::unique_ptr<state::AnyMachine> {
+    if (is_newer_release) {
       return state::make_machine_adapter<RegisterMachine>();
     }
     return state::make_machine_adapter<OlderRegisterMachine>();
@@ -42,7 +43,7 @@ void Cluster::add_services(state::Registry& registry, bool is_newer, state::Spil
       service.register_machine(plan_, disk, registry);
     }
   }
-  if (plan_.placement != 0) {
+  if (plan_.automatic_placement != 0) {
     registry.add(state::ServiceId::kMeta,
                  [] { return state::make_machine_adapter<meta::State>(); });
   }
@@ -82,7 +83,7 @@ Cluster::Process::~Process() {
   }
   frontends.clear();
   placement.reset();
-  spill->end();
+  spill->keep_files_on_shutdown();
   node.reset();
 }
 
@@ -110,28 +111,28 @@ node::Options Cluster::options_of(NodeId id, uint64_t start_number) const {
   options.raft.election_timeout_max = plan_.lease * 2;
   // One in three process starts uses longer timeouts, to test clusters whose nodes are configured
   // differently.
-  if (plan_.mixed_presets != 0 && (start_number + id.value()) % 3 == 0) {
+  if (plan_.mixed_election_timeouts != 0 && (start_number + id.value()) % 3 == 0) {
     options.raft.election_timeout_min = options.raft.election_timeout_min * 2;
     options.raft.election_timeout_max = options.raft.election_timeout_max * 2;
   }
   options.raft.append_bytes_max = plan_.append_bytes;
-  options.raft.cached_bytes_max = plan_.cached_bytes;
-  options.raft.snapshot_chunk_bytes = plan_.chunk_bytes;
+  options.raft.cached_bytes_max = plan_.log_cache_bytes;
+  options.raft.snapshot_chunk_bytes = plan_.snapshot_chunk_bytes;
   options.wal.segment_bytes = plan_.segment_bytes;
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
-  options.snapshot_machine_percent = 0;
-  options.snapshot_step_bytes = plan_.chunk_bytes;
-  // A node with many busy groups processes them in batches (node::Options::crowded_group_count).
-  // Force batching in half of the processes, so that the event loop is tested both with and without
-  // it.
+  options.snapshot_log_percent = 0;
+  options.snapshot_step_bytes = plan_.snapshot_chunk_bytes;
+  // A node with many busy groups processes them in batches
+  // (node::Options::block_processing_threshold). Force batching in half of the processes, so that
+  // the event loop is tested both with and without it.
   if ((start_number + id.value()) % 2 == 0) {
-    options.crowded_group_count = 1;
+    options.block_processing_threshold = 1;
     options.groups_per_block = 2;
   }
   options.yield_points_per_turn = static_cast<uint32_t>(1 + (start_number + id.value()) % 3);
   for (const ServiceDefinition& service : services_) {
-    if (service.add_rules != nullptr && service.is_used(plan_)) {
-      service.add_rules(options);
+    if (service.add_node_rules != nullptr && service.is_used(plan_)) {
+      service.add_node_rules(options);
     }
   }
   options.seed = mix64(start_number * 1000 + id.value());
@@ -158,9 +159,10 @@ bool Cluster::start(NodeId id) {
   node::Options options = options_of(id, ++host.start_count);
   options.boot_id = host.boot_count;
   host.runs_newer_release = plan_.mixed_releases != 0 && host.wants_newer_release;
-  host.has_run_newer = host.has_run_newer || host.runs_newer_release;
+  host.has_run_newer_release = host.has_run_newer_release || host.runs_newer_release;
   process->spill = std::make_unique<node::SpillFiles>(*process->disk, 0);
-  process->registry = state::Registry(host.runs_newer_release ? kNewerLevel : state::kFormatLevel);
+  process->registry =
+      state::Registry(host.runs_newer_release ? kNewerFormatLevel : state::kFormatLevel);
   add_services(process->registry, host.runs_newer_release || plan_.mixed_releases == 0,
                *process->spill);
   Result<std::unique_ptr<node::Node>> opened = node::Node::open(
@@ -208,9 +210,9 @@ void Cluster::init_process(NodeId id, Process& process) {
       }
     }
   }
-  if (plan_.placement != 0) {
+  if (plan_.automatic_placement != 0) {
     node::PlacementOptions options;
-    options.self = {Network::address_of(id), "", ""};
+    options.advertised_addresses = {Network::address_of(id), "", ""};
     if (plan_.zones == 0) {
       options.location.zone = "";
     } else {
@@ -296,7 +298,7 @@ void Cluster::kill_process(NodeId id, CrashKind crash_kind) {
 void Cluster::create_member_replicas() {
   for (const NodeId id : ids_) {
     if (is_running(id)) {
-      uint8_t level = kNewerLevel;
+      uint8_t level = kNewerFormatLevel;
       for (const NodeId peer : ids_) {
         level = std::min(level, node(id)->peers().level_of(peer));
       }
@@ -360,16 +362,16 @@ std::string Cluster::find_placement_problem() {
     }
   }
   for (const meta::Group& group : map->groups) {
-    const std::string message = "group " + std::to_string(group.id.value());
-    if (has_zone_majority(group.wanted, *map)) {
-      return message + " would not survive the loss of one zone";
+    const std::string label = "group " + std::to_string(group.id.value());
+    if (has_zone_majority(group.desired_voters, *map)) {
+      return label + " would not survive the loss of one zone";
     }
-    if (group.reported.members.voters != group.wanted ||
+    if (group.reported.members.voters != group.desired_voters ||
         group.reported.members.learners != group.learners) {
-      return message + " does not have its assigned members";
+      return label + " does not have its assigned members";
     }
-    if (!group.preferred.none() && group.reported.leader != group.preferred) {
-      return message + " is not led by its preferred leader";
+    if (!group.preferred_leader.none() && group.reported.leader != group.preferred_leader) {
+      return label + " is not led by its preferred leader";
     }
   }
   return "";
@@ -401,7 +403,8 @@ std::string Cluster::find_placement_problem(NodeId id, const meta::ClusterMap& m
     return "does not have the current cluster map";
   }
   for (const meta::Group& group : map.groups) {
-    const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
+    const bool wanted =
+        meta::contains(group.desired_voters, id) || meta::contains(group.learners, id);
     if (wanted != (node(id)->group(group.id) != nullptr)) {
       return "does not match the replica assignment of group " + std::to_string(group.id.value());
     }
@@ -439,18 +442,18 @@ void Cluster::collect_counters(const node::Node& node) {
     first_violation_ = "node " + std::to_string(node.id().value()) +
                        " diverged from its leader, although no disk was rolled back";
   }
-  const coherence::NodeCacheStats cached = node.cache().stats();
-  for (const auto& [number, region] : cached.regions) {
+  const coherence::NodeCacheStats cache_stats = node.cache().stats();
+  for (const auto& [number, region] : cache_stats.regions) {
     world_.count("cache_hit", region.hits);
     world_.count("cache_evicted", region.evictions);
   }
-  world_.count("cache_invalidated", cached.acknowledgements);
-  world_.count("cache_refreshed", cached.refreshes);
-  world_.count("cache_write_delayed", cached.home.delayed_writes);
-  world_.count("cache_holder_given_up", cached.home.sessions_reset);
-  if (cached.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
+  world_.count("cache_invalidated", cache_stats.acknowledgements);
+  world_.count("cache_refreshed", cache_stats.refreshes);
+  world_.count("cache_write_delayed", cache_stats.home.delayed_writes);
+  world_.count("cache_holder_given_up", cache_stats.home.sessions_reset);
+  if (cache_stats.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
       first_violation_.empty()) {
-    first_violation_ = "a write had to wait " + format_sim_time(cached.home.longest_wait) +
+    first_violation_ = "a write had to wait " + format_sim_time(cache_stats.home.longest_wait) +
                        " for a node that caches its key";
   }
 }
@@ -487,16 +490,16 @@ void Cluster::restart_after(NodeId id, CrashKind crash_kind, Duration delay) {
   world_.schedule_after(delay, [this, id] { start(id); });
 }
 
-void Cluster::switch_release(NodeId id, bool is_newer) {
+void Cluster::switch_release(NodeId id, bool is_newer_release) {
   Machine& host = machine(id);
-  host.wants_newer_release = is_newer || upgraded_;
+  host.wants_newer_release = is_newer_release || upgraded_;
   if (is_running(id) && host.runs_newer_release != host.wants_newer_release) {
     world_.count(host.wants_newer_release ? "upgraded" : "downgraded");
     restart_after(id, CrashKind::kKill, Duration::millis(prng_.between(10, 2000)));
   }
 }
 
-void Cluster::upgrade() {
+void Cluster::upgrade_all_nodes() {
   upgraded_ = plan_.mixed_releases != 0;
   for (const NodeId id : ids_) {
     if (upgraded_) {
@@ -522,7 +525,7 @@ node::PlacementDriver* Cluster::placement(NodeId id) {
 }
 
 NodeId Cluster::random_entry_node(Prng& prng) const {
-  return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes)];
+  return ids_[prng.below(plan_.automatic_placement != 0 ? ids_.size() : plan_.nodes)];
 }
 
 IncarnationId Cluster::incarnation(NodeId id) const {
@@ -570,7 +573,7 @@ void Cluster::after_event(IncarnationId incarnation) {
     return;
   }
   Machine& host = machine(id);
-  if (plan_.placement != 0) {
+  if (plan_.automatic_placement != 0) {
     update_replica_incarnations(host);
   }
   if (host.image.frozen()) {

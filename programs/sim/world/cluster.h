@@ -70,7 +70,7 @@ struct ServiceDefinition {
   // Creates the frontend for one process. Null if the service needs none.
   std::unique_ptr<Frontend> (*open_frontend)(const Frontend::Dependencies& deps) = nullptr;
   // Gives the node the rules of the service, such as those for caching. Null if it has none.
-  void (*add_rules)(node::Options& options) = nullptr;
+  void (*add_node_rules)(node::Options& options) = nullptr;
 };
 using ServiceDefinitions = std::span<const ServiceDefinition>;
 
@@ -101,12 +101,12 @@ class Cluster {
   void restart_after(NodeId id, CrashKind crash_kind, Duration delay);
   // For simulations of rolling upgrades: restarts the node with the newer or the older release,
   // unless it already runs that one.
-  void switch_release(NodeId id, bool is_newer);
+  void switch_release(NodeId id, bool is_newer_release);
   // For simulations of rolling upgrades: moves all nodes to the newer release and prevents further
   // downgrades.
-  void upgrade();
+  void upgrade_all_nodes();
   // Rolling upgrades are simulated with a fictional next release, which has this format level.
-  static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
+  static constexpr uint8_t kNewerFormatLevel = state::kFormatLevel + 1;
 
   // ---- machines, with placement ---------------------------------------------------------------
   // Adds a machine with the next unused node id, and returns that id. Returns an empty id if the
@@ -129,7 +129,9 @@ class Cluster {
   [[nodiscard]] bool refused_to_start(NodeId id) const { return machine(id).refused_to_start; }
   // Returns true if the newer release has ever run on this machine. Other nodes may then still
   // assume that it supports the newer commands.
-  [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
+  [[nodiscard]] bool has_run_newer_release(NodeId id) const {
+    return machine(id).has_run_newer_release;
+  }
   // Returns the node's PlacementDriver, which moves replicas between nodes. It is null while the
   // process is not running, and if the scenario (SimulationPlan) does not enable placement.
   [[nodiscard]] node::PlacementDriver* placement(NodeId id);
@@ -216,7 +218,7 @@ class Cluster {
     bool is_off = true;               // the machine must boot before its next process starts
     bool runs_newer_release = false;  // the last process ran the newer release
     bool wants_newer_release = false;
-    bool has_run_newer = false;
+    bool has_run_newer_release = false;
     bool retired = false;
     bool refused_to_start = false;
     bool is_damaged = false;  // a fault has damaged synced bytes, so the node may refuse to start
@@ -225,7 +227,7 @@ class Cluster {
   Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
   [[nodiscard]] const Machine& machine(NodeId id) const { return *machines_.at(id.value() - 1); }
   [[nodiscard]] node::Options options_of(NodeId id, uint64_t start_number) const;
-  void add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const;
+  void add_services(state::Registry& registry, bool is_newer_release, state::SpillDisk& disk) const;
   void add_machine();
   void init_process(NodeId id, Process& process);
   void poll(IncarnationId incarnation, Frontend& frontend);

@@ -72,7 +72,7 @@ class File : public env::File {
       return machine_down_error();
     }
     ASSERT(writable_);
-    RETURN_IF_ERROR(image_.draw_io_error(false));
+    RETURN_IF_ERROR(image_.maybe_inject_io_error(false));
     image_.world_.mix_into_hash(hash64(bytes));
     return image_.add_unsynced_change(*inode_, {offset, std::string(bytes), false, 0});
   }
@@ -100,7 +100,7 @@ class File : public env::File {
   };
 
   [[nodiscard]] Status finish_sync() {
-    const Status status = image_.draw_io_error(true);
+    const Status status = image_.maybe_inject_io_error(true);
     if (!status.ok()) {
       std::move(inode_->unsynced.begin(), inode_->unsynced.end(),
                 std::back_inserter(inode_->sync_failed));
@@ -175,7 +175,7 @@ Status File::complete(const PendingWrite& submitted) {
   ASSERT(own_change != inode_->in_flight.end());
   DiskImage::UnsyncedChange change = std::move(*own_change);
   inode_->in_flight.erase(own_change);
-  const Status status = image_.draw_io_error(false);
+  const Status status = image_.maybe_inject_io_error(false);
   if (!status.ok()) {
     // A failed write leaves a random prefix of its bytes in the page cache.
     change.bytes.resize(image_.prng_.below(change.bytes.size() + 1));
@@ -203,7 +203,7 @@ bool DiskImage::begin_operation() {
   return true;
 }
 
-Status DiskImage::draw_io_error(bool sync) {
+Status DiskImage::maybe_inject_io_error(bool sync) {
   if (sync) {
     ++stats_.syncs;
   }
@@ -215,7 +215,7 @@ Status DiskImage::draw_io_error(bool sync) {
   return {};
 }
 
-Status DiskImage::check_descriptors() {
+Status DiskImage::maybe_inject_fd_exhaustion() {
   const uint32_t ppm = parameters_.out_of_descriptors_ppm;
   if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
     world_.count("out_of_descriptors");
@@ -264,19 +264,19 @@ void DiskImage::apply_to_content(std::string& content, const UnsyncedChange& cha
 }
 
 void DiskImage::make_durable(Inode& inode) {
-  constexpr size_t kNewest = 16;
+  constexpr size_t kRecentlySyncedMax = 16;
   for (const UnsyncedChange& change : inode.unsynced) {
     apply_to_content(inode.durable, change);
     inode.recently_synced.push_back({change.offset, change.offset + change.bytes.size()});
   }
-  while (inode.recently_synced.size() > kNewest) {
+  while (inode.recently_synced.size() > kRecentlySyncedMax) {
     inode.recently_synced.pop_front();
   }
   inode.unsynced.clear();
 }
 
 void DiskImage::crash() {
-  resolve_unsynced();
+  keep_or_lose_unsynced();
   frozen_ = false;
   operations_until_power_cut_ = 0;
 }
@@ -301,7 +301,7 @@ void DiskImage::process_exit() {
   }
 }
 
-void DiskImage::resolve_unsynced() {
+void DiskImage::keep_or_lose_unsynced() {
   // First decide which unsynced writes survive the crash, and then which directory changes do.
   // Process each file only once, even if it is reachable by both its durable and its current name.
   std::vector<InodeRef> inodes;
@@ -313,9 +313,9 @@ void DiskImage::resolve_unsynced() {
     }
   }
   for (const InodeRef& inode : inodes) {
-    resolve_unsynced(*inode);
+    keep_or_lose_unsynced(*inode);
   }
-  resolve_directory_ops();
+  keep_or_lose_directory_ops();
   bytes_ = 0;
   for (const auto& [path, inode] : visible_) {
     if (inode != nullptr) {
@@ -324,7 +324,7 @@ void DiskImage::resolve_unsynced() {
   }
 }
 
-void DiskImage::resolve_unsynced(Inode& inode) {
+void DiskImage::keep_or_lose_unsynced(Inode& inode) {
   std::vector<UnsyncedChange> changes = std::move(inode.sync_failed);
   std::move(inode.unsynced.begin(), inode.unsynced.end(), std::back_inserter(changes));
   std::move(inode.in_flight.begin(), inode.in_flight.end(), std::back_inserter(changes));
@@ -338,12 +338,12 @@ void DiskImage::resolve_unsynced(Inode& inode) {
     world_.count("writes_reordered");
   }
   for (const UnsyncedChange& change : changes) {
-    resolve_change(inode, change);
+    keep_tear_or_lose(inode, change);
   }
   inode.visible = inode.durable;
 }
 
-void DiskImage::resolve_change(Inode& inode, const UnsyncedChange& change) {
+void DiskImage::keep_tear_or_lose(Inode& inode, const UnsyncedChange& change) {
   const uint64_t draw = prng_.below(1000);
   if (draw < parameters_.crash_keeps_per_mille) {
     apply_to_content(inode.durable, change);
@@ -363,10 +363,10 @@ void DiskImage::resolve_change(Inode& inode, const UnsyncedChange& change) {
     apply_to_content(inode.durable, {change.offset + cut, change.bytes.substr(cut), false, 0});
   } else {
     // The write is torn sector by sector, as on a real disk.
-    constexpr uint64_t kSector = 512;
+    constexpr uint64_t kSectorBytes = 512;
     const uint64_t end = change.offset + change.bytes.size();
     for (uint64_t at = change.offset; at < end;) {
-      const uint64_t next = std::min(end, (at / kSector + 1) * kSector);
+      const uint64_t next = std::min(end, (at / kSectorBytes + 1) * kSectorBytes);
       if (prng_.bernoulli(1, 2)) {
         apply_to_content(inode.durable,
                          {at, change.bytes.substr(at - change.offset, next - at), false, 0});
@@ -378,7 +378,7 @@ void DiskImage::resolve_change(Inode& inode, const UnsyncedChange& change) {
 
 // Keeps or loses each unsynced create, rename and remove at random. A change is always lost if an
 // earlier change to the same path, or to a parent directory, was lost.
-void DiskImage::resolve_directory_ops() {
+void DiskImage::keep_or_lose_directory_ops() {
   std::vector<std::string> lost;
   const auto is_lost = [&lost](const std::string& path) {
     return std::any_of(lost.begin(), lost.end(), [&path](const std::string& name) {
@@ -403,7 +403,7 @@ void DiskImage::resolve_directory_ops() {
 void DiskImage::apply(Tree& tree, const DirectoryOp& change) {
   switch (change.kind) {
     case DirectoryOpKind::kCreate: tree[change.source] = change.inode; break;
-    case DirectoryOpKind::kDirectory: tree.emplace(change.source, nullptr); break;
+    case DirectoryOpKind::kMakeDirectory: tree.emplace(change.source, nullptr); break;
     case DirectoryOpKind::kRemove: tree.erase(change.source); break;
     case DirectoryOpKind::kRename:
       tree.erase(change.source);
@@ -464,8 +464,8 @@ bool DiskImage::may_damage(const Inode& inode, ByteRange span) const {
   }
   return span.end - span.first == 1 ||
          std::none_of(inode.recently_synced.begin(), inode.recently_synced.end(),
-                      [&](const ByteRange& newest) {
-                        return newest.first < span.end && span.first < newest.end;
+                      [&](const ByteRange& recent_range) {
+                        return recent_range.first < span.end && span.first < recent_range.end;
                       });
 }
 
@@ -480,12 +480,12 @@ void DiskImage::wipe() {
 
 // ---- Disk --------------------------------------------------------------------------------------
 
-Status Disk::make_directory(const std::string& raw) {
+Status Disk::make_directory(const std::string& raw_path) {
   if (!image_.begin_operation()) {
     return machine_down_error();
   }
-  RETURN_IF_ERROR(image_.check_descriptors());
-  const std::string path = normalize_path(raw);
+  RETURN_IF_ERROR(image_.maybe_inject_fd_exhaustion());
+  const std::string path = normalize_path(raw_path);
   if (path.empty()) {
     return {};
   }
@@ -500,16 +500,16 @@ Status Disk::make_directory(const std::string& raw) {
   if (!parent.empty() && !image_.visible_.contains(parent)) {
     return not_found_error(parent);
   }
-  image_.add_directory_op({DiskImage::DirectoryOpKind::kDirectory, path, "", nullptr});
+  image_.add_directory_op({DiskImage::DirectoryOpKind::kMakeDirectory, path, "", nullptr});
   return {};
 }
 
-Result<std::vector<std::string>> Disk::list(const std::string& raw) {
+Result<std::vector<std::string>> Disk::list(const std::string& raw_path) {
   if (!image_.begin_operation()) {
     return machine_down_error();
   }
-  RETURN_IF_ERROR(image_.check_descriptors());
-  const std::string path = normalize_path(raw);
+  RETURN_IF_ERROR(image_.maybe_inject_fd_exhaustion());
+  const std::string path = normalize_path(raw_path);
   if (!path.empty() && !image_.visible_.contains(path)) {
     return not_found_error(path);
   }
@@ -526,7 +526,7 @@ Result<std::unique_ptr<env::File>> Disk::open(const std::string& path, env::Open
   if (!image_.begin_operation()) {
     return machine_down_error();
   }
-  RETURN_IF_ERROR(image_.check_descriptors());
+  RETURN_IF_ERROR(image_.maybe_inject_fd_exhaustion());
   const auto it = image_.visible_.find(path);
   const bool writable = mode != env::OpenMode::kRead;
   if (it != image_.visible_.end()) {
@@ -576,25 +576,25 @@ Status Disk::remove(const std::string& path) {
   return {};
 }
 
-Status Disk::sync_directory(const std::string& raw) {
+Status Disk::sync_directory(const std::string& raw_path) {
   if (!image_.begin_operation()) {
     return machine_down_error();
   }
-  RETURN_IF_ERROR(image_.draw_io_error(true));
-  const std::string path = normalize_path(raw);
+  RETURN_IF_ERROR(image_.maybe_inject_io_error(true));
+  const std::string path = normalize_path(raw_path);
   // Syncing a directory makes only its own creates, renames and removes durable. Changes in other
   // directories stay unsynced.
-  std::vector<DiskImage::DirectoryOp> kept;
+  std::vector<DiskImage::DirectoryOp> still_unsynced;
   for (DiskImage::DirectoryOp& change : image_.unsynced_directory_ops_) {
     const bool covered = parent_of(change.source) == path ||
                          (!change.target.empty() && parent_of(change.target) == path);
     if (covered) {
       DiskImage::apply(image_.durable_, change);
     } else {
-      kept.push_back(std::move(change));
+      still_unsynced.push_back(std::move(change));
     }
   }
-  image_.unsynced_directory_ops_ = std::move(kept);
+  image_.unsynced_directory_ops_ = std::move(still_unsynced);
   return {};
 }
 
@@ -603,15 +603,15 @@ void Disk::rename_durably(const std::string& source, const std::string& target, 
   const auto random_between = [this](Duration min, Duration max) {
     return Duration::nanos(image_.prng_.between(min.nanos(), max.nanos()));
   };
-  const Instant renamed =
+  const Instant renamed_at =
       image_.world_.now() + random_between(parameters.write_min, parameters.write_max);
-  const Instant synced = renamed + random_between(parameters.sync_min, parameters.sync_max);
+  const Instant synced_at = renamed_at + random_between(parameters.sync_min, parameters.sync_max);
   const auto status = std::make_shared<Status>();
-  image_.world_.schedule_at(incarnation_, renamed, lifetime_.guard([this, source, target, status] {
-    *status = rename(source, target);
-  }));
   image_.world_.schedule_at(
-      incarnation_, synced,
+      incarnation_, renamed_at,
+      lifetime_.guard([this, source, target, status] { *status = rename(source, target); }));
+  image_.world_.schedule_at(
+      incarnation_, synced_at,
       lifetime_.guard([this, parent = parent_of(target), status, done = std::move(done)]() mutable {
         done(status->ok() ? sync_directory(parent) : *status);
       }));

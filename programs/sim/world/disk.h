@@ -132,7 +132,7 @@ class DiskImage {
     std::deque<ByteRange> recently_synced;    // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
-  enum class DirectoryOpKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
+  enum class DirectoryOpKind : uint8_t { kCreate, kRename, kRemove, kMakeDirectory };
   struct DirectoryOp {
     DirectoryOpKind kind;
     std::string source;
@@ -145,12 +145,12 @@ class DiskImage {
   // Called before each disk operation. Counts down to a scheduled power cut, and returns false once
   // it has happened.
   bool begin_operation();
-  [[nodiscard]] Status draw_io_error(bool sync);
-  [[nodiscard]] Status check_descriptors();
-  void resolve_unsynced();
-  void resolve_unsynced(Inode& inode);
-  void resolve_directory_ops();
-  void resolve_change(Inode& inode, const UnsyncedChange& change);
+  [[nodiscard]] Status maybe_inject_io_error(bool sync);
+  [[nodiscard]] Status maybe_inject_fd_exhaustion();
+  void keep_or_lose_unsynced();
+  void keep_or_lose_unsynced(Inode& inode);
+  void keep_or_lose_directory_ops();
+  void keep_tear_or_lose(Inode& inode, const UnsyncedChange& change);
   Status grow(Inode& inode, uint64_t size);
   Status add_unsynced_change(Inode& inode, UnsyncedChange change);
   void make_durable(Inode& inode);

@@ -19,13 +19,13 @@ using Slots = std::bitset<kSlots>;
 
 struct PartialLinearization {
   int64_t state = kAbsent;
-  Slots done;
+  Slots linearized_slots;
   bool operator==(const PartialLinearization&) const = default;
 };
 
 struct LinearizationHash {
   size_t operator()(const PartialLinearization& c) const {
-    return mix64(static_cast<uint64_t>(c.state) ^ std::hash<Slots>{}(c.done));
+    return mix64(static_cast<uint64_t>(c.state) ^ std::hash<Slots>{}(c.linearized_slots));
   }
 };
 
@@ -37,25 +37,26 @@ class LinearizationSet {
  public:
   // Adds a possible linearization. Returns false if the set already has it, or makes it redundant.
   bool insert(const PartialLinearization& c, const Slots& unknown) {
-    std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
-    const Slots applied_unknown = c.done & unknown;
-    for (const Slots& other : used) {
+    std::vector<Slots>& applied_unknown_sets = groups_[{c.state, c.linearized_slots & ~unknown}];
+    const Slots applied_unknown = c.linearized_slots & unknown;
+    for (const Slots& other : applied_unknown_sets) {
       if ((other & ~applied_unknown).none()) {
         return false;
       }
     }
     size_ += 1;
-    size_ -= std::erase_if(
-        used, [&applied_unknown](const Slots& other) { return (applied_unknown & ~other).none(); });
-    used.push_back(applied_unknown);
+    size_ -= std::erase_if(applied_unknown_sets, [&applied_unknown](const Slots& other) {
+      return (applied_unknown & ~other).none();
+    });
+    applied_unknown_sets.push_back(applied_unknown);
     return true;
   }
   [[nodiscard]] std::vector<PartialLinearization> all() const {
     std::vector<PartialLinearization> out;
     out.reserve(size_);
-    for (const auto& [group, used] : groups_) {
-      for (const Slots& applied_unknown : used) {
-        out.push_back({group.state, group.done | applied_unknown});
+    for (const auto& [group, applied_unknown_sets] : groups_) {
+      for (const Slots& applied_unknown : applied_unknown_sets) {
+        out.push_back({group.state, group.linearized_slots | applied_unknown});
       }
     }
     return out;
@@ -123,7 +124,7 @@ class LinearizationSearch {
   [[nodiscard]] bool finish(uint32_t op);
   [[nodiscard]] bool extend(const PartialLinearization& from, size_t slot, LinearizationSet& out);
   [[nodiscard]] bool has_earlier_equivalent(size_t slot, const Slots& candidates) const;
-  bool absorb(PartialLinearization& c) const;
+  bool linearize_noop_operations(PartialLinearization& c) const;
   [[nodiscard]] std::string explanation(uint32_t op) const;
 
   const std::vector<HistoryOperation>& history_;
@@ -183,7 +184,7 @@ bool LinearizationSearch::start(uint32_t op) {
   slot_of_op_[op] = slot;
   if (!history_[op].outcome_unknown) {
     for (PartialLinearization& c : configurations_) {
-      absorb(c);
+      linearize_noop_operations(c);
     }
   }
   return true;
@@ -193,7 +194,7 @@ bool LinearizationSearch::finish(uint32_t op) {
   const size_t slot = slot_of_op_[op];
   LinearizationSet next;
   for (const PartialLinearization& c : configurations_) {
-    if (c.done[slot]) {
+    if (c.linearized_slots[slot]) {
       next.insert(c, unknown_outcome_);
     } else if (!extend(c, slot, next)) {
       return false;
@@ -201,7 +202,7 @@ bool LinearizationSearch::finish(uint32_t op) {
   }
   configurations_ = next.all();
   for (PartialLinearization& c : configurations_) {
-    c.done.reset(slot);
+    c.linearized_slots.reset(slot);
   }
   pending_.reset(slot);
   configurations_max_ = std::max(configurations_max_, configurations_.size());
@@ -230,7 +231,7 @@ bool LinearizationSearch::extend(const PartialLinearization& from, size_t slot,
     }
     const SearchStep step = queue.front();
     queue.pop_front();
-    const Slots candidates = pending_ & ~step.configuration.done;
+    const Slots candidates = pending_ & ~step.configuration.linearized_slots;
     for (size_t i = candidates._Find_first(); i < kSlots; i = candidates._Find_next(i)) {
       const HistoryOperation& op = history_[op_of_slot_[i]];
       if (step.has_unobserved_write &&
@@ -238,17 +239,18 @@ bool LinearizationSearch::extend(const PartialLinearization& from, size_t slot,
         continue;
       }
       const std::optional<int64_t> state = apply_operation(op, step.configuration.state);
-      // Skip an operation that would not change the value, such as a read. absorb() has already
-      // applied those with a known outcome, and applying the others gains nothing.
+      // Skip an operation that would not change the value, such as a read.
+      // linearize_noop_operations() has already applied those with a known outcome, and applying
+      // the others gains nothing.
       if (!state || (*state == step.configuration.state && i != slot) ||
           has_earlier_equivalent(i, candidates)) {
         continue;
       }
-      PartialLinearization after{*state, step.configuration.done};
-      after.done.set(i);
-      const bool absorbed = absorb(after);
-      const bool has_unobserved_write = op.outcome_unknown && !absorbed;
-      if (after.done[slot]) {
+      PartialLinearization after{*state, step.configuration.linearized_slots};
+      after.linearized_slots.set(i);
+      const bool linearized_noop = linearize_noop_operations(after);
+      const bool has_unobserved_write = op.outcome_unknown && !linearized_noop;
+      if (after.linearized_slots[slot]) {
         out.insert(after, unknown_outcome_);
       } else if (seen[has_unobserved_write ? 1 : 0].insert(after, unknown_outcome_)) {
         queue.push_back({after, has_unobserved_write});
@@ -277,16 +279,16 @@ bool LinearizationSearch::has_earlier_equivalent(size_t slot, const Slots& candi
 
 // Linearizes every pending operation that leaves the value unchanged and is consistent with it,
 // such as a read that returned this value. Returns true if there was such an operation.
-bool LinearizationSearch::absorb(PartialLinearization& c) const {
-  bool absorbed = false;
-  const Slots candidates = pending_ & ~c.done & ~unknown_outcome_;
+bool LinearizationSearch::linearize_noop_operations(PartialLinearization& c) const {
+  bool linearized_noop = false;
+  const Slots candidates = pending_ & ~c.linearized_slots & ~unknown_outcome_;
   for (size_t i = candidates._Find_first(); i < kSlots; i = candidates._Find_next(i)) {
     if (apply_operation(history_[op_of_slot_[i]], c.state) == std::optional(c.state)) {
-      c.done.set(i);
-      absorbed = true;
+      c.linearized_slots.set(i);
+      linearized_noop = true;
     }
   }
-  return absorbed;
+  return linearized_noop;
 }
 
 std::string LinearizationSearch::explanation(uint32_t op) const {

@@ -8,10 +8,10 @@ namespace quorate::sim {
 struct FaultTable {
   std::string_view kind;
   void (Nemesis::*inject_fault)(const FaultRule&);
-  static const std::vector<FaultTable>& rows();
+  static const std::vector<FaultTable>& entries();
 };
 
-const std::vector<FaultTable>& FaultTable::rows() {
+const std::vector<FaultTable>& FaultTable::entries() {
   static const std::vector<FaultTable> table = {
       {"crash", &Nemesis::crash},
       {"crash_leader", &Nemesis::crash_leader},
@@ -37,11 +37,11 @@ const std::vector<FaultTable>& FaultTable::rows() {
       {"transfer", &Nemesis::random_leader_transfer},
       {"half_told", &Nemesis::replicate_to_minority},
       {"hunt", &Nemesis::crash_successive_leaders},
-      {"flicker", &Nemesis::flicker},
+      {"flicker", &Nemesis::flicker_links},
       {"transfer_and_cut", &Nemesis::transfer_and_cut},
       {"exile_leader", &Nemesis::cut_leader_from_voters},
       {"there_and_back", &Nemesis::transfer_and_return},
-      {"membership", &Nemesis::membership},
+      {"membership", &Nemesis::random_membership_change},
       {"join", &Nemesis::join},
       {"leave", &Nemesis::leave},
       {"rest", &Nemesis::drain_temporarily},
@@ -56,8 +56,8 @@ const std::vector<FaultTable>& FaultTable::rows() {
 
 std::vector<std::string_view> Nemesis::kinds() {
   std::vector<std::string_view> out;
-  for (const FaultTable& row : FaultTable::rows()) {
-    out.push_back(row.kind);
+  for (const FaultTable& entry : FaultTable::entries()) {
+    out.push_back(entry.kind);
   }
   return out;
 }
@@ -76,10 +76,10 @@ Nemesis::Nemesis(Cluster& cluster)
   // Choose the machines whose disks may suffer bit rot. Their number is limited so that they are
   // always a minority of a group's replicas.
   const uint64_t minority = (cluster.plan().replication - 1) / 2;
-  while (rot_victims_.size() < minority) {
+  while (bit_rot_nodes_.size() < minority) {
     const NodeId id = cluster_.ids()[prng_.below(cluster.plan().nodes)];
-    if (std::find(rot_victims_.begin(), rot_victims_.end(), id) == rot_victims_.end()) {
-      rot_victims_.push_back(id);
+    if (std::find(bit_rot_nodes_.begin(), bit_rot_nodes_.end(), id) == bit_rot_nodes_.end()) {
+      bit_rot_nodes_.push_back(id);
     }
   }
 }
@@ -116,10 +116,10 @@ void Nemesis::schedule(size_t rule) {
 }
 
 void Nemesis::inject_fault(size_t rule) {
-  for (const FaultTable& row : FaultTable::rows()) {
-    if (row.kind == rules_[rule].kind) {
-      ++injected_;
-      (this->*row.inject_fault)(rules_[rule]);
+  for (const FaultTable& entry : FaultTable::entries()) {
+    if (entry.kind == rules_[rule].kind) {
+      ++injected_faults_;
+      (this->*entry.inject_fault)(rules_[rule]);
       return;
     }
   }
@@ -132,7 +132,7 @@ void Nemesis::trace(const std::string& message) {
 }
 
 void Nemesis::repair_after(const FaultRule& rule, UniqueFunction<void()> repair) {
-  world_.schedule_after(jittered(rule.length), [this, action = std::move(repair)]() mutable {
+  world_.schedule_after(jittered(rule.mean_duration), [this, action = std::move(repair)]() mutable {
     if (!stopped_) {
       action();
     }
@@ -177,7 +177,7 @@ void Nemesis::crash(const FaultRule& rule) {
   const auto crash_kind =
       prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
   world_.count("crashed");
-  cluster_.restart_after(id, crash_kind, jittered(rule.length));
+  cluster_.restart_after(id, crash_kind, jittered(rule.mean_duration));
 }
 
 void Nemesis::crash_leader(const FaultRule& rule) {
@@ -188,7 +188,7 @@ void Nemesis::crash_leader(const FaultRule& rule) {
   world_.count("crashed");
   const auto crash_kind =
       prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
-  cluster_.restart_after(id, crash_kind, jittered(rule.length));
+  cluster_.restart_after(id, crash_kind, jittered(rule.mean_duration));
 }
 
 // Cuts a node's power after a random number of disk operations. So the crash can hit in the middle
@@ -211,7 +211,7 @@ void Nemesis::crash_all(const FaultRule& rule) {
   world_.count("crashed_all");
   for (const NodeId id : cluster_.ids()) {
     if (cluster_.is_running(id)) {
-      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.length));
+      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.mean_duration));
     }
   }
 }
@@ -228,24 +228,24 @@ void Nemesis::pause(const FaultRule& rule) {
 // ---- network -----------------------------------------------------------------------------------
 
 void Nemesis::partition(const FaultRule& rule) {
-  std::vector<NodeId> one, other;
+  std::vector<NodeId> side_a, side_b;
   for (const NodeId id : cluster_.ids()) {
-    (prng_.bernoulli(1, 2) ? one : other).push_back(id);
+    (prng_.bernoulli(1, 2) ? side_a : side_b).push_back(id);
   }
   std::string text = "partition:";
-  for (const NodeId a : one) {
+  for (const NodeId a : side_a) {
     text += " n" + std::to_string(a.value());
-    for (const NodeId b : other) {
+    for (const NodeId b : side_b) {
       cluster_.network().cut(a, b);
       cluster_.network().cut(b, a);
     }
   }
   trace(text + " | the rest");
   world_.count("partitioned");
-  repair_after(rule, [this, one, other] {
+  repair_after(rule, [this, side_a, side_b] {
     trace("partition heals");
-    for (const NodeId a : one) {
-      for (const NodeId b : other) {
+    for (const NodeId a : side_a) {
+      for (const NodeId b : side_b) {
         cluster_.network().heal(a, b);
         cluster_.network().heal(b, a);
       }
@@ -259,8 +259,8 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
     return;
   }
   world_.count("partitioned");
-  isolate(leader, true);
-  repair_after(rule, [this, leader] { isolate(leader, false); });
+  set_isolated(leader, true);
+  repair_after(rule, [this, leader] { set_isolated(leader, false); });
 }
 
 // Simulates a rolling upgrade, followed by a rolling downgrade when the fault's duration has
@@ -287,9 +287,9 @@ void Nemesis::rolling_upgrade(bool to_newer) {
   }
 }
 
-void Nemesis::isolate(NodeId id, bool cut) {
+void Nemesis::set_isolated(NodeId id, bool cut) {
   trace("n" + std::to_string(id.value()) + (cut ? " is cut off" : " is back"));
-  cut_off(id, cluster_.ids(), cut);
+  set_links_cut(id, cluster_.ids(), cut);
 }
 
 void Nemesis::one_way_partition(const FaultRule& rule) {
@@ -334,14 +334,14 @@ void Nemesis::replicate_to_minority(const FaultRule& rule) {
   if (leader.none()) {
     return;
   }
-  const uint64_t notified_count = prng_.below((cluster_.ids().size() - 1) / 2 + 1);
+  const uint64_t reachable_count = prng_.below((cluster_.ids().size() - 1) / 2 + 1);
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, leader);
-  while (others.size() > cluster_.ids().size() - 1 - notified_count) {
+  while (others.size() > cluster_.ids().size() - 1 - reachable_count) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  trace("n" + std::to_string(leader.value()) + " can reach only " + std::to_string(notified_count) +
-        " other nodes");
+  trace("n" + std::to_string(leader.value()) + " can reach only " +
+        std::to_string(reachable_count) + " other nodes");
   world_.count("half_told");
   for (const NodeId id : others) {
     cluster_.network().cut(leader, id);
@@ -369,7 +369,7 @@ void Nemesis::crash_successive_leaders(const FaultRule& rule) {
   trace("the leaders of group " + std::to_string(group.value()) +
         " are killed after each election");
   world_.count("leaders_hunted");
-  crash_next_leader(group, Term(), world_.now() + jittered(rule.length));
+  crash_next_leader(group, Term(), world_.now() + jittered(rule.mean_duration));
 }
 
 void Nemesis::crash_next_leader(GroupId group, Term seen_term, Instant until) {
@@ -387,12 +387,13 @@ void Nemesis::crash_next_leader(GroupId group, Term seen_term, Instant until) {
                         [this, group, term, until] { crash_next_leader(group, term, until); });
 }
 
-// After `delay`, cuts the node's outgoing links to all but `notified_count` random nodes. After a
-// further `length`, the node briefly loses power, and the links are restored.
-void Nemesis::mute_then_crash(NodeId id, uint64_t notified_count, Duration delay, Duration length) {
+// After `delay`, cuts the node's outgoing links to all but `reachable_count` random nodes. After a
+// further `duration`, the node briefly loses power, and the links are restored.
+void Nemesis::mute_then_crash(NodeId id, uint64_t reachable_count, Duration delay,
+                              Duration duration) {
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, id);
-  for (uint64_t i = 0; i < notified_count; ++i) {
+  for (uint64_t i = 0; i < reachable_count; ++i) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
   world_.schedule_after(delay, [this, id, others] {
@@ -402,7 +403,7 @@ void Nemesis::mute_then_crash(NodeId id, uint64_t notified_count, Duration delay
       }
     }
   });
-  world_.schedule_after(delay + length, [this, id, others] {
+  world_.schedule_after(delay + duration, [this, id, others] {
     if (!stopped_ && cluster_.is_running(id)) {
       cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
                              Duration::millis(prng_.between(20, 400)));
@@ -414,11 +415,11 @@ void Nemesis::mute_then_crash(NodeId id, uint64_t notified_count, Duration delay
 }
 
 // All links of one node break and recover, each direction independently, faster than any timeout.
-void Nemesis::flicker(const FaultRule& rule) {
+void Nemesis::flicker_links(const FaultRule& rule) {
   const NodeId victim = random_node();
   trace("the links of n" + std::to_string(victim.value()) + " flicker");
   world_.count("links_flickered");
-  continue_flicker(victim, world_.now() + jittered(rule.length));
+  continue_flicker(victim, world_.now() + jittered(rule.mean_duration));
 }
 
 void Nemesis::continue_flicker(NodeId victim, Instant until) {
@@ -447,8 +448,8 @@ void Nemesis::network_storm(const FaultRule& rule) {
   parameters.duplicate_ppm = static_cast<uint32_t>(prng_.below(200'000));
   parameters.reorder_ppm = static_cast<uint32_t>(prng_.below(300'000));
   parameters.delay_max = Duration::millis(prng_.between(1, 60));
-  parameters.rare_ppm = 20'000;
-  parameters.delay_rare_max = Duration::millis(prng_.between(50, 800));
+  parameters.delay_spike_ppm = 20'000;
+  parameters.delay_spike_max = Duration::millis(prng_.between(50, 800));
   cluster_.network().set_parameters(parameters);
   trace("storm");
   world_.count("stormed");
@@ -473,19 +474,20 @@ void Nemesis::slow_disk(const FaultRule& rule) {
   repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
-// The syncs that begin during the fault each take `rule.length`. Only one disk stalls at a time.
+// The syncs that begin during the fault each take `rule.mean_duration`. Only one disk stalls at a
+// time.
 void Nemesis::stall_leader_disk(const FaultRule& rule) {
   const NodeId id = random_leader();
   if (id.none() || world_.now() < disk_stall_ends_at_) {
     return;
   }
-  disk_stall_ends_at_ = world_.now() + rule.length * 3;
+  disk_stall_ends_at_ = world_.now() + rule.mean_duration * 3;
   DiskParameters parameters = cluster_.plan().disk;
-  parameters.sync_min = parameters.sync_max = rule.length;
+  parameters.sync_min = parameters.sync_max = rule.mean_duration;
   cluster_.disk(id).set_parameters(parameters);
   trace("n" + std::to_string(id.value()) + " disk stalls");
   world_.count("disk_stalled");
-  world_.schedule_after(rule.length,
+  world_.schedule_after(rule.mean_duration,
                         [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
@@ -523,10 +525,10 @@ void Nemesis::failing_disk(const FaultRule& rule) {
 }
 
 void Nemesis::bit_rot(const FaultRule& rule) {
-  if (rot_victims_.empty()) {
+  if (bit_rot_nodes_.empty()) {
     return;
   }
-  const NodeId id = rot_victims_[prng_.below(rot_victims_.size())];
+  const NodeId id = bit_rot_nodes_[prng_.below(bit_rot_nodes_.size())];
   cluster_.expect_damage(id);
   const uint64_t bits = 1 + prng_.below(4);
   for (uint64_t i = 0; i < bits; ++i) {
@@ -540,7 +542,7 @@ void Nemesis::bit_rot(const FaultRule& rule) {
   }
   // Usually restart the node, so that recovery reads the corrupted data and notices the damage.
   if (cluster_.is_running(id) && prng_.bernoulli(2, 3)) {
-    cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.length));
+    cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, jittered(rule.mean_duration));
   }
 }
 
@@ -549,11 +551,11 @@ void Nemesis::bit_rot(const FaultRule& rule) {
 // a majority, but they must not elect a leader that lacks a committed entry.
 void Nemesis::damaged_election(const FaultRule& rule) {
   const NodeId stale = random_running_node();
-  if (rot_victims_.empty() || stale.none() || stale == rot_victims_.front()) {
+  if (bit_rot_nodes_.empty() || stale.none() || stale == bit_rot_nodes_.front()) {
     return;
   }
-  cluster_.restart_after(stale, Cluster::CrashKind::kKill, rule.length);
-  world_.schedule_after(rule.length, [this, stale, damaged = rot_victims_.front(), rule] {
+  cluster_.restart_after(stale, Cluster::CrashKind::kKill, rule.mean_duration);
+  world_.schedule_after(rule.mean_duration, [this, stale, damaged = bit_rot_nodes_.front(), rule] {
     if (stopped_) {
       return;
     }
@@ -563,7 +565,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
     for (const NodeId id : cluster_.ids()) {
       if (id != stale && cluster_.is_running(id)) {
         cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
-                               id == damaged ? Duration::millis(10) : rule.length * 2);
+                               id == damaged ? Duration::millis(10) : rule.mean_duration * 2);
       }
     }
   });
@@ -622,7 +624,7 @@ void Nemesis::restart_with_wrong_clock(NodeId id, const FaultRule& rule) {
   world_.count("clock_wrong_at_start");
   const bool reboots = prng_.bernoulli(1, 2);
   cluster_.restart_after(id, reboots ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill,
-                         jittered(rule.length));
+                         jittered(rule.mean_duration));
 }
 
 // ---- administration with bad timing: leaders, members and machines ------------------------------
@@ -662,8 +664,8 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   transfer_leadership(group, leader);
   world_.schedule_after(Duration::micros(prng_.between(100, 4'000)), [this, leader, rule] {
     if (!stopped_) {
-      isolate(leader, true);
-      repair_after(rule, [this, leader] { isolate(leader, false); });
+      set_isolated(leader, true);
+      repair_after(rule, [this, leader] { set_isolated(leader, false); });
     }
   });
 }
@@ -681,8 +683,8 @@ void Nemesis::cut_leader_from_voters(const FaultRule& rule) {
   trace("n" + std::to_string(leader.value()) + " is cut off from group " +
         std::to_string(group.value()));
   world_.count("leader_exiled");
-  cut_off(leader, voters, true);
-  repair_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
+  set_links_cut(leader, voters, true);
+  repair_after(rule, [this, leader, voters] { set_links_cut(leader, voters, false); });
 }
 
 // Transfers leadership from node A to node B, waits just long enough for B to accept writes, and
@@ -702,7 +704,7 @@ void Nemesis::transfer_and_return(const FaultRule&) {
   std::erase(others, target);
   const std::vector<NodeId> unreachable = {others[prng_.below(others.size())]};
   world_.count("leader_came_back");
-  cut_off(leader, unreachable, true);
+  set_links_cut(leader, unreachable, true);
   transfer_leadership(group, leader, target);
   const Duration cut_duration = Duration::millis(prng_.between(150, 190));
   world_.schedule_after(cut_duration, [this, group, leader, target] {
@@ -713,12 +715,12 @@ void Nemesis::transfer_and_return(const FaultRule&) {
   world_.schedule_after(cut_duration + Duration::millis(prng_.between(5, 40)),
                         [this, leader, unreachable] {
                           if (!stopped_) {
-                            cut_off(leader, unreachable, false);
+                            set_links_cut(leader, unreachable, false);
                           }
                         });
 }
 
-void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
+void Nemesis::set_links_cut(NodeId id, const std::vector<NodeId>& others, bool cut) {
   for (const NodeId other : others) {
     for (const auto& [from, to] : {std::pair(id, other), std::pair(other, id)}) {
       if (cut) {
@@ -734,7 +736,7 @@ void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
 // once, so that the old and the new majority share only one voter. New members start as learners,
 // as in production. If they became voters before they had any data, the group might be unable to
 // replace a dead leader.
-void Nemesis::membership(const FaultRule&) {
+void Nemesis::random_membership_change(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
   if (prng_.bernoulli(1, 2)) {
@@ -792,22 +794,22 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   const bool is_fully_replicated = members.size() >= cluster_.plan().replication;
   for (uint64_t i = prng_.bernoulli(1, 3) ? 2 : 1; i > 0; --i) {
     if (!non_members.empty() && (!is_fully_replicated || prng_.bernoulli(1, 2))) {
-      const NodeId in = pop_random(non_members);
-      const bool votes = caught_up(in);
+      const NodeId added = pop_random(non_members);
+      const bool is_voter = caught_up(added);
       change.changes.push_back(
-          {votes ? raft::ChangeKind::kAddVoter : raft::ChangeKind::kAddLearner, in});
-      text += (votes ? " +n" : " learner n") + std::to_string(in.value());
+          {is_voter ? raft::ChangeKind::kAddVoter : raft::ChangeKind::kAddLearner, added});
+      text += (is_voter ? " +n" : " learner n") + std::to_string(added.value());
     }
     if (is_fully_replicated && members.size() > 2) {
-      const NodeId out = pop_random(members);
-      change.changes.push_back({raft::ChangeKind::kRemove, out});
-      text += " -n" + std::to_string(out.value());
+      const NodeId removed = pop_random(members);
+      change.changes.push_back({raft::ChangeKind::kRemove, removed});
+      text += " -n" + std::to_string(removed.value());
     }
   }
   change.joint = prng_.bernoulli(1, 3);
-  for (const raft::MemberChange& one : change.changes) {
-    if (one.kind == raft::ChangeKind::kAddVoter) {
-      members.push_back(one.node);
+  for (const raft::MemberChange& member_change : change.changes) {
+    if (member_change.kind == raft::ChangeKind::kAddVoter) {
+      members.push_back(member_change.node);
     }
   }
   return survives_bit_rot(members) ? change : raft::ConfigChange();
@@ -819,7 +821,7 @@ bool Nemesis::survives_bit_rot(const std::vector<NodeId>& voters) const {
   const bool has_bit_rot = std::any_of(
       rules_.begin(), rules_.end(), [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
   const auto lost = std::count_if(voters.begin(), voters.end(), [this](NodeId id) {
-    return std::count(rot_victims_.begin(), rot_victims_.end(), id) != 0;
+    return std::count(bit_rot_nodes_.begin(), bit_rot_nodes_.end(), id) != 0;
   });
   return !has_bit_rot || static_cast<size_t>(lost) * 2 < voters.size();
 }
@@ -829,7 +831,7 @@ bool Nemesis::survives_bit_rot(const std::vector<NodeId>& voters) const {
 void Nemesis::join(const FaultRule&) { operator_.join(); }
 void Nemesis::leave(const FaultRule&) { operator_.leave(); }
 void Nemesis::drain_temporarily(const FaultRule& rule) {
-  operator_.drain_temporarily(jittered(rule.length));
+  operator_.drain_temporarily(jittered(rule.mean_duration));
 }
 void Nemesis::replace(const FaultRule&) { operator_.replace(); }
 void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
@@ -845,24 +847,25 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   for (const NodeId id : cluster_.ids()) {
     (plan.zone_of(id) == zone ? members : non_members).push_back(id);
   }
-  const bool was_converged = plan.placement != 0 && cluster_.find_placement_problem().empty();
+  const bool was_converged =
+      plan.automatic_placement != 0 && cluster_.find_placement_problem().empty();
   const bool loses_power = prng_.bernoulli(1, 2);
   trace("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
-  zone_outage_ends_at_ = world_.now() + rule.length;
+  zone_outage_ends_at_ = world_.now() + rule.mean_duration;
   impose_zone_outage_ = [=, this] {
     for (const NodeId id : members) {
       if (loses_power) {
         cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
       } else {
-        cut_off(id, non_members, true);
+        set_links_cut(id, non_members, true);
       }
     }
   };
   impose_zone_outage_();
-  world_.schedule_after(rule.length, [=, this, faults = injected_, &plan] {
-    for (uint32_t g = 0; was_converged && !stopped_ && injected_ == faults && g <= plan.groups;
-         ++g) {
+  world_.schedule_after(rule.mean_duration, [=, this, faults = injected_faults_, &plan] {
+    for (uint32_t g = 0;
+         was_converged && !stopped_ && injected_faults_ == faults && g <= plan.groups; ++g) {
       const NodeId leader = cluster_.leader_of(GroupId(g));
       if (leader.none() || plan.zone_of(leader) == zone) {
         cluster_.report_violation("group " + std::to_string(g) +
@@ -874,7 +877,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
       if (loses_power) {
         cluster_.start(id);
       } else {
-        cut_off(id, non_members, false);
+        set_links_cut(id, non_members, false);
       }
     }
     // This repair must not end a later outage that has the same machines or links.
@@ -890,7 +893,7 @@ void Nemesis::lose_data_directory(const FaultRule& rule) {
     return;
   }
   if (prng_.bernoulli(1, 3) || cluster_.ids().size() != 3) {
-    operator_.lose_data_directory(victim, jittered(rule.length));
+    operator_.lose_data_directory(victim, jittered(rule.mean_duration));
     return;
   }
   // Set up the worst case. Recent writes reach only `victim` and `up_to_date_node`. Then `victim`
@@ -900,15 +903,15 @@ void Nemesis::lose_data_directory(const FaultRule& rule) {
   std::erase(others, victim);
   const NodeId lagging_node = others[prng_.below(2)];
   const NodeId up_to_date_node = others[0] == lagging_node ? others[1] : others[0];
-  isolate(lagging_node, true);
+  set_isolated(lagging_node, true);
   world_.schedule_after(Duration::millis(prng_.between(300, 900)), [this, victim, lagging_node,
                                                                     up_to_date_node, rule] {
     if (stopped_) {
       return;
     }
-    operator_.lose_data_directory(victim, jittered(rule.length));
+    operator_.lose_data_directory(victim, jittered(rule.mean_duration));
     cluster_.restart_after(up_to_date_node, Cluster::CrashKind::kPowerCut, Duration::millis(1500));
-    isolate(lagging_node, false);
+    set_isolated(lagging_node, false);
   });
 }
 

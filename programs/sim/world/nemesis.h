@@ -31,7 +31,7 @@ class Nemesis {
 
   void start();
   void stop();
-  [[nodiscard]] uint64_t injected() const { return injected_; }
+  [[nodiscard]] uint64_t injected_faults() const { return injected_faults_; }
   [[nodiscard]] static std::vector<std::string_view> kinds();
 
  private:
@@ -73,14 +73,14 @@ class Nemesis {
   void replicate_to_minority(const FaultRule& rule);
   void crash_successive_leaders(const FaultRule& rule);
   void crash_next_leader(GroupId group, Term seen_term, Instant until);
-  void mute_then_crash(NodeId id, uint64_t notified_count, Duration delay, Duration length);
-  void flicker(const FaultRule& rule);
+  void mute_then_crash(NodeId id, uint64_t reachable_count, Duration delay, Duration duration);
+  void flicker_links(const FaultRule& rule);
   void continue_flicker(NodeId victim, Instant until);
   void random_leader_transfer(const FaultRule& rule);
   void transfer_and_cut(const FaultRule& rule);
   void cut_leader_from_voters(const FaultRule& rule);
   void transfer_and_return(const FaultRule& rule);
-  void membership(const FaultRule& rule);
+  void random_membership_change(const FaultRule& rule);
   void change_members(GroupId group);
   [[nodiscard]] raft::ConfigChange random_change(const raft::Node& leader, std::string& text);
   // Returns true if a group with these voters keeps a majority even if all the machines that are
@@ -95,8 +95,8 @@ class Nemesis {
   void lose_zone(const FaultRule& rule);
   void upgrade(const FaultRule& rule);
   void rolling_upgrade(bool to_newer);
-  void isolate(NodeId id, bool cut);
-  void cut_off(NodeId id, const std::vector<NodeId>& others, bool cut);
+  void set_isolated(NodeId id, bool cut);
+  void set_links_cut(NodeId id, const std::vector<NodeId>& others, bool cut);
   void transfer_leadership(GroupId group, NodeId leader);
   void transfer_leadership(GroupId group, NodeId leader, NodeId target);
 
@@ -105,13 +105,13 @@ class Nemesis {
   Prng prng_;
   ClusterOperator operator_;
   std::vector<FaultRule> rules_;
-  std::vector<NodeId> rot_victims_;
+  std::vector<NodeId> bit_rot_nodes_;
   Instant disk_stall_ends_at_;
   // These two describe the latest outage of a zone.
   Instant zone_outage_ends_at_;
   UniqueFunction<void()> impose_zone_outage_;
   bool stopped_ = false;
-  uint64_t injected_ = 0;
+  uint64_t injected_faults_ = 0;
 };
 
 }  // namespace quorate::sim

@@ -80,7 +80,7 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
   }
   it->second.up = true;
   it->second.stalled = false;
-  it->second.target = target->second->incarnation_;
+  it->second.peer_incarnation = target->second->incarnation_;
   newest_incarnations_[peer] = target->second->incarnation_;
   Net* const listener = target->second;
   world_.schedule_after(listener->incarnation_, Duration(),
@@ -88,7 +88,7 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
                           listener->accept_connection(self, incarnation);
                         });
   if (handler_ != nullptr) {
-    handler_->on_link(peer, true);
+    handler_->on_link_state_change(peer, true);
   }
 }
 
@@ -107,9 +107,9 @@ void Net::accept_connection(NodeId peer, IncarnationId incarnation) {
   }
   link.up = true;
   link.stalled = false;
-  link.target = incarnation;
+  link.peer_incarnation = incarnation;
   if (handler_ != nullptr) {
-    handler_->on_link(peer, true);
+    handler_->on_link_state_change(peer, true);
   }
 }
 
@@ -141,7 +141,7 @@ void Net::disconnect(NodeId peer) {
                           [this, peer, epoch = link.epoch] { try_connect(peer, epoch); });
   }
   if (handler_ != nullptr) {
-    handler_->on_link(peer, false);
+    handler_->on_link_state_change(peer, false);
   }
 }
 
@@ -150,7 +150,7 @@ bool Net::send_urgent(NodeId peer, std::string frame) {
   return send(peer, std::move(frame), true);
 }
 
-bool Net::send(NodeId peer, std::string frame, bool first) {
+bool Net::send(NodeId peer, std::string frame, bool is_urgent) {
   const auto it = links_.find(peer);
   if (is_muted_ || it == links_.end() || !it->second.up) {
     return false;
@@ -164,7 +164,7 @@ bool Net::send(NodeId peer, std::string frame, bool first) {
   if (network_.tap_) {
     network_.tap_(self_, peer, frame);
   }
-  transmit(peer, link, first ? link.urgent_queue : link.normal_queue, std::move(frame));
+  transmit(peer, link, is_urgent ? link.urgent_queue : link.normal_queue, std::move(frame));
   return true;
 }
 
@@ -199,11 +199,11 @@ void Net::transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string 
     ++network_.stats_.lost;
     return;
   }
-  const bool rare = prng.bernoulli(parameters.rare_ppm, 1'000'000);
-  const Duration longest = rare ? parameters.delay_rare_max : parameters.delay_max;
-  Instant arrival = queue.free_at +
-                    Duration::nanos(prng.between(parameters.delay_min.nanos(),
-                                                 std::max(parameters.delay_min, longest).nanos()));
+  const bool is_delay_spike = prng.bernoulli(parameters.delay_spike_ppm, 1'000'000);
+  const Duration delay_max = is_delay_spike ? parameters.delay_spike_max : parameters.delay_max;
+  Instant arrival = queue.free_at + Duration::nanos(prng.between(
+                                        parameters.delay_min.nanos(),
+                                        std::max(parameters.delay_min, delay_max).nanos()));
   if (network_.round_trip_) {
     arrival = arrival + network_.round_trip_(self_, peer) / 2;
   }
@@ -216,7 +216,7 @@ void Net::transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string 
   if (prng.bernoulli(parameters.duplicate_ppm, 1'000'000)) {
     ++network_.stats_.duplicated;
     deliver(peer, link,
-            arrival + Duration::nanos(prng.between(0, parameters.delay_rare_max.nanos())), frame);
+            arrival + Duration::nanos(prng.between(0, parameters.delay_spike_max.nanos())), frame);
   }
   deliver(peer, link, arrival, std::move(frame));
 }
@@ -226,28 +226,28 @@ void Net::transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string 
 // the meantime, the frame is lost and the sender gets a connection reset.
 void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame) {
   Network* network = &network_;
-  world_.schedule_at(
-      when, [network, from = self_, incarnation = incarnation_, peer, expected = link.target,
-             epoch = link.epoch, bytes = std::move(frame)]() mutable {
-        const auto it = network->listeners_.find(Network::address_of(peer));
-        if (it == network->listeners_.end() || network->is_cut(from, peer)) {
-          ++network->stats_.lost;
-          return;
-        }
-        Net* target = it->second;
-        if (target->is_superseded(from, incarnation)) {
-          ++network->stats_.lost;
-          return;
-        }
-        if (target->incarnation_ != expected || !target->links_.contains(from)) {
-          ++network->stats_.lost;
-          network->reset(from, incarnation, peer, epoch);
-          return;
-        }
-        network->world_.schedule_at(
-            target->incarnation_, network->world_.now(),
-            [target, from, frame = std::move(bytes)] { target->on_frame_arrival(from, frame); });
-      });
+  world_.schedule_at(when, [network, from = self_, incarnation = incarnation_, peer,
+                            expected = link.peer_incarnation, epoch = link.epoch,
+                            bytes = std::move(frame)]() mutable {
+    const auto it = network->listeners_.find(Network::address_of(peer));
+    if (it == network->listeners_.end() || network->is_cut(from, peer)) {
+      ++network->stats_.lost;
+      return;
+    }
+    Net* target = it->second;
+    if (target->is_superseded(from, incarnation)) {
+      ++network->stats_.lost;
+      return;
+    }
+    if (target->incarnation_ != expected || !target->links_.contains(from)) {
+      ++network->stats_.lost;
+      network->reset(from, incarnation, peer, epoch);
+      return;
+    }
+    network->world_.schedule_at(
+        target->incarnation_, network->world_.now(),
+        [target, from, frame = std::move(bytes)] { target->on_frame_arrival(from, frame); });
+  });
 }
 
 void Network::reset(NodeId from, IncarnationId incarnation, NodeId peer, uint64_t epoch) {

@@ -3,7 +3,8 @@
 // those links.
 //
 // A link has two directions, each with a state of its own:
-//   up / down     The processes are notified of this state (on_link). A link that is down refuses
+//   up / down     The processes are notified of this state (on_link_state_change). A link that is
+//   down refuses
 //                 new frames, loses those in flight, and reconnects in the background.
 //   open / cut    The processes cannot see this state. A cut direction silently drops frames, until
 //                 the transport notices that nothing is acknowledged and the link goes down.
@@ -30,9 +31,10 @@ namespace quorate::sim {
 struct LinkParameters {
   Duration delay_min = Duration::micros(50);
   Duration delay_max = Duration::micros(400);
-  // A few frames (`rare_ppm` per million) take up to this long, as after a TCP retransmission.
-  Duration delay_rare_max = Duration::millis(40);
-  uint32_t rare_ppm = 1'000;
+  // A few frames (`delay_spike_ppm` per million) take up to this long, as after a TCP
+  // retransmission.
+  Duration delay_spike_max = Duration::millis(40);
+  uint32_t delay_spike_ppm = 1'000;
   uint32_t loss_ppm = 0;
   uint32_t duplicate_ppm = 0;
   uint32_t reorder_ppm = 0;
@@ -109,10 +111,10 @@ class Net : public env::Net {
   struct Link {
     std::string address;
     bool up = false;
-    bool stalled = false;    // frames are being dropped, and the link will soon time out
-    bool inbound = false;    // opened by the peer; this side does not reconnect
-    uint64_t epoch = 0;      // grows when the link goes down; earlier frames are lost
-    IncarnationId target{};  // the peer's process when the link was made
+    bool stalled = false;              // frames are being dropped, and the link will soon time out
+    bool inbound = false;              // opened by the peer; this side does not reconnect
+    uint64_t epoch = 0;                // grows when the link goes down; earlier frames are lost
+    IncarnationId peer_incarnation{};  // the peer's process when the link was made
     size_t queued_bytes = 0;
     // Urgent frames have their own queue, so that they can overtake the others.
     struct SendQueue {
@@ -127,7 +129,7 @@ class Net : public env::Net {
   void accept_connection(NodeId peer, IncarnationId incarnation);
   void stall(NodeId peer, Link& link);
   void disconnect(NodeId peer);
-  bool send(NodeId peer, std::string frame, bool first);
+  bool send(NodeId peer, std::string frame, bool is_urgent);
   void transmit(NodeId peer, Link& link, Link::SendQueue& queue, std::string frame);
   void deliver(NodeId peer, const Link& link, Instant when, std::string frame);
   void on_frame_arrival(NodeId from, const std::string& frame);

@@ -8,7 +8,7 @@
 namespace quorate::sim {
 namespace {
 
-constexpr Duration kWorkInterval = Duration::millis(400);
+constexpr Duration kTaskRetryInterval = Duration::millis(400);
 // A join may grow the cluster to at most this many nodes beyond its original size.
 constexpr size_t kExtraNodesMax = 2;
 
@@ -16,8 +16,8 @@ constexpr size_t kExtraNodesMax = 2;
 
 ClusterOperator::ClusterOperator(Cluster& cluster)
     : cluster_(cluster), world_(cluster.world()), prng_(world_.fork_prng()) {
-  if (cluster_.plan().placement != 0) {
-    world_.schedule_after(kWorkInterval, [this] { run_tasks(); });
+  if (cluster_.plan().automatic_placement != 0) {
+    world_.schedule_after(kTaskRetryInterval, [this] { run_tasks(); });
   }
 }
 
@@ -35,7 +35,7 @@ void ClusterOperator::join() {
   trace("n" + std::to_string(id.value()) + " starts to join");
   world_.count("node_joins");
   cluster_.start(id);
-  begin(MembershipAction::kJoin, id);
+  start_task(MembershipAction::kJoin, id);
 }
 
 void ClusterOperator::leave() {
@@ -43,20 +43,20 @@ void ClusterOperator::leave() {
   if (!id.none()) {
     trace("n" + std::to_string(id.value()) + " starts to leave");
     world_.count("node_leaves");
-    begin(MembershipAction::kLeave, id);
+    start_task(MembershipAction::kLeave, id);
   }
 }
 
-void ClusterOperator::drain_temporarily(Duration length) {
+void ClusterOperator::drain_temporarily(Duration duration) {
   const NodeId id = random_removable_node();
   if (id.none()) {
     return;
   }
   trace("n" + std::to_string(id.value()) + " is drained");
   world_.count("node_drained");
-  begin(MembershipAction::kDrain, id);
+  start_task(MembershipAction::kDrain, id);
   drained_.push_back(id);
-  world_.schedule_after(length, [this, id] { std::erase(drained_, id); });
+  world_.schedule_after(duration, [this, id] { std::erase(drained_, id); });
 }
 
 void ClusterOperator::replace() {
@@ -75,7 +75,7 @@ void ClusterOperator::replace() {
   cluster_.kill_process(lost, Cluster::CrashKind::kPowerCut);
   cluster_.retire(lost);
   cluster_.start(id);
-  begin(MembershipAction::kJoin, id, lost);
+  start_task(MembershipAction::kJoin, id, lost);
 }
 
 // Destroys a machine permanently without notifying the cluster, which must then evict the node by
@@ -106,13 +106,13 @@ NodeId ClusterOperator::choose_disk_loss_victim() {
   return cluster_.ids()[prng_.below(cluster_.ids().size())];
 }
 
-void ClusterOperator::lose_data_directory(NodeId id, Duration length) {
+void ClusterOperator::lose_data_directory(NodeId id, Duration duration) {
   is_disk_loss_pending_ = false;
   trace("n" + std::to_string(id.value()) + " loses its disk");
   world_.count("directory_lost");
   cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
   cluster_.disk(id).wipe();
-  world_.schedule_after(length, [this, id] { cluster_.start(id); });
+  world_.schedule_after(duration, [this, id] { cluster_.start(id); });
 }
 
 void ClusterOperator::stop() {
@@ -120,7 +120,7 @@ void ClusterOperator::stop() {
   drained_.clear();
 }
 
-void ClusterOperator::begin(MembershipAction kind, NodeId node, NodeId replaced_node) {
+void ClusterOperator::start_task(MembershipAction kind, NodeId node, NodeId replaced_node) {
   tasks_.push_back({kind, node, replaced_node});
   send_command(tasks_.back());
 }
@@ -129,7 +129,7 @@ void ClusterOperator::begin(MembershipAction kind, NodeId node, NodeId replaced_
 
 void ClusterOperator::run_tasks() {
   if (const meta::ClusterMap* const map = newest_map()) {
-    std::erase_if(tasks_, [&](const MembershipTask& task) { return done(task, *map); });
+    std::erase_if(tasks_, [&](const MembershipTask& task) { return is_task_complete(task, *map); });
     resume_drained(*map);
     switch_off_removed(*map);
   }
@@ -137,14 +137,14 @@ void ClusterOperator::run_tasks() {
   for (const MembershipTask& task : pending) {
     send_command(task);
   }
-  world_.schedule_after(kWorkInterval, [this] { run_tasks(); });
+  world_.schedule_after(kTaskRetryInterval, [this] { run_tasks(); });
 }
 
-bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& map) {
+bool ClusterOperator::is_task_complete(const MembershipTask& task, const meta::ClusterMap& map) {
   const meta::Node* const node = map.node(task.node);
   switch (task.kind) {
     case MembershipAction::kJoin: return node != nullptr;
-    case MembershipAction::kLeave: return node == nullptr || node->leaving;
+    case MembershipAction::kLeave: return node == nullptr || node->remove_after_drain;
     case MembershipAction::kDrain:
       return node == nullptr || node->state != meta::NodeState::kActive;
     case MembershipAction::kResume:
@@ -210,7 +210,8 @@ void ClusterOperator::on_response(const MembershipTask& task, const Status& stat
 void ClusterOperator::resume_drained(const meta::ClusterMap& map) {
   for (const meta::Node& node : map.nodes) {
     const bool is_drained = std::find(drained_.begin(), drained_.end(), node.id) != drained_.end();
-    if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !is_drained) {
+    if (node.state == meta::NodeState::kDraining && !node.remove_after_drain && !node.evicted &&
+        !is_drained) {
       std::erase_if(tasks_, [&](const MembershipTask& pending) {
         return pending.node == node.id && (pending.kind == MembershipAction::kDrain ||
                                            pending.kind == MembershipAction::kResume);
@@ -225,9 +226,9 @@ void ClusterOperator::switch_off_removed(const meta::ClusterMap& map) {
   const std::vector<NodeId> ids = cluster_.ids();
   for (const NodeId id : ids) {
     const meta::Node* const node = map.node(id);
-    const bool was_removed = node == nullptr && id <= map.ids_spent;
-    const bool removed = node != nullptr && node->state == meta::NodeState::kRemoved;
-    if ((was_removed || removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
+    const bool is_purged = node == nullptr && id <= map.max_pruned_node_id;
+    const bool is_marked_removed = node != nullptr && node->state == meta::NodeState::kRemoved;
+    if ((is_purged || is_marked_removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
       trace("n" + std::to_string(id.value()) + " is switched off");
       world_.count("node_left");
       cluster_.retire(id);

@@ -36,13 +36,13 @@ class ClusterOperator {
   // the task is currently unsafe or impossible.
   void join();
   void leave();
-  void drain_temporarily(Duration length);
+  void drain_temporarily(Duration duration);
   void replace();
   void lose_node();
   // Chooses the machine that loses its disk next. Returns an empty id if losing a disk is unsafe
   // now, or if the previously chosen machine has not lost its disk yet.
   [[nodiscard]] NodeId choose_disk_loss_victim();
-  void lose_data_directory(NodeId id, Duration length);
+  void lose_data_directory(NodeId id, Duration duration);
   // After this call, the simulated administrator starts no new cluster change, but completes those
   // that have begun. All drained nodes are put back into service.
   void stop();
@@ -56,10 +56,10 @@ class ClusterOperator {
   };
 
   void run_tasks();
-  [[nodiscard]] bool done(const MembershipTask& task, const meta::ClusterMap& map);
+  [[nodiscard]] bool is_task_complete(const MembershipTask& task, const meta::ClusterMap& map);
   void send_command(const MembershipTask& task);
   void on_response(const MembershipTask& task, const Status& status);
-  void begin(MembershipAction kind, NodeId node, NodeId replaced_node = {});
+  void start_task(MembershipAction kind, NodeId node, NodeId replaced_node = {});
   void resume_drained(const meta::ClusterMap& map);
   void switch_off_removed(const meta::ClusterMap& map);
   [[nodiscard]] const meta::ClusterMap* newest_map();

@@ -28,7 +28,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
   return {
       {"nodes", &plan.nodes},
       {"spares", &plan.spares},
-      {"placement", &plan.placement},
+      {"placement", &plan.automatic_placement},
       {"groups", &plan.groups},
       {"replication", &plan.replication},
       {"zones", &plan.zones},
@@ -38,10 +38,10 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"snapshot_log_bytes", &plan.snapshot_log_bytes},
       {"segment_bytes", &plan.segment_bytes},
       {"append_bytes", &plan.append_bytes},
-      {"cached_bytes", &plan.cached_bytes},
-      {"chunk_bytes", &plan.chunk_bytes},
+      {"cached_bytes", &plan.log_cache_bytes},
+      {"chunk_bytes", &plan.snapshot_chunk_bytes},
       {"lease_reads", &plan.lease_reads},
-      {"mixed_presets", &plan.mixed_presets},
+      {"mixed_presets", &plan.mixed_election_timeouts},
       {"releases", &plan.mixed_releases},
       {"clients", &plan.clients},
       {"keys", &plan.keys},
@@ -63,7 +63,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"task_workers", &plan.task_workers},
       {"store_clients", &plan.kv_clients},
       {"redis_clients", &plan.redis_clients},
-      {"tend_items", &plan.cleanup_items},
+      {"tend_items", &plan.cleanup_batch_size},
       {"attempt", &plan.attempt_timeout},
       {"write_p99_max", &plan.write_p99_max},
       {"heal", &plan.heal_timeout},
@@ -74,15 +74,15 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"reorder_ppm", &plan.link.reorder_ppm},
       {"delay_min", &plan.link.delay_min},
       {"delay_max", &plan.link.delay_max},
-      {"delay_rare_max", &plan.link.delay_rare_max},
-      {"rare_ppm", &plan.link.rare_ppm},
+      {"delay_rare_max", &plan.link.delay_spike_max},
+      {"rare_ppm", &plan.link.delay_spike_ppm},
       {"bytes_per_second", &plan.link.bytes_per_second},
       {"queue_bytes", &plan.link.queue_bytes_max},
       {"sync_min", &plan.disk.sync_min},
       {"sync_max", &plan.disk.sync_max},
       {"crash_keeps_per_mille", &plan.disk.crash_keeps_per_mille},
       {"crash_tears_per_mille", &plan.disk.crash_tears_per_mille},
-      {"reach_seeds", &plan.reach_seeds},
+      {"reach_seeds", &plan.must_reach_seeds},
   };
 }
 
@@ -125,7 +125,7 @@ bool parse_fault(std::istringstream& words, FaultRule& rule) {
   if (for_word != "for" || !span.ok()) {
     return false;
   }
-  rule.length = *span;
+  rule.mean_duration = *span;
   return true;
 }
 
@@ -144,8 +144,8 @@ Status parse_line(SimulationPlan& plan, size_t number, const std::string& line) 
     return {};
   }
   if (name == "must_reach") {
-    for (std::string path; words >> path;) {
-      plan.must_reach.push_back(path);
+    for (std::string counter_name; words >> counter_name;) {
+      plan.must_reach.push_back(counter_name);
     }
     return {};
   }

@@ -26,15 +26,16 @@ namespace quorate::sim {
 struct FaultRule {
   std::string kind;
   Duration mean_interval;
-  Duration length;
+  Duration mean_duration;
 };
 
 struct SimulationPlan {
   std::string name;
   // The cluster.
   uint64_t nodes = 3;
-  uint64_t spares = 0;     // machines that membership changes may bring in
-  uint64_t placement = 0;  // 1: node::PlacementDriver assigns the replicas, as in production
+  uint64_t spares = 0;  // machines that membership changes may bring in
+  uint64_t automatic_placement =
+      0;  // 1: node::PlacementDriver assigns the replicas, as in production
   uint64_t groups = 2;
   uint64_t replication = 0;  // replicas per group; zero: all nodes
   uint64_t zones = 0;        // the initial nodes are split evenly among the zones; zero: none
@@ -44,10 +45,10 @@ struct SimulationPlan {
   uint64_t snapshot_log_bytes = 256 * 1024;
   uint64_t segment_bytes = 256 * 1024;
   uint64_t append_bytes = 32 * 1024;
-  uint64_t cached_bytes = 64 * 1024;
-  uint64_t chunk_bytes = 4 * 1024;
+  uint64_t log_cache_bytes = 64 * 1024;
+  uint64_t snapshot_chunk_bytes = 4 * 1024;
   uint64_t lease_reads = 1;
-  uint64_t mixed_presets = 0;   // 1: a third of the processes use timeouts twice as long
+  uint64_t mixed_election_timeouts = 0;  // 1: a third of the processes use timeouts twice as long
   uint64_t mixed_releases = 0;  // 1: the nodes run two releases, and all begin with the older one
   // The load.
   uint64_t clients = 8;
@@ -71,7 +72,7 @@ struct SimulationPlan {
   uint64_t task_workers = 0;
   uint64_t kv_clients = 0;
   uint64_t redis_clients = 0;  // also enables the workloads BlockingPopWorkload and PubSubWorkload
-  uint64_t cleanup_items = 1'000;                     // keys per step that builds or drops an index
+  uint64_t cleanup_batch_size = 1'000;                // keys per step that builds or drops an index
   Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node
   Duration write_p99_max;  // if not zero, the limit on the 99th percentile of the writes' latency
   Duration duration = Duration::seconds(20);
@@ -84,10 +85,11 @@ struct SimulationPlan {
   DiskParameters disk;
   int64_t drift_ppm = 100;  // each clock drifts by up to this many parts per million
   std::vector<FaultRule> faults;
-  // The names of rare events (World::count()) that must each occur at least once in `reach_seeds`
-  // runs with different seeds. This shows that the plan tests what it is meant to test.
+  // The names of rare events (World::count()) that must each occur at least once in
+  // `must_reach_seeds` runs with different seeds. This shows that the plan tests what it is meant
+  // to test.
   std::vector<std::string> must_reach;
-  uint64_t reach_seeds = 8;
+  uint64_t must_reach_seeds = 8;
 
   // Returns the zone of a node, counting from 0. Nodes beyond the initial ones are assigned
   // round-robin.

@@ -9,7 +9,7 @@ namespace {
 
 static_assert(state::Machine<RegisterMachine>);
 
-std::string name_of(uint32_t key) {
+std::string table_key_of(uint32_t key) {
   std::string name;
   Writer(name).u32(key);
   return name;
@@ -82,7 +82,7 @@ RegisterAnswer RegisterMachine::apply(const Command& command, const state::Apply
       answer.ok = true;
       store(command.key, command.argument, command.padding);
       break;
-    case OpKind::kDelete: table_.erase(name_of(command.key)); break;
+    case OpKind::kDelete: table_.erase(table_key_of(command.key)); break;
     case OpKind::kCas:
       answer.ok = answer.value == command.expected;
       if (answer.ok) {
@@ -106,7 +106,7 @@ RegisterAnswer RegisterMachine::query(const Query& query, Stamp) const {
 }
 
 int64_t RegisterMachine::load(uint32_t key) const {
-  const std::optional<std::string_view> record = table_.find(name_of(key));
+  const std::optional<std::string_view> record = table_.find(table_key_of(key));
   if (record) {
     return static_cast<int64_t>(Reader(*record).u64());
   }
@@ -117,7 +117,7 @@ void RegisterMachine::store(uint32_t key, int64_t value, std::string_view paddin
   std::string record;
   Writer(record).u64(static_cast<uint64_t>(value));
   record.append(padding);
-  table_.put(name_of(key), record);
+  table_.put(table_key_of(key), record);
 }
 
 }  // namespace quorate::sim

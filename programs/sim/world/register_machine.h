@@ -22,7 +22,7 @@
 namespace quorate::sim {
 
 // A service id that no real service uses.
-inline constexpr state::ServiceId kRegisters{state::kServicesMax - 1};
+inline constexpr state::ServiceId kRegisterServiceId{state::kServicesMax - 1};
 
 struct RegisterCommand {
   OpKind kind = OpKind::kRead;

@@ -26,7 +26,7 @@ state::LocalReadView Workload::newest_replica_view(GroupId group, state::Service
     if (!cluster_.is_running(id)) {
       continue;
     }
-    const state::LocalReadView view = cluster_.node(id)->read_here(
+    const state::LocalReadView view = cluster_.node(id)->read_local(
         group, service, {.consistency = state::Consistency::kEventual, .staleness_bound = {}});
     if (view.machine != nullptr && view.origin.index >= newest.origin.index) {
       newest = view;

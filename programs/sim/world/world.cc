@@ -28,7 +28,7 @@ void World::schedule_at(IncarnationId incarnation, Instant when, Action action) 
     free_slots_.pop_back();
     slots_[slot] = {incarnation, std::move(action)};
   }
-  heap_.push_back({when, ++number_, slot});
+  heap_.push_back({when, ++last_event_number_, slot});
   std::push_heap(heap_.begin(), heap_.end());
 }
 
@@ -37,12 +37,12 @@ bool World::step() {
     return false;
   }
   std::pop_heap(heap_.begin(), heap_.end());
-  const EventQueueKey position = heap_.back();
+  const EventQueueKey queue_key = heap_.back();
   heap_.pop_back();
-  Event event = std::move(slots_[position.slot]);
-  free_slots_.push_back(position.slot);
-  ASSERT(position.when >= now_);
-  now_ = position.when;
+  Event event = std::move(slots_[queue_key.slot]);
+  free_slots_.push_back(queue_key.slot);
+  ASSERT(queue_key.when >= now_);
+  now_ = queue_key.when;
   Incarnation& incarnation = incarnations_[event.incarnation.value()];
   if (!incarnation.alive) {
     return true;
@@ -51,7 +51,7 @@ bool World::step() {
     incarnation.deferred_actions.push_back(std::move(event.action));
     return true;
   }
-  mix_into_hash(static_cast<uint64_t>(now_.nanos()) ^ (position.number << 40));
+  mix_into_hash(static_cast<uint64_t>(now_.nanos()) ^ (queue_key.number << 40));
   run(event.incarnation, std::move(event.action));
   return true;
 }
@@ -114,10 +114,10 @@ Duration World::random_between(Duration low, Duration high) {
   return Duration::nanos(prng_.between(low.nanos(), high.nanos()));
 }
 
-void World::count(std::string_view path, uint64_t times) {
-  const auto it = counts_.find(path);
+void World::count(std::string_view counter_name, uint64_t times) {
+  const auto it = counts_.find(counter_name);
   if (it == counts_.end()) {
-    counts_.emplace(std::string(path), times);
+    counts_.emplace(std::string(counter_name), times);
   } else {
     it->second += times;
   }
@@ -147,12 +147,12 @@ void DriftingClock::boot(Prng& prng) {
 
 void DriftingClock::set_drift(int64_t parts_per_million) {
   ASSERT(parts_per_million > -500'000 && parts_per_million < 500'000);
-  base_local_ = local();
+  base_local_ = monotonic_now();
   base_world_ = world_.now();
   drift_ppm_ = parts_per_million;
 }
 
-Instant DriftingClock::local() const {
+Instant DriftingClock::monotonic_now() const {
   const __int128 elapsed = (world_.now() - base_world_).nanos();
   return base_local_ +
          Duration::nanos(static_cast<int64_t>(elapsed * (kMillion + drift_ppm_) / kMillion));
@@ -163,7 +163,7 @@ Stamp DriftingClock::wall() const {
 }
 
 Instant DriftingClock::world_time_of(Instant when) const {
-  const int64_t wait = (when - local()).nanos();
+  const int64_t wait = (when - monotonic_now()).nanos();
   if (wait <= 0) {
     return world_.now();
   }
@@ -192,7 +192,7 @@ void Timer::fire(uint64_t id) {
   }
   // The simulator varies the speed of a node's clock. If the clock has slowed down since the timer
   // was started, the timer is not due yet.
-  if (clock_.local() < it->second.when) {
+  if (clock_.monotonic_now() < it->second.when) {
     arm(id, it->second.when);
     return;
   }
@@ -207,7 +207,7 @@ void Timer::defer(Callback callback) {
   deferred_.push_back(std::move(callback));
   if (!is_deferred_scheduled_) {
     is_deferred_scheduled_ = true;
-    const Duration delay = Duration::nanos(prng_.between(0, kTurnDelayMax.nanos()));
+    const Duration delay = Duration::nanos(prng_.between(0, kDeferDelayMax.nanos()));
     world_.schedule_after(incarnation_, delay, [this] { run_deferred(); });
   }
 }
@@ -223,7 +223,7 @@ void Timer::run_deferred() {
 
 void Timer::post(Callback callback) {
   const uint64_t id = next_id_++;
-  timers_.emplace(id, PendingTimer{clock_.local(), std::move(callback)});
+  timers_.emplace(id, PendingTimer{clock_.monotonic_now(), std::move(callback)});
   world_.schedule_after(incarnation_, Duration(), [this, id] { fire(id); });
 }
 

@@ -32,7 +32,7 @@ namespace quorate::sim {
 
 // Identifies one run of a process, from its start to its death. Zero is used for the simulator's
 // own events, which belong to no process.
-using IncarnationId = StrongInteger<struct LifeTag, uint32_t>;
+using IncarnationId = StrongInteger<struct IncarnationTag, uint32_t>;
 
 class World {
  public:
@@ -83,7 +83,7 @@ class World {
   [[nodiscard]] Instant now() const { return now_; }
   // Increments the coverage counter of a rare code path. A test scenario (SimulationPlan) fails if
   // a counter in its must_reach list stays zero.
-  void count(std::string_view path, uint64_t times = 1);
+  void count(std::string_view counter_name, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
   }
@@ -121,7 +121,7 @@ class World {
   void run(IncarnationId incarnation, Action action);
 
   Instant now_;
-  uint64_t number_ = 0;
+  uint64_t last_event_number_ = 0;
   uint64_t events_ = 0;
   uint64_t hash_;
   bool stopped_ = false;
@@ -142,10 +142,10 @@ class World {
 // node uses these clocks through Clock and Timer. Timer deadlines refer to the node's own monotonic
 // clock.
 //
-// Timer::defer() runs its callback after a random delay of up to kTurnDelayMax, so that different
+// Timer::defer() runs its callback after a random delay of up to kDeferDelayMax, so that different
 // seeds group the inputs into different iterations of the event loop.
 
-inline constexpr Duration kTurnDelayMax = Duration::micros(40);
+inline constexpr Duration kDeferDelayMax = Duration::micros(40);
 
 class DriftingClock {
  public:
@@ -157,7 +157,7 @@ class DriftingClock {
   // Makes the wall clock jump. The monotonic clock is unaffected.
   void jump(Duration offset) { wall_offset_ = wall_offset_ + offset; }
 
-  [[nodiscard]] Instant local() const;
+  [[nodiscard]] Instant monotonic_now() const;
   [[nodiscard]] Stamp wall() const;
   // Converts `when` from this machine's monotonic clock to global simulated time. Returns the
   // current time if `when` is in the past.
@@ -175,7 +175,7 @@ class DriftingClock {
 class Clock : public env::Clock {
  public:
   explicit Clock(const DriftingClock& clock) : clock_(clock) {}
-  [[nodiscard]] Instant now() const override { return clock_.local(); }
+  [[nodiscard]] Instant now() const override { return clock_.monotonic_now(); }
   [[nodiscard]] Stamp wall() const override { return clock_.wall(); }
 
  private:

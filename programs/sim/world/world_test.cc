@@ -52,12 +52,12 @@ TEST(clock, runs_fast_or_slow_by_its_drift_and_never_back) {
   World world(1);
   DriftingClock model(world);
   model.set_drift(-40'000);
-  Instant before = model.local();
+  Instant before = model.monotonic_now();
   const Instant start = before;
   for (int i = 0; i < 5000; ++i) {
     world.run_until(world.now() + Duration::nanos(777));
-    ASSERT_GE(model.local(), before);
-    before = model.local();
+    ASSERT_GE(model.monotonic_now(), before);
+    before = model.monotonic_now();
   }
   const int64_t elapsed = (world.now() - Instant()).nanos();
   EXPECT_NEAR(static_cast<double>((before - start).nanos()), static_cast<double>(elapsed) * 0.96,
@@ -68,9 +68,9 @@ TEST(clock, a_jump_moves_the_wall_clock_but_not_the_monotonic_clock) {
   World world(1);
   DriftingClock model(world);
   const Stamp wall = model.wall();
-  const Instant local = model.local();
+  const Instant local = model.monotonic_now();
   model.jump(Duration::seconds(-3600));
-  EXPECT_EQ(model.local(), local);
+  EXPECT_EQ(model.monotonic_now(), local);
   EXPECT_EQ(model.wall(), wall - Duration::seconds(3600));
 }
 
@@ -80,9 +80,9 @@ TEST(timer, fires_at_or_after_its_time_by_the_local_clock_whatever_the_drift) {
     DriftingClock model(world);
     model.set_drift(drift);
     Timer timer(world, model, world.begin_incarnation());
-    const Instant due = model.local() + Duration::millis(150);
+    const Instant due = model.monotonic_now() + Duration::millis(150);
     Instant fired;
-    timer.start(due, [&] { fired = model.local(); });
+    timer.start(due, [&] { fired = model.monotonic_now(); });
     world.schedule_after(Duration::millis(70), [&] { model.set_drift(drift / 2 - 5); });
     world.run_until(Instant() + Duration::seconds(1));
     EXPECT_GE(fired, due);
@@ -94,7 +94,7 @@ TEST(timer, a_cancelled_timer_does_not_fire) {
   World world(1);
   DriftingClock model(world);
   Timer timer(world, model, world.begin_incarnation());
-  const env::TimerId id = timer.start(model.local(), [] { FAIL(); });
+  const env::TimerId id = timer.start(model.monotonic_now(), [] { FAIL(); });
   timer.cancel(id);
   world.run_until(Instant() + Duration::seconds(1));
 }
@@ -118,7 +118,7 @@ struct Ear : env::NetHandler {
   void on_frame(NodeId from, std::string_view frame) override {
     heard += std::to_string(from.value()) + ":" + std::string(frame) + " ";
   }
-  void on_link(NodeId peer, bool up) override {
+  void on_link_state_change(NodeId peer, bool up) override {
     heard += (up ? "+" : "-") + std::to_string(peer.value()) + " ";
   }
   std::string heard;
@@ -251,8 +251,8 @@ struct Answering : Ear {
 };
 
 struct Asking : Ear {
-  void on_link(NodeId peer, bool up) override {
-    Ear::on_link(peer, up);
+  void on_link_state_change(NodeId peer, bool up) override {
+    Ear::on_link_state_change(peer, up);
     EXPECT_TRUE(net->send(peer, "question"));
   }
   Net* net = nullptr;

@@ -20,7 +20,7 @@ std::string_view value_of(const std::vector<JsonFieldCompleter::Member>& fields,
   for (const JsonFieldCompleter::Member& field : fields) {
     names.push_back(field.name);
   }
-  const size_t found = find_name(name, names).number;
+  const size_t found = find_name(name, names).index;
   if (found == ColumnMatch::kNone || fields[found].value == "null") {
     return "";
   }
@@ -58,24 +58,25 @@ Status invalid_change_error(const std::string& reason) {
 
 }  // namespace
 
-ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table, bool timestamps_deletions)
+ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table,
+                                   bool deletions_use_commit_time)
     : is_debezium_(option(table, "format") == "debezium"),
       has_keys_(is_in_kafka(table)),
-      deletion_time_column_(timestamps_deletions ? table.event_time : ""),
+      deletion_time_column_(deletions_use_commit_time ? table.event_time : ""),
       time_format_(timestamp_format(table)) {
   for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
-      if (key_.empty()) {
+      if (key_columns_.empty()) {
         is_text_key_ = column.type == "VARCHAR";
       }
-      key_.push_back(column.name);
+      key_columns_.push_back(column.name);
     }
   }
   // The key of a Kafka message is normally copied into the PRIMARY KEY columns. Copy nothing if a
   // PRIMARY KEY column is computed: that column must get its value from its expression.
-  if (key_.size() < table.key.size()) {
-    key_.clear();
+  if (key_columns_.size() < table.key.size()) {
+    key_columns_.clear();
   }
 }
 
@@ -84,7 +85,7 @@ Status ChangelogDecoder::add(std::string_view key, std::string_view value,
   if (is_debezium_) {
     value = payload_of(value);
     if (!value.empty() && value != "null") {
-      return add_event(value, objects);
+      return add_debezium_event(value, objects);
     }
     // A tombstone (a message without a value) normally follows a Debezium delete event. Treat it as
     // a deletion too, because Kafka's log compaction may have removed that event.
@@ -99,7 +100,7 @@ Status ChangelogDecoder::add(std::string_view key, std::string_view value,
   if (!value.empty() && !json_.split(value, fields)) {
     return invalid_change_error("the line is not a JSON object");
   }
-  const std::string_view deleted_flag = value_of(fields, kernel::kDeleted);
+  const std::string_view deleted_flag = value_of(fields, kernel::kDeletedColumn);
   if (!deleted_flag.empty() && deleted_flag != "true" && deleted_flag != "false") {
     return invalid_change_error("the field _deleted must be true or false");
   }
@@ -108,7 +109,8 @@ Status ChangelogDecoder::add(std::string_view key, std::string_view value,
   return Status::success();
 }
 
-Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::string>& objects) {
+Status ChangelogDecoder::add_debezium_event(std::string_view value,
+                                            std::vector<std::string>& objects) {
   Fields event;
   if (!json_.split(value, event) || value_of(event, "op").empty()) {
     return invalid_change_error(
@@ -134,7 +136,7 @@ Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::stri
   }
   for (const JsonFieldCompleter::Member& field : after) {
     if (is_toast_placeholder(field.value) &&
-        find_name(field.name, columns_).number != ColumnMatch::kNone) {
+        find_name(field.name, columns_).index != ColumnMatch::kNone) {
       return invalid_change_error("the event lacks the unchanged value of " + field.name +
                                   ". In Postgres, set REPLICA IDENTITY FULL for the table");
     }
@@ -155,11 +157,11 @@ std::string ChangelogDecoder::build_deletion(Fields before, const Fields& event)
     return lower_case(field.name) == lower_case(deletion_time_column_);
   });
   Fields source;
-  const bool has_commit =
+  const bool has_commit_time =
       json_.split(value_of(event, "source"), source) && !value_of(source, "ts_ms").empty();
   std::string time;
   if (int64_t millis = 0;
-      parse_whole_number(value_of(has_commit ? source : event, "ts_ms"), millis)) {
+      parse_whole_number(value_of(has_commit_time ? source : event, "ts_ms"), millis)) {
     time = json_time(millis, time_format_);
     before.push_back({deletion_time_column_, time});
   }
@@ -182,7 +184,7 @@ std::string_view ChangelogDecoder::payload_of(std::string_view text) {
 
 ChangelogDecoder::Key ChangelogDecoder::extract_key(const Fields& fields) const {
   Key key;
-  for (const std::string& column : key_) {
+  for (const std::string& column : key_columns_) {
     if (key.emplace_back(value_of(fields, column)).empty()) {
       return {};
     }
@@ -199,7 +201,7 @@ ChangelogDecoder::Key ChangelogDecoder::key_of_message(std::string_view key) {
       !message_key.empty()) {
     return message_key;
   }
-  if (key.empty() || key_.size() != 1 || is_debezium_) {
+  if (key.empty() || key_columns_.size() != 1 || is_debezium_) {
     return {};
   }
   int64_t number = 0;
@@ -218,11 +220,11 @@ std::string ChangelogDecoder::build_object(const Fields& fields, const Key& key,
                                            bool is_deletion) const {
   std::string object = is_deletion ? R"({"_deleted":true)" : R"({"_deleted":false)";
   for (size_t i = 0; i < key.size(); ++i) {
-    object += "," + json_string(key_[i]) + ":" + key[i];
+    object += "," + json_string(key_columns_[i]) + ":" + key[i];
   }
   for (const JsonFieldCompleter::Member& field : fields) {
-    const bool is_replaced =
-        field.name == kernel::kDeleted || (!key.empty() && find_name(field.name, key_).is_exact);
+    const bool is_replaced = field.name == kernel::kDeletedColumn ||
+                             (!key.empty() && find_name(field.name, key_columns_).is_exact);
     if (!is_replaced) {
       object.append(",").append(json_string(field.name)).append(":").append(field.value);
     }

@@ -23,9 +23,9 @@ namespace quorate::stream {
 
 class ChangelogDecoder {
  public:
-  // If `timestamps_deletions` is true, a Debezium delete event gets its commit time as its event
-  // time. Otherwise the deletion would have the old timestamp of the row that it deletes.
-  ChangelogDecoder(const kernel::ConnectorTable& table, bool timestamps_deletions);
+  // If `deletions_use_commit_time` is true, a Debezium delete event gets its commit time as its
+  // event time. Otherwise the deletion would have the old timestamp of the row that it deletes.
+  ChangelogDecoder(const kernel::ConnectorTable& table, bool deletions_use_commit_time);
 
   // Converts one message into up to two rows, and appends them to `objects` as JSON. An empty
   // `value` is a tombstone. `key` is empty if the message has no key.
@@ -34,9 +34,11 @@ class ChangelogDecoder {
 
  private:
   using Fields = std::vector<JsonFieldCompleter::Member>;
-  using Key = std::vector<std::string>;  // a JSON value for each column of key_; empty if unknown
+  using Key =
+      std::vector<std::string>;  // a JSON value for each column of key_columns_; empty if unknown
 
-  [[nodiscard]] Status add_event(std::string_view value, std::vector<std::string>& objects);
+  [[nodiscard]] Status add_debezium_event(std::string_view value,
+                                          std::vector<std::string>& objects);
   // Removes the envelope of Kafka Connect, {"schema": ..., "payload": ...}, if there is one.
   [[nodiscard]] std::string_view payload_of(std::string_view text);
   [[nodiscard]] std::string build_deletion(Fields before, const Fields& event);
@@ -47,8 +49,9 @@ class ChangelogDecoder {
                                          bool is_deletion) const;
 
   const bool is_debezium_;
-  const bool has_keys_;               // true for Kafka, whose messages have keys
-  std::vector<std::string> key_;      // the PRIMARY KEY columns; empty if one of them is computed
+  const bool has_keys_;  // true for Kafka, whose messages have keys
+  std::vector<std::string>
+      key_columns_;                   // the PRIMARY KEY columns; empty if one of them is computed
   std::vector<std::string> columns_;  // all columns that are not computed
   // The event time column into which the commit time of a deletion is written. Empty if deletions
   // keep the timestamp of the deleted row.

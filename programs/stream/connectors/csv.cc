@@ -32,7 +32,7 @@ Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::strin
                   [&](size_t, std::string_view name) { names.emplace_back(name); });
   result.count = names.size();
   for (const kernel::ColumnSpec& column : table.columns) {
-    const size_t found = find_name(column.name, names).number;
+    const size_t found = find_name(column.name, names).index;
     if (found == ColumnMatch::kNone) {
       std::string header_names;
       for (const std::string& name : names) {

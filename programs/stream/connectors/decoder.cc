@@ -50,20 +50,20 @@ std::string headers_of(const MessageMetadata& message, std::string (*escape)(std
 }  // namespace
 
 MessageMetadataColumns::MessageMetadataColumns(const kernel::ConnectorTable& table)
-    : columns_(with_text_columns(table.message)),
+    : columns_(with_text_columns(table.metadata_columns)),
       escape_(option(table, "format") == "raw" ? escape_as_blob : escape_if_binary),
       rows_(value_types(columns_)) {}
 
 kernel::Batch MessageMetadataColumns::batch(std::span<const MessageMetadata> messages,
-                                            std::span<const size_t> origins) {
+                                            std::span<const size_t> line_indexes) {
   rows_.clear();
   texts_.clear();
   for (size_t column = 0; column < columns_.size(); ++column) {
-    for (size_t row = 0; row < origins.size(); ++row) {
-      set(column, row, messages[origins[row]]);
+    for (size_t row = 0; row < line_indexes.size(); ++row) {
+      set(column, row, messages[line_indexes[row]]);
     }
   }
-  return rows_.batch(origins.size());
+  return rows_.batch(line_indexes.size());
 }
 
 void MessageMetadataColumns::set(size_t column, size_t row, const MessageMetadata& message) {
@@ -101,18 +101,18 @@ std::string json_structure(const std::vector<const ColumnSpec*>& columns) {
 
 std::string json_query(const ConnectorTable& table, const std::vector<bool>& used) {
   const std::vector<ColumnSpec> columns = input_columns(table);
-  std::vector<const ColumnSpec*> wanted;
+  std::vector<const ColumnSpec*> used_columns;
   std::vector<std::string> values;
   for (size_t i = 0; i < columns.size(); ++i) {
     const ColumnSpec& column = columns[i];
     values.push_back(used[i] ? "(j)." + stream::sql_identifier(column.name) : "");
     if (used[i]) {
-      wanted.push_back(&column);
+      used_columns.push_back(&column);
     }
   }
   return conversion_query(
       table, values,
-      "(SELECT json_transform_strict(line, " + json_structure(wanted) + ") AS j FROM edge)");
+      "(SELECT json_transform_strict(line, " + json_structure(used_columns) + ") AS j FROM edge)");
 }
 
 // Returns the query that converts the output of the fast parser (JsonRowParser) to the table's
@@ -130,8 +130,8 @@ std::string fast_json_query(const ConnectorTable& table, const std::vector<Colum
 
 // A row from the far future would advance the watermark and make all other rows late. So a row's
 // watermark is ignored if it is more than this far ahead of the wall clock (the default of the
-// option `ahead_max`). A day covers any UTC offset, so timestamps in local time still work.
-constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
+// option `future_skew_max`). A day covers any UTC offset, so timestamps in local time still work.
+constexpr kernel::Time kDefaultWatermarkAheadMax = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =
     ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
@@ -148,11 +148,11 @@ bool is_json_null(std::string_view line) {
 // Returns the first index at or after `at` where a new input line begins. origins[i] is the input
 // line of JSON object i. A line that updates a row's key yields two objects, a deletion and an
 // insertion, which must be accepted or skipped together.
-size_t next_line_at(std::span<const size_t> origins, size_t at) {
-  while (at < origins.size() && origins[at] == origins[at - 1]) {
+size_t next_line_at(std::span<const size_t> line_indexes, size_t at) {
+  while (at < line_indexes.size() && line_indexes[at] == line_indexes[at - 1]) {
     ++at;
   }
-  return std::min(at, origins.size());
+  return std::min(at, line_indexes.size());
 }
 
 }  // namespace
@@ -170,10 +170,10 @@ Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
   } else {
     RETURN_IF_ERROR(decoder->prepare_json(engine, without_computed(table), used));
   }
-  RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
-  decoder->texts_ = std::make_unique<kernel::TextBatchBuilder>(decoder->fields_);
-  decoder->identity_origins_.resize(kernel::kBatchRowsMax);
-  std::iota(decoder->identity_origins_.begin(), decoder->identity_origins_.end(), 0);
+  RETURN_IF_ERROR(decoder->prepare_row_projection(engine, table));
+  decoder->texts_ = std::make_unique<kernel::TextBatchBuilder>(decoder->field_count_);
+  decoder->identity_line_indexes_.resize(kernel::kBatchRowsMax);
+  std::iota(decoder->identity_line_indexes_.begin(), decoder->identity_line_indexes_.end(), 0);
   return decoder;
 }
 
@@ -192,16 +192,17 @@ Status RowDecoder::prepare_csv(kernel::Engine& engine, const ConnectorTable& tab
   format_ = Format::kCsv;
   const auto fields = csv_columns(table, header);
   RETURN_IF_ERROR(fields);
-  fields_ = fields->count;
+  field_count_ = fields->count;
   std::vector<ColumnSpec> input;
-  for (size_t i = 0; i < fields_; ++i) {
+  for (size_t i = 0; i < field_count_; ++i) {
     input.push_back({"f" + std::to_string(i), "VARCHAR"});
   }
   std::vector<std::string> values;
-  shape_.children.resize(fields_);
+  shape_.children.resize(field_count_);
   for (size_t i = 0; i < used.size(); ++i) {
     values.push_back(used[i] ? input[fields->field_of_column[i]].name : "");
-    shape_.children[fields->field_of_column[i]] = used[i] ? table.shapes[i] : kernel::JsonShape();
+    shape_.children[fields->field_of_column[i]] =
+        used[i] ? table.json_shapes[i] : kernel::JsonShape();
   }
   auto chain = engine.compile(input, conversion_query(table, values, "edge"));
   RETURN_IF_ERROR(chain);
@@ -218,19 +219,19 @@ Status RowDecoder::prepare_json(kernel::Engine& engine, const ConnectorTable& ta
     in_utc.options["timestamps"] = "text";
   }
   const std::vector<ColumnSpec> columns = input_columns(in_utc);
-  std::vector<ColumnSpec> wanted;
+  std::vector<ColumnSpec> used_columns;
   shape_.kind = kernel::JsonShape::Kind::kObject;
   for (size_t i = 0; i < columns.size(); ++i) {
     if (used[i]) {
-      wanted.push_back(columns[i]);
+      used_columns.push_back(columns[i]);
       shape_.names.push_back(columns[i].name);
-      shape_.children.push_back(table.shapes[i]);
+      shape_.children.push_back(table.json_shapes[i]);
     }
   }
-  found_.resize(wanted.size());
-  has_missing_fields_ = needs_exact_values(shape_);
-  if ((fast_parser_ = JsonRowParser::make(wanted)) != nullptr) {
-    auto conversion = engine.compile(wanted, fast_json_query(in_utc, wanted));
+  is_column_seen_.resize(used_columns.size());
+  completes_json_fields_ = needs_lossless_cast_check(shape_);
+  if ((fast_parser_ = JsonRowParser::make(used_columns)) != nullptr) {
+    auto conversion = engine.compile(used_columns, fast_json_query(in_utc, used_columns));
     RETURN_IF_ERROR(conversion);
     fast_conversion_ = std::move(*conversion);
   }
@@ -240,10 +241,11 @@ Status RowDecoder::prepare_json(kernel::Engine& engine, const ConnectorTable& ta
   return Status::success();
 }
 
-Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& table) {
+Status RowDecoder::prepare_row_projection(kernel::Engine& engine, const ConnectorTable& table) {
   watermark_column_ = table.columns.size();
   if (!table.event_time.empty()) {
-    ahead_max_ = table.ahead_max == 0 ? kAhead : table.ahead_max;
+    watermark_ahead_max_ =
+        table.future_skew_max == 0 ? kDefaultWatermarkAheadMax : table.future_skew_max;
   }
   if (table.is_changelog) {
     changelog_decoder_.emplace(table,
@@ -251,11 +253,11 @@ Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& ta
   }
   std::vector<ColumnSpec> input = without_computed(table).columns;
   std::string from = "edge";
-  if (!table.message.empty()) {
+  if (!table.metadata_columns.empty()) {
     for (const ColumnSpec& column : metadata_columns_.emplace(table).columns()) {
       input.push_back(column);
     }
-    for (const ColumnSpec& column : table.message) {
+    for (const ColumnSpec& column : table.metadata_columns) {
       const std::string text =
           column.name == "_headers" ? "_headers::JSON::MAP(VARCHAR, VARCHAR)" : column.name;
       from = "(SELECT * REPLACE (" + text + "::" + column.type + " AS " + column.name + ") FROM " +
@@ -264,7 +266,7 @@ Status RowDecoder::prepare_rows(kernel::Engine& engine, const ConnectorTable& ta
   }
   auto rows = engine.compile(input, table_query(table, from));
   RETURN_IF_ERROR(rows);
-  rows_ = std::move(*rows);
+  row_projection_ = std::move(*rows);
   return Status::success();
 }
 
@@ -275,8 +277,8 @@ Status RowDecoder::parse_lines(Lines lines) {
   if (!is_csv() && std::ranges::any_of(lines, is_json_null)) {
     return Status(Code::kInvalidArgument, "the line is not a JSON object");
   }
-  if (has_missing_fields_) {
-    return parse_complete_lines(lines);
+  if (completes_json_fields_) {
+    return parse_and_complete_lines(lines);
   }
   if (!is_csv()) {
     for (size_t row = 0; row < lines.size(); ++row) {
@@ -286,19 +288,19 @@ Status RowDecoder::parse_lines(Lines lines) {
   }
   unquoted_.clear();
   // texts_ holds views into these strings, so the vector must not reallocate while it is filled.
-  unquoted_.reserve(lines.size() * fields_);
+  unquoted_.reserve(lines.size() * field_count_);
   for (size_t row = 0; row < lines.size(); ++row) {
     if (!is_utf8(lines[row])) {
       return Status(Code::kInvalidArgument, "the line is not UTF-8");
     }
     Status type_error;
-    RETURN_IF_ERROR(split_csv(lines[row], fields_, unquoted_, [&](size_t field, auto text) {
+    RETURN_IF_ERROR(split_csv(lines[row], field_count_, unquoted_, [&](size_t field, auto text) {
       if (text.data() == nullptr) {
         texts_->set_null(field, row);
       } else {
         texts_->set(field, row, text);
         if (type_error.ok()) {
-          type_error = check_exact(text, shape_.children[field]);
+          type_error = check_lossless_cast(text, shape_.children[field]);
         }
       }
     }));
@@ -320,81 +322,81 @@ Status RowDecoder::parse_verbatim_lines(Lines lines) {
   return Status::success();
 }
 
-Status RowDecoder::parse_complete_lines(Lines lines) {
+Status RowDecoder::parse_and_complete_lines(Lines lines) {
   completed_lines_.resize(std::max(completed_lines_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
     const bool is_complete = json_.complete(lines[row], shape_, completed_lines_[row]);
     RETURN_IF_ERROR(json_.type_error());
-    for (size_t i = 0; is_complete && i < found_.size(); ++i) {
-      found_[i] = found_[i] || json_.has_field(i);
+    for (size_t i = 0; is_complete && i < is_column_seen_.size(); ++i) {
+      is_column_seen_[i] = is_column_seen_[i] || json_.has_field(i);
     }
     texts_->set(0, row, is_complete ? completed_lines_[row] : lines[row]);
   }
   return Status::success();
 }
 
-Status RowDecoder::push(Lines lines, const std::string& name, uint64_t first,
+Status RowDecoder::push(Lines lines, const std::string& name, uint64_t first_line,
                         const kernel::BatchVisitor& visit,
                         std::span<const MessageMetadata> messages) {
-  const Input input{lines, name, first, visit, messages};
+  const Input input{lines, name, first_line, visit, messages};
   if (changelog_decoder_) {
     return push_changes(input);
   }
-  return push_texts(lines, Origins(identity_origins_).first(lines.size()), input);
+  return push_texts(lines, LineIndexes(identity_line_indexes_).first(lines.size()), input);
 }
 
 Status RowDecoder::push_changes(const Input& input) {
   std::vector<std::string> objects;
-  std::vector<size_t> origins;
+  std::vector<size_t> line_indexes;
   for (size_t line = 0; line < input.lines.size(); ++line) {
     const auto key = input.messages.empty() ? "" : input.messages[line].key.value_or("");
     if (const Status status = changelog_decoder_->add(key, input.lines[line], objects);
         !status.ok()) {
-      RETURN_IF_ERROR(reject(input, line, status));
+      RETURN_IF_ERROR(skip_line_or_fail(input, line, status));
     }
-    origins.resize(objects.size(), line);
+    line_indexes.resize(objects.size(), line);
   }
   const std::vector<std::string_view> texts(objects.begin(), objects.end());
   for (size_t begin = 0, count = 0; begin < texts.size(); begin += count) {
-    count = next_line_at(origins, begin + kernel::kBatchRowsMax - 1) - begin;
+    count = next_line_at(line_indexes, begin + kernel::kBatchRowsMax - 1) - begin;
     RETURN_IF_ERROR(push_texts(Lines(texts).subspan(begin, count),
-                               Origins(origins).subspan(begin, count), input));
+                               LineIndexes(line_indexes).subspan(begin, count), input));
   }
   return Status::success();
 }
 
-Status RowDecoder::push_texts(Lines texts, Origins origins, const Input& input) {
+Status RowDecoder::push_texts(Lines texts, LineIndexes line_indexes, const Input& input) {
   // Try the parsers from the fastest to the most tolerant: first JsonRowParser, then DuckDB's JSON
   // functions, then the same functions after adding missing fields. As a last resort, parse one
   // line at a time to find the bad one. A parser that fails emits no rows, so the next can start
   // over.
   Status status;
-  const auto is_done = [&](const kernel::FilterProjectChain& chain, kernel::Batch batch) {
+  const auto try_convert = [&](const kernel::FilterProjectChain& chain, kernel::Batch batch) {
     bool is_decoded = false;
-    status = convert(chain, batch, origins, input, is_decoded);
+    status = convert(chain, batch, line_indexes, input, is_decoded);
     return is_decoded || !is_parse_error(status);
   };
   if (fast_parser_ != nullptr && fast_parser_->read(texts) &&
-      is_done(fast_conversion_, fast_parser_->batch(texts.size()))) {
-    fast_parser_->mark_found_columns(found_);
+      try_convert(fast_conversion_, fast_parser_->batch(texts.size()))) {
+    fast_parser_->mark_found_columns(is_column_seen_);
     return status;
   }
-  if (parse_lines(texts).ok() && is_done(chain_, texts_->batch(texts.size()))) {
-    if (!has_missing_fields_) {
-      found_.assign(found_.size(), true);
+  if (parse_lines(texts).ok() && try_convert(chain_, texts_->batch(texts.size()))) {
+    if (!completes_json_fields_) {
+      is_column_seen_.assign(is_column_seen_.size(), true);
     }
     return status;
   }
-  if (format_ == Format::kJson && !std::exchange(has_missing_fields_, true)) {
-    return push_texts(texts, origins, input);
+  if (format_ == Format::kJson && !std::exchange(completes_json_fields_, true)) {
+    return push_texts(texts, line_indexes, input);
   }
-  return push_line_by_line(texts, origins, input);
+  return push_line_by_line(texts, line_indexes, input);
 }
 
 Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
-                           Origins origins, const Input& input, bool& is_decoded) {
+                           LineIndexes line_indexes, const Input& input, bool& is_decoded) {
   const auto make_rows = [&](kernel::Batch& columns) {
-    return rows_.push(columns, [&](kernel::Batch& rows) {
+    return row_projection_.push(columns, [&](kernel::Batch& rows) {
       is_decoded = true;
       return emit(rows, input.visit);
     });
@@ -404,7 +406,7 @@ Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batc
       return make_rows(columns);
     }
     Status status;
-    kernel::concat_columns(columns, metadata_columns_->batch(input.messages, origins),
+    kernel::concat_columns(columns, metadata_columns_->batch(input.messages, line_indexes),
                            [&](kernel::Batch& combined) { status = make_rows(combined); });
     return status;
   });
@@ -412,8 +414,8 @@ Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batc
 
 std::vector<std::string> RowDecoder::missing_columns() const {
   std::vector<std::string> missing;
-  for (size_t i = 0; i < found_.size(); ++i) {
-    if (!found_[i]) {
+  for (size_t i = 0; i < is_column_seen_.size(); ++i) {
+    if (!is_column_seen_[i]) {
       missing.push_back(shape_.names[i]);
     }
   }
@@ -421,42 +423,42 @@ std::vector<std::string> RowDecoder::missing_columns() const {
 }
 
 Status RowDecoder::emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
-  if (ahead_max_ == 0) {
+  if (watermark_ahead_max_ == 0) {
     return visit(rows);
   }
   const kernel::Time now = clock_time();
-  return kernel::without_times_after(now + std::min(ahead_max_, kernel::kEndOfTime - now), rows,
-                                     watermark_column_, visit);
+  return kernel::without_times_after(now + std::min(watermark_ahead_max_, kernel::kEndOfTime - now),
+                                     rows, watermark_column_, visit);
 }
 
-Status RowDecoder::push_line_by_line(Lines texts, Origins origins, const Input& input) {
+Status RowDecoder::push_line_by_line(Lines texts, LineIndexes line_indexes, const Input& input) {
   for (size_t row = 0, count = 0; row < texts.size(); row += count) {
-    count = next_line_at(origins, row + 1) - row;
+    count = next_line_at(line_indexes, row + 1) - row;
     bool is_decoded = false;
     Status status = parse_lines(texts.subspan(row, count));
     if (status.ok()) {
-      status =
-          convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_decoded);
+      status = convert(chain_, texts_->batch(count), line_indexes.subspan(row, count), input,
+                       is_decoded);
     }
     if (is_decoded || !is_parse_error(status)) {
       RETURN_IF_ERROR(status);
     } else {
-      RETURN_IF_ERROR(reject(input, origins[row], status));
+      RETURN_IF_ERROR(skip_line_or_fail(input, line_indexes[row], status));
     }
   }
   return Status::success();
 }
 
-Status RowDecoder::reject(const Input& input, size_t line, const Status& status) {
+Status RowDecoder::skip_line_or_fail(const Input& input, size_t line, const Status& status) {
   const uint64_t number = input.messages.empty()
-                              ? input.first + line
+                              ? input.first_line + line
                               : static_cast<uint64_t>(input.messages[line].offset);
   const std::string location = input.name + ":" + std::to_string(number);
   if (!skips_errors_) {
-    const bool is_time = status.message().ends_with("to TIMESTAMP") ||
-                         status.message().ends_with("to TIMESTAMP WITH TIME ZONE");
+    const bool is_timestamp_error = status.message().ends_with("to TIMESTAMP") ||
+                                    status.message().ends_with("to TIMESTAMP WITH TIME ZONE");
     return Status(Code::kInvalidArgument, escape_if_binary(location + ": " + status.message()) +
-                                              (is_time ? kTimeHint : "") + "\n  " +
+                                              (is_timestamp_error ? kTimeHint : "") + "\n  " +
                                               truncated(escape_if_binary(input.lines[line])));
   }
   ++skipped_;

@@ -33,7 +33,7 @@ struct MessageMetadata {
 };
 
 // A table can use the metadata of a Kafka or queue message, such as `_timestamp`, as
-// columns (ConnectorTable::message). This class builds a batch with those columns.
+// columns (ConnectorTable::metadata_columns). This class builds a batch with those columns.
 class MessageMetadataColumns {
  public:
   // REQUIRES: !table.message.empty().
@@ -45,7 +45,7 @@ class MessageMetadataColumns {
   // Returns a batch whose row i has the metadata of messages[numbers[i]]. The batch is valid until
   // the next call.
   [[nodiscard]] kernel::Batch batch(std::span<const MessageMetadata> messages,
-                                    std::span<const size_t> origins);
+                                    std::span<const size_t> line_indexes);
 
  private:
   void set(size_t column, size_t row, const MessageMetadata& message);
@@ -71,15 +71,15 @@ class RowDecoder {
                                                                 std::string_view header);
 
   // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
-  // or queue) and `first` (the number of the first line). If needs_metadata() is true, a caller
-  // that reads a topic or queue must pass the metadata of each line in `messages`.
+  // or queue) and `first_line` (the number of the first line). If needs_metadata() is true, a
+  // caller that reads a topic or queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
-                            uint64_t first, const kernel::BatchVisitor& visit,
+                            uint64_t first_line, const kernel::BatchVisitor& visit,
                             std::span<const MessageMetadata> messages = {});
   [[nodiscard]] bool needs_metadata() const { return metadata_columns_ || changelog_decoder_; }
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
   [[nodiscard]] bool reads_empty_lines() const {
-    return is_verbatim() || (is_csv() && fields_ == 1);
+    return is_verbatim() || (is_csv() && field_count_ == 1);
   }
   // True if each line is the value of the only column. A line whose data() is null is then NULL.
   [[nodiscard]] bool is_verbatim() const {
@@ -98,12 +98,12 @@ class RowDecoder {
   struct Input {  // the arguments of push()
     std::span<const std::string_view> lines;
     const std::string& name;
-    uint64_t first;
+    uint64_t first_line;
     const kernel::BatchVisitor& visit;
     std::span<const MessageMetadata> messages;
   };
   using Lines = std::span<const std::string_view>;
-  using Origins = std::span<const size_t>;  // for each text, the index of its input line
+  using LineIndexes = std::span<const size_t>;  // for each text, the index of its input line
 
   RowDecoder() = default;
   [[nodiscard]] bool is_csv() const { return format_ == Format::kCsv; }
@@ -113,26 +113,28 @@ class RowDecoder {
                                    const std::vector<bool>& used, std::string_view header);
   [[nodiscard]] Status prepare_json(kernel::Engine& engine, const kernel::ConnectorTable& table,
                                     const std::vector<bool>& used);
-  [[nodiscard]] Status prepare_rows(kernel::Engine& engine, const kernel::ConnectorTable& table);
+  [[nodiscard]] Status prepare_row_projection(kernel::Engine& engine,
+                                              const kernel::ConnectorTable& table);
   [[nodiscard]] Status parse_lines(Lines lines);
   [[nodiscard]] Status parse_verbatim_lines(Lines lines);
-  [[nodiscard]] Status parse_complete_lines(Lines lines);
+  [[nodiscard]] Status parse_and_complete_lines(Lines lines);
   [[nodiscard]] Status push_changes(const Input& input);
-  [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
-  [[nodiscard]] Status push_line_by_line(Lines texts, Origins origins, const Input& input);
+  [[nodiscard]] Status push_texts(Lines texts, LineIndexes line_indexes, const Input& input);
+  [[nodiscard]] Status push_line_by_line(Lines texts, LineIndexes line_indexes, const Input& input);
   // Converts the batch to table rows and passes them to `input.visit`. Sets `is_decoded` once
   // decoding has succeeded, so that the caller can tell parse errors from downstream errors.
   [[nodiscard]] Status convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
-                               Origins origins, const Input& input, bool& is_decoded);
+                               LineIndexes line_indexes, const Input& input, bool& is_decoded);
   [[nodiscard]] Status emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const;
   // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
-  [[nodiscard]] Status reject(const Input& input, size_t line, const Status& status);
+  [[nodiscard]] Status skip_line_or_fail(const Input& input, size_t line, const Status& status);
 
   Format format_ = Format::kJson;
   bool skips_errors_ = false;  // skip unparsable lines instead of failing
-  size_t fields_ = 1;
+  size_t field_count_ = 1;
   size_t watermark_column_ = 0;  // index of the watermark column
-  kernel::Time ahead_max_ = 0;   // how far a watermark may be ahead of the clock; 0: no watermark
+  kernel::Time watermark_ahead_max_ =
+      0;  // how far a watermark may be ahead of the clock; 0: no watermark
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
   std::unique_ptr<JsonRowParser> fast_parser_;
@@ -143,16 +145,17 @@ class RowDecoder {
   kernel::FilterProjectChain chain_;   // converts the raw text in texts_ to the table's columns
   kernel::JsonShape shape_;            // the structure of a line; for CSV, one part for each field
   JsonFieldCompleter json_;
-  std::vector<bool> found_;  // for each of shape_.names: seen in some line
+  std::vector<bool> is_column_seen_;  // for each of shape_.names: seen in some line
   // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
   // the missing fields to each line. That extra pass is turned on once a batch has failed to
   // decode, or from the start if it must also check values for rounding (lossless_cast.h).
-  bool has_missing_fields_ = false;
+  bool completes_json_fields_ = false;
   std::vector<std::string> completed_lines_;  // the lines with missing fields added
   std::optional<ChangelogDecoder> changelog_decoder_;
   std::optional<MessageMetadataColumns> metadata_columns_;
-  kernel::FilterProjectChain rows_;       // adds computed columns and the watermark
-  std::vector<size_t> identity_origins_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
+  kernel::FilterProjectChain row_projection_;  // adds computed columns and the watermark
+  std::vector<size_t>
+      identity_line_indexes_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> pending_skipped_;
 };

@@ -25,7 +25,7 @@ namespace quorate::stream {
 // benchmark, but strings are shorter, and hashes of the counter are used as random numbers.
 struct NexmarkGenerator {
   std::string query;             // SQL over the table `edge`, whose column n is the counter
-  int64_t first = 0;             // position of the first event of this kind in each cycle of 50
+  int64_t cycle_offset = 0;      // position of the first event of this kind in each cycle of 50
   int64_t events_per_cycle = 0;  // events of this kind in each cycle
 
   // Returns how many of the first `events` events are of this kind.
@@ -47,7 +47,7 @@ constexpr std::string_view kRandomColumnsSql =
     "33)::BIGINT AS u6, "
     "(hash(n, 7) >> 33)::BIGINT AS u7, (hash(n, 8) >> 33)::BIGINT AS u8";
 
-constexpr std::string_view kPerson = R"(
+constexpr std::string_view kPersonSql = R"(
 SELECT 1000 + n AS id,
   ['Peter', 'Paul', 'Luke', 'John', 'Saul', 'Vicky', 'Kate', 'Julie', 'Sarah', 'Deiter', 'Walter']
     [1 + u1 % 11] || ' ' ||
@@ -60,7 +60,7 @@ SELECT 1000 + n AS id,
   ['AZ', 'CA', 'ID', 'OR', 'WA', 'WY'][1 + u6 % 6] AS state,
   date_time, md5(n::VARCHAR) AS extra)";
 
-constexpr std::string_view kAuction = R"(
+constexpr std::string_view kAuctionSql = R"(
 SELECT 1000 + n AS id, 'item ' || u1 % 1000 AS item_name, md5((n + 1)::VARCHAR) AS description,
   round(100 * 10 ** (6 * u2 / 2147483648))::BIGINT AS initial_bid,
   initial_bid + round(100 * 10 ** (6 * u3 / 2147483648))::BIGINT AS reserve,
@@ -70,7 +70,7 @@ SELECT 1000 + n AS id, 'item ' || u1 % 1000 AS item_name, md5((n + 1)::VARCHAR) 
               ELSE greatest(cycle - u6 % 1000, 0) END AS seller,
   10 + u7 % 5 AS category, md5(n::VARCHAR) AS extra)";
 
-constexpr std::string_view kBid = R"(
+constexpr std::string_view kBidSql = R"(
 SELECT 1000 + CASE WHEN u1 % 2 > 0 THEN (3 * cycle + 2) // 100 * 100
                    ELSE greatest(3 * cycle + 2 - u2 % 100, 0) END AS auction,
   1000 + CASE WHEN u3 % 4 > 0 THEN cycle // 100 * 100 + 1
@@ -87,30 +87,31 @@ SELECT 1000 + CASE WHEN u1 % 2 > 0 THEN (3 * cycle + 2) // 100 * 100
 
 int64_t NexmarkGenerator::rows_in(int64_t events) const {
   return events / 50 * events_per_cycle +
-         std::clamp<int64_t>(events % 50 - first, 0, events_per_cycle);
+         std::clamp<int64_t>(events % 50 - cycle_offset, 0, events_per_cycle);
 }
 
 NexmarkGenerator nexmark_events(std::string_view kind, int64_t events_per_second) {
   NexmarkGenerator events;
-  std::string_view columns = kBid;
-  events.first = 4;
+  std::string_view columns = kBidSql;
+  events.cycle_offset = 4;
   events.events_per_cycle = 46;
   if (kind == "person") {
-    columns = kPerson;
-    events.first = 0;
+    columns = kPersonSql;
+    events.cycle_offset = 0;
     events.events_per_cycle = 1;
   } else if (kind == "auction") {
-    columns = kAuction;
-    events.first = 1;
+    columns = kAuctionSql;
+    events.cycle_offset = 1;
     events.events_per_cycle = 3;
   }
-  const std::string share = std::to_string(events.events_per_cycle);
+  const std::string events_per_cycle_sql = std::to_string(events.events_per_cycle);
   const std::string rate = std::to_string(events_per_second);
-  events.query = std::string(columns) + " FROM (SELECT n, n // " + share +
+  events.query = std::string(columns) + " FROM (SELECT n, n // " + events_per_cycle_sql +
                  " AS cycle, 1000000.0 / " + rate + " AS step, make_timestamp(" +
-                 "1767225600000000 + (n // " + share + " * 50 + " + std::to_string(events.first) +
-                 " + n % " + share + ") * 1000000 // " + rate + ") AS date_time, " +
-                 std::string(kRandomColumnsSql) + " FROM edge)";
+                 "1767225600000000 + (n // " + events_per_cycle_sql + " * 50 + " +
+                 std::to_string(events.cycle_offset) + " + n % " + events_per_cycle_sql +
+                 ") * 1000000 // " + rate + ") AS date_time, " + std::string(kRandomColumnsSql) +
+                 " FROM edge)";
   return events;
 }
 
@@ -155,17 +156,18 @@ class GeneratorSource final : public Source {
     if (!is_compiled_) {
       RETURN_IF_ERROR(compile());
     }
-    const Clock::time_point due_at = due();
+    const Clock::time_point due_at = next_row_due_at();
     std::this_thread::sleep_until(due_at);
     const size_t stripe = next_stripe();
-    const int64_t first = stripe == kStripes ? rows_ : number(stripe);
+    const int64_t first = stripe == kStripes ? rows_ : next_counter_value(stripe);
     if (first >= rows_) {
       return false;
     }
-    const int64_t count = std::min({rows_ - first, block_size_ - done_[stripe] % block_size_,
-                                    static_cast<int64_t>(rows_max())});
+    const int64_t count =
+        std::min({rows_ - first, block_size_ - stripe_progress_[stripe] % block_size_,
+                  static_cast<int64_t>(rows_max())});
     kernel::Batch numbers = numbers_.batch(first, static_cast<size_t>(count));
-    done_[stripe] += count;
+    stripe_progress_[stripe] += count;
     generated_ += count;
     const std::chrono::nanoseconds begin = thread_cpu_time();
     std::chrono::nanoseconds downstream_time = {};  // CPU time of the downstream operators
@@ -186,7 +188,7 @@ class GeneratorSource final : public Source {
     return true;
   }
 
-  bool is_ready() const override { return Clock::now() >= due(); }
+  bool is_ready() const override { return Clock::now() >= next_row_due_at(); }
 
   const GeneratorStats* generator_stats() const override { return &stats_; }
 
@@ -198,7 +200,7 @@ class GeneratorSource final : public Source {
     Writer writer(bytes);
     writer.varint(static_cast<uint64_t>(block_size_));
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
-      writer.varint(assignment_.owns(stripe) ? static_cast<uint64_t>(done_[stripe]) : 0);
+      writer.varint(assignment_.owns(stripe) ? static_cast<uint64_t>(stripe_progress_[stripe]) : 0);
     }
     return bytes;
   }
@@ -207,8 +209,8 @@ class GeneratorSource final : public Source {
     Reader reader(position);
     block_size_ =
         static_cast<int64_t>(std::clamp<uint64_t>(reader.varint(), 1, kernel::kBatchRowsMax));
-    for (int64_t& done : done_) {
-      done = std::max(done, static_cast<int64_t>(reader.varint()));
+    for (int64_t& progress : stripe_progress_) {
+      progress = std::max(progress, static_cast<int64_t>(reader.varint()));
     }
     if (!reader.done()) {
       return Status(Code::kCorrupted, "the position of a generator is damaged");
@@ -221,41 +223,42 @@ class GeneratorSource final : public Source {
 
   // Compiles lazily, because the used columns are only known once all queries are planned.
   Status compile() {
-    const std::vector<bool> wanted = required_columns(engine_, table_);
+    const std::vector<bool> is_required = required_columns(engine_, table_);
     std::vector<std::string> values;
     for (const kernel::ColumnSpec& column : without_computed(table_).columns) {
-      values.push_back(wanted[values.size()] ? stream::sql_identifier(column.name) : "");
+      values.push_back(is_required[values.size()] ? stream::sql_identifier(column.name) : "");
     }
     auto chain =
         engine_.compile({{"n", "BIGINT"}},
                         table_query(table_, "(" + conversion_query(table_, values, query_) + ")"));
     RETURN_IF_ERROR(chain);
     chain_ = std::move(*chain);
-    begin_ = Clock::now();
+    started_at_ = Clock::now();
     is_compiled_ = true;
     return Status::success();
   }
 
   // Returns when the next row is due.
-  [[nodiscard]] Clock::time_point due() const {
+  [[nodiscard]] Clock::time_point next_row_due_at() const {
     if (rate_ == 0) {
-      return begin_;
+      return started_at_;
     }
-    return begin_ + std::chrono::microseconds(generated_ * 1'000'000 *
-                                              static_cast<int64_t>(assignment_.count) / rate_);
+    return started_at_ + std::chrono::microseconds(generated_ * 1'000'000 *
+                                                   static_cast<int64_t>(assignment_.count) / rate_);
   }
 
-  [[nodiscard]] int64_t number(size_t stripe) const {
-    const int64_t round = done_[stripe] / block_size_;
+  [[nodiscard]] int64_t next_counter_value(size_t stripe) const {
+    const int64_t round = stripe_progress_[stripe] / block_size_;
     const int64_t block = round * int64_t{kStripes} + static_cast<int64_t>(stripe);
-    return block * block_size_ + done_[stripe] % block_size_;
+    return block * block_size_ + stripe_progress_[stripe] % block_size_;
   }
   // Among the stripes (partitions of the counter) that this reader owns, returns the one that is
   // furthest behind. Returns kStripes if the reader owns none.
   [[nodiscard]] size_t next_stripe() const {
     size_t next = kStripes;
     for (size_t stripe = 0; stripe < kStripes; ++stripe) {
-      if (assignment_.owns(stripe) && (next == kStripes || number(stripe) < number(next))) {
+      if (assignment_.owns(stripe) &&
+          (next == kStripes || next_counter_value(stripe) < next_counter_value(next))) {
         next = stripe;
       }
     }
@@ -269,17 +272,18 @@ class GeneratorSource final : public Source {
   const int64_t rate_;
   int64_t block_size_;
   ReaderAssignment assignment_;
-  std::array<int64_t, kStripes> done_ = {};  // how many numbers each stripe has generated
+  std::array<int64_t, kStripes> stripe_progress_ =
+      {};  // how many numbers each stripe has generated
   kernel::SequenceBatchBuilder numbers_;
   kernel::FilterProjectChain chain_;
   int64_t generated_ = 0;  // rows generated by this instance
   GeneratorStats stats_;
   bool is_compiled_ = false;
-  Clock::time_point begin_;
+  Clock::time_point started_at_;
 };
 
-Result<int64_t> number(const kernel::ConnectorTable& table, std::string_view name,
-                       int64_t fallback) {
+Result<int64_t> numeric_option(const kernel::ConnectorTable& table, std::string_view name,
+                               int64_t fallback) {
   const std::string text = option(table, name);
   int64_t value = fallback;
   if (!text.empty() && (!parse_whole_number(text, value) || value < 0)) {
@@ -290,9 +294,10 @@ Result<int64_t> number(const kernel::ConnectorTable& table, std::string_view nam
   return value;
 }
 
-Result<std::unique_ptr<Source>> make(kernel::Engine& engine, const kernel::ConnectorTable& table,
-                                     std::string query, int64_t rows) {
-  const auto rate = number(table, "rows_per_second", 0);
+Result<std::unique_ptr<Source>> make_generator_source(kernel::Engine& engine,
+                                                      const kernel::ConnectorTable& table,
+                                                      std::string query, int64_t rows) {
+  const auto rate = numeric_option(table, "rows_per_second", 0);
   RETURN_IF_ERROR(rate);
   return std::unique_ptr<Source>(
       std::make_unique<GeneratorSource>(engine, table, std::move(query), rows, *rate));
@@ -302,20 +307,20 @@ Result<std::unique_ptr<Source>> make(kernel::Engine& engine, const kernel::Conne
 
 Result<std::unique_ptr<Source>> open_generator(kernel::Engine& engine,
                                                const kernel::ConnectorTable& table) {
-  const auto rows = number(table, "rows", std::numeric_limits<int64_t>::max());
+  const auto rows = numeric_option(table, "rows", std::numeric_limits<int64_t>::max());
   RETURN_IF_ERROR(rows);
-  return make(engine, table, generator_query(table), *rows);
+  return make_generator_source(engine, table, generator_query(table), *rows);
 }
 
 Result<std::unique_ptr<Source>> open_nexmark(kernel::Engine& engine,
                                              const kernel::ConnectorTable& table) {
-  const auto events = number(table, "events", std::numeric_limits<int64_t>::max() / 100);
+  const auto events = numeric_option(table, "events", std::numeric_limits<int64_t>::max() / 100);
   RETURN_IF_ERROR(events);
-  const auto rate = number(table, "events_per_second", 10'000);
+  const auto rate = numeric_option(table, "events_per_second", 10'000);
   RETURN_IF_ERROR(rate);
   const NexmarkGenerator nexmark =
       nexmark_events(option(table, "kind"), std::max<int64_t>(*rate, 1));
-  return make(engine, table, "(" + nexmark.query + ")", nexmark.rows_in(*events));
+  return make_generator_source(engine, table, "(" + nexmark.query + ")", nexmark.rows_in(*events));
 }
 
 }  // namespace quorate::stream

@@ -16,8 +16,8 @@ namespace quorate::stream {
 namespace {
 
 constexpr int kDepthMax = 32;
-constexpr size_t kExactDigits = 18;  // any number with this many digits fits into int64_t
-constexpr uint64_t kOnes = 0x0101010101010101;
+constexpr size_t kInt64SafeDigitsMax = 18;  // any number with this many digits fits into int64_t
+constexpr uint64_t kLowBitOfEachByte = 0x0101010101010101;
 constexpr uint64_t kHighBits = 0x8080808080808080;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
@@ -26,12 +26,12 @@ bool is_digit(char c) { return c >= '0' && c <= '9'; }
 // matching byte has its high bit set. Only the lowest match is reliable, because the subtractions
 // can borrow from higher bytes and mark them falsely.
 uint64_t special_char_mask(uint64_t bytes) {
-  const auto equal = [bytes](char c) {
-    const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
-    return (zero_if_equal - kOnes) & ~zero_if_equal;
+  const auto match_mask = [bytes](char c) {
+    const uint64_t zero_if_equal = bytes ^ (kLowBitOfEachByte * static_cast<uint64_t>(c));
+    return (zero_if_equal - kLowBitOfEachByte) & ~zero_if_equal;
   };
-  const uint64_t is_control = (bytes - kOnes * ' ') & ~bytes;
-  return (equal('"') | equal('\\') | is_control) & kHighBits;
+  const uint64_t is_control = (bytes - kLowBitOfEachByte * ' ') & ~bytes;
+  return (match_mask('"') | match_mask('\\') | is_control) & kHighBits;
 }
 
 bool is_special_char(char c) {
@@ -59,17 +59,17 @@ bool JsonScanner::read_string(std::string_view& text) {
   uint64_t high_bits = 0;
   bool is_escaped = false;
   while (true) {
-    uint64_t found = 0;
-    while (found == 0 && end_ - cursor_ >= 8) {
+    uint64_t special_mask = 0;
+    while (special_mask == 0 && end_ - cursor_ >= 8) {
       uint64_t bytes = 0;
       std::memcpy(&bytes, cursor_, sizeof(bytes));
-      found = special_char_mask(bytes);
-      cursor_ += found == 0 ? 8 : std::countr_zero(found) / 8;
+      special_mask = special_char_mask(bytes);
+      cursor_ += special_mask == 0 ? 8 : std::countr_zero(special_mask) / 8;
       // Remember whether any byte is not ASCII. This may include bytes after the string, which only
       // causes an unnecessary UTF-8 check below.
       high_bits |= bytes;
     }
-    while (found == 0 && cursor_ != end_ && !is_special_char(*cursor_)) {
+    while (special_mask == 0 && cursor_ != end_ && !is_special_char(*cursor_)) {
       high_bits |= static_cast<unsigned char>(*cursor_++);
     }
     if (cursor_ == end_ || (*cursor_ != '"' && *cursor_ != '\\')) {
@@ -102,7 +102,7 @@ bool JsonScanner::read_string(std::string_view& text) {
 // Decodes the escapes of a JSON string. Returns false for surrogate pairs and \u0000, which are
 // rare and left to DuckDB's parser.
 bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
-  constexpr std::string_view kNames = "\"\\/bfnrt";
+  constexpr std::string_view kEscapeLetters = "\"\\/bfnrt";
   constexpr std::string_view kUnescapedChars = "\"\\/\b\f\n\r\t";
   while (!escaped.empty()) {
     const size_t literal_length = std::min(escaped.find('\\'), escaped.size());
@@ -111,9 +111,9 @@ bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
     if (escaped.empty()) {
       break;
     }
-    const size_t name = kNames.find(escaped[1]);
-    if (name != std::string_view::npos) {
-      text += kUnescapedChars[name];
+    const size_t escape_index = kEscapeLetters.find(escaped[1]);
+    if (escape_index != std::string_view::npos) {
+      text += kUnescapedChars[escape_index];
       escaped.remove_prefix(2);
       continue;
     }
@@ -132,33 +132,33 @@ bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
 
 bool JsonScanner::read_number(std::string_view& token) {
   const char* const begin = cursor_;
-  const auto digits = [this] {
+  const auto skip_digits = [this] {
     const char* const first = cursor_;
     while (cursor_ != end_ && is_digit(*cursor_)) {
       ++cursor_;
     }
     return cursor_ - first;
   };
-  if (next() == '-') {
+  if (peek() == '-') {
     ++cursor_;
   }
-  const bool begins_with_zero = next() == '0';
-  const auto integer_digits = digits();
+  const bool begins_with_zero = peek() == '0';
+  const auto integer_digits = skip_digits();
   if (integer_digits == 0 || (begins_with_zero && integer_digits > 1)) {
     return false;
   }
-  if (next() == '.') {
+  if (peek() == '.') {
     ++cursor_;
-    if (digits() == 0) {
+    if (skip_digits() == 0) {
       return false;
     }
   }
-  if (next() == 'e' || next() == 'E') {
+  if (peek() == 'e' || peek() == 'E') {
     ++cursor_;
-    if (next() == '-' || next() == '+') {
+    if (peek() == '-' || peek() == '+') {
       ++cursor_;
     }
-    if (digits() == 0) {
+    if (skip_digits() == 0) {
       return false;
     }
   }
@@ -167,7 +167,7 @@ bool JsonScanner::read_number(std::string_view& token) {
 }
 
 bool JsonScanner::read_integer(int64_t& number) {
-  const bool is_negative = next() == '-';
+  const bool is_negative = peek() == '-';
   const char* const first = cursor_ + (is_negative ? 1 : 0);
   const char* at = first;
   uint64_t value = 0;
@@ -176,7 +176,8 @@ bool JsonScanner::read_integer(int64_t& number) {
   }
   const auto digits = static_cast<size_t>(at - first);
   const bool has_fraction = at != end_ && (*at == '.' || *at == 'e' || *at == 'E');
-  if (digits == 0 || digits > kExactDigits || (digits > 1 && *first == '0') || has_fraction) {
+  if (digits == 0 || digits > kInt64SafeDigitsMax || (digits > 1 && *first == '0') ||
+      has_fraction) {
     return false;
   }
   cursor_ = at;
@@ -192,7 +193,7 @@ bool JsonScanner::read_double(double& number) {
 
 bool JsonScanner::skip_value(int depth) {
   std::string_view ignored;
-  switch (next()) {
+  switch (peek()) {
     case '"': ++cursor_; return read_string(ignored);
     case '{': return depth < kDepthMax && skip_members('}', depth + 1);
     case '[': return depth < kDepthMax && skip_members(']', depth + 1);
@@ -230,7 +231,7 @@ bool JsonFieldCompleter::complete(std::string_view object, const JsonShape& shap
   result.clear();
   type_error_ = Status::success();
   unescaped_.clear();
-  if (next() != '{' || !read_value(shape)) {
+  if (peek() != '{' || !read_value(shape)) {
     return false;
   }
   splice(end_, "");
@@ -242,15 +243,15 @@ bool JsonFieldCompleter::split(std::string_view object, std::vector<Member>& fie
   end_ = cursor_ + object.size();
   unescaped_.clear();
   const auto add = [&](Name name) {
-    (void)next();
+    (void)peek();
     const char* const begin = cursor_;
-    const bool is_integer = skip_value();
+    const bool is_valid = skip_value();
     const std::string_view value(begin, cursor_);
     fields.push_back(
         {std::string(unquoted(name)), value.substr(0, value.find_last_not_of(" \t\r\n") + 1)});
-    return is_integer && !value.empty();
+    return is_valid && !value.empty();
   };
-  if (next() == '{' && for_each_field(add) && next() == '\0' && cursor_ == end_) {
+  if (peek() == '{' && for_each_field(add) && peek() == '\0' && cursor_ == end_) {
     return true;
   }
   fields.clear();
@@ -258,23 +259,23 @@ bool JsonFieldCompleter::split(std::string_view object, std::vector<Member>& fie
 }
 
 bool JsonFieldCompleter::read_value(const JsonShape& shape) {
-  if (shape.kind == JsonShape::Kind::kObject && next() == '{') {
+  if (shape.kind == JsonShape::Kind::kObject && peek() == '{') {
     return read_object(shape);
   }
-  if (shape.kind == JsonShape::Kind::kMap && next() == '{') {
+  if (shape.kind == JsonShape::Kind::kMap && peek() == '{') {
     return for_each_field([&](Name) { return read_value(shape.children.front()); });
   }
-  if (shape.kind == JsonShape::Kind::kList && next() == '[') {
+  if (shape.kind == JsonShape::Kind::kList && peek() == '[') {
     return read_list(shape.children.front());
   }
-  if (shape.exact == JsonShape::ExactCast::kNone) {
+  if (shape.exact_cast == JsonShape::ExactCast::kNone) {
     return skip_value();
   }
-  return read_exact(shape);
+  return read_value_losslessly(shape);
 }
 
-bool JsonFieldCompleter::read_exact(const JsonShape& shape) {
-  (void)next();
+bool JsonFieldCompleter::read_value_losslessly(const JsonShape& shape) {
+  (void)peek();
   const char* const begin = cursor_;
   if (!skip_value()) {
     return false;
@@ -282,18 +283,18 @@ bool JsonFieldCompleter::read_exact(const JsonShape& shape) {
   std::string_view value(begin, cursor_);
   value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
   if (type_error_.ok()) {
-    type_error_ = check_exact(value, shape);
+    type_error_ = check_lossless_cast(value, shape);
   }
   // Remove a fraction that consists of zeros. DuckDB would otherwise read 9007199254740993.0 as a
   // DOUBLE, which changes its last digit.
   const size_t point = value.find(".0");
-  if (shape.exact == JsonShape::ExactCast::kNumber && point != std::string_view::npos &&
+  if (shape.exact_cast == JsonShape::ExactCast::kNumber && point != std::string_view::npos &&
       value.find_first_not_of('0', point + 1) == std::string_view::npos) {
     splice(begin + point, "", value.size() - point);
   }
   // Quote a number that goes into a text column, so that it keeps its digits. DuckDB would
   // otherwise convert it to the nearest DOUBLE first.
-  if (std::string_view number; shape.exact == JsonShape::ExactCast::kText &&
+  if (std::string_view number; shape.exact_cast == JsonShape::ExactCast::kText &&
                                JsonScanner(value, unescaped_).read_number(number)) {
     splice(begin, json_string(number), number.size());
   }
@@ -311,25 +312,25 @@ bool JsonFieldCompleter::read_object(const JsonShape& shape) {
   std::vector<Field> fields(shape.names.size());
   const char* const begin = cursor_;
   bool is_empty = true;
-  bool may_change = false;
-  const bool is_integer = for_each_field([&](Name name) {
+  bool needs_second_pass = false;
+  const bool is_valid = for_each_field([&](Name name) {
     is_empty = false;
-    const auto [number, is_exact] = find_name(unquoted(name), shape.names);
-    if (number != ColumnMatch::kNone &&
-        (fields[number].name == nullptr || (is_exact && !fields[number].is_exact))) {
-      fields[number] = {name.data(), is_exact};
-      may_change |= !is_exact || shape.children[number].kind != JsonShape::Kind::kValue ||
-                    shape.children[number].exact != JsonShape::ExactCast::kNone;
+    const auto [index, is_exact] = find_name(unquoted(name), shape.names);
+    if (index != ColumnMatch::kNone &&
+        (fields[index].name == nullptr || (is_exact && !fields[index].is_exact))) {
+      fields[index] = {name.data(), is_exact};
+      needs_second_pass |= !is_exact || shape.children[index].kind != JsonShape::Kind::kValue ||
+                           shape.children[index].exact_cast != JsonShape::ExactCast::kNone;
     }
     return skip_value();
   });
-  if (!is_integer) {
+  if (!is_valid) {
     return false;
   }
-  if (may_change) {
+  if (needs_second_pass) {
     cursor_ = begin;
   }
-  const bool is_read = !may_change || for_each_field([&](Name name) {
+  const bool is_read = !needs_second_pass || for_each_field([&](Name name) {
     const auto field = std::find_if(fields.begin(), fields.end(), [name](const Field& candidate) {
       return candidate.name == name.data();
     });
@@ -355,7 +356,7 @@ bool JsonFieldCompleter::read_object(const JsonShape& shape) {
 
 bool JsonFieldCompleter::read_list(const JsonShape& element) {
   ++cursor_;
-  if (next() == ']') {
+  if (peek() == ']') {
     return consume(']');
   }
   do {
@@ -368,11 +369,11 @@ bool JsonFieldCompleter::read_list(const JsonShape& element) {
 
 bool JsonFieldCompleter::for_each_field(const std::function<bool(Name)>& visit) {
   ++cursor_;
-  if (next() == '}') {
+  if (peek() == '}') {
     return consume('}');
   }
   do {
-    if (next() != '"') {
+    if (peek() != '"') {
       return false;
     }
     const char* const name = cursor_;
@@ -416,11 +417,12 @@ bool JsonFieldCompleter::skip_value() {
 bool JsonFieldCompleter::skip_string() {
   const char* const begin = ++cursor_;
   while ((cursor_ = std::find(cursor_, end_, '"')) != end_) {
-    const char* plain = cursor_++;
-    while (plain != begin && plain[-1] == '\\') {
-      --plain;
+    const char* backslashes_begin = cursor_++;
+    while (backslashes_begin != begin && backslashes_begin[-1] == '\\') {
+      --backslashes_begin;
     }
-    if ((cursor_ - 1 - plain) % 2 == 0) {  // an odd number of backslashes escapes the quote
+    if ((cursor_ - 1 - backslashes_begin) % 2 ==
+        0) {  // an odd number of backslashes escapes the quote
       return true;
     }
   }
@@ -428,14 +430,14 @@ bool JsonFieldCompleter::skip_string() {
 }
 
 bool JsonFieldCompleter::consume(char expected) {
-  if (next() != expected) {
+  if (peek() != expected) {
     return false;
   }
   ++cursor_;
   return true;
 }
 
-char JsonFieldCompleter::next() {
+char JsonFieldCompleter::peek() {
   while (cursor_ != end_ &&
          (*cursor_ == ' ' || *cursor_ == '\t' || *cursor_ == '\n' || *cursor_ == '\r')) {
     ++cursor_;
@@ -471,12 +473,12 @@ std::unique_ptr<JsonRowParser> JsonRowParser::make(const std::vector<kernel::Col
   if (types.empty()) {
     return nullptr;
   }
-  std::unique_ptr<JsonRowParser> rows(new JsonRowParser(types));
+  std::unique_ptr<JsonRowParser> parser(new JsonRowParser(types));
   for (size_t i = 0; i < types.size(); ++i) {
-    rows->names_.push_back(columns[i].name);
-    rows->fields_.push_back({types[i], rows->rows_.values(i)});
+    parser->names_.push_back(columns[i].name);
+    parser->fields_.push_back({types[i], parser->rows_.values(i)});
   }
-  return rows;
+  return parser;
 }
 
 bool JsonRowParser::read(std::span<const std::string_view> lines) {
@@ -548,10 +550,10 @@ bool JsonRowParser::find_column(JsonScanner& scanner, size_t position, ColumnMat
 }
 
 bool JsonRowParser::read_field(JsonScanner& scanner, ColumnMatch column, size_t row) {
-  if (column.number == ColumnMatch::kNone) {
+  if (column.index == ColumnMatch::kNone) {
     return scanner.skip_value();
   }
-  Field& field = fields_[column.number];
+  Field& field = fields_[column.index];
   // An earlier field of this line matched the same column. An exact name wins over one that differs
   // in case. A line with two exact matches falls back to DuckDB's slower JSON parser.
   if (field.last_row == row + 1) {
@@ -561,22 +563,22 @@ bool JsonRowParser::read_field(JsonScanner& scanner, ColumnMatch column, size_t 
     if (field.is_exact) {
       return false;
     }
-    rows_.set_valid(column.number, row);
+    rows_.set_valid(column.index, row);
   }
   field.last_row = row + 1;
   field.is_exact = column.is_exact;
-  return read_value(scanner, column.number, row);
+  return read_value(scanner, column.index, row);
 }
 
 bool JsonRowParser::read_value(JsonScanner& scanner, size_t column, size_t row) {
   const Field& field = fields_[column];
-  if (scanner.next() == 'n') {
+  if (scanner.peek() == 'n') {
     rows_.set_null(column, row);
     return scanner.consume_exactly("null");
   }
   switch (field.type) {
     case Type::kBoolean: {
-      const bool value = scanner.next() == 't';
+      const bool value = scanner.peek() == 't';
       static_cast<bool*>(field.values)[row] = value;
       return scanner.consume_exactly(value ? "true" : "false");
     }
@@ -612,7 +614,7 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
   constexpr size_t kDateLength = 10;
   constexpr size_t kTimestampLength = 19;
   constexpr size_t kFractionMax = 6;
-  const auto number = [text](size_t begin, size_t size, int64_t& value) {
+  const auto parse_digits = [text](size_t begin, size_t size, int64_t& value) {
     value = 0;
     for (size_t i = begin; i < begin + size; ++i) {
       if (text[i] < '0' || text[i] > '9') {
@@ -630,8 +632,8 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
     int64_t year = 0;
     int64_t month = 0;
     int64_t day = 0;
-    if (text[4] != '-' || text[7] != '-' || !number(0, 4, year) || !number(5, 2, month) ||
-        !number(8, 2, day)) {
+    if (text[4] != '-' || text[7] != '-' || !parse_digits(0, 4, year) ||
+        !parse_digits(5, 2, month) || !parse_digits(8, 2, day)) {
       return false;
     }
     const std::chrono::year_month_day date(std::chrono::year(static_cast<int>(year)),
@@ -647,15 +649,15 @@ bool JsonRowParser::read_time(std::string_view text, kernel::Time& time) {
   int64_t hour = 0;
   int64_t minute = 0;
   int64_t second = 0;
-  if (!number(11, 2, hour) || !number(14, 2, minute) || !number(17, 2, second) || hour > 23 ||
-      minute > 59 || second > 59) {
+  if (!parse_digits(11, 2, hour) || !parse_digits(14, 2, minute) || !parse_digits(17, 2, second) ||
+      hour > 23 || minute > 59 || second > 59) {
     return false;
   }
   int64_t fraction = 0;
   if (text.size() > kTimestampLength) {
     const size_t digits = text.size() - kTimestampLength - 1;
     if (text[kTimestampLength] != '.' || digits == 0 || digits > kFractionMax ||
-        !number(kTimestampLength + 1, digits, fraction)) {
+        !parse_digits(kTimestampLength + 1, digits, fraction)) {
       return false;
     }
     for (size_t i = digits; i < kFractionMax; ++i) {

@@ -48,7 +48,7 @@ class JsonScanner {
     return true;
   }
   [[nodiscard]] bool is_at_end() const { return cursor_ == end_; }
-  [[nodiscard]] char next() const { return cursor_ == end_ ? '\0' : *cursor_; }
+  [[nodiscard]] char peek() const { return cursor_ == end_ ? '\0' : *cursor_; }
 
   // Reads a string. REQUIRES: the opening quote has been consumed.
   [[nodiscard]] bool read_string(std::string_view& text);
@@ -104,7 +104,7 @@ class JsonFieldCompleter {
   using Name = std::string_view;
 
   [[nodiscard]] bool read_value(const kernel::JsonShape& shape);
-  [[nodiscard]] bool read_exact(const kernel::JsonShape& shape);
+  [[nodiscard]] bool read_value_losslessly(const kernel::JsonShape& shape);
   [[nodiscard]] bool read_object(const kernel::JsonShape& shape);
   [[nodiscard]] bool read_list(const kernel::JsonShape& element);
   // Calls `visit` with the name of each field of an object. `visit` must read or skip the value.
@@ -112,7 +112,7 @@ class JsonFieldCompleter {
   [[nodiscard]] bool skip_value();
   [[nodiscard]] bool skip_string();
   [[nodiscard]] bool consume(char expected);
-  [[nodiscard]] char next();  // the next character after whitespace; 0 at the end
+  [[nodiscard]] char peek();  // the next character after whitespace; 0 at the end
   [[nodiscard]] std::string_view unquoted(Name name);
   // Copies the input up to `position` to the result, and then appends `text` in place of the next
   // `replaced` input bytes.

@@ -31,17 +31,17 @@ int64_t scale_of(std::string_view number) {
           .ec == std::errc::result_out_of_range) {
     return INT64_MAX;
   }
-  const auto digits = [mantissa](size_t begin, size_t end) {
+  const auto count_digits = [mantissa](size_t begin, size_t end) {
     return std::ranges::count_if(mantissa.substr(begin, end - begin),
                                  [](char c) { return c >= '0' && c <= '9'; });
   };
   const size_t point = std::min(mantissa.find('.'), mantissa.size());
-  return (last > point ? digits(point, last + 1) : -digits(last + 1, point)) - exponent;
+  return (last > point ? count_digits(point, last + 1) : -count_digits(last + 1, point)) - exponent;
 }
 
 // Returns true if DuckDB might round this JSON number. DuckDB reads a number with an exponent as a
 // DOUBLE, which represents integers exactly only below 2^53.
-bool is_beyond_double(std::string_view number) {
+bool exceeds_double_precision(std::string_view number) {
   double value = 0;
   (void)std::from_chars(number.data(), number.data() + number.size(), value);
   return number.find_first_of("eE") != std::string_view::npos && std::abs(value) >= 0x1p53;
@@ -58,36 +58,37 @@ bool has_time_of_day(std::string_view date) {
 
 }  // namespace
 
-bool needs_exact_values(const kernel::JsonShape& shape) {
-  return shape.exact != kernel::JsonShape::ExactCast::kNone ||
-         std::ranges::any_of(shape.children, needs_exact_values);
+bool needs_lossless_cast_check(const kernel::JsonShape& shape) {
+  return shape.exact_cast != kernel::JsonShape::ExactCast::kNone ||
+         std::ranges::any_of(shape.children, needs_lossless_cast_check);
 }
 
-Status check_exact(std::string_view text, const kernel::JsonShape& shape) {
+Status check_lossless_cast(std::string_view text, const kernel::JsonShape& shape) {
   using enum kernel::JsonShape::ExactCast;
   const auto type_error = [text](const std::string& reason) {
     return Status(Code::kInvalidArgument, "the value " + escape_if_binary(text.substr(0, 100)) +
                                               " does not fit its column, " + reason);
   };
-  if ((shape.exact == kNumber || shape.exact == kFloating) && (text == "true" || text == "false")) {
+  if ((shape.exact_cast == kNumber || shape.exact_cast == kFloating) &&
+      (text == "true" || text == "false")) {
     return type_error("which holds numbers");
   }
-  if (shape.exact == kNumber && text.find_first_of(".eE") != std::string_view::npos) {
+  if (shape.exact_cast == kNumber && text.find_first_of(".eE") != std::string_view::npos) {
     if (scale_of(text) > shape.scale) {
       return type_error(shape.scale == 0 ? "which holds whole numbers"
                                          : "which holds " + std::to_string(shape.scale) +
                                                " digits after the point");
     }
-    if (shape.scale == 0 && is_beyond_double(text)) {
+    if (shape.scale == 0 && exceeds_double_precision(text)) {
       return type_error(
           "which accepts an integer this large only if it is written without an exponent");
     }
   }
-  if (shape.exact == kBoolean && text.find_first_of(kNonZeroDigits) != std::string_view::npos &&
-      text != "1") {
+  if (shape.exact_cast == kBoolean &&
+      text.find_first_of(kNonZeroDigits) != std::string_view::npos && text != "1") {
     return type_error("which is a BOOLEAN");
   }
-  if (shape.exact == kDate && has_time_of_day(text)) {
+  if (shape.exact_cast == kDate && has_time_of_day(text)) {
     return type_error("which is a DATE and holds no time of day");
   }
   return Status::success();

@@ -10,11 +10,11 @@
 
 namespace quorate::stream {
 
-// Returns true if check_exact() applies to the type or to a value nested in it.
-[[nodiscard]] bool needs_exact_values(const kernel::JsonShape& shape);
+// Returns true if check_lossless_cast() applies to the type or to a value nested in it.
+[[nodiscard]] bool needs_lossless_cast_check(const kernel::JsonShape& shape);
 
 // Fails if a cast would change the value. `text` is a CSV field, or a JSON value with or without
 // quotes. Text that cannot be parsed as the type passes this check, because the cast rejects it.
-[[nodiscard]] Status check_exact(std::string_view text, const kernel::JsonShape& shape);
+[[nodiscard]] Status check_lossless_cast(std::string_view text, const kernel::JsonShape& shape);
 
 }  // namespace quorate::stream

@@ -19,10 +19,10 @@ ColumnMatch find_name(std::string_view name, const std::vector<std::string>& nam
     if (names[i] == name) {
       return {i, true};
     }
-    if (found.number == ColumnMatch::kNone &&
+    if (found.index == ColumnMatch::kNone &&
         std::equal(name.begin(), name.end(), names[i].begin(), names[i].end(),
                    [](char c, char other) { return to_lower_ascii(c) == to_lower_ascii(other); })) {
-      found.number = i;
+      found.index = i;
     }
   }
   return found;
@@ -86,8 +86,8 @@ std::string replace_types(std::string_view type,
     type.remove_prefix(word.size());
     // Replace the type names listed in `replacements`. Skip a word that is followed by a space,
     // because it is a field name, as in STRUCT(date INT), or part of a multi-word type name.
-    const auto other = type.starts_with(' ') ? replacements.end() : replacements.find(word);
-    result += other == replacements.end() ? word : other->second;
+    const auto replacement = type.starts_with(' ') ? replacements.end() : replacements.find(word);
+    result += replacement == replacements.end() ? word : replacement->second;
   }
   return result;
 }

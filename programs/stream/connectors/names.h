@@ -18,7 +18,7 @@ namespace quorate::stream {
 // exactly.
 struct ColumnMatch {
   static constexpr size_t kNone = SIZE_MAX;
-  size_t number = kNone;
+  size_t index = kNone;
   bool is_exact = false;
 };
 

@@ -14,23 +14,23 @@
 namespace quorate::stream {
 namespace {
 
-using Words = std::vector<std::string_view>;
+using StringList = std::vector<std::string_view>;
 
 enum class OptionScope : uint8_t { kBoth, kSource, kSink };
 
 struct OptionSpec {
   std::string_view name;
   OptionScope scope = OptionScope::kBoth;
-  Words connectors = {};  // the connectors that support the option; empty: all
-  Words values = {};      // the allowed values; empty: any
+  StringList connectors = {};  // the connectors that support the option; empty: all
+  StringList values = {};      // the allowed values; empty: any
   bool is_number = false;
 };
 
 const std::vector<OptionSpec>& known_options() {
   using enum OptionScope;
-  static const Words decoding_connectors = {"stdin", "file", "kafka", "queue", "stream"};
-  static const Words sources = {"stdin", "file",  "generator", "nexmark",
-                                "kafka", "queue", "stream"};
+  static const StringList decoding_connectors = {"stdin", "file", "kafka", "queue", "stream"};
+  static const StringList sources = {"stdin", "file",  "generator", "nexmark",
+                                     "kafka", "queue", "stream"};
   static const std::vector<OptionSpec> options = {
       {"connector",
        kBoth,
@@ -92,13 +92,13 @@ std::string join_words(const std::vector<std::string_view>& words) {
   return text;
 }
 
-bool contains(const std::vector<std::string_view>& words, std::string_view word) {
+bool is_allowed(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
 }
 
 // Checks for table options that would be ignored or would not work as the user intends. Returns an
 // error message, or "" if there is no such option.
-std::string find_conflict(const kernel::ConnectorTable& table) {
+std::string find_conflicting_options(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (const Status path = check_local_path(option(table, "path")); !path.ok()) {
     return "the option path: " + path.message();
@@ -109,7 +109,7 @@ std::string find_conflict(const kernel::ConnectorTable& table) {
   if (table.options.contains("changes") && option(table, "format") == "debezium") {
     return "the option 'changes' cannot be combined with format = 'debezium'";
   }
-  if (connector == "stream" && !contains({"", "earliest", "latest"}, option(table, "start"))) {
+  if (connector == "stream" && !is_allowed({"", "earliest", "latest"}, option(table, "start"))) {
     return "the option start of a Redis stream can only be earliest or latest";
   }
   for (const std::string name : {"changes", "timestamps", "rotate"}) {
@@ -131,12 +131,12 @@ std::string find_conflict(const kernel::ConnectorTable& table) {
 }
 
 // Checks for options and columns that are incompatible. Returns an error message, or "".
-std::string find_mismatch(const kernel::ConnectorTable& table) {
+std::string find_option_column_mismatch(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   const std::string format = option(table, "format");
   const auto is_computed = [&table](const std::string& name) {
     return name == table.arrival_column ||
-           std::ranges::count(table.computed, name, &kernel::ComputedColumn::name) > 0;
+           std::ranges::count(table.computed_columns, name, &kernel::ComputedColumn::name) > 0;
   };
   if (std::ranges::all_of(table.columns, is_computed, &kernel::ColumnSpec::name)) {
     return "the table needs at least one column that is not computed";
@@ -149,8 +149,8 @@ std::string find_mismatch(const kernel::ConnectorTable& table) {
     return "Parquet and partition_by need the option rotate, for example "
            "rotate = '1 minute'";
   }
-  if (!table.message.empty() && !contains({"kafka", "queue", "stream"}, connector)) {
-    return table.message.front().name +
+  if (!table.metadata_columns.empty() && !is_allowed({"kafka", "queue", "stream"}, connector)) {
+    return table.metadata_columns.front().name +
            " is message metadata, which only Kafka topics, queues and Redis streams have";
   }
   if (format == "debezium" && std::ranges::any_of(table.key, is_computed)) {
@@ -159,12 +159,13 @@ std::string find_mismatch(const kernel::ConnectorTable& table) {
   if (std::ranges::count(table.key, table.arrival_column) > 0) {
     return "the _arrival column cannot be in the PRIMARY KEY";
   }
-  const std::string times = option(table, "timestamps");
-  const bool has_numbers = times == "s" || times == "ms" || times == "us";
+  const std::string time_format = option(table, "timestamps");
+  const bool has_numeric_times = time_format == "s" || time_format == "ms" || time_format == "us";
   for (const kernel::ColumnSpec& column : table.columns) {
     const bool is_nested = column.type.find_first_of("([") != std::string::npos;
-    if (has_numbers && is_nested && has_timestamps(column) && !is_computed(column.name)) {
-      return "timestamps = '" + times + "' cannot read the times inside the column " + column.name +
+    if (has_numeric_times && is_nested && has_timestamps(column) && !is_computed(column.name)) {
+      return "timestamps = '" + time_format + "' cannot read the times inside the column " +
+             column.name +
              ". Declare them as numbers and convert them, for example by "
              "sent TIMESTAMP AS (epoch_ms((payload).sent))";
     }
@@ -245,7 +246,7 @@ Status check_local_path(const std::string& path) {
   return Status::success();
 }
 
-Status check_directions(const kernel::ConnectorTable& table, bool is_read, bool is_written) {
+Status check_option_scopes(const kernel::ConnectorTable& table, bool is_read, bool is_written) {
   for (const OptionSpec& spec : known_options()) {
     const bool is_ignored = spec.scope == OptionScope::kSource
                                 ? is_written && !is_read
@@ -260,9 +261,9 @@ Status check_directions(const kernel::ConnectorTable& table, bool is_read, bool 
   return Status::success();
 }
 
-Status check_use(const kernel::ConnectorTable& table, bool is_sink) {
+Status check_usable_as_source_or_sink(const kernel::ConnectorTable& table, bool is_sink) {
   const std::string connector = option(table, "connector");
-  if (is_sink ? contains({"stdin", "generator", "nexmark"}, connector)
+  if (is_sink ? is_allowed({"stdin", "generator", "nexmark"}, connector)
               : connector == "stdout" || has_keyed_rows(table)) {
     return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
                                               connector + "', which cannot be used as a " +
@@ -325,14 +326,14 @@ Status check_options(const kernel::ConnectorTable& table) {
     if (value.empty() && name != "settings") {
       return fail("the option " + name + " must not be empty");
     }
-    if (!contains(spec->values, value)) {
+    if (!is_allowed(spec->values, value)) {
       return fail("the option " + name + " cannot be '" + value + "'; it can be " +
                   join_words(spec->values));
     }
     if (int64_t number = 0; spec->is_number && (!parse_whole_number(value, number) || number < 0)) {
       return fail("the option " + name + " must be a number, not '" + value + "'");
     }
-    if (!contains(spec->connectors, connector)) {
+    if (!is_allowed(spec->connectors, connector)) {
       return fail("the connector " + connector + " has no option " + name);
     }
   }
@@ -343,8 +344,8 @@ Status check_options(const kernel::ConnectorTable& table) {
       return fail("the connector " + connector + " needs the option " + name);
     }
   }
-  const std::string conflict = find_conflict(table);
-  const std::string mismatch = conflict.empty() ? find_mismatch(table) : conflict;
+  const std::string conflict = find_conflicting_options(table);
+  const std::string mismatch = conflict.empty() ? find_option_column_mismatch(table) : conflict;
   if (!mismatch.empty()) {
     return fail(mismatch);
   }

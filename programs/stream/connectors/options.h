@@ -15,10 +15,11 @@ namespace quorate::stream {
 [[nodiscard]] Status check_options(const kernel::ConnectorTable& table);
 // Fails if the table's options do not allow the intended use: as a sink if `is_sink` is true, and
 // as a source if it is false.
-[[nodiscard]] Status check_use(const kernel::ConnectorTable& table, bool is_sink);
+[[nodiscard]] Status check_usable_as_source_or_sink(const kernel::ConnectorTable& table,
+                                                    bool is_sink);
 // Fails if the table has a sink option but is only read, or a source option but is only written.
-[[nodiscard]] Status check_directions(const kernel::ConnectorTable& table, bool is_read,
-                                      bool is_written);
+[[nodiscard]] Status check_option_scopes(const kernel::ConnectorTable& table, bool is_read,
+                                         bool is_written);
 // Fails for a URL such as s3://bucket/out, which would otherwise become a local directory.
 [[nodiscard]] Status check_local_path(const std::string& path);
 // Returns the columns of the option partition_by as a SQL list.

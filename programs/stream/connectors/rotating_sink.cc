@@ -29,7 +29,7 @@ namespace fs = std::filesystem;
 // converted to its final format in memory, and the job is blocked meanwhile.
 constexpr uint64_t kRotatedBytesMax = 64 << 20;
 // Without checkpoints, rows are buffered up to this size before they are written.
-constexpr size_t kStagedBytes = 1 << 20;
+constexpr size_t kBufferedRowBytesMax = 1 << 20;
 
 Status file_error(const fs::path& path, const std::error_code& error) {
   if (error) {
@@ -180,7 +180,7 @@ class RotatingSink final : public Sink {
   }
 
   Status flush() override {
-    if (is_buffering_ || (rows_.size() < kStagedBytes && !is_rotation_due())) {
+    if (is_buffering_ || (rows_.size() < kBufferedRowBytesMax && !is_rotation_due())) {
       return Status::success();
     }
     return commit(seal_rows(is_rotation_due()));
@@ -205,14 +205,14 @@ class RotatingSink final : public Sink {
   Status resume(std::string_view sealed) override {
     const auto checkpointed = CheckpointedRows::read(sealed);
     RETURN_IF_ERROR(checkpointed);
-    open_ = checkpointed->file_after();
-    const auto done = last_done_number(open_);
-    RETURN_IF_ERROR(done);
+    open_file_ = checkpointed->file_after();
+    const auto last_done_file_number = last_done_number(open_file_);
+    RETURN_IF_ERROR(last_done_file_number);
     // Start a new file under a new writer ID if the checkpoint's file cannot be continued:
     // - The file was published after the checkpoint, as when a job resumes from an old savepoint.
     // - The script's format or columns have changed. commit() then publishes the old file.
-    if (*done >= open_.number || checkpointed->file_format != file_format_) {
-      open_ = OpenFile();
+    if (*last_done_file_number >= open_file_.number || checkpointed->file_format != file_format_) {
+      open_file_ = OpenFile();
     }
     return Status::success();
   }
@@ -236,21 +236,21 @@ class RotatingSink final : public Sink {
   }
 
  private:
-  [[nodiscard]] bool has_rows() const { return open_.bytes + rows_.size() > 0; }
+  [[nodiscard]] bool has_rows() const { return open_file_.bytes + rows_.size() > 0; }
   void start_rotation_timer() {
     if (!has_rows()) {
-      open_.opened_at = clock_time();
+      open_file_.opened_at = clock_time();
     }
   }
   [[nodiscard]] bool is_rotation_due() const {
-    return has_rows() && (clock_time() / period_ != open_.opened_at / period_ ||
-                          open_.bytes + rows_.size() >= kRotatedBytesMax);
+    return has_rows() && (clock_time() / period_ != open_file_.opened_at / period_ ||
+                          open_file_.bytes + rows_.size() >= kRotatedBytesMax);
   }
 
   std::string seal_rows(bool completes_file) {
-    const CheckpointedRows checkpointed{open_, file_format_, completes_file, rows_};
+    const CheckpointedRows checkpointed{open_file_, file_format_, completes_file, rows_};
     std::string sealed = checkpointed.bytes();
-    open_ = checkpointed.file_after();
+    open_file_ = checkpointed.file_after();
     rows_.clear();
     return sealed;
   }
@@ -258,8 +258,8 @@ class RotatingSink final : public Sink {
   [[nodiscard]] static std::string writer_id_of(const OpenFile& file) {
     return (std::ostringstream() << std::hex << file.writer_id).str();
   }
-  [[nodiscard]] fs::path staging_path(const OpenFile& file, const std::string& end) const {
-    return directory_ / ("." + writer_id_of(file) + "-" + std::to_string(file.number) + end);
+  [[nodiscard]] fs::path staging_path(const OpenFile& file, const std::string& suffix) const {
+    return directory_ / ("." + writer_id_of(file) + "-" + std::to_string(file.number) + suffix);
   }
   [[nodiscard]] fs::path done_marker_path(const OpenFile& file) const {
     return directory_ / ("." + writer_id_of(file) + ".done");
@@ -282,9 +282,9 @@ class RotatingSink final : public Sink {
 
   Status put(const CheckpointedRows& checkpointed) const {
     const OpenFile& file = checkpointed.file;
-    const auto done = last_done_number(file);
-    RETURN_IF_ERROR(done);
-    if (*done < file.number) {
+    const auto last_done_file_number = last_done_number(file);
+    RETURN_IF_ERROR(last_done_file_number);
+    if (*last_done_file_number < file.number) {
       if (file.bytes + checkpointed.rows.size() > 0) {
         RETURN_IF_ERROR(write_file_at(staging_path(file, ".rows"), file.bytes, checkpointed.rows));
       }
@@ -310,50 +310,50 @@ class RotatingSink final : public Sink {
   }
 
   Status convert(const OpenFile& file, const OutputFileFormat& file_format) const {
-    const fs::path ready_directory = staging_path(file, ".ready");
+    const fs::path converted_directory = staging_path(file, ".ready");
     std::error_code error;
-    fs::remove_all(ready_directory, error);
+    fs::remove_all(converted_directory, error);
     if (!error) {
-      fs::create_directory(ready_directory, error);
+      fs::create_directory(converted_directory, error);
     }
-    RETURN_IF_ERROR(file_error(ready_directory, error));
+    RETURN_IF_ERROR(file_error(converted_directory, error));
     const auto rows = read_file(staging_path(file, ".rows"));
     RETURN_IF_ERROR(rows);
     kernel::RowFileSpec files = file_format.spec;
-    files.path = file_format.has_partitions ? ready_directory : ready_directory / "data_0";
+    files.path = file_format.has_partitions ? converted_directory : converted_directory / "data_0";
     RETURN_IF_ERROR(engine_.write_files(files, [&rows](const kernel::BatchVisitor& visit) {
       return kernel::for_each_batch(*rows, visit);
     }));
-    const auto ready_files = list_recursively(ready_directory);
-    RETURN_IF_ERROR(ready_files);
-    for (const fs::path& path : *ready_files) {
+    const auto converted_files = list_recursively(converted_directory);
+    RETURN_IF_ERROR(converted_files);
+    for (const fs::path& path : *converted_files) {
       RETURN_IF_ERROR(sync_with_ancestors(path, directory_));
     }
     return Status::success();
   }
 
   Status mark_done(const OpenFile& file) const {
-    const fs::path next = done_marker_path(file).replace_extension(".next");
-    RETURN_IF_ERROR(write_file_at(next, 0, std::to_string(file.number)));
-    RETURN_IF_ERROR(as_retryable(system::publish_file(next, done_marker_path(file))));
+    const fs::path temp_path = done_marker_path(file).replace_extension(".next");
+    RETURN_IF_ERROR(write_file_at(temp_path, 0, std::to_string(file.number)));
+    RETURN_IF_ERROR(as_retryable(system::publish_file(temp_path, done_marker_path(file))));
     return sync_path(directory_);
   }
 
   Status publish(const OpenFile& file, const std::string& format) const {
-    const fs::path ready_directory = staging_path(file, ".ready");
-    const auto ready_files = list_recursively(ready_directory);
-    RETURN_IF_ERROR(ready_files);
+    const fs::path converted_directory = staging_path(file, ".ready");
+    const auto converted_files = list_recursively(converted_directory);
+    RETURN_IF_ERROR(converted_files);
     std::error_code error;
-    for (const fs::path& path : *ready_files) {
+    for (const fs::path& path : *converted_files) {
       const fs::path target =
-          directory_ / path.lexically_relative(ready_directory)
+          directory_ / path.lexically_relative(converted_directory)
                            .replace_filename(published_name(file, path.stem()) + "." + format);
       fs::create_directories(target.parent_path(), error);
       RETURN_IF_ERROR(file_error(target, error));
       RETURN_IF_ERROR(as_retryable(system::publish_file(path, target)));
       RETURN_IF_ERROR(sync_with_ancestors(target.parent_path(), directory_));
     }
-    fs::remove_all(ready_directory, error);
+    fs::remove_all(converted_directory, error);
     fs::remove(staging_path(file, ".rows"), error);  // a failure only leaves a hidden file behind
     return Status::success();
   }
@@ -377,7 +377,7 @@ class RotatingSink final : public Sink {
   const fs::path directory_;
   const OutputFileFormat file_format_;
   const std::unique_ptr<FileFence> fence_;  // null if only one attempt can run at a time
-  OpenFile open_;
+  OpenFile open_file_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
   bool is_buffering_ = false;
   // True once commit(), which writes a checkpoint's rows, has been called. Its first call runs

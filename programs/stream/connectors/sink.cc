@@ -55,18 +55,18 @@ Status owner_error(const std::string& path) {
   return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
 }
 
-Result<std::unique_ptr<OwnerLockFile>> lock(const std::string& path, int flags) {
+Result<std::unique_ptr<OwnerLockFile>> lock_owner_file(const std::string& path, int flags) {
   const int descriptor = ::open(path.c_str(), O_RDWR | O_CLOEXEC | flags, 0666);
   if (descriptor < 0) {
     return owner_error(path);
   }
   auto file = std::make_unique<OwnerLockFile>(descriptor);
-  const auto end = std::chrono::steady_clock::now() + kOwnerFileLockTimeout;
+  const auto deadline = std::chrono::steady_clock::now() + kOwnerFileLockTimeout;
   while (::flock(descriptor, LOCK_EX | LOCK_NB) != 0) {
     if (errno != EWOULDBLOCK && errno != EINTR) {
       return owner_error(path);
     }
-    if (std::chrono::steady_clock::now() > end) {
+    if (std::chrono::steady_clock::now() > deadline) {
       return Status(Code::kUnavailable,
                     path +
                         " is locked by an earlier attempt of the job that does not respond. "
@@ -82,7 +82,7 @@ Result<std::unique_ptr<OwnerLockFile>> lock(const std::string& path, int flags) 
 Result<std::unique_ptr<FileFence>> FileFence::claim(const std::string& path,
                                                     const JobAttempt& attempt) {
   const std::string owner_path = path + ".owner";
-  const auto file = lock(owner_path, O_CREAT);
+  const auto file = lock_owner_file(owner_path, O_CREAT);
   RETURN_IF_ERROR(file);
   // While holding the lock, check that the job is still assigned to this process. Otherwise a stale
   // process could take the file back from the one that has replaced it.
@@ -94,20 +94,20 @@ Result<std::unique_ptr<FileFence>> FileFence::claim(const std::string& path,
 }
 
 Status FileFence::write(const std::function<Status()>& function) const {
-  const auto file = lock(path_, 0);
+  const auto file = lock_owner_file(path_, 0);
   RETURN_IF_ERROR(file);
-  const std::string owner_path = (*file)->read();
-  if (owner_path == attempt_.name) {
+  const std::string owner_name = (*file)->read();
+  if (owner_name == attempt_.name) {
     return function();
   }
   RETURN_IF_ERROR(attempt_.check_lease());
   return Status(Code::kPreconditionFailed,
-                path_ + ": another job writes to the same file: " + owner_path);
+                path_ + ": another job writes to the same file: " + owner_name);
 }
 
 namespace {
 
-constexpr size_t kWriteBytes = 64 << 10;
+constexpr size_t kFlushThresholdBytes = 64 << 10;
 
 Status write_all(int descriptor, const std::string& name, std::string_view text) {
   if (!system::write_all(descriptor, text)) {
@@ -174,12 +174,12 @@ std::string csv_query(const std::vector<kernel::ColumnSpec>& columns) {
 std::string csv_header(const std::vector<kernel::ColumnSpec>& columns) {
   std::string line;
   for (const kernel::ColumnSpec& column : columns) {
-    const bool is_plain = column.name.find_first_of("\",\r\n") == std::string::npos;
+    const bool needs_no_quotes = column.name.find_first_of("\",\r\n") == std::string::npos;
     // CSV and SQL quote a name in the same way.
     if (!line.empty()) {
       line += ",";
     }
-    line += is_plain ? column.name : stream::sql_identifier(column.name);
+    line += needs_no_quotes ? column.name : stream::sql_identifier(column.name);
   }
   return line + "\n";
 }
@@ -191,9 +191,9 @@ std::string non_finite_condition(const kernel::ColumnSpec& column) {
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
     return "NOT isfinite(" + name + ")";
   }
-  const bool has_numbers = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
-                           has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
-  if (!has_numbers) {
+  const bool may_hold_floats = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
+                               has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
+  if (!may_hold_floats) {
     return "";
   }
   return "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')";
@@ -238,7 +238,7 @@ class LineSink final : public Sink {
         format_(format),
         output_(std::move(output)),
         text_(std::move(header)),
-        position_(output_.begin.value_or(0)) {}
+        position_(output_.start_position.value_or(0)) {}
 
   Status push(size_t, Batch& batch) override {
     RETURN_IF_ERROR(encoder_.push(batch, [this](Batch& lines) {
@@ -257,7 +257,7 @@ class LineSink final : public Sink {
       }
       return Status::success();
     }));
-    if (text_.size() < kWriteBytes) {
+    if (text_.size() < kFlushThresholdBytes) {
       return Status::success();
     }
     return flush();
@@ -300,7 +300,8 @@ class LineSink final : public Sink {
     Reader reader(sealed);
     const uint64_t position = reader.varint();
     const std::string_view text = reader.rest();
-    ASSERT(position <= position_ || output_.begin, "rows are sealed before they are committed");
+    ASSERT(position <= position_ || output_.start_position,
+           "rows are sealed before they are committed");
     if (output_.put) {
       return output_.put(position, text);
     }
@@ -326,15 +327,15 @@ class LineSink final : public Sink {
   Status resume(std::string_view sealed) override {
     Reader reader(sealed);
     const uint64_t position = reader.varint();
-    position_ = output_.begin.value_or(position + positions_in(reader.rest()));
+    position_ = output_.start_position.value_or(position + positions_in(reader.rest()));
     text_.clear();
     return Status::success();
   }
 
  private:
   [[nodiscard]] uint64_t positions_in(std::string_view text) const {
-    if (output_.count) {
-      return output_.count(text);
+    if (output_.count_positions) {
+      return output_.count_positions(text);
     }
     return text.size();
   }
@@ -349,8 +350,8 @@ class LineSink final : public Sink {
 
 }  // namespace
 
-Status recommit(Sink& sink, std::string_view sealed, kernel::Time age,
-                std::string_view if_unconfirmed) {
+Status commit_restored_rows(Sink& sink, std::string_view sealed, kernel::Time age,
+                            std::string_view if_unconfirmed) {
   const auto is_safe = sink.can_deduplicate(sealed, age);
   RETURN_IF_ERROR(is_safe);
   if (*is_safe || if_unconfirmed == "write") {
@@ -414,13 +415,13 @@ std::string field_text(const kernel::ColumnSpec& column) {
 }
 
 SortedSetExpressions sorted_set_expressions(const kernel::ConnectorTable& table) {
-  const auto text = [&table](std::string_view name, const std::string& fallback) {
+  const auto option_sql = [&table](std::string_view name, const std::string& fallback) {
     return "(" + (option(table, name).empty() ? fallback : option(table, name)) + ")";
   };
   const std::string& member = table.key.empty() ? table.columns.front().name : table.key.front();
-  return {text("key", sql_literal(table.name)) + "::VARCHAR",
-          text("member", stream::sql_identifier(member)) + "::VARCHAR",
-          text("score", stream::sql_identifier(table.columns.back().name))};
+  return {option_sql("key", sql_literal(table.name)) + "::VARCHAR",
+          option_sql("member", stream::sql_identifier(member)) + "::VARCHAR",
+          option_sql("score", stream::sql_identifier(table.columns.back().name))};
 }
 
 std::string key_expression(const kernel::ConnectorTable& table) {
@@ -431,18 +432,18 @@ std::string key_expression(const kernel::ConnectorTable& table) {
   if (std::string key = option(table, "key"); !key.empty()) {
     return key;
   }
-  const bool is_named = has_keyed_rows(table);
+  const bool has_table_prefix = has_keyed_rows(table);
   // A key of several columns is written as a JSON object, so that a source can split it again.
-  if (!is_named && table.key.size() > 1) {
+  if (!has_table_prefix && table.key.size() > 1) {
     std::vector<kernel::ColumnSpec> columns = table.columns;
     std::erase_if(columns, [&table](const kernel::ColumnSpec& column) {
       return std::ranges::count(table.key, column.name) == 0;
     });
     return json_expression(columns);
   }
-  std::string key = is_named ? sql_literal(table.name) : "";
+  std::string key = has_table_prefix ? sql_literal(table.name) : "";
   for (const std::string& column :
-       is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
+       has_table_prefix&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
     if (!key.empty()) {
       key += " || ':' || ";
     }
@@ -461,7 +462,7 @@ std::string value_expression(const kernel::ConnectorTable& table,
                                        : json_expression(columns);
   }
   if (may_delete) {
-    return "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END";
+    return "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + value + " END";
   }
   return value;
 }

@@ -67,10 +67,10 @@ struct OutputCallbacks {
   // The position of the first write. Some outputs, such as queues, drop a row whose position they
   // have seen before, so they set a value that is unique to this process. If unset, writing starts
   // at 0, or after the rows of the restored checkpoint.
-  std::optional<uint64_t> begin = {};
+  std::optional<uint64_t> start_position = {};
   // Returns the amount by which writing the given text advances the output position. If unset, the
   // position advances by the size of the text in bytes.
-  std::function<uint64_t(std::string_view)> count = {};
+  std::function<uint64_t(std::string_view)> count_positions = {};
   // How long the output can deduplicate: if a checkpoint's rows are written again within this time,
   // they are ignored.
   kernel::Time dedup_retention = kernel::kEndOfTime;
@@ -126,8 +126,8 @@ class Sink : public Operator {
 // Writes the rows of a restored checkpoint. The checkpoint may be too old for the sink to tell
 // whether they were already written. The table option `if_unconfirmed` then selects what to do:
 // "write" risks duplicates, and "skip" risks losing the rows. Without the option, the call fails.
-[[nodiscard]] Status recommit(Sink& sink, std::string_view sealed, kernel::Time age,
-                              std::string_view if_unconfirmed);
+[[nodiscard]] Status commit_restored_rows(Sink& sink, std::string_view sealed, kernel::Time age,
+                                          std::string_view if_unconfirmed);
 
 // Discards all rows. Used for benchmarks.
 class NullSink final : public Sink {

@@ -41,7 +41,7 @@ class LineReader {
   [[nodiscard]] bool is_ready() const { return wait({}); }
   // Like is_ready(), but waits up to `timeout` for input.
   [[nodiscard]] bool wait(std::chrono::milliseconds timeout) const {
-    return is_at_eof_ || buffer_.find('\n', begin_) != std::string::npos || has_more(timeout);
+    return is_at_eof_ || buffer_.find('\n', begin_) != std::string::npos || is_readable(timeout);
   }
   [[nodiscard]] const std::string& name() const { return name_; }
 
@@ -55,19 +55,19 @@ class LineReader {
 
  private:
   [[nodiscard]] bool has_line();
-  [[nodiscard]] bool has_more(std::chrono::milliseconds timeout = {}) const;
+  [[nodiscard]] bool is_readable(std::chrono::milliseconds timeout = {}) const;
   [[nodiscard]] Status fill();
   void split_lines(std::vector<std::string_view>& lines, size_t max);
 
   const int descriptor_;
   const std::string name_;
   const bool is_binary_;
-  const int64_t first_;  // the file offset at which reading began
+  const int64_t start_offset_;  // the file offset at which reading began
   std::string buffer_;
-  uint32_t checksum_ = 0;  // checksum of the bytes before the buffer
-  int64_t end_ = -1;       // file offset of the buffer's end; negative if not seekable
-  size_t begin_ = 0;       // start of the unconsumed part of the buffer
-  size_t scanned_ = 0;     // there is no newline between begin_ and here
+  uint32_t checksum_ = 0;           // checksum of the bytes before the buffer
+  int64_t end_offset_ = -1;         // file offset of the buffer's end; negative if not seekable
+  size_t begin_ = 0;                // start of the unconsumed part of the buffer
+  size_t newline_scan_offset_ = 0;  // there is no newline between begin_ and here
   bool is_at_eof_ = false;
   bool is_at_begin_ = true;  // the next line is the first of the file
 };
@@ -85,18 +85,18 @@ LineReader::LineReader(int descriptor, std::string name, bool is_binary)
     : descriptor_(descriptor),
       name_(std::move(name)),
       is_binary_(is_binary),
-      first_(::lseek(descriptor, 0, SEEK_CUR)),
-      end_(first_) {}
+      start_offset_(::lseek(descriptor, 0, SEEK_CUR)),
+      end_offset_(start_offset_) {}
 
 LineReader::~LineReader() { ::close(descriptor_); }
 
 Result<std::vector<std::string_view>> LineReader::read(size_t max) {
-  checksum_ = end_ < 0 ? 0 : checksum();
+  checksum_ = end_offset_ < 0 ? 0 : checksum();
   buffer_.erase(0, begin_);
-  begin_ = scanned_ = 0;
+  begin_ = newline_scan_offset_ = 0;
   // Read all available input before taking views of lines, because reading may reallocate the
   // buffer. This only blocks while there is no complete line.
-  while (!is_at_eof_ && !(has_line() && (buffer_.size() >= kBufferBytes || !has_more()))) {
+  while (!is_at_eof_ && !(has_line() && (buffer_.size() >= kBufferBytes || !is_readable()))) {
     if (buffer_.size() > kLineBytesMax) {
       return Status(Code::kTooLarge, name_ + ": a line is longer than 16 MiB");
     }
@@ -108,11 +108,11 @@ Result<std::vector<std::string_view>> LineReader::read(size_t max) {
 }
 
 bool LineReader::has_line() {
-  scanned_ = std::min(buffer_.find('\n', scanned_), buffer_.size());
-  return scanned_ < buffer_.size();
+  newline_scan_offset_ = std::min(buffer_.find('\n', newline_scan_offset_), buffer_.size());
+  return newline_scan_offset_ < buffer_.size();
 }
 
-bool LineReader::has_more(std::chrono::milliseconds timeout) const {
+bool LineReader::is_readable(std::chrono::milliseconds timeout) const {
   pollfd poll_fd{descriptor_, POLLIN, 0};
   return ::poll(&poll_fd, 1, static_cast<int>(timeout.count())) > 0;
 }
@@ -129,29 +129,29 @@ Status LineReader::fill() {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
   is_at_eof_ = bytes_read == 0;
-  if (end_ >= 0) {
-    end_ += bytes_read;
+  if (end_offset_ >= 0) {
+    end_offset_ += bytes_read;
   }
   return Status::success();
 }
 
 Result<uint64_t> LineReader::position() const {
-  if (end_ < 0) {
+  if (end_offset_ < 0) {
     return Status(Code::kInvalidArgument,
                   name_ + " cannot be read again after a restart. To use checkpoints, read a file");
   }
-  return static_cast<uint64_t>(end_) - (buffer_.size() - begin_);
+  return static_cast<uint64_t>(end_offset_) - (buffer_.size() - begin_);
 }
 
 Status LineReader::seek(uint64_t position, uint32_t checksum) {
-  end_ = ::lseek(descriptor_, static_cast<off_t>(position), SEEK_SET);
-  if (end_ < 0) {
+  end_offset_ = ::lseek(descriptor_, static_cast<off_t>(position), SEEK_SET);
+  if (end_offset_ < 0) {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
   checksum_ = checksum;
   is_at_begin_ = position == 0;
   buffer_.clear();
-  begin_ = scanned_ = 0;
+  begin_ = newline_scan_offset_ = 0;
   is_at_eof_ = false;
   return Status::success();
 }
@@ -163,7 +163,7 @@ uint32_t LineReader::checksum() const {
 Result<uint32_t> LineReader::checksum_at(uint64_t position) const {
   std::string bytes(kBufferBytes, '\0');
   uint32_t crc = 0;
-  for (auto at = static_cast<uint64_t>(std::max<int64_t>(first_, 0)); at < position;) {
+  for (auto at = static_cast<uint64_t>(std::max<int64_t>(start_offset_, 0)); at < position;) {
     const size_t max = std::min<uint64_t>(bytes.size(), position - at);
     const ssize_t bytes_read = ::pread(descriptor_, bytes.data(), max, static_cast<off_t>(at));
     if (bytes_read < 0) {
@@ -252,8 +252,8 @@ class LineSource final : public Source {
     }
     return decoder_->take_skipped();
   }
-  uint64_t skipped() const override {
-    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  uint64_t skipped_count() const override {
+    return restored_skipped_count_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   Result<std::string> position() const override {
@@ -263,7 +263,7 @@ class LineSource final : public Source {
     Writer writer(bytes);
     writer.varint(*position);
     writer.varint(next_line_);
-    writer.varint(skipped());
+    writer.varint(skipped_count());
     writer.varint(reader_->checksum());
     return bytes;
   }
@@ -272,7 +272,7 @@ class LineSource final : public Source {
     Reader reader(position);
     const uint64_t offset = reader.varint();
     const uint64_t next_line = reader.varint();
-    restored_skipped_ = reader.varint();
+    restored_skipped_count_ = reader.varint();
     const uint64_t saved_checksum = reader.varint();
     if (!reader.ok()) {
       return Status(Code::kCorrupted, "the position in " + reader_->name() + " is damaged");
@@ -318,7 +318,7 @@ class LineSource final : public Source {
   const kernel::ConnectorTable table_;
   std::unique_ptr<RowDecoder> decoder_;
   uint64_t next_line_ = 1;
-  uint64_t restored_skipped_ = 0;  // lines skipped before the restart
+  uint64_t restored_skipped_count_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace

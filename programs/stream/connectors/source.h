@@ -69,7 +69,7 @@ class Source {
   // Returns the watermark of the source's slowest partition, which is the upper limit for the
   // table's watermark. The table's watermark advances to this limit even if no new rows arrive. An
   // unpartitioned source has no limit, and returns kEndOfTime.
-  [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
+  [[nodiscard]] virtual kernel::Time watermark_limit() const { return kernel::kEndOfTime; }
   // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
   // that it does not keep the windows of other reader threads from closing.
   [[nodiscard]] virtual bool is_idle() const { return false; }
@@ -83,7 +83,7 @@ class Source {
   // none.
   [[nodiscard]] virtual std::vector<PartitionWatermark> partitions() const { return {}; }
   // Returns the number of unparsable lines that were skipped because of on_error = 'skip'.
-  [[nodiscard]] virtual uint64_t skipped() const { return 0; }
+  [[nodiscard]] virtual uint64_t skipped_count() const { return 0; }
   // Returns the lines that the last read() skipped.
   [[nodiscard]] virtual std::vector<SkippedLine> take_skipped() { return {}; }
   // Returns the columns that queries use but that were missing from every input line so far.

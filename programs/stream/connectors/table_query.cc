@@ -17,12 +17,13 @@ kernel::ConnectorTable without_computed(const kernel::ConnectorTable& table) {
   kernel::ConnectorTable input_table = table;
   for (size_t i = table.columns.size(); i-- > 0;) {
     const std::string& name = table.columns[i].name;
-    const auto is_named = [&name](const kernel::ComputedColumn& computed) {
+    const auto has_same_name = [&name](const kernel::ComputedColumn& computed) {
       return computed.name == name;
     };
-    if (name == table.arrival_column || std::ranges::any_of(table.computed, is_named)) {
+    if (name == table.arrival_column ||
+        std::ranges::any_of(table.computed_columns, has_same_name)) {
       input_table.columns.erase(input_table.columns.begin() + static_cast<ptrdiff_t>(i));
-      input_table.shapes.erase(input_table.shapes.begin() + static_cast<ptrdiff_t>(i));
+      input_table.json_shapes.erase(input_table.json_shapes.begin() + static_cast<ptrdiff_t>(i));
     }
   }
   return input_table;
@@ -30,9 +31,9 @@ kernel::ConnectorTable without_computed(const kernel::ConnectorTable& table) {
 
 std::vector<bool> required_columns(const kernel::Engine& engine,
                                    const kernel::ConnectorTable& table) {
-  std::set<std::string> names(table.inputs.begin(), table.inputs.end());
+  std::set<std::string> names(table.computed_inputs.begin(), table.computed_inputs.end());
   names.insert(table.key.begin(), table.key.end());
-  names.insert({table.event_time, kernel::kDeleted});
+  names.insert({table.event_time, kernel::kDeletedColumn});
   for (const std::string& name : {table.name, kernel::late_table(table.name)}) {
     const std::vector<bool> used = engine.used_columns(name);
     for (size_t i = 0; i < std::min(used.size(), table.columns.size()); ++i) {
@@ -42,15 +43,15 @@ std::vector<bool> required_columns(const kernel::Engine& engine,
   // Input lines that cannot be parsed may be skipped, and a query can list those lines. If there is
   // such a query, parse all columns, so that its result does not depend on which columns the other
   // queries use.
-  const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
-  std::vector<bool> wanted;
+  const bool needs_all_columns = !engine.used_columns(kernel::skipped_table(table.name)).empty();
+  std::vector<bool> is_required;
   for (const kernel::ColumnSpec& column : without_computed(table).columns) {
-    wanted.push_back(wants_all || names.contains(column.name));
+    is_required.push_back(needs_all_columns || names.contains(column.name));
   }
-  if (std::find(wanted.begin(), wanted.end(), true) == wanted.end()) {
-    wanted[0] = true;  // count(*) uses no column, but the parser needs at least one
+  if (std::find(is_required.begin(), is_required.end(), true) == is_required.end()) {
+    is_required[0] = true;  // count(*) uses no column, but the parser needs at least one
   }
-  return wanted;
+  return is_required;
 }
 
 namespace {
@@ -73,11 +74,11 @@ ColumnConversion conversion_of(const kernel::ConnectorTable& table,
     return {column.type, value + cast};
   }
   if (format == "zoned") {
-    const std::string plain =
+    const std::string unzoned_type =
         replace_types(column.type, {{"TIMESTAMP_S", "TIMESTAMP"}, {"TIMESTAMP_MS", "TIMESTAMP"}});
-    const std::string zoned =
-        replace_types(plain, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
-    return {zoned, value + "::" + zoned + "::" + plain + cast};
+    const std::string zoned_type = replace_types(
+        unzoned_type, {{"TIMESTAMP", "TIMESTAMPTZ"}, {"TIMESTAMP_NS", "TIMESTAMPTZ_NS"}});
+    return {zoned_type, value + "::" + zoned_type + "::" + unzoned_type + cast};
   }
   if (format == "us") {
     return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
@@ -104,15 +105,15 @@ bool has_word(const std::string& text, const std::string& word) {
 // that the key may need, and an event time derived from the message's _timestamp.
 kernel::ConnectorTable with_deletion_guards(kernel::ConnectorTable table) {
   std::string key_expressions;  // the expressions that the key may depend on
-  for (size_t i = table.computed.size(); table.is_changelog && i-- > 0;) {
-    auto& [name, expression] = table.computed[i];
+  for (size_t i = table.computed_columns.size(); table.is_changelog && i-- > 0;) {
+    auto& [name, expression] = table.computed_columns[i];
     if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
         has_word(key_expressions, lower_case(name)) ||
         (name == table.event_time && has_word(lower_case(expression), "_timestamp"))) {
       key_expressions += lower_case(expression) + " ";
     } else {
       expression =
-          "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + expression + " END";
+          "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + expression + " END";
     }
   }
   return table;
@@ -175,7 +176,7 @@ std::string table_query(const kernel::ConnectorTable& table, const std::string& 
   const std::string watermark = option(table, "watermark");
   return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
          " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
-         kernel::with_computed(with_deletion_guards(table), from) + ")";
+         kernel::with_computed_columns(with_deletion_guards(table), from) + ")";
 }
 
 std::string generator_query(const kernel::ConnectorTable& table) {

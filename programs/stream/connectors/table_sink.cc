@@ -45,10 +45,10 @@ class TextTableSink final : public Sink {
   TextTableSink(kernel::FilterProjectChain formatter, Row names, WriteTextCallback write,
                 bool is_updating)
       : formatter_(std::move(formatter)),
-        names_(std::move(names)),
+        column_names_(std::move(names)),
         write_(std::move(write)),
         is_updating_(is_updating) {
-    widen_columns(names_);
+    widen_columns(column_names_);
   }
 
   Status push(size_t, Batch& batch) override {
@@ -82,18 +82,18 @@ class TextTableSink final : public Sink {
       text += "\x1b[" + std::to_string(preview_lines_) + "A\x1b[J";
     }
     if (!final_rows_.empty() && !has_header_) {
-      text += line(names_);
+      text += format_line(column_names_);
       has_header_ = true;
     }
     for (const Row& row : final_rows_) {
-      text += line(row);
+      text += format_line(row);
     }
     preview_lines_ = preview_.empty() ? 0 : preview_.size() + 1;
     if (preview_lines_ > 0) {
-      text += line(names_);
+      text += format_line(column_names_);
     }
     for (const Row& row : preview_) {
-      text += line(row);
+      text += format_line(row);
     }
     final_rows_.clear();
     has_new_preview_ = false;
@@ -103,7 +103,7 @@ class TextTableSink final : public Sink {
   bool wants_preview() override { return Clock::now() >= next_preview_; }
 
   void begin_preview() override {
-    begin_ = Clock::now();
+    preview_started_at_ = Clock::now();
     preview_.clear();
     in_preview_ = true;
   }
@@ -113,20 +113,21 @@ class TextTableSink final : public Sink {
     in_preview_ = false;
     has_new_preview_ = true;
     next_preview_ =
-        end + std::max<Clock::duration>(kPreviewIntervalMin, kPreviewPauseFactor * (end - begin_));
+        end + std::max<Clock::duration>(kPreviewIntervalMin,
+                                        kPreviewPauseFactor * (end - preview_started_at_));
   }
 
  private:
   void add(Batch& texts) {
-    std::vector<Row> rows(texts.rows(), Row(names_.size()));
-    for (size_t column = 0; column < names_.size(); ++column) {
+    std::vector<Row> rows(texts.rows(), Row(column_names_.size()));
+    for (size_t column = 0; column < column_names_.size(); ++column) {
       size_t row = 0;
       texts.for_each_text(column, [&](std::string_view text) {
         rows[row++][column] = text.substr(0, kCellBytesMax);
       });
     }
     if (is_updating_) {
-      return apply_changes(rows, kernel::column_flags(texts, names_.size()));
+      return apply_changes(rows, kernel::bool_column_values(texts, column_names_.size()));
     }
     for (Row& row : rows) {
       if (in_preview_ && preview_.size() == kPreviewRowsMax) {
@@ -153,13 +154,13 @@ class TextTableSink final : public Sink {
   }
 
   void widen_columns(const Row& row) {
-    widths_.resize(names_.size());
+    widths_.resize(column_names_.size());
     for (size_t column = 0; column < row.size(); ++column) {
       widths_[column] = std::max(widths_[column], row[column].size());
     }
   }
 
-  [[nodiscard]] std::string line(const Row& row) const {
+  [[nodiscard]] std::string format_line(const Row& row) const {
     std::string text;
     for (size_t column = 0; column < row.size(); ++column) {
       text += row[column] + std::string(widths_[column] - row[column].size() + 2, ' ');
@@ -169,7 +170,7 @@ class TextTableSink final : public Sink {
   }
 
   const kernel::FilterProjectChain formatter_;
-  const Row names_;
+  const Row column_names_;
   const WriteTextCallback write_;
   const bool is_updating_;
   std::multiset<Row, NaturalCellOrder>
@@ -182,7 +183,7 @@ class TextTableSink final : public Sink {
   bool has_header_ = false;
   bool in_preview_ = false;
   bool has_new_preview_ = false;
-  Clock::time_point begin_;
+  Clock::time_point preview_started_at_;
   Clock::time_point next_preview_ = Clock::now() + kPreviewIntervalMin;
 };
 

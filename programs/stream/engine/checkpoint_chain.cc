@@ -24,12 +24,12 @@ constexpr size_t kRewrittenBytesMax = 8 << 20;
 
 }  // namespace
 
-kernel::SnapshotScope CheckpointChain::next() const {
+kernel::SnapshotScope CheckpointChain::next_scope() const {
   // If files_ is empty, there is no earlier file that an incremental checkpoint could refer to. It
   // would have to repeat the last checkpoint and add the changes, so a full checkpoint is smaller.
-  const bool is_repeated = files_.empty();
-  const bool is_cheap = needs_compaction() && full_state_bytes_ <= kRewrittenBytesMax;
-  if (is_repeated || is_cheap || files_.size() >= kFilesMax) {
+  const bool has_no_base_file = files_.empty();
+  const bool should_rewrite = needs_compaction() && full_state_bytes_ <= kRewrittenBytesMax;
+  if (has_no_base_file || should_rewrite || files_.size() >= kFilesMax) {
     return kernel::SnapshotScope::kAll;
   }
   return kernel::SnapshotScope::kChanges;
@@ -43,8 +43,8 @@ std::string CheckpointChain::add(kernel::SnapshotScope scope, std::string state,
   (scope == kernel::SnapshotScope::kAll ? full_state_bytes_ : incremental_bytes_) += state.size();
   states_bytes_ += state.size();
   states_.push_back(std::move(state));
-  name.first = files_.empty() ? 0 : files_.front().name.number;
-  name.is_incremental = states_bytes_ > kInlinedBytesMax;
+  name.base_number = files_.empty() ? 0 : files_.front().name.number;
+  name.is_chain_file = states_bytes_ > kInlinedBytesMax;
 
   std::string bytes;
   bytes.reserve(states_bytes_ + (files_.size() + states_.size()) * 64);
@@ -57,12 +57,12 @@ std::string CheckpointChain::add(kernel::SnapshotScope scope, std::string state,
   for (const std::string& saved_state : states_) {
     writer.bytes(saved_state);
   }
-  end_file(name);
+  record_file_if_kept(name);
   return bytes;
 }
 
-void CheckpointChain::end_file(const CheckpointName& name) {
-  if (name.is_incremental) {
+void CheckpointChain::record_file_if_kept(const CheckpointName& name) {
+  if (name.is_chain_file) {
     files_.push_back({name, states_bytes_});
     states_.clear();
     states_bytes_ = 0;
@@ -104,7 +104,7 @@ std::string CheckpointChain::encode_full_state(std::string_view state, std::stri
 
 Status CheckpointChain::read_states(std::string_view bytes, std::vector<std::string>& states) {
   Reader reader(bytes);
-  for (uint64_t names = reader.count(1); names > 0; --names) {
+  for (uint64_t names_left = reader.count(1); names_left > 0; --names_left) {
     (void)reader.bytes();
   }
   for (uint64_t left = reader.count(1); left > 0; --left) {
@@ -118,12 +118,12 @@ Status CheckpointChain::read_states(std::string_view bytes, std::vector<std::str
 
 Result<std::vector<std::string>> CheckpointChain::restore(std::string_view bytes,
                                                           const CheckpointName& name,
-                                                          const Read& read) {
+                                                          const FileReader& read) {
   *this = CheckpointChain();
   std::vector<std::string> states;
-  const auto add_states = [&states](std::string_view from, size_t& size) {
+  const auto add_states = [&states](std::string_view encoded, size_t& size) {
     const size_t before = states.size();
-    RETURN_IF_ERROR(read_states(from, states));
+    RETURN_IF_ERROR(read_states(encoded, states));
     for (size_t i = before; i < states.size(); ++i) {
       size += states[i].size();
     }
@@ -137,9 +137,9 @@ Result<std::vector<std::string>> CheckpointChain::restore(std::string_view bytes
       return Status(Code::kCorrupted, "a checkpoint refers to an invalid file name: " + text);
     }
     files_.push_back({*file});
-    const auto other = read(text);
-    RETURN_IF_ERROR(other);
-    RETURN_IF_ERROR(add_states(*other, files_.back().bytes));
+    const auto file_bytes = read(text);
+    RETURN_IF_ERROR(file_bytes);
+    RETURN_IF_ERROR(add_states(*file_bytes, files_.back().bytes));
   }
   const size_t states_in_files = states.size();
   RETURN_IF_ERROR(add_states(bytes, states_bytes_));
@@ -147,7 +147,7 @@ Result<std::vector<std::string>> CheckpointChain::restore(std::string_view bytes
     (i == 0 ? full_state_bytes_ : incremental_bytes_) += states[i].size();
   }
   states_.assign(states.begin() + static_cast<std::ptrdiff_t>(states_in_files), states.end());
-  end_file(name);
+  record_file_if_kept(name);
   return states;
 }
 

@@ -31,10 +31,10 @@ namespace quorate::stream {
 class CheckpointChain {
  public:
   // Returns whether the next checkpoint must be full or incremental.
-  [[nodiscard]] kernel::SnapshotScope next() const;
+  [[nodiscard]] kernel::SnapshotScope next_scope() const;
   // Records the full or incremental state of a new checkpoint, and returns the bytes to store in
-  // that checkpoint. Sets `name.first` to the oldest file that the checkpoint depends on. Sets
-  // `name.is_incremental` to true if later checkpoints will depend on this checkpoint's file.
+  // that checkpoint. Sets `name.base_number` to the oldest file that the checkpoint depends on.
+  // Sets `name.is_chain_file` to true if later checkpoints will depend on this checkpoint's file.
   [[nodiscard]] std::string add(kernel::SnapshotScope scope, std::string state,
                                 CheckpointName& name);
 
@@ -56,17 +56,17 @@ class CheckpointChain {
   // restore() returns the full state of the checkpoint `name`, followed by its incremental states.
   // `bytes` is the content of that checkpoint, as returned by add(). `read` must return the content
   // of an earlier checkpoint, given its file name.
-  using Read = std::function<Result<std::string>(const std::string& name)>;
+  using FileReader = std::function<Result<std::string>(const std::string& name)>;
   [[nodiscard]] Result<std::vector<std::string>> restore(std::string_view bytes,
                                                          const CheckpointName& name,
-                                                         const Read& read);
+                                                         const FileReader& read);
 
  private:
   struct File {
     CheckpointName name;
     size_t bytes = 0;  // size of the states in this file
   };
-  void end_file(const CheckpointName& name);
+  void record_file_if_kept(const CheckpointName& name);
 
   std::vector<File> files_;
   // Only some checkpoints are kept as files (files_). These are the states saved since the last

@@ -18,7 +18,7 @@ class Log {
  public:
   // Takes a checkpoint with `changed` bytes of changes. Returns the number of bytes written.
   size_t save(size_t changed) {
-    const SnapshotScope scope = log_.next();
+    const SnapshotScope scope = log_.next_scope();
     if (scope == SnapshotScope::kAll) {
       state_.clear();
     }
@@ -33,7 +33,7 @@ class Log {
   void join(size_t bytes) {
     ASSERT_TRUE(log_.needs_compaction());
     CheckpointName whole = log_.files().back();
-    whole.first = 0;
+    whole.base_number = 0;
     state_ = {std::string(bytes, 'J')};
     files_[whole.text()] = CheckpointChain::encode_full_state(state_.front());
     log_.record_compaction(whole, bytes);

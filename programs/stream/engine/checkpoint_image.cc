@@ -28,7 +28,7 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
   image.queries.resize(reader.count(4));
   for (SavedQuery& query : image.queries) {
     for (std::string_view* const field :
-         {&query.target, &query.sink, &query.signature, &query.rows}) {
+         {&query.target, &query.sink_kind, &query.signature, &query.sink_rows}) {
       *field = reader.bytes();
     }
   }

@@ -31,9 +31,9 @@ struct CheckpointImage {
   };
   struct SavedQuery {
     std::string_view target;
-    std::string_view sink;
+    std::string_view sink_kind;
     std::string_view signature;
-    std::string_view rows;
+    std::string_view sink_rows;
   };
   std::string_view engine_version;
   uint64_t taken_at = 0;  // wall clock time of the checkpoint; 0 (very old) if it was not saved

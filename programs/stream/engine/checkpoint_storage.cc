@@ -26,36 +26,36 @@ namespace quorate::stream {
 namespace {
 
 constexpr std::string_view kLocalRunPrefix = "checkpoint";
-constexpr std::string_view kPart = "-part";
+constexpr std::string_view kPartSuffix = "-part";
 
 // Returns true if `file` is needed to restore the checkpoint `checkpoint`. An incremental
 // checkpoint builds on all files since the last full checkpoint, whose number is by.first. The
 // names of those files end in "-part" (see CheckpointName).
 bool is_needed(const CheckpointName& file, const CheckpointName& checkpoint) {
-  const bool is_between = checkpoint.first <= file.number && file.number < checkpoint.number;
+  const bool is_between = checkpoint.base_number <= file.number && file.number < checkpoint.number;
   // A compaction merges incremental files into one full file (first == 0), which gets the same
   // number as the last incremental file. Of two files with the number by.first, only the full file
   // is needed.
-  const bool is_in_chain = file.number != checkpoint.first || file.first == 0;
+  const bool is_in_chain = file.number != checkpoint.base_number || file.base_number == 0;
   return file == checkpoint ||
-         (file.is_incremental && checkpoint.first != 0 && is_between && is_in_chain);
+         (file.is_chain_file && checkpoint.base_number != 0 && is_between && is_in_chain);
 }
 
 }  // namespace
 
 std::string CheckpointName::text() const {
   return (attempt == 0 ? std::string(kLocalRunPrefix) : std::to_string(attempt)) + "-" +
-         std::to_string(number) + (first == 0 ? "" : "-" + std::to_string(first)) +
-         (is_incremental ? std::string(kPart) : "");
+         std::to_string(number) + (base_number == 0 ? "" : "-" + std::to_string(base_number)) +
+         (is_chain_file ? std::string(kPartSuffix) : "");
 }
 
 std::optional<CheckpointName> CheckpointName::parse(std::string_view text) {
   CheckpointName name;
-  if (text.ends_with(kPart)) {
-    name.is_incremental = true;
-    text.remove_suffix(kPart.size());
+  if (text.ends_with(kPartSuffix)) {
+    name.is_chain_file = true;
+    text.remove_suffix(kPartSuffix.size());
   }
-  uint64_t* const numbers[] = {&name.attempt, &name.number, &name.first};
+  uint64_t* const numbers[] = {&name.attempt, &name.number, &name.base_number};
   size_t count = 0;
   while (count < std::size(numbers)) {
     const std::string_view word = text.substr(0, text.find('-'));
@@ -191,7 +191,7 @@ class CheckpointDirectory final : public CheckpointStorage {
     auto bytes = read(newest.text());
     RETURN_IF_ERROR(bytes);
     return std::optional(
-        StoredCheckpoint{.name = newest, .bytes = std::move(*bytes), .read = read});
+        StoredCheckpoint{.name = newest, .bytes = std::move(*bytes), .read_file = read});
   }
 
   Status commit(const StoredCheckpoint& checkpoint) override {

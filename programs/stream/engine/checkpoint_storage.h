@@ -39,8 +39,8 @@ struct CheckpointName {
   uint64_t number = 0;
   // An incremental checkpoint saves only changes. This is the number of the earlier checkpoint with
   // the full state that it builds on; 0 if this file has the full state.
-  uint64_t first = 0;
-  bool is_incremental = false;
+  uint64_t base_number = 0;
+  bool is_chain_file = false;
 
   [[nodiscard]] std::string text() const;
   [[nodiscard]] static std::optional<CheckpointName> parse(std::string_view text);
@@ -72,9 +72,9 @@ struct StoredCheckpoint {
   std::string bytes = {};
   // Reads the file of an earlier checkpoint, by name. An incremental checkpoint needs such files
   // for the rest of its state. The function is set only in a checkpoint that was loaded.
-  std::function<Result<std::string>(const std::string& name)> read = {};
+  std::function<Result<std::string>(const std::string& name)> read_file = {};
   // True if the checkpoint's files belong to another job. New checkpoints must not depend on them.
-  bool is_foreign = false;
+  bool is_from_other_job = false;
   // The remaining fields describe the job's progress. They are used only for monitoring.
   uint64_t rows = 0;
   // The lowest watermark of all tables, in microseconds since 1970; 0 if there is none yet.

@@ -8,18 +8,19 @@ namespace quorate::stream {
 namespace {
 
 struct ErrorHint {
-  std::string_view word;  // the token at which the parser fails
-  std::string_view line;  // text that the failing line must contain
+  std::string_view token;           // the token at which the parser fails
+  std::string_view line_substring;  // text that the failing line must contain
   std::string_view text;
 };
 
-constexpr std::string_view kSource = "Write CREATE TABLE name (...) WITH (connector = '...')";
-constexpr std::string_view kWindow = "Write FROM tumble(table, time, INTERVAL 10 MINUTE)";
+constexpr std::string_view kCreateTableHint =
+    "Write CREATE TABLE name (...) WITH (connector = '...')";
+constexpr std::string_view kWindowHint = "Write FROM tumble(table, time, INTERVAL 10 MINUTE)";
 
 constexpr ErrorHint kHints[] = {
     {"FOR", "WATERMARK", "Write WITH (..., watermark = 'time - INTERVAL 5 SECOND')"},
-    {"TABLE", "TABLE(", kWindow},
-    {"TABLE", "(TABLE ", kWindow},
+    {"TABLE", "TABLE(", kWindowHint},
+    {"TABLE", "(TABLE ", kWindowHint},
     {"NOT", "ENFORCED", "Leave NOT ENFORCED out"},
     {"EMIT", "", "Leave EMIT out: a window emits its rows when it closes"},
     {"CHANGELOG", "",
@@ -30,9 +31,9 @@ constexpr ErrorHint kHints[] = {
     {"SESSION", "GAP",
      "SESSION is not supported as a window frame. Write FROM session(table, time, gap, key)"},
     {"PROCTIME", "", "For the time at which a row arrives, declare a column AS (_arrival)"},
-    {"STREAM", "CREATE", kSource},
-    {"SOURCE", "CREATE", kSource},
-    {"SINK", "CREATE", kSource}};
+    {"STREAM", "CREATE", kCreateTableHint},
+    {"SOURCE", "CREATE", kCreateTableHint},
+    {"SINK", "CREATE", kCreateTableHint}};
 
 std::string to_upper(std::string_view text) {
   std::string result(text);
@@ -49,10 +50,11 @@ std::string syntax_hint(std::string_view error) {
     return "In a computed column, refer to a nested field like this: (payload).sent";
   }
   for (const ErrorHint& hint : kHints) {
-    const std::string stop = "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.word) + "\"\n";
-    const size_t found = text.find(stop);
+    const std::string error_prefix =
+        "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.token) + "\"\n";
+    const size_t found = text.find(error_prefix);
     if (found != std::string::npos &&
-        text.find(hint.line, found + stop.size()) != std::string::npos) {
+        text.find(hint.line_substring, found + error_prefix.size()) != std::string::npos) {
       return std::string(hint.text);
     }
   }
@@ -62,7 +64,7 @@ std::string syntax_hint(std::string_view error) {
 std::string_view memory_advice(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kJoin:
-      if (node.is_interval) {
+      if (node.is_interval_join) {
         return "Join rows that are closer in time";
       }
       return "Join rows that are close in time with BETWEEN, or give the tables "

@@ -30,13 +30,13 @@ constexpr const char* kScriptChangedHint =
     "Undo the change, or start over: empty the sinks, and submit the script under a new name, "
     "without --from (for `run`, use a new folder of checkpoints)";
 
-constexpr const char* kAtLeastOnce = " at least once";
+constexpr const char* kAtLeastOnceSuffix = " at least once";
 
 using Kind = kernel::Statement::Kind;
 
 // The job closes a large window in steps, so that it can read input in between. After each step, it
 // reads input for this many times as long as the step took.
-constexpr int kCatchUpPauseFactor = 4;
+constexpr int kEmitPauseFactor = 4;
 
 bool reads_table(const kernel::Statement& query, const std::string& table) {
   return query.kind == Kind::kQuery &&
@@ -53,8 +53,8 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<SqlScript>& scripts, Ou
                                        std::unique_ptr<kernel::Engine> engine,
                                        const ResourceLimits& resources) {
   auto job = std::make_unique<Job>();
-  job->stalls_ = std::make_shared<StallDetector>();
-  job->output_ = output;
+  job->stall_detector_ = std::make_shared<StallDetector>();
+  job->output_mode_ = output;
   job->cluster_ = cluster;
   job->resources_ = resources;
   RETURN_IF_ERROR(job->load(scripts, std::move(engine)));
@@ -68,14 +68,14 @@ Status Job::load(const std::vector<SqlScript>& scripts, std::unique_ptr<kernel::
     engine = std::move(*opened);
   }
   engine_ = std::move(engine);
-  activity_ = &stalls_->add_activity();
+  activity_ = &stall_detector_->add_activity();
   functions_ = std::make_unique<UdfEvaluator>(resources_.python, cluster_, *activity_);
-  RETURN_IF_ERROR(engine_->connect(*functions_));
+  RETURN_IF_ERROR(engine_->set_external_functions(*functions_));
   if (resources_.memory_bytes > 0) {
     RETURN_IF_ERROR(engine_->set_memory_limit(resources_.memory_bytes));
   }
   scripts_ = scripts;
-  if (output_ != OutputMode::kValidated) {
+  if (output_mode_ != OutputMode::kValidateOnly) {
     engine_->set_bounded_predicate(is_fully_available);
   }
   for (const SqlScript& script : scripts) {
@@ -86,12 +86,12 @@ Status Job::load(const std::vector<SqlScript>& scripts, std::unique_ptr<kernel::
     RETURN_IF_ERROR(statements);
     size_t position = 0;
     for (kernel::Statement& statement : *statements) {
-      Status status = check(statement);
+      Status status = check_statement(statement);
       if (status.ok()) {
         status = claim_files(statement);
       }
       if (status.ok()) {
-        status = prepare(statement);
+        status = prepare_output(statement);
       }
       if (!status.ok()) {
         return status.with_message(
@@ -118,7 +118,7 @@ Status Job::check_unused_options() const {
       is_read = is_read || reads_table(statement, name);
       is_written = is_written || (statement.kind == Kind::kQuery && statement.target == name);
     }
-    RETURN_IF_ERROR(check_directions(table, is_read, is_written));
+    RETURN_IF_ERROR(check_option_scopes(table, is_read, is_written));
     if (table.is_view && !is_read) {
       return Status(Code::kInvalidArgument,
                     "no query reads the materialized view " + name +
@@ -128,14 +128,14 @@ Status Job::check_unused_options() const {
   return Status::success();
 }
 
-Status Job::check(const kernel::Statement& statement) const {
+Status Job::check_statement(const kernel::Statement& statement) const {
   if (statement.kind == Kind::kQuery && statement.target.empty() &&
-      output_ == OutputMode::kRefused) {
+      output_mode_ == OutputMode::kReject) {
     return Status(Code::kInvalidArgument,
                   "a job in a cluster has no standard output: use INSERT INTO a table");
   }
   if (const std::string reason = no_output_reason(statement, statements_);
-      !reason.empty() && output_ == OutputMode::kRefused) {
+      !reason.empty() && output_mode_ == OutputMode::kReject) {
     return Status(Code::kInvalidArgument, reason);
   }
   if (statement.kind != Kind::kTable) {
@@ -150,7 +150,7 @@ Status Job::check(const kernel::Statement& statement) const {
   }
   RETURN_IF_ERROR(check_options(statement.table));
   RETURN_IF_ERROR(check_expressions(*engine_, statement.table));
-  return check_file_location(statement.table);
+  return check_table_access(statement.table);
 }
 
 Status Job::claim_files(const kernel::Statement& query) {
@@ -173,14 +173,14 @@ Status Job::claim_files(const kernel::Statement& query) {
 
 // Fails if this job cannot access the table. A local job needs --cluster for a table that is stored
 // in a cluster, and a job in a cluster cannot use standard input or output.
-Status Job::check_file_location(const kernel::ConnectorTable& table) const {
-  if (is_in_cluster(table) && cluster_ == nullptr && output_ != OutputMode::kRefused) {
+Status Job::check_table_access(const kernel::ConnectorTable& table) const {
+  if (is_in_cluster(table) && cluster_ == nullptr && output_mode_ != OutputMode::kReject) {
     return Status(
         Code::kInvalidArgument,
         "table " + table.name + " is stored in a cluster: specify its address with --cluster");
   }
   const std::string connector = option(table, "connector");
-  if (output_ == OutputMode::kRefused && (connector == "stdin" || connector == "stdout")) {
+  if (output_mode_ == OutputMode::kReject && (connector == "stdin" || connector == "stdout")) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": a job in a cluster cannot use " + connector);
   }
@@ -189,11 +189,11 @@ Status Job::check_file_location(const kernel::ConnectorTable& table) const {
 
 Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, bool is_resumed) {
   const auto& columns = query.plan.columns;
-  if (output_ == OutputMode::kNowhere || query.plan.is_view) {
+  if (output_mode_ == OutputMode::kDiscard || query.plan.is_view) {
     return std::unique_ptr<Sink>(std::make_unique<NullSink>());
   }
   if (query.target.empty()) {
-    if (output_ == OutputMode::kTable) {
+    if (output_mode_ == OutputMode::kTable) {
       return make_table_sink(*engine_, columns, standard_output());
     }
     return make_line_sink(*engine_, columns, LineFormat::kJson, {standard_output()});
@@ -217,7 +217,8 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
 }
 
 // All queries into a table share one sink, because two sinks would overwrite each other.
-Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool is_resumed) {
+Result<std::shared_ptr<Sink>> Job::get_or_make_sink(const kernel::Statement& query,
+                                                    bool is_resumed) {
   const auto existing =
       std::find_if(queries_.begin(), queries_.end(), [&query](const ActiveQuery& active_query) {
         return !query.target.empty() && active_query.statement->target == query.target;
@@ -230,7 +231,7 @@ Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool 
   if (checkpointer_ || assignment_) {
     (*sink)->buffer_until_checkpoint();
   }
-  (*sink)->watch(activity_->add_step("the sink " + query.target));
+  (*sink)->track_activity(activity_->add_step("the sink " + query.target));
   return std::shared_ptr<Sink>(std::move(*sink));
 }
 
@@ -243,22 +244,22 @@ Status Job::start(bool is_resumed) {
     if (statement.kind != Kind::kQuery) {
       continue;
     }
-    auto sink = sink_of(statement, is_resumed);
+    auto sink = get_or_make_sink(statement, is_resumed);
     RETURN_IF_ERROR(with_table_name(statement.target, sink.status()));
     Time granularity = 0;  // all windows over this materialized view end at multiples of this
     for (const kernel::WindowSpec& window : windows_of(statement)) {
       granularity = statement.plan.is_view ? std::gcd(granularity, window.slide) : 0;
     }
     auto graph = std::make_unique<OperatorGraph>(statement.plan, **sink, granularity);
-    RETURN_IF_ERROR(connect(statement, *graph));
+    RETURN_IF_ERROR(connect_sources(statement, *graph));
     queries_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
-    step_metrics_.add(statement.plan, statement.target, functions_->step_names());
+    step_metrics_.add_plan(statement.plan, statement.target, functions_->step_names());
     for (size_t node = 0; node < statement.plan.nodes.size(); ++node) {
       const std::string& name = step_metrics_.name_of(queries_.size() - 1, node);
-      queries_.back().graph->watch(node, activity_->add_step("the step " + name));
+      queries_.back().graph->track_activity(node, activity_->add_step("the step " + name));
     }
-    holds_rows_ |=
-        !statement.plan.is_view && !kind_of_sink(queries_.back()).ends_with(kAtLeastOnce);
+    has_transactional_sink_ |=
+        !statement.plan.is_view && !kind_of_sink(queries_.back()).ends_with(kAtLeastOnceSuffix);
   }
   idle_tables_ = IdleTables(statements_);
   if (reader_count_ > 1) {
@@ -278,19 +279,20 @@ Status Job::open_dispatchers() {
     }
     return open_source(*engine_, table);
   };
-  size_t number = 0;
+  size_t unsplit_source_index = 0;
   for (auto& [name, dispatcher] : dispatchers_) {
     const kernel::ConnectorTable& table = tables_.at(name);
     auto source = source_of(table);
     RETURN_IF_ERROR(with_table_name(name, source.status()));
-    if (assignment_ && !(*source)->assign(*assignment_) && !assignment_->owns(number++)) {
+    if (assignment_ && !(*source)->assign(*assignment_) &&
+        !assignment_->owns(unsplit_source_index++)) {
       // This source cannot be split between reader threads, and another thread reads all of it.
       continue;
     }
     dispatcher.open(std::move(*source), table);
-    dispatcher.watch(name, *activity_, stalls_->add_activity());
+    dispatcher.track_activity(name, *activity_, stall_detector_->add_activity());
     if (functions_->concurrency() > 0) {
-      dispatcher.pace(0, {}, functions_->concurrency());
+      dispatcher.adapt_batch_size(0, {}, functions_->concurrency());
     }
     if (checkpointer_ || assignment_) {
       // Fail early if the source cannot be replayed from a checkpoint.
@@ -326,7 +328,7 @@ std::vector<kernel::WindowSpec> Job::windows_of(const kernel::Statement& query) 
   return windows;
 }
 
-Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) {
+Status Job::connect_sources(const kernel::Statement& query, const OperatorGraph& graph) {
   const std::vector<kernel::WindowSpec> windows = windows_of(query);
   for (const kernel::PlanNode& node : query.plan.nodes) {
     if (node.kind != kernel::PlanNode::Kind::kSource) {
@@ -338,7 +340,7 @@ Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) 
       continue;
     }
     if (tables_.contains(node.table)) {
-      dispatchers_[node.table].add(target, windows, query.location);
+      dispatchers_[node.table].add_target(target, windows, query.location);
       continue;
     }
     for (const auto& [name, table] : tables_) {
@@ -374,7 +376,7 @@ Status Job::run() {
   }
   RETURN_IF_ERROR(check_source_starts());
   for (const ActiveQuery& query : queries_) {
-    RETURN_IF_ERROR(query.with_location(query.graph->begin()));
+    RETURN_IF_ERROR(query.with_location(query.graph->run_static_queries()));
   }
   return explain_out_of_memory(reader_count_ > 1 ? read_in_parallel() : read_all());
 }
@@ -382,14 +384,14 @@ Status Job::run() {
 Status Job::read_all() {
   while (true) {
     SourceDispatcher* const next = next_dispatcher();
-    if (next == nullptr || is_done()) {
+    if (next == nullptr || has_reached_limits()) {
       return finish();
     }
-    RETURN_IF_ERROR(catch_up(&next->source()));
+    RETURN_IF_ERROR(emit_pending_output(&next->source()));
     if (!next->source().is_ready()) {
       RETURN_IF_ERROR(flush_deferred());
     }
-    if (!is_done()) {
+    if (!has_reached_limits()) {
       RETURN_IF_ERROR(read_batch(*next));
       RETURN_IF_ERROR(advance_idle_tables());
     }
@@ -404,14 +406,15 @@ Status Job::read_all() {
 
 Status Job::read_batch(SourceDispatcher& dispatcher) {
   const uint64_t rows_before = dispatcher.rows();
-  const auto python_before = functions_->per_row_time();
+  const auto udf_time_before = functions_->per_row_time();
   const Time read_at = clock_time();
   RETURN_IF_ERROR(dispatcher.read());
   const Time sent_at = dispatcher.source().take_send_time().value_or(read_at);
   if (const uint64_t rows = dispatcher.rows() - rows_before; rows > 0) {
     latency_.add({sent_at, rows});
     if (functions_->concurrency() > 0) {
-      dispatcher.pace(rows, functions_->per_row_time() - python_before, functions_->concurrency());
+      dispatcher.adapt_batch_size(rows, functions_->per_row_time() - udf_time_before,
+                                  functions_->concurrency());
     }
   }
   return Status::success();
@@ -427,7 +430,7 @@ Status Job::advance_idle_tables() {
   }
   for (const auto& [name, time] :
        idle_tables_.advance(watermarks, std::chrono::steady_clock::now())) {
-    RETURN_IF_ERROR(dispatchers_.at(name).advance(time));
+    RETURN_IF_ERROR(dispatchers_.at(name).advance_watermark(time));
   }
   return Status::success();
 }
@@ -437,19 +440,20 @@ Status Job::advance_idle_tables() {
 // an event time is treated as tied for the lowest watermark, and tied feeds take turns. If no feed
 // has rows, all are polled in turn, because a source advances its watermark only when it is read.
 SourceDispatcher* Job::next_dispatcher() {
-  Time slowest = kernel::kEndOfTime;
+  Time lowest_watermark = kernel::kEndOfTime;
   for (const auto& [name, dispatcher] : dispatchers_) {
     const bool has_time = dispatcher.read_watermark() != kernel::kBeginOfTime;
     if (dispatcher.has_source() && !dispatcher.has_ended() && has_time &&
         dispatcher.source().is_ready()) {
-      slowest = std::min(slowest, dispatcher.read_watermark());
+      lowest_watermark = std::min(lowest_watermark, dispatcher.read_watermark());
     }
   }
   SourceDispatcher* next = nullptr;
-  const auto priority = [slowest](const SourceDispatcher& dispatcher) {
+  const auto priority = [lowest_watermark](const SourceDispatcher& dispatcher) {
     const bool is_ready = dispatcher.source().is_ready();
-    const Time watermark =
-        dispatcher.read_watermark() == kernel::kBeginOfTime ? slowest : dispatcher.read_watermark();
+    const Time watermark = dispatcher.read_watermark() == kernel::kBeginOfTime
+                               ? lowest_watermark
+                               : dispatcher.read_watermark();
     return std::tuple(!is_ready, is_ready ? watermark : kernel::kBeginOfTime,
                       dispatcher.source().may_block(), dispatcher.last_read_sequence());
   };
@@ -478,18 +482,18 @@ Status Job::finish() {
   return Status::success();
 }
 
-Status Job::catch_up(const Source* source) {
+Status Job::emit_pending_output(const Source* source) {
   using Clock = std::chrono::steady_clock;
   const auto is_busy = [source] { return source != nullptr && source->is_ready(); };
   for (const ActiveQuery& query : queries_) {
     while (query.graph->has_pending_output()) {
       const Clock::time_point begin = Clock::now();
-      if (is_busy() && begin < next_catch_up_) {
+      if (is_busy() && begin < next_emit_at_) {
         break;
       }
-      RETURN_IF_ERROR(query.with_location(query.graph->catch_up()));
+      RETURN_IF_ERROR(query.with_location(query.graph->emit_pending_output()));
       const Clock::time_point end = Clock::now();
-      next_catch_up_ = end + kCatchUpPauseFactor * (end - begin);
+      next_emit_at_ = end + kEmitPauseFactor * (end - begin);
     }
   }
   return Status::success();
@@ -569,7 +573,7 @@ DroppedRowCounts Job::dropped_rows() const {
     dropped.null_time += query.graph->null_time_rows();
   }
   for (const auto& [name, dispatcher] : dispatchers_) {
-    dropped.skipped += dispatcher.skipped();
+    dropped.skipped += dispatcher.skipped_lines();
   }
   for (const auto& [function, calls] : functions_->failures()) {
     dropped.skipped += calls;
@@ -592,8 +596,8 @@ std::vector<std::string> Job::final_warnings() const {
                        " failed and returned NULL");
   }
   for (const auto& [name, dispatcher] : dispatchers_) {
-    if (dispatcher.skipped() > 0) {
-      warnings.push_back(std::to_string(dispatcher.skipped()) + " lines of " + name +
+    if (dispatcher.skipped_lines() > 0) {
+      warnings.push_back(std::to_string(dispatcher.skipped_lines()) + " lines of " + name +
                          " could not be read");
     }
     // Warn about columns that appeared in no input line: their names are probably misspelled. A
@@ -638,7 +642,7 @@ std::string signature_of(const kernel::ConnectorTable& table) {
   for (const auto& [option, value] : table.options) {
     text += may_change_on_resume(option) ? "" : option + '=' + value + ' ';
   }
-  for (const kernel::ComputedColumn& column : table.computed) {
+  for (const kernel::ComputedColumn& column : table.computed_columns) {
     text += column.name + " AS " + column.expression + ' ';
   }
   for (const std::string& column : table.key) {
@@ -654,10 +658,10 @@ bool keeps_state(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kSource:
     case kernel::PlanNode::Kind::kMap:
-    case kernel::PlanNode::Kind::kExpand:
+    case kernel::PlanNode::Kind::kExpandPanes:
     case kernel::PlanNode::Kind::kUnion:
     case kernel::PlanNode::Kind::kDropNullTime:
-    case kernel::PlanNode::Kind::kUnique:
+    case kernel::PlanNode::Kind::kCheckUnique:
     case kernel::PlanNode::Kind::kLookup: return false;
     default: return true;
   }
@@ -698,12 +702,12 @@ std::string Job::kind_of_sink(const ActiveQuery& query) const {
   }
   const kernel::ConnectorTable& table = found->second;
   return option(table, "connector") + (table.rotation_period > 0 ? " rotating" : "") +
-         (option(table, "delivery") == "at_least_once" ? kAtLeastOnce : "");
+         (option(table, "delivery") == "at_least_once" ? kAtLeastOnceSuffix : "");
 }
 
 // Captures everything that belongs to the checkpoint. The returned function serializes the state
 // while the job continues.
-Result<Checkpointer::Fill> Job::save() {
+Result<Checkpointer::Serializer> Job::save() {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(CheckpointImage::kVersion);
@@ -723,7 +727,7 @@ Result<Checkpointer::Fill> Job::save() {
     writer.bytes(signature_of(tables_.at(table)));
     writer.bytes(*state);
   }
-  const SnapshotScope scope = chain_.next();
+  const SnapshotScope scope = chain_.next_scope();
   std::vector<kernel::SnapshotSerializer> states;
   writer.varint(queries_.size());
   for (const ActiveQuery& query : queries_) {
@@ -741,11 +745,11 @@ Result<Checkpointer::Fill> Job::save() {
   ASSERT(checkpoint_header_ == nullptr, "the sinks have got the rows of the previous checkpoint");
   latency_.on_barrier();
   checkpoint_header_ = std::make_shared<const std::string>(std::move(bytes));
-  return Checkpointer::Fill([this, scope, states = std::move(states),
-                             header = checkpoint_header_](StoredCheckpoint& checkpoint) {
+  return Checkpointer::Serializer([this, scope, states = std::move(states),
+                                   header = checkpoint_header_](StoredCheckpoint& checkpoint) {
     std::string encoded_states;
-    for (const kernel::SnapshotSerializer& one : states) {
-      const auto state = one();
+    for (const kernel::SnapshotSerializer& serialize : states) {
+      const auto state = serialize();
       RETURN_IF_ERROR(state);
       encoded_states.reserve(encoded_states.size() + state->size() + 10);
       Writer(encoded_states).bytes(*state);
@@ -767,16 +771,17 @@ Status Job::restore(const StoredCheckpoint& checkpoint) {
                       ", and this engine has " + kernel::engine_version() +
                       ". Start the job without the checkpoint, or use the release that wrote it");
   }
-  const auto added = std::ranges::find_if(dispatchers_, [&](const auto& dispatcher) {
+  const auto added_source = std::ranges::find_if(dispatchers_, [&](const auto& dispatcher) {
     return std::ranges::count(image->sources, dispatcher.first,
                               &CheckpointImage::SavedSource::table) == 0;
   });
   for (const CheckpointImage::SavedSource& source : image->sources) {
     const std::string name(source.table);
     const auto dispatcher = dispatchers_.find(name);
-    if (dispatcher == dispatchers_.end() && added != dispatchers_.end()) {
+    if (dispatcher == dispatchers_.end() && added_source != dispatchers_.end()) {
       return Status(Code::kPreconditionFailed,
-                    "the source " + name + " was removed from the script, and " + added->first +
+                    "the source " + name + " was removed from the script, and " +
+                        added_source->first +
                         " was added. If this is a rename, the rows would be read twice. " +
                         kScriptChangedHint);
     }
@@ -792,18 +797,18 @@ Status Job::restore(const StoredCheckpoint& checkpoint) {
     }
     RETURN_IF_ERROR(dispatcher->second.restore(source.state));
     RETURN_IF_ERROR(dispatcher->second.release(source.state));
-    rows_saved_[name] = dispatcher->second.rows();
+    rows_at_checkpoint_[name] = dispatcher->second.rows();
   }
   return restore_queries(checkpoint, *image);
 }
 
 Status Job::restore_queries(const StoredCheckpoint& checkpoint, const CheckpointImage& image) {
   const auto read = [&](const std::string& name) -> Result<std::string> {
-    const auto bytes = checkpoint.read(name);
+    const auto bytes = checkpoint.read_file(name);
     RETURN_IF_ERROR(bytes);
-    const auto other = CheckpointImage::read(*bytes);
-    RETURN_IF_ERROR(other);
-    return std::string(other->state_log);
+    const auto file_image = CheckpointImage::read(*bytes);
+    RETURN_IF_ERROR(file_image);
+    return std::string(file_image->state_log);
   };
   const auto states = chain_.restore(image.state_log, checkpoint.name, read);
   RETURN_IF_ERROR(states);
@@ -817,7 +822,7 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
     const auto found = find_query(query.target, query.signature, restored);
     RETURN_IF_ERROR(found);
     restored.push_back(*found);
-    if (*found != nullptr && kind_of_sink(**found) != query.sink) {
+    if (*found != nullptr && kind_of_sink(**found) != query.sink_kind) {
       return Status(Code::kPreconditionFailed,
                     "the table " + std::string(query.target) +
                         " has changed its connector, delivery or rotation since the checkpoint, so "
@@ -831,23 +836,24 @@ Status Job::restore_queries(const StoredCheckpoint& checkpoint, const Checkpoint
       if (!query.signature.empty()) {
         RETURN_IF_ERROR((*found)->graph->restore(query_states));
       }
-      RETURN_IF_ERROR((*found)->sink->resume(query.rows));
+      RETURN_IF_ERROR((*found)->sink->resume(query.sink_rows));
       // Rows reach the sink only after their checkpoint, so a crash may have left them unwritten.
       const auto table = tables_.find(std::string(query.target));
       const auto if_unconfirmed =
           table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
       const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
-      RETURN_IF_ERROR((*found)->call_sink(
-          [&] { return recommit(*(*found)->sink, query.rows, age, if_unconfirmed); }));
+      RETURN_IF_ERROR((*found)->call_sink([&] {
+        return commit_restored_rows(*(*found)->sink, query.sink_rows, age, if_unconfirmed);
+      }));
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));
   // An incremental checkpoint builds on the restored files. Force a full checkpoint, by resetting
   // chain_, if the list of queries has changed or the job started from another job's checkpoint.
-  const bool is_same = std::equal(
+  const bool has_same_queries = std::equal(
       queries_.begin(), queries_.end(), restored.begin(), restored.end(),
       [](const ActiveQuery& active_query, const ActiveQuery* old) { return &active_query == old; });
-  if (!is_same || checkpoint.is_foreign) {
+  if (!has_same_queries || checkpoint.is_from_other_job) {
     chain_ = CheckpointChain();
     return Status::success();
   }
@@ -940,7 +946,7 @@ std::string Job::save_table_versions() {
     }
   }
   for (const auto& [table, dispatcher] : dispatchers_) {
-    if (std::exchange(rows_saved_[table], dispatcher.rows()) != dispatcher.rows()) {
+    if (std::exchange(rows_at_checkpoint_[table], dispatcher.rows()) != dispatcher.rows()) {
       tables.push_back(table);
     }
   }
@@ -958,7 +964,8 @@ Status Job::commit_checkpoint() {
   latency_.on_commit();
   for (size_t i = 0; i < queries_.size(); ++i) {
     const ActiveQuery& query = queries_[i];
-    RETURN_IF_ERROR(query.call_sink([&] { return query.sink->commit(image->queries[i].rows); }));
+    RETURN_IF_ERROR(
+        query.call_sink([&] { return query.sink->commit(image->queries[i].sink_rows); }));
   }
   for (const CheckpointImage::SavedSource& source : image->sources) {
     RETURN_IF_ERROR(dispatchers_.at(std::string(source.table)).release(source.state));
@@ -979,7 +986,7 @@ void Job::start_compaction() {
       chain_.record_compaction(compacted->name, compacted->bytes);
     }
   }
-  if (chain_.needs_compaction() && chain_.next() == SnapshotScope::kChanges) {
+  if (chain_.needs_compaction() && chain_.next_scope() == SnapshotScope::kChanges) {
     compaction_ = std::async(std::launch::async,
                              [this, files = chain_.files()] { return compact_files(files); });
   }
@@ -1013,7 +1020,7 @@ Result<Job::CompactedCheckpoint> Job::compact_files(
   states.clear();
   const CheckpointName name{.attempt = checkpointer_->store().attempt(),
                             .number = files.back().number,
-                            .is_incremental = true};
+                            .is_chain_file = true};
   RETURN_IF_ERROR(checkpointer_->store().write(
       name, CheckpointChain::encode_full_state(state, std::move(header))));
   return CompactedCheckpoint{name, state.size()};
@@ -1032,7 +1039,7 @@ Status Job::maybe_checkpoint(bool is_last) {
   if (*completed) {
     RETURN_IF_ERROR(commit_checkpoint());
   }
-  meter_.add_blocked(Checkpointer::Clock::now() - begin);
+  load_meter_.add_blocked(Checkpointer::Clock::now() - begin);
   measure_latency();
   if (!is_last && !is_full && !checkpointer_->is_due(buffered > 0)) {
     return Status::success();
@@ -1048,9 +1055,9 @@ Status Job::maybe_checkpoint(bool is_last) {
   RETURN_IF_ERROR(run_mini_batch(true));
   const auto started_at = Checkpointer::Clock::now();
   start_compaction();
-  auto state = save();
-  RETURN_IF_ERROR(state);
-  StoredCheckpoint checkpoint{.name = checkpointer_->next(),
+  auto serializer = save();
+  RETURN_IF_ERROR(serializer);
+  StoredCheckpoint checkpoint{.name = checkpointer_->next_name(),
                               .rows = rows_read(),
                               .dropped_rows = dropped_rows(),
                               .load = load_metrics()};
@@ -1063,7 +1070,7 @@ Status Job::maybe_checkpoint(bool is_last) {
       checkpoint.slowest_table = table;
     }
   }
-  checkpointer_->begin(std::move(checkpoint), std::move(*state), started_at);
+  checkpointer_->begin(std::move(checkpoint), std::move(*serializer), started_at);
   if (!is_last) {
     return Status::success();
   }
@@ -1092,8 +1099,8 @@ class Job::ReaderThreadJob final : public ReaderTask {
   static Result<std::unique_ptr<ReaderTask>> make(const Job& main_job,
                                                   const ReaderAssignment& assignment) {
     auto job = std::make_unique<Job>();
-    job->stalls_ = main_job.stalls_;
-    job->output_ = main_job.output_;
+    job->stall_detector_ = main_job.stall_detector_;
+    job->output_mode_ = main_job.output_mode_;
     job->cluster_ = main_job.cluster_;
     job->resources_ = main_job.resources_;
     RETURN_IF_ERROR(job->load(main_job.scripts_, nullptr));
@@ -1139,11 +1146,11 @@ class Job::ReaderThreadJob final : public ReaderTask {
       if (dispatcher.has_source()) {
         const auto position = dispatcher.source().position();
         RETURN_IF_ERROR(position);
-        const uint64_t before = std::exchange(rows_[name], dispatcher.rows());
+        const uint64_t before = std::exchange(rows_collected_by_table_[name], dispatcher.rows());
         output.tables[name] = {.position = *position,
                                .watermark = dispatcher.input_watermark(),
                                .rows = dispatcher.rows() - before,
-                               .skipped = dispatcher.skipped(),
+                               .skipped = dispatcher.skipped_lines(),
                                .lag = dispatcher.lag(),
                                .partitions = dispatcher.source().partitions()};
       }
@@ -1168,7 +1175,7 @@ class Job::ReaderThreadJob final : public ReaderTask {
   // REQUIRES: the operators hold no state (collect() moves it to the main job), so that the new
   // watermark closes no window in this thread.
   static Status advance_watermark(SourceDispatcher& dispatcher, Time time) {
-    return time == kernel::kEndOfTime ? Status::success() : dispatcher.advance(time);
+    return time == kernel::kEndOfTime ? Status::success() : dispatcher.advance_watermark(time);
   }
 
   Status apply_request(const CollectRequest& request) {
@@ -1184,16 +1191,17 @@ class Job::ReaderThreadJob final : public ReaderTask {
   }
 
   const std::unique_ptr<Job> job_;
-  const size_t buffered_bytes_max_;       // limit for the bytes that this reader's sinks buffer
-  uint64_t rows_collected_ = 0;           // rows read at the last collect()
-  std::map<std::string, uint64_t> rows_;  // rows read from each table at the last collect()
+  const size_t buffered_bytes_max_;  // limit for the bytes that this reader's sinks buffer
+  uint64_t rows_collected_ = 0;      // rows read at the last collect()
+  std::map<std::string, uint64_t>
+      rows_collected_by_table_;  // rows read from each table at the last collect()
 };
 
 Status Job::read_in_parallel() {
   // A single-threaded run closes a large window in steps, and may have taken the checkpoint between
   // two steps. Finish that window now: the downstream operators must receive all of its rows before
   // merge() passes them a newer watermark from the reader threads.
-  RETURN_IF_ERROR(catch_up(nullptr));
+  RETURN_IF_ERROR(emit_pending_output(nullptr));
   CollectRequest request;
   for (const auto& [name, dispatcher] : dispatchers_) {
     request.watermarks[name] = dispatcher.watermark();
@@ -1209,17 +1217,17 @@ Status Job::read_in_parallel() {
     RETURN_IF_ERROR(outputs);
     RETURN_IF_ERROR(merge_reader_outputs(*outputs));
     RETURN_IF_ERROR(advance_watermarks(*outputs, request));
-    if (has_ended() || is_done()) {
+    if (has_ended() || has_reached_limits()) {
       RETURN_IF_ERROR(finish());
       // The sources release the last checkpoint. The result is complete, whatever they read next.
       for (auto& [name, dispatcher] : dispatchers_) {
-        std::ranges::move(dispatcher.take_released(),
+        std::ranges::move(dispatcher.take_released_positions(),
                           std::back_inserter(request.released_positions.at(name)));
       }
       (void)(*pool)->collect(request);
       return Status::success();
     }
-    RETURN_IF_ERROR(catch_up(nullptr));
+    RETURN_IF_ERROR(emit_pending_output(nullptr));
     RETURN_IF_ERROR(flush_deferred());
     if (checkpointer_) {
       RETURN_IF_ERROR(maybe_checkpoint(false));
@@ -1277,15 +1285,15 @@ Status Job::advance_watermarks(const std::vector<ReaderOutput>& outputs, Collect
     InputWatermark& watermark = watermarks[name] = reader_watermarks_[name].combine(readers, now);
     Time& requested_time = request.watermarks.at(name);
     if (watermark.time == kernel::kEndOfTime) {
-      RETURN_IF_ERROR(dispatcher.advance(kernel::kEndOfTime));
+      RETURN_IF_ERROR(dispatcher.advance_watermark(kernel::kEndOfTime));
     } else {
-      RETURN_IF_ERROR(dispatcher.advance(requested_time));
+      RETURN_IF_ERROR(dispatcher.advance_watermark(requested_time));
       requested_time = watermark.time = std::max(requested_time, watermark.time);
     }
     // Tell the readers which input will never be replayed, so that they can release it. In a job
     // without checkpoints, this is all input that the main job has collected so far.
     request.released_positions.at(name) =
-        checkpointer_ ? dispatcher.take_released() : dispatcher.positions();
+        checkpointer_ ? dispatcher.take_released_positions() : dispatcher.positions();
   }
   for (const auto& [name, time] : idle_tables_.advance(watermarks, now)) {
     request.watermarks.at(name) = time;
@@ -1295,13 +1303,13 @@ Status Job::advance_watermarks(const std::vector<ReaderOutput>& outputs, Collect
 
 // The following code handles updating queries, which retract or replace rows that they emitted
 // earlier. Their operators buffer input and process it in micro-batches called rounds (see
-// engine/operators/mini_batch.h). update() starts these rounds, and also checks the job's memory
-// limit.
+// engine/operators/mini_batch.h). flush_mini_batch() starts these rounds, and also checks the job's
+// memory limit.
 namespace {
 
 // The interval between micro-batches while input keeps arriving. A job with checkpoints uses a
-// longer interval, because it writes output only at checkpoints, and each checkpoint calls update()
-// anyway.
+// longer interval, because it writes output only at checkpoints, and each checkpoint calls
+// flush_mini_batch() anyway.
 constexpr auto kMicroBatchInterval = std::chrono::milliseconds(100);
 constexpr auto kCheckpointedMicroBatchInterval = std::chrono::seconds(1);
 // The minimum pause between two regular micro-batches, as a multiple of the last one's duration.
@@ -1315,11 +1323,11 @@ std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000)
 
 // A query that can retract its rows must be the only writer of its table, since a retraction could
 // delete a row that another query has written.
-Status Job::prepare(kernel::Statement& statement) {
+Status Job::prepare_output(kernel::Statement& statement) {
   const bool is_updating = statement.plan.is_updating();
   const auto& columns = statement.plan.columns;
   if (is_updating && std::any_of(columns.begin(), columns.end() - 1, [](const auto& column) {
-        return column.name == kernel::kDeleted;
+        return column.name == kernel::kDeletedColumn;
       })) {
     return Status(Code::kInvalidArgument,
                   "this query emits updates, so none of its columns can be named _deleted");
@@ -1336,39 +1344,43 @@ Status Job::prepare(kernel::Statement& statement) {
     }
   }
   const kernel::ConnectorTable& target = tables_.at(statement.target);
-  const auto view = [this](const std::string& name) {
-    const auto found = std::ranges::find_if(statements_, [&name](const kernel::Statement& one) {
-      return one.plan.is_view && one.target == name;
-    });
+  const auto find_view_plan = [this](const std::string& name) {
+    const auto found =
+        std::ranges::find_if(statements_, [&name](const kernel::Statement& candidate) {
+          return candidate.plan.is_view && candidate.target == name;
+        });
     return found == statements_.end() ? nullptr : &found->plan;
   };
   return is_updating ? prepare_updates(*engine_, target, statement.plan)
-                     : prepare_append_only(*engine_, target, statement.plan, view);
+                     : prepare_append_only(*engine_, target, statement.plan, find_view_plan);
 }
 
-Status Job::run_mini_batch(bool is_visible) {
+Status Job::run_mini_batch(bool would_be_visible) {
   RETURN_IF_ERROR(check_memory());
   const auto begin = std::chrono::steady_clock::now();
-  const auto rest = begin - last_update_at_;
+  const auto since_last_mini_batch = begin - last_mini_batch_at_;
   const bool is_full = std::any_of(queries_.begin(), queries_.end(),
                                    [](const ActiveQuery& query) { return query.graph->is_full(); });
-  const bool has_waited = rest >= kMicroBatchPauseFactor * update_duration_;
-  const bool is_due =
-      rest >= (checkpointer_ ? kCheckpointedMicroBatchInterval : kMicroBatchInterval);
-  // `is_visible` means that results would become visible right away. Without checkpoints, it is set
-  // just before the job waits for input, possibly for ever, so the rows must be processed now.
-  if (!is_full && !(is_visible && !checkpointer_) && !(has_waited && (is_visible || is_due))) {
+  const bool has_min_pause_elapsed =
+      since_last_mini_batch >= kMicroBatchPauseFactor * mini_batch_duration_;
+  const bool is_due = since_last_mini_batch >=
+                      (checkpointer_ ? kCheckpointedMicroBatchInterval : kMicroBatchInterval);
+  // `would_be_visible` means that results would become visible right away. Without checkpoints, it
+  // is set just before the job waits for input, possibly for ever, so the rows must be processed
+  // now.
+  if (!is_full && !(would_be_visible && !checkpointer_) &&
+      !(has_min_pause_elapsed && (would_be_visible || is_due))) {
     return Status::success();
   }
   for (const ActiveQuery& query : queries_) {
-    RETURN_IF_ERROR(query.with_location(query.graph->update()));
+    RETURN_IF_ERROR(query.with_location(query.graph->flush_mini_batch()));
   }
-  last_update_at_ = std::chrono::steady_clock::now();
-  update_duration_ = last_update_at_ - begin;
+  last_mini_batch_at_ = std::chrono::steady_clock::now();
+  mini_batch_duration_ = last_mini_batch_at_ - begin;
   return Status::success();
 }
 
-bool Job::is_done() const {
+bool Job::has_reached_limits() const {
   return std::all_of(queries_.begin(), queries_.end(), [](const ActiveQuery& query) {
     return query.graph->is_done() || !query.graph->has_source() || query.plan->is_view;
   });
@@ -1397,11 +1409,12 @@ Status Job::explain_out_of_memory(const Status& status) const {
   }
   const ActiveQuery* query = nullptr;
   const kernel::PlanNode* node = nullptr;
-  size_t max = 0;
+  size_t largest_bytes = 0;
   for (const ActiveQuery& active_query : queries_) {
     const std::vector<size_t> bytes = active_query.graph->bytes();
-    if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > max) {
-      max = *largest;
+    if (const auto largest = std::max_element(bytes.begin(), bytes.end());
+        *largest > largest_bytes) {
+      largest_bytes = *largest;
       query = &active_query;
       node = &active_query.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
     }
@@ -1412,8 +1425,8 @@ Status Job::explain_out_of_memory(const Status& status) const {
   return query->with_location(status.with_message(
       kernel::out_of_memory_error().message() + " of " + megabytes(engine_->memory_limit()) +
       ". The step '" + truncated(node->text.substr(0, node->text.find('\n'))) +
-      "' has the largest state, " + megabytes(max) + ". " + std::string(memory_advice(*node)) +
-      ", or raise the limit"));
+      "' has the largest state, " + megabytes(largest_bytes) + ". " +
+      std::string(memory_advice(*node)) + ", or raise the limit"));
 }
 
 // The following code builds the load metrics that are attached to checkpoints (see load.h).
@@ -1426,7 +1439,7 @@ constexpr size_t kPartitionsShown = 50;
 }  // namespace
 
 void Job::measure_latency() {
-  if (!holds_rows_) {
+  if (!has_transactional_sink_) {
     latency_.on_barrier();
     latency_.on_commit();
   }
@@ -1436,7 +1449,7 @@ void Job::measure_latency() {
 }
 
 LoadMetrics Job::load_metrics() {
-  LoadMetrics load = meter_.measure(reader_count_);
+  LoadMetrics load = load_meter_.measure(reader_count_);
   for (const auto& [table, dispatcher] : dispatchers_) {
     load.lag += dispatcher.lag();
   }
@@ -1456,8 +1469,8 @@ std::vector<OperatorStats> Job::take_stats() {
     step_metrics_.add_read_time(table, dispatcher.take_read_time(), stats);
   }
   for (size_t i = 0; i < queries_.size(); ++i) {
-    step_metrics_.add_query(i, queries_[i].graph->take_stats(), queries_[i].sink->take_stats(),
-                            stats);
+    step_metrics_.add_query_stats(i, queries_[i].graph->take_stats(),
+                                  queries_[i].sink->take_stats(), stats);
   }
   return stats;
 }

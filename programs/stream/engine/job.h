@@ -44,10 +44,10 @@ class Job {
   // OutputMode says what happens to the rows of a query without INSERT:
   //   kLines       they are printed to standard output as JSON lines
   //   kTable       they are shown as a table on the terminal
-  //   kNowhere     they are discarded
-  //   kRefused     the query is rejected, because a job in a cluster has no standard output
-  //   kValidated   there are none: the job is only checked, as if its tables were unbounded
-  enum class OutputMode { kLines, kTable, kNowhere, kRefused, kValidated };
+  //   kDiscard     they are discarded
+  //   kReject     the query is rejected, because a job in a cluster has no standard output
+  //   kValidateOnly   there are none: the job is only checked, as if its tables were unbounded
+  enum class OutputMode { kLines, kTable, kDiscard, kReject, kValidateOnly };
 
   // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
   // tables that are stored in Quorate, and must outlive the job. If `engine` is null, the job opens
@@ -63,8 +63,9 @@ class Job {
   // Call it before run().
   void enable_checkpoints(std::unique_ptr<CheckpointStorage> checkpoints,
                           std::chrono::milliseconds interval) {
-    checkpointer_.emplace(std::move(checkpoints), interval,
-                          stalls_->add_activity().add_step("the storage of its checkpoints"));
+    checkpointer_.emplace(
+        std::move(checkpoints), interval,
+        stall_detector_->add_activity().add_step("the storage of its checkpoints"));
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
@@ -95,7 +96,7 @@ class Job {
   // The next two functions may be called on any thread while the job runs.
   // Returns the step that the job waits for if it makes no progress, and otherwise "".
   [[nodiscard]] std::string stalled_step() const {
-    return stalls_->stalled_step(Activity::Clock::now());
+    return stall_detector_->stalled_step(Activity::Clock::now());
   }
   // The latency is measured only if checkpoints are enabled.
   [[nodiscard]] LatencyPercentiles latency() const { return latency_.percentiles(); }
@@ -121,8 +122,8 @@ class Job {
 
   [[nodiscard]] Status load(const std::vector<SqlScript>& scripts,
                             std::unique_ptr<kernel::Engine> engine);
-  [[nodiscard]] Status check(const kernel::Statement& statement) const;
-  [[nodiscard]] Status check_file_location(const kernel::ConnectorTable& table) const;
+  [[nodiscard]] Status check_statement(const kernel::Statement& statement) const;
+  [[nodiscard]] Status check_table_access(const kernel::ConnectorTable& table) const;
   [[nodiscard]] Status claim_files(const kernel::Statement& query);
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
@@ -131,7 +132,7 @@ class Job {
   // Returns the windows of the query, and of the queries that read its materialized view.
   [[nodiscard]] std::vector<kernel::WindowSpec> windows_of(const kernel::Statement& query) const;
   [[nodiscard]] Status start(bool is_resumed);
-  [[nodiscard]] Status connect(const kernel::Statement& query, const OperatorGraph& graph);
+  [[nodiscard]] Status connect_sources(const kernel::Statement& query, const OperatorGraph& graph);
   [[nodiscard]] Status open_dispatchers();
   [[nodiscard]] Status check_source_starts() const;
   [[nodiscard]] Status read_all();
@@ -139,8 +140,8 @@ class Job {
   [[nodiscard]] Status advance_idle_tables();
   [[nodiscard]] Result<std::unique_ptr<Sink>> make_sink(const kernel::Statement& query,
                                                         bool is_resumed);
-  [[nodiscard]] Result<std::shared_ptr<Sink>> sink_of(const kernel::Statement& query,
-                                                      bool is_resumed);
+  [[nodiscard]] Result<std::shared_ptr<Sink>> get_or_make_sink(const kernel::Statement& query,
+                                                               bool is_resumed);
   [[nodiscard]] SourceDispatcher* next_dispatcher();  // null: all have ended
   [[nodiscard]] bool has_ended() const;
   [[nodiscard]] size_t buffered_bytes() const;  // bytes of output that all sinks buffer
@@ -149,19 +150,20 @@ class Job {
   // Continues closing large windows, which is done in small steps so that the input does not stall.
   // If `source` has rows waiting, each query runs at most one step. Otherwise steps run until rows
   // arrive. If `source` is null, all remaining steps run.
-  [[nodiscard]] Status catch_up(const Source* source);
+  [[nodiscard]] Status emit_pending_output(const Source* source);
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(ActiveQuery& query);
 
   // Checks that the query may write to its target table, and adapts the plan's output to that
   // table. For example, a query that retracts or replaces its earlier rows
   // (engine/operators/mini_batch.h) must be the only query that writes to the table.
-  [[nodiscard]] Status prepare(kernel::Statement& statement);
+  [[nodiscard]] Status prepare_output(kernel::Statement& statement);
   // If a micro-batch is due, makes the operators process the rows that they have buffered. Set
-  // `is_visible` if the results would become visible right away; the micro-batch then runs sooner.
-  [[nodiscard]] Status run_mini_batch(bool is_visible);
+  // `would_be_visible` if the results would become visible right away; the micro-batch then runs
+  // sooner.
+  [[nodiscard]] Status run_mini_batch(bool would_be_visible);
   // True if all queries have reached their LIMIT.
-  [[nodiscard]] bool is_done() const;
+  [[nodiscard]] bool has_reached_limits() const;
   [[nodiscard]] Status check_memory();
   // If `status` is an out-of-memory error, extends its message to name the operator that uses the
   // most memory.
@@ -175,7 +177,7 @@ class Job {
 
   // The next functions take and restore checkpoints.
   [[nodiscard]] Status maybe_checkpoint(bool is_last);
-  [[nodiscard]] Result<Checkpointer::Fill> save();
+  [[nodiscard]] Result<Checkpointer::Serializer> save();
   [[nodiscard]] Status restore(const StoredCheckpoint& checkpoint);
   // Called when a checkpoint is complete. The sinks now write the output rows that were held back
   // and stored in the checkpoint. The sources may discard earlier input, which will never be
@@ -198,7 +200,7 @@ class Job {
   // its sinks. They use a version number per table, called a mark
   // (connectors/cluster/table_version_guard.h).
   [[nodiscard]] bool has_table_versions() const {
-    return cluster_ != nullptr && output_ != OutputMode::kNowhere;
+    return cluster_ != nullptr && output_mode_ != OutputMode::kDiscard;
   }
   [[nodiscard]] Status check_table_versions(const std::optional<StoredCheckpoint>& checkpoint);
   [[nodiscard]] std::string save_table_versions();  // must precede Sink::seal()
@@ -218,7 +220,7 @@ class Job {
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
   // The jobs of the reader threads share the detector of the main job.
-  std::shared_ptr<StallDetector> stalls_;
+  std::shared_ptr<StallDetector> stall_detector_;
   Activity* activity_ = nullptr;  // of the thread that runs this job
   ResourceLimits resources_;
   std::unique_ptr<UdfEvaluator> functions_;  // declared before engine_, which uses it
@@ -227,7 +229,7 @@ class Job {
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::ConnectorTable> tables_;
   ResourceClaims claims_;
-  OutputMode output_ = OutputMode::kLines;
+  OutputMode output_mode_ = OutputMode::kLines;
   ClusterConnector* cluster_ = nullptr;
   std::vector<ActiveQuery> queries_;
   std::map<std::string, SourceDispatcher> dispatchers_;         // by table
@@ -240,17 +242,18 @@ class Job {
   std::optional<Checkpointer> checkpointer_;  // declared after the members that its thread uses
   std::future<Result<CompactedCheckpoint>>
       compaction_;  // compaction in progress; uses the store of checkpointer_
-  // catch_up() emits the results of a large window in steps. While input rows are waiting, the next
-  // step does not start before this time, so that the job can read those rows.
-  std::chrono::steady_clock::time_point next_catch_up_;
-  std::chrono::steady_clock::time_point last_update_at_ = std::chrono::steady_clock::now();
-  std::chrono::steady_clock::duration update_duration_ = {};
+  // emit_pending_output() emits the results of a large window in steps. While input rows are
+  // waiting, the next step does not start before this time, so that the job can read those rows.
+  std::chrono::steady_clock::time_point next_emit_at_;
+  std::chrono::steady_clock::time_point last_mini_batch_at_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::duration mini_batch_duration_ = {};
   std::chrono::steady_clock::time_point memory_checked_at_;
   std::map<std::string, uint64_t>
-      rows_saved_;  // SourceDispatcher::rows() at the last checkpoint, by table
-  LoadMeter meter_;
+      rows_at_checkpoint_;  // SourceDispatcher::rows() at the last checkpoint, by table
+  LoadMeter load_meter_;
   LatencyMeter latency_;
-  bool holds_rows_ = false;  // a sink writes its rows only when their checkpoint is complete
+  bool has_transactional_sink_ =
+      false;  // a sink writes its rows only when their checkpoint is complete
   StepMetrics step_metrics_;
   uint64_t read_sequence_ = 0;  // sequence number for SourceDispatcher::last_read_sequence()
   size_t reader_count_ = 1;

@@ -508,7 +508,7 @@ TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
   Releasing cluster;
   const auto job = Job::make(
       {{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},
-      Job::OutputMode::kNowhere, &cluster);
+      Job::OutputMode::kDiscard, &cluster);
   ASSERT_TRUE(job.ok()) << job.status().message();
   (*job)->set_reader_count(2);
   const Status status = (*job)->run();

@@ -13,13 +13,14 @@ constexpr size_t kLatencySamplesMax = 16'384;
 }  // namespace
 
 void LatencyMeter::add(const LatencySample& sample) {
-  if (read_.size() == kLatencySamplesMax) {
-    for (size_t i = 0; i < read_.size() / 2; ++i) {
-      read_[i] = {read_[2 * i].sent_at, read_[2 * i].records + read_[2 * i + 1].records};
+  if (unsealed_.size() == kLatencySamplesMax) {
+    for (size_t i = 0; i < unsealed_.size() / 2; ++i) {
+      unsealed_[i] = {unsealed_[2 * i].sent_at,
+                      unsealed_[2 * i].records + unsealed_[2 * i + 1].records};
     }
-    read_.resize(read_.size() / 2);
+    unsealed_.resize(unsealed_.size() / 2);
   }
-  read_.push_back(sample);
+  unsealed_.push_back(sample);
 }
 
 void LatencyMeter::move_samples(std::vector<LatencySample>& source,
@@ -48,12 +49,12 @@ void LatencyMeter::on_written(kernel::Time now) {
 
 LatencyPercentiles LatencyMeter::percentiles() const {
   const std::lock_guard lock(mutex_);
-  Histogram both = previous_period_;
-  both.merge(current_period_);
-  const auto at = [&both](uint32_t parts_per_million) {
-    return std::chrono::microseconds(both.quantile(parts_per_million));
+  Histogram merged = previous_period_;
+  merged.merge(current_period_);
+  const auto quantile = [&merged](uint32_t parts_per_million) {
+    return std::chrono::microseconds(merged.quantile(parts_per_million));
   };
-  return {at(500'000), at(950'000), at(990'000)};
+  return {quantile(500'000), quantile(950'000), quantile(990'000)};
 }
 
 }  // namespace quorate::stream

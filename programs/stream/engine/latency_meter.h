@@ -32,8 +32,8 @@ class LatencyMeter {
  public:
   void add(const LatencySample& sample);
   // Removes the samples since the last barrier, which a reader thread passes to the main job.
-  [[nodiscard]] std::vector<LatencySample> take_samples() { return std::exchange(read_, {}); }
-  void on_barrier() { move_samples(read_, sealed_); }
+  [[nodiscard]] std::vector<LatencySample> take_samples() { return std::exchange(unsealed_, {}); }
+  void on_barrier() { move_samples(unsealed_, sealed_); }
   void on_commit() { move_samples(sealed_, committed_); }
   void on_written(kernel::Time now);
 
@@ -44,7 +44,7 @@ class LatencyMeter {
  private:
   static void move_samples(std::vector<LatencySample>& source, std::vector<LatencySample>& target);
 
-  std::vector<LatencySample> read_;
+  std::vector<LatencySample> unsealed_;
   std::vector<LatencySample> sealed_;
   std::vector<LatencySample> committed_;
   kernel::Time period_begin_ = 0;

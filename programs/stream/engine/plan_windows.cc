@@ -58,14 +58,15 @@ std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan) {
   for (const kernel::PlanNode& node : plan.nodes) {
     for (size_t i = 0; !describe_emit_condition(node).empty() && i < node.inputs.size(); ++i) {
       const kernel::WindowSpec& window = node.windows[i];
-      const auto has_same_slide = [&window](const kernel::PlanNode& candidate) {
+      const auto is_sliding_of_same_size = [&window](const kernel::PlanNode& candidate) {
         return !candidate.windows.empty() && candidate.windows[0].size == window.size &&
                candidate.windows[0].slide > 0 && candidate.windows[0].slide < window.size;
       };
       if (window.is_timed()) {
-        const kernel::PlanNode* const panes =
-            find_upstream(plan, plan.nodes[node.inputs[i]], has_same_slide);
-        windows.push_back(panes && window.slide == window.size ? panes->windows[0] : window);
+        const kernel::PlanNode* const sliding_node =
+            find_upstream(plan, plan.nodes[node.inputs[i]], is_sliding_of_same_size);
+        windows.push_back(sliding_node && window.slide == window.size ? sliding_node->windows[0]
+                                                                      : window);
       }
     }
   }
@@ -109,7 +110,7 @@ std::vector<std::string> streaming_problems(const std::vector<kernel::Statement>
         break;
       }
     }
-    for (const std::string& expression : statement.plan.nondeterministic) {
+    for (const std::string& expression : statement.plan.nondeterministic_expressions) {
       problems.push_back(query + "its results would differ after a restart, because of " +
                          expression);
     }
@@ -119,12 +120,13 @@ std::vector<std::string> streaming_problems(const std::vector<kernel::Statement>
 
 std::string no_output_reason(const kernel::Statement& query,
                              const std::vector<kernel::Statement>& statements) {
-  const auto is_open = [&statements](const kernel::PlanNode& node) {
+  const auto reads_unbounded = [&statements](const kernel::PlanNode& node) {
     return has_unbounded_input(node, statements);
   };
   for (const kernel::PlanNode& node : query.plan.nodes) {
     const bool waits = query.kind == kernel::Statement::Kind::kQuery && waits_for_end(node);
-    if (const auto* const source = waits ? find_upstream(query.plan, node, is_open) : nullptr) {
+    if (const auto* const source =
+            waits ? find_upstream(query.plan, node, reads_unbounded) : nullptr) {
       return "this query emits rows only when its input ends, and " + source->table +
              " has no end: " + query.plan.not_streamable_reason;
     }

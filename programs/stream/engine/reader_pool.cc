@@ -3,16 +3,16 @@
 
 namespace quorate::stream {
 
-Result<std::unique_ptr<ReaderPool>> ReaderPool::start(size_t count, const Make& make) {
+Result<std::unique_ptr<ReaderPool>> ReaderPool::start(size_t count, const TaskFactory& make_task) {
   auto pool = std::make_unique<ReaderPool>();
   std::vector<std::future<Status>> startups;
   for (size_t index = 0; index < count; ++index) {
     ReaderThread& reader = *pool->threads_.emplace_back(std::make_unique<ReaderThread>());
     std::promise<Status> promise;
     startups.push_back(promise.get_future());
-    reader.thread = std::thread([&reader, &make, assignment = ReaderAssignment{index, count},
+    reader.thread = std::thread([&reader, &make_task, assignment = ReaderAssignment{index, count},
                                  promise = std::move(promise)]() mutable {
-      const auto task = make(assignment);
+      const auto task = make_task(assignment);
       promise.set_value(task.status());
       if (task.ok()) {
         run(reader, **task);
@@ -20,7 +20,7 @@ Result<std::unique_ptr<ReaderPool>> ReaderPool::start(size_t count, const Make& 
     });
   }
   // Wait until every thread has created its ReaderTask, even if one has failed. The threads hold a
-  // reference to `make`, which is only valid during this call.
+  // reference to `make_task`, which is only valid during this call.
   Status status;
   for (std::future<Status>& started : startups) {
     const Status result = started.get();

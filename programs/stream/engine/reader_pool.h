@@ -72,11 +72,12 @@ class ReaderTask {
 class ReaderPool {
  public:
   // Creates the ReaderTask of one reader thread, and is called on that thread.
-  using Make =
+  using TaskFactory =
       std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderAssignment& assignment)>;
 
   // Starts `count` threads, and waits until each has created its part.
-  [[nodiscard]] static Result<std::unique_ptr<ReaderPool>> start(size_t count, const Make& make);
+  [[nodiscard]] static Result<std::unique_ptr<ReaderPool>> start(size_t count,
+                                                                 const TaskFactory& make_task);
   ~ReaderPool();
 
   // Collects the state of all reader threads. If any of them has failed, returns its error.

@@ -10,7 +10,7 @@
 namespace quorate::stream {
 
 Status ResourceClaims::claim(const kernel::ConnectorTable& table, bool is_written) {
-  RETURN_IF_ERROR(check_use(table, is_written));
+  RETURN_IF_ERROR(check_usable_as_source_or_sink(table, is_written));
   const bool reads_queue = !is_written && option(table, "connector") == "queue";
   const std::string location =
       reads_queue ? "the queue " + name_in_cluster(table) : location_of(table);
@@ -26,8 +26,9 @@ Status ResourceClaims::claim(const kernel::ConnectorTable& table, bool is_writte
   const Use& first =
       (same_file == first_uses_.end() ? first_uses_.emplace(location, use).first : same_file)
           ->second;
-  const bool is_alone = first.is_written || is_written || location == kStandardInput || reads_queue;
-  if (is_alone && first != use) {
+  const bool is_exclusive =
+      first.is_written || is_written || location == kStandardInput || reads_queue;
+  if (is_exclusive && first != use) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + (is_written ? " writes " : " reads ") + location +
                       ", which table " + first.table + (first.is_written ? " writes" : " reads") +

@@ -14,7 +14,7 @@
 namespace quorate::stream {
 namespace {
 
-constexpr std::chrono::milliseconds kPacedBatchTime(500);
+constexpr std::chrono::milliseconds kTargetBatchDuration(500);
 // A read has at most this many times the rows of the previous one, which may have been lucky.
 constexpr size_t kBatchGrowthMax = 4;
 
@@ -30,15 +30,15 @@ Status push_slice(Batch& rows, size_t begin, size_t end,
 
 }  // namespace
 
-Status SourceDispatcher::push_to(const std::vector<FeedTarget>& targets, Batch& rows) {
-  for (const FeedTarget& target : targets) {
-    RETURN_IF_ERROR(kernel::error_at(target.location, target.source->receive(0, rows)));
+Status SourceDispatcher::push_to(const std::vector<Target>& targets, Batch& rows) {
+  for (const Target& target : targets) {
+    RETURN_IF_ERROR(kernel::error_at(target.location, target.input_operator->receive(0, rows)));
   }
   return Status::success();
 }
 
-void SourceDispatcher::add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
-                           const std::string& location) {
+void SourceDispatcher::add_target(Operator& target, const std::vector<kernel::WindowSpec>& windows,
+                                  const std::string& location) {
   targets_.push_back({&target, location});
   for (const kernel::WindowSpec& window : windows) {
     window_granularity_ = std::gcd(window_granularity_, window.slide);
@@ -46,16 +46,17 @@ void SourceDispatcher::add(Operator& target, const std::vector<kernel::WindowSpe
   }
 }
 
-void SourceDispatcher::watch(const std::string& table, Activity& thread, Activity& input) {
-  read_step_ = thread.add_step("the source " + table);
-  input_step_ = input.add_step("the source " + table);
+void SourceDispatcher::track_activity(const std::string& table, Activity& thread_activity,
+                                      Activity& input_activity) {
+  read_step_ = thread_activity.add_step("the source " + table);
+  input_step_ = input_activity.add_step("the source " + table);
 }
 
 void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table) {
   source_ = std::move(source);
   table_ = table.name;
-  columns_ = table.columns.size();
-  for (size_t i = 0; i < columns_; ++i) {
+  column_count_ = table.columns.size();
+  for (size_t i = 0; i < column_count_; ++i) {
     if (table.columns[i].name == table.event_time) {
       time_column_ = i;
     }
@@ -65,30 +66,30 @@ void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::Connec
   }
   uses_arrival_time_ = !table.arrival_column.empty() && table.arrival_column == table.event_time;
   if (uses_arrival_time_) {
-    arrival_columns_.push_back(columns_);
+    arrival_columns_.push_back(column_count_);
   }
 }
 
 Status SourceDispatcher::read() {
   ASSERT(!has_ended());
   using Clock = std::chrono::steady_clock;
-  const uint64_t lines_before = rows_ + skipped();
+  const uint64_t lines_before = rows_ + skipped_lines();
   const bool will_block = !source_->is_ready();
   const Clock::time_point begin = Clock::now();
   Clock::duration delivery_time = {};
   // True if a query failed rather than the source. Such an error already names its place in the
   // script, so it gets no table name as a prefix.
-  bool is_of_query = false;
+  bool is_query_error = false;
   const auto visit = [&](Batch& rows) {
     rows_ += rows.rows();
     const Clock::time_point started_at = Clock::now();
-    Status status = receive(rows);
+    Status status = stamp_and_deliver(rows);
     delivery_time += Clock::now() - started_at;
-    is_of_query = !status.ok();
+    is_query_error = !status.ok();
     return status;
   };
   const auto has_more = read_step_.run([&] { return source_->read(visit); });
-  if (is_of_query) {
+  if (is_query_error) {
     RETURN_IF_ERROR(has_more.status());
   } else {
     RETURN_IF_ERROR(with_table_name(table_, has_more.status()));
@@ -96,7 +97,7 @@ Status SourceDispatcher::read() {
   if (!will_block) {
     read_time_ += Clock::now() - begin - delivery_time;
   }
-  track_blocked_input(!*has_more || rows_ + skipped() > lines_before);
+  track_blocked_input(!*has_more || rows_ + skipped_lines() > lines_before);
   RETURN_IF_ERROR(push_skipped());
   // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
   // Until then, it follows the clock if the table uses arrival time, and otherwise the source's
@@ -106,7 +107,7 @@ Status SourceDispatcher::read() {
     if (uses_arrival_time_) {
       limit = arrival_time();
     } else {
-      limit = source_->limit();
+      limit = source_->watermark_limit();
     }
   }
   if (limit <= read_watermark_ || (*has_more && limit == kernel::kEndOfTime)) {
@@ -116,7 +117,7 @@ Status SourceDispatcher::read() {
   if (is_watermark_external_) {
     return Status::success();
   }
-  return advance(limit);
+  return advance_watermark(limit);
 }
 
 // The wait is published only once it has lasted long enough. The job may stop reading this source
@@ -134,13 +135,14 @@ void SourceDispatcher::track_blocked_input(bool has_progress) {
   }
 }
 
-void SourceDispatcher::pace(uint64_t rows, std::chrono::nanoseconds time, size_t concurrency) {
-  size_t fitting = kernel::kBatchRowsMax;
+void SourceDispatcher::adapt_batch_size(uint64_t rows, std::chrono::nanoseconds time,
+                                        size_t concurrency) {
+  size_t rows_in_budget = kernel::kBatchRowsMax;
   if (time.count() > 0) {
-    fitting = static_cast<size_t>(static_cast<int64_t>(rows) * kPacedBatchTime / time);
+    rows_in_budget = static_cast<size_t>(static_cast<int64_t>(rows) * kTargetBatchDuration / time);
   }
-  rows_per_read_ = std::clamp(std::min(fitting, kBatchGrowthMax * rows_per_read_), concurrency,
-                              kernel::kBatchRowsMax);
+  rows_per_read_ = std::clamp(std::min(rows_in_budget, kBatchGrowthMax * rows_per_read_),
+                              concurrency, kernel::kBatchRowsMax);
   source_->set_rows_max(rows_per_read_);
 }
 
@@ -151,7 +153,7 @@ Time SourceDispatcher::arrival_time() const {
   return clock_time();
 }
 
-Status SourceDispatcher::receive(Batch& rows) {
+Status SourceDispatcher::stamp_and_deliver(Batch& rows) {
   if (arrival_columns_.empty()) {
     return deliver(rows);
   }
@@ -181,8 +183,8 @@ Status SourceDispatcher::push_skipped() {
 // enough that a window may close, the batch is split after that row, and the operators get the new
 // watermark before the remaining rows. So batch boundaries do not affect which rows are late.
 Status SourceDispatcher::deliver(Batch& rows) {
-  const std::vector<Time> watermarks = rows.times(columns_);
-  const Time limit = uses_arrival_time_ ? kernel::kEndOfTime : source_->limit();
+  const std::vector<Time> watermarks = rows.times(column_count_);
+  const Time limit = uses_arrival_time_ ? kernel::kEndOfTime : source_->watermark_limit();
   const Time newest =
       watermarks.empty() ? kernel::kBeginOfTime : std::min(std::ranges::max(watermarks), limit);
   if (is_watermark_external_) {
@@ -195,19 +197,19 @@ Status SourceDispatcher::deliver(Batch& rows) {
             floor_div(to, window_granularity_) != floor_div(from, window_granularity_));
   };
   // Fast path: if no window can end within this batch, skip the check of each row below.
-  if (!watermarks.empty() && !may_close_window(time_, newest)) {
-    const Time time = std::max(time_, newest);
+  if (!watermarks.empty() && !may_close_window(watermark_, newest)) {
+    const Time time = std::max(watermark_, newest);
     RETURN_IF_ERROR(push(rows));
-    return advance(time);
+    return advance_watermark(time);
   }
-  Time time = time_;
+  Time time = watermark_;
   size_t begin = 0;
   for (size_t row = 0; row < watermarks.size(); ++row) {
     const Time next = std::max(time, std::min(watermarks[row], limit));
     if (may_close_window(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
       RETURN_IF_ERROR(
           push_slice(rows, begin, row + 1, [this](Batch& slice) { return push(slice); }));
-      RETURN_IF_ERROR(advance(time));
+      RETURN_IF_ERROR(advance_watermark(time));
       begin = row + 1;
     }
   }
@@ -240,19 +242,19 @@ Status SourceDispatcher::push_late(Batch& rows) {
 // Returns true if a row with this event time is late for at least one windowed query. With sliding
 // windows, a row belongs to several windows of a query, and is late once all of them have closed.
 bool SourceDispatcher::is_late(Time time) const {
-  if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
+  if (watermark_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;
   }
   return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::WindowSpec& window) {
     const Time rest = ((time % window.slide) + window.slide) % window.slide;
-    return time - rest + window.size <= time_;
+    return time - rest + window.size <= watermark_;
   });
 }
 
 Result<std::string> SourceDispatcher::save() const {
   std::string bytes;
   Writer writer(bytes);
-  writer.u64(static_cast<uint64_t>(time_));
+  writer.u64(static_cast<uint64_t>(watermark_));
   writer.varint(rows_);
   writer.varint(source_ == nullptr ? positions_.size() : 1);
   if (source_ != nullptr) {
@@ -280,7 +282,7 @@ Status SourceDispatcher::for_each_position(
 Status SourceDispatcher::restore(std::string_view bytes) {
   ASSERT(rows_ == 0 && positions_.empty(), "a table is restored once, before its first read");
   Reader reader(bytes);
-  time_ = read_watermark_ = static_cast<Time>(reader.u64());
+  watermark_ = read_watermark_ = static_cast<Time>(reader.u64());
   rows_ = reader.varint();
   return for_each_position(reader, [this](std::string_view position) {
     if (source_ == nullptr) {
@@ -307,26 +309,27 @@ Status SourceDispatcher::release(std::string_view bytes) {
 void SourceDispatcher::record_progress(Progress progress) {
   positions_ = std::move(progress.positions);
   rows_ += progress.rows;
-  skipped_ = progress.skipped;
+  skipped_lines_ = progress.skipped;
   lag_ = progress.lag;
   partitions_ = std::move(progress.partitions);
 }
 
 std::vector<PartitionWatermark> SourceDispatcher::partitions() const {
   auto partitions = source_ == nullptr ? partitions_ : source_->partitions();
-  if (partitions.empty() && time_ != kernel::kBeginOfTime && !has_ended()) {
-    partitions.push_back({"", time_, lag()});
+  if (partitions.empty() && watermark_ != kernel::kBeginOfTime && !has_ended()) {
+    partitions.push_back({"", watermark_, lag()});
   }
   return partitions;
 }
 
-Status SourceDispatcher::advance(Time time) {
-  ASSERT(time >= time_, "a watermark never goes back");
-  time_ = time;
+Status SourceDispatcher::advance_watermark(Time time) {
+  ASSERT(time >= watermark_, "a watermark never goes back");
+  watermark_ = time;
   read_watermark_ = std::max(read_watermark_, time);
   for (const auto* targets : {&targets_, &late_targets_, &skipped_targets_}) {
-    for (const FeedTarget& target : *targets) {
-      RETURN_IF_ERROR(kernel::error_at(target.location, target.source->advance(0, time)));
+    for (const Target& target : *targets) {
+      RETURN_IF_ERROR(
+          kernel::error_at(target.location, target.input_operator->advance_watermark(0, time)));
     }
   }
   return Status::success();

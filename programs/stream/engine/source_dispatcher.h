@@ -28,8 +28,8 @@ class SourceDispatcher {
   // operator's query. The feed needs them to detect late rows, and to advance the watermark in the
   // middle of a batch when a window ends there. `location` is the query's position in the script,
   // for error messages.
-  void add(Operator& target, const std::vector<kernel::WindowSpec>& windows,
-           const std::string& location);
+  void add_target(Operator& target, const std::vector<kernel::WindowSpec>& windows,
+                  const std::string& location);
   // Adds an operator that receives the rows whose window has already closed.
   void add_late_target(Operator& target, const std::string& location) {
     late_targets_.push_back({&target, location});
@@ -38,12 +38,14 @@ class SourceDispatcher {
   void add_skipped_target(Operator& target, const std::string& location) {
     skipped_targets_.push_back({&target, location});
   }
-  // The dispatcher records its reads in `thread`, and in `input` that they return nothing although
-  // there is unread input. Both must outlive it.
-  void watch(const std::string& table, Activity& thread, Activity& input);
+  // The dispatcher records its reads in `thread_activity`, and in `input_activity` that they return
+  // nothing although there is unread input. Both must outlive it.
+  void track_activity(const std::string& table, Activity& thread_activity,
+                      Activity& input_activity);
   void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table);
-  // Stops read() from passing watermarks to the operators; only advance() does so afterwards.
-  // Reader threads use this, because the main job decides their watermark. Call it before read().
+  // Stops read() from passing watermarks to the operators; only advance_watermark() does so
+  // afterwards. Reader threads use this, because the main job decides their watermark. Call it
+  // before read().
   void use_external_watermark() { is_watermark_external_ = true; }
 
   // Reads one batch and lets it pass through all operators.
@@ -51,7 +53,7 @@ class SourceDispatcher {
   // Limits the following reads, so that slow Python functions finish each batch in about half a
   // second, and checkpoints go on. `time` is how long they took for the last read, of `rows` rows.
   // A batch keeps at least `concurrency` rows.
-  void pace(uint64_t rows, std::chrono::nanoseconds time, size_t concurrency);
+  void adapt_batch_size(uint64_t rows, std::chrono::nanoseconds time, size_t concurrency);
   // The job numbers its reads, and last_read_sequence() is the number of its last read from this
   // feed. Among equally urgent feeds, the job picks the feed that it read least recently.
   [[nodiscard]] uint64_t last_read_sequence() const { return last_read_sequence_; }
@@ -68,9 +70,9 @@ class SourceDispatcher {
   [[nodiscard]] Status release(std::string_view bytes);
 
   // Advances the watermark of the operators.
-  [[nodiscard]] Status advance(Time time);
+  [[nodiscard]] Status advance_watermark(Time time);
 
-  [[nodiscard]] Time watermark() const { return time_; }
+  [[nodiscard]] Time watermark() const { return watermark_; }
   // Returns the watermark of the rows read so far. In a reader thread (see
   // use_external_watermark()), this watermark can be ahead of watermark(), the watermark that the
   // operators have received.
@@ -91,11 +93,11 @@ class SourceDispatcher {
   // the operators.
   [[nodiscard]] std::chrono::nanoseconds take_read_time() { return std::exchange(read_time_, {}); }
   // Returns the number of unparsable lines that were skipped. Safe to call without an open source.
-  [[nodiscard]] uint64_t skipped() const {
+  [[nodiscard]] uint64_t skipped_lines() const {
     if (source_ == nullptr) {
-      return skipped_;
+      return skipped_lines_;
     }
-    return source_->skipped();
+    return source_->skipped_count();
   }
 
   // ---- For the main job's feed in a parallel job, which has no source of its own
@@ -113,20 +115,20 @@ class SourceDispatcher {
   // Returns the source positions of the checkpoints completed since the last call. Input before
   // these positions will never be replayed. The job passes them to its reader threads, so that a
   // queue source, for example, can acknowledge its messages.
-  [[nodiscard]] std::vector<std::string> take_released() {
+  [[nodiscard]] std::vector<std::string> take_released_positions() {
     return std::exchange(released_positions_, {});
   }
 
  private:
-  struct FeedTarget {
-    Operator* source = nullptr;
+  struct Target {
+    Operator* input_operator = nullptr;
     std::string location;
   };
-  [[nodiscard]] static Status push_to(const std::vector<FeedTarget>& targets, Batch& rows);
+  [[nodiscard]] static Status push_to(const std::vector<Target>& targets, Batch& rows);
   [[nodiscard]] Status for_each_position(
       Reader& reader, const std::function<Status(std::string_view)>& visit) const;
   // Fills in the arrival time column, if the table has one, and delivers the rows.
-  [[nodiscard]] Status receive(Batch& rows);
+  [[nodiscard]] Status stamp_and_deliver(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
   [[nodiscard]] Status push_skipped();
   void track_blocked_input(bool has_progress);
@@ -141,29 +143,29 @@ class SourceDispatcher {
 
   std::unique_ptr<Source> source_;
   std::string table_;
-  std::vector<FeedTarget> targets_;
-  std::vector<FeedTarget> late_targets_;
-  std::vector<FeedTarget> skipped_targets_;
+  std::vector<Target> targets_;
+  std::vector<Target> late_targets_;
+  std::vector<Target> skipped_targets_;
   std::vector<kernel::WindowSpec> windows_;
   Time window_granularity_ = 0;  // every window ends at a multiple of this; 0: no windows
-  size_t columns_ = 0;           // number of table columns; the watermark column follows them
+  size_t column_count_ = 0;      // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
   // The indexes of the columns that the feed fills with the time at which it read the row (the
   // arrival time). If that is also the event time, the watermark column is among them.
   std::vector<size_t> arrival_columns_;
   bool uses_arrival_time_ = false;  // the event time is the arrival time
-  Time time_ = kernel::kBeginOfTime;
+  Time watermark_ = kernel::kBeginOfTime;
   Time read_watermark_ = kernel::kBeginOfTime;
   bool is_watermark_external_ = false;
   uint64_t last_read_sequence_ = 0;
   uint64_t rows_ = 0;
   std::vector<std::string> positions_;
   std::vector<std::string> released_positions_;
-  uint64_t skipped_ = 0;
+  uint64_t skipped_lines_ = 0;
   uint64_t lag_ = 0;
   std::vector<PartitionWatermark> partitions_;
   std::chrono::nanoseconds read_time_ = {};
-  size_t rows_per_read_ = 0;  // the limit that pace() has set
+  size_t rows_per_read_ = 0;  // the limit that adapt_batch_size() has set
   Activity::Step read_step_;
   Activity::Step input_step_;
   std::optional<Activity::Clock::time_point> blocked_since_;

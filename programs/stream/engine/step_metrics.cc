@@ -15,8 +15,8 @@ bool begins_step(const kernel::PlanNode& node) {
   switch (node.kind) {
     case kernel::PlanNode::Kind::kMap: return node.text.starts_with("where ");
     case kernel::PlanNode::Kind::kDropNullTime:
-    case kernel::PlanNode::Kind::kUnique:
-    case kernel::PlanNode::Kind::kExpand: return false;
+    case kernel::PlanNode::Kind::kCheckUnique:
+    case kernel::PlanNode::Kind::kExpandPanes: return false;
     default: return true;
   }
 }
@@ -27,7 +27,7 @@ std::string step_name_of(const kernel::PlanNode& node) {
 
 // Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
 // none of the functions in `names`.
-std::string udf_step_name(const kernel::PlanNode& node, const StepMetrics::Names& names) {
+std::string udf_step_name(const kernel::PlanNode& node, const StepMetrics::UdfStepNames& names) {
   const bool may_call = node.kind == kernel::PlanNode::Kind::kMap ||
                         node.kind == kernel::PlanNode::Kind::kLookup ||
                         node.kind == kernel::PlanNode::Kind::kKeyedFunction;
@@ -46,46 +46,48 @@ size_t StepMetrics::add_step(std::string name, std::vector<size_t> inputs) {
   return steps_.size() - 1;
 }
 
-void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const Names& names) {
+void StepMetrics::add_plan(const kernel::Plan& plan, const std::string& target,
+                           const UdfStepNames& names) {
   QuerySteps query;
   for (const kernel::PlanNode& node : plan.nodes) {
     std::vector<size_t> inputs;
     for (const size_t input : node.inputs) {
       inputs.push_back(query.steps[input]);
     }
-    const auto source = sources_.find(node.table);
+    const auto source = source_steps_.find(node.table);
     const std::string name = udf_step_name(node, names);
     // If a job is built with the Python client, a function that filters rows is followed by a
     // generated WHERE clause. The user did not write that clause, so it is not shown as a separate
     // step.
-    const bool is_of_builder = inputs.size() == 1 && steps_[inputs.front()].is_named &&
-                               node.text.find("_made IS NOT NULL") != std::string::npos;
-    const bool is_first = !name.empty() || (begins_step(node) && !is_of_builder) || inputs.empty();
+    const bool is_generated_filter = inputs.size() == 1 && steps_[inputs.front()].has_udf_name &&
+                                     node.text.find("_made IS NOT NULL") != std::string::npos;
+    const bool is_step_start =
+        !name.empty() || (begins_step(node) && !is_generated_filter) || inputs.empty();
     // The rows of a materialized view are counted when they are written to it, so do not count them
     // again for a query that reads the view.
-    const bool is_view = source != sources_.end() && views_.contains(node.table);
-    query.is_step_start.push_back(is_first && !is_view);
-    if (!is_first) {
+    const bool is_view = source != source_steps_.end() && views_.contains(node.table);
+    query.is_step_start.push_back(is_step_start && !is_view);
+    if (!is_step_start) {
       query.steps.push_back(inputs.front());
-    } else if (node.kind == kernel::PlanNode::Kind::kSource && source != sources_.end()) {
+    } else if (node.kind == kernel::PlanNode::Kind::kSource && source != source_steps_.end()) {
       query.steps.push_back(source->second);
     } else {
       query.steps.push_back(add_step(name.empty() ? step_name_of(node) : name, std::move(inputs)));
-      steps_.back().is_named = !name.empty();
+      steps_.back().has_udf_name = !name.empty();
     }
     if (node.kind == kernel::PlanNode::Kind::kSource) {
-      sources_.emplace(node.table, query.steps.back());
+      source_steps_.emplace(node.table, query.steps.back());
     }
   }
-  const auto [entry, is_new] = results_.emplace(target, steps_.size());
+  const auto [entry, is_new] = sink_steps_.emplace(target, steps_.size());
   if (is_new) {
-    query.result = add_step(target.empty() ? "output" : target, {});
+    query.sink_step = add_step(target.empty() ? "output" : target, {});
   } else {
-    query.result = entry->second;
+    query.sink_step = entry->second;
   }
-  steps_[query.result].inputs.push_back(query.steps.back());
+  steps_[query.sink_step].inputs.push_back(query.steps.back());
   if (plan.is_view) {
-    sources_[target] = query.result;
+    source_steps_[target] = query.sink_step;
     views_.insert(target);
   }
   queries_.push_back(std::move(query));
@@ -93,26 +95,27 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
 
 void StepMetrics::add_read_time(const std::string& table, std::chrono::nanoseconds time,
                                 std::vector<OperatorStats>& stats) const {
-  if (const auto source = sources_.find(table); source != sources_.end()) {
+  if (const auto source = source_steps_.find(table); source != source_steps_.end()) {
     stats[source->second].time += time;
   }
 }
 
-void StepMetrics::add_query(size_t query, const std::vector<OperatorStats>& nodes,
-                            const OperatorStats& sink, std::vector<OperatorStats>& stats) const {
-  const auto& [steps, is_first, result] = queries_[query];
+void StepMetrics::add_query_stats(size_t query, const std::vector<OperatorStats>& nodes,
+                                  const OperatorStats& sink,
+                                  std::vector<OperatorStats>& stats) const {
+  const auto& [steps, is_step_start, sink_step] = queries_[query];
   for (size_t node = 0; node < nodes.size(); ++node) {
     OperatorStats& step = stats[steps[node]];
     step.time += nodes[node].time;
     step.keys.add(nodes[node].keys);
     // A step's row count is that of its first operator. Queries that read the same table share that
     // table's step, so take the maximum: a sum would count the same rows twice.
-    if (is_first[node]) {
+    if (is_step_start[node]) {
       step.rows = std::max(step.rows, nodes[node].rows);
     }
   }
-  stats[result].time += sink.time;
-  stats[result].rows += sink.rows;
+  stats[sink_step].time += sink.time;
+  stats[sink_step].rows += sink.rows;
 }
 
 void StepMetrics::record_stats(size_t thread, const std::vector<OperatorStats>& stats) {

@@ -31,8 +31,9 @@ class StepMetrics {
   // Adds a query that writes to the table `target`. Each reader thread has a copy of the job, and
   // all copies must add their queries in the same order. `names` maps a Python function to the
   // display name of the step that calls it.
-  using Names = std::map<std::string, std::string>;
-  void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
+  using UdfStepNames = std::map<std::string, std::string>;
+  void add_plan(const kernel::Plan& plan, const std::string& target,
+                const UdfStepNames& names = {});
 
   // Returns the name of the step to which a node of a query belongs.
   [[nodiscard]] const std::string& name_of(size_t query, size_t node) const {
@@ -46,8 +47,8 @@ class StepMetrics {
   }
   void add_read_time(const std::string& table, std::chrono::nanoseconds time,
                      std::vector<OperatorStats>& stats) const;
-  void add_query(size_t query, const std::vector<OperatorStats>& nodes, const OperatorStats& sink,
-                 std::vector<OperatorStats>& stats) const;
+  void add_query_stats(size_t query, const std::vector<OperatorStats>& nodes,
+                       const OperatorStats& sink, std::vector<OperatorStats>& stats) const;
 
   // ---- The main job combines the work of all threads into a load report.
 
@@ -60,22 +61,22 @@ class StepMetrics {
   struct Step {
     std::string name;
     std::vector<size_t> inputs;
-    bool is_named = false;  // true if `name` is the display name of a Python function
+    bool has_udf_name = false;  // true if `name` is the display name of a Python function
   };
   struct QuerySteps {
     std::vector<size_t> steps;  // for each plan node, the index of its step
     // A step that the user sees may consist of several plan nodes. This marks the first node of
     // each step, whose input rows give the step's input rate.
     std::vector<bool> is_step_start;
-    size_t result = 0;
+    size_t sink_step = 0;
   };
 
   size_t add_step(std::string name, std::vector<size_t> inputs);
 
   std::vector<Step> steps_;
   std::vector<QuerySteps> queries_;
-  std::map<std::string, size_t> sources_;
-  std::map<std::string, size_t> results_;
+  std::map<std::string, size_t> source_steps_;
+  std::map<std::string, size_t> sink_steps_;
   std::set<std::string> views_;
   std::vector<std::vector<OperatorStats>> stats_by_thread_;
   Clock::time_point last_report_at_;

@@ -27,18 +27,18 @@ class StepMetricsTest : public testing::Test {
     plan.nodes = {node(Kind::kSource, {}, "bid"), node(Kind::kMap, {0}, "columns"),
                   node(Kind::kMap, {1}, "where (price > 100)"), node(Kind::kMap, {2}, "select x"),
                   node(Kind::kAggregate, {3}, "group by x")};
-    steps_.add(plan, "hot");
+    steps_.add_plan(plan, "hot");
     plan.nodes = {node(Kind::kSource, {}, "bid"), node(Kind::kMap, {0}, "columns")};
-    steps_.add(plan, "copy");
+    steps_.add_plan(plan, "copy");
   }
 
   // Returns the work of one thread, which reads and copies bids and groups some of them.
   [[nodiscard]] std::vector<OperatorStats> work() const {
     std::vector<OperatorStats> work = steps_.make_empty_stats();
     steps_.add_read_time("bid", 100ms, work);
-    steps_.add_query(0, {{80, 10ms}, {80, 10ms}, {80, 20ms}, {40, 5ms}, {40, 300ms}}, {4, 1ms},
-                     work);
-    steps_.add_query(1, {{80, 10ms}, {80, 10ms}}, {80, 50ms}, work);
+    steps_.add_query_stats(0, {{80, 10ms}, {80, 10ms}, {80, 20ms}, {40, 5ms}, {40, 300ms}},
+                           {4, 1ms}, work);
+    steps_.add_query_stats(1, {{80, 10ms}, {80, 10ms}}, {80, 50ms}, work);
     return work;
   }
 
@@ -81,7 +81,7 @@ TEST_F(StepMetricsTest, the_hottest_key_across_all_threads_is_shown) {
   second.add("b", 50);
   for (size_t thread = 0; thread < 2; ++thread) {
     std::vector<OperatorStats> work = steps_.make_empty_stats();
-    steps_.add_query(0, {{}, {}, {}, {}, {.keys = thread == 0 ? first : second}}, {}, work);
+    steps_.add_query_stats(0, {{}, {}, {}, {}, {.keys = thread == 0 ? first : second}}, {}, work);
     steps_.record_stats(thread, work);
   }
   const std::vector<StepLoad> loads = steps_.take_load(kBegin + 1s);
@@ -104,7 +104,7 @@ TEST(steps, a_long_condition_is_cut_between_characters) {
   kernel::Plan plan;
   plan.nodes = {node(Kind::kSource, {}, "t"), node(Kind::kMap, {0}, text + "!")};
   StepMetrics steps{StepMetrics::Clock::time_point()};
-  steps.add(plan, "");
+  steps.add_plan(plan, "");
   const std::vector<StepLoad> loads = steps.take_load(StepMetrics::Clock::time_point() + 1s);
   EXPECT_EQ(loads[1].name, text.substr(0, 199));
   EXPECT_EQ(loads[2].name, "output");

@@ -24,7 +24,7 @@ Status UdfEvaluator::start() {
 
 Result<kernel::ExternalFunctions::Call> UdfEvaluator::define(
     const kernel::PythonFunction& function) {
-  RETURN_IF_ERROR(PythonProcess::check(function));
+  RETURN_IF_ERROR(PythonProcess::check_function(function));
   if (processes_.size() + keyed_functions_.size() == kFunctionsMax) {
     return Status(
         Code::kInvalidArgument,
@@ -56,27 +56,27 @@ kernel::ExternalFunctions::Call UdfEvaluator::make_call(const kernel::PythonFunc
   return Call([this, process, name, is_per_row](std::string_view rows) -> Result<std::string> {
     RETURN_IF_ERROR(process->start());
     const auto begin = std::chrono::steady_clock::now();
-    auto answer = process->call(rows);
+    auto response = process->call(rows);
     if (is_per_row) {
       per_row_time_ = per_row_time_.load() + (std::chrono::steady_clock::now() - begin);
     }
-    RETURN_IF_ERROR(answer);
-    if (answer->failures > 0) {
-      count_failures(name, *answer);
+    RETURN_IF_ERROR(response);
+    if (response->failures > 0) {
+      count_failures(name, *response);
     }
-    return std::move(answer->result);
+    return std::move(response->result);
   });
 }
 
 void UdfEvaluator::count_failures(const std::string& function,
-                                  const PythonProcess::Answer& answer) {
+                                  const PythonProcess::Response& response) {
   const std::lock_guard lock(failures_->mutex);
   if (!failures_->counts.contains(function)) {
     std::cerr << "quorate stream: the function " + function +
                      " returns NULL for the rows on which it fails. The first failure:\n" +
-                     answer.traceback + "\n";
+                     response.traceback + "\n";
   }
-  failures_->counts[function] += answer.failures;
+  failures_->counts[function] += response.failures;
 }
 
 std::map<std::string, uint64_t> UdfEvaluator::failures() const {
@@ -84,7 +84,7 @@ std::map<std::string, uint64_t> UdfEvaluator::failures() const {
   return failures_->counts;
 }
 
-Result<kernel::ExternalFunctions::Values> UdfEvaluator::look_up(
+Result<kernel::ExternalFunctions::Values> UdfEvaluator::get_values(
     const std::string& keyspace, const std::vector<std::string>& keys) {
   if (cluster_ == nullptr) {
     return Status(Code::kPreconditionFailed,

@@ -34,8 +34,8 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
 
   [[nodiscard]] Result<Call> define(const kernel::PythonFunction& function) override;
   [[nodiscard]] Call instantiate(const kernel::PythonFunction& function) override;
-  [[nodiscard]] Result<Values> look_up(const std::string& keyspace,
-                                       const std::vector<std::string>& keys) override;
+  [[nodiscard]] Result<Values> get_values(const std::string& keyspace,
+                                          const std::vector<std::string>& keys) override;
 
   // Returns, by function, how many calls in this process failed and returned NULL because of
   // on_error = 'skip'.
@@ -55,7 +55,7 @@ class UdfEvaluator final : public kernel::ExternalFunctions {
   };
   [[nodiscard]] Call make_call(const kernel::PythonFunction& function,
                                std::shared_ptr<PythonProcess> process);
-  void count_failures(const std::string& function, const PythonProcess::Answer& answer);
+  void count_failures(const std::string& function, const PythonProcess::Response& response);
 
   const std::string python_;
   ClusterConnector* const cluster_;

@@ -60,30 +60,30 @@ Result<kernel::FilterProjectChain> compile_key(kernel::Engine& engine,
 // for a UNION ALL whose branches emit rows in no defined order relative to each other.
 enum class EmitMode : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
-// Returns when the plan node `number` emits its rows, by following its inputs. The last row written
-// for a key wins, so this also makes the session and lookup nodes that it visits keep their rows in
-// order. Sets `has_union` if it visits a UNION ALL.
-EmitMode find_emit_mode(kernel::Plan& plan, size_t number, const ViewPlanLookup& view,
+// Returns when the plan node `node_index` emits its rows, by following its inputs. The last row
+// written for a key wins, so this also makes the session and lookup nodes that it visits keep their
+// rows in order. Sets `has_union` if it visits a UNION ALL.
+EmitMode find_emit_mode(kernel::Plan& plan, size_t node_index, const ViewPlanLookup& find_view_plan,
                         bool& has_union) {
   using enum kernel::PlanNode::Kind;
-  kernel::PlanNode& node = plan.nodes[number];
+  kernel::PlanNode& node = plan.nodes[node_index];
   switch (node.kind) {
     case kSource: {
-      kernel::Plan* const before = view(node.table);
-      if (before == nullptr) {
+      kernel::Plan* const view_plan = find_view_plan(node.table);
+      if (view_plan == nullptr) {
         return EmitMode::kEvents;
       }
-      return find_emit_mode(*before, before->nodes.size() - 1, view, has_union);
+      return find_emit_mode(*view_plan, view_plan->nodes.size() - 1, find_view_plan, has_union);
     }
     case kLookup: node.is_ordered = node.ordered_query != nullptr; [[fallthrough]];
     case kMap:
     case kDropNullTime:
-    case kExpand: return find_emit_mode(plan, node.inputs[0], view, has_union);
+    case kExpandPanes: return find_emit_mode(plan, node.inputs[0], find_view_plan, has_union);
     case kSession: node.is_ordered = true; return EmitMode::kSessions;
     case kAggregate:
     case kQuery:
       if (node.windows[0].is_per_watermark) {
-        return find_emit_mode(plan, node.inputs[0], view, has_union);
+        return find_emit_mode(plan, node.inputs[0], find_view_plan, has_union);
       }
       if (node.windows[0].is_timed()) {
         return EmitMode::kWindows;
@@ -93,7 +93,7 @@ EmitMode find_emit_mode(kernel::Plan& plan, size_t number, const ViewPlanLookup&
       has_union = true;
       std::set<EmitMode> modes;
       for (const size_t input : node.inputs) {
-        modes.insert(find_emit_mode(plan, input, view, has_union));
+        modes.insert(find_emit_mode(plan, input, find_view_plan, has_union));
       }
       if (modes.size() > 1 || modes.contains(EmitMode::kSessions)) {
         return EmitMode::kMixed;
@@ -129,14 +129,15 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
   }
   size_t node = 0;
   const std::vector<size_t> columns = key_columns(target);
-  std::set<size_t> groups;
+  std::set<size_t> key_source_columns;
   for (const size_t column : columns) {
-    groups.insert(trace_through_maps(plan, column, node).value_or(SIZE_MAX));
+    key_source_columns.insert(trace_through_maps(plan, column, node).value_or(SIZE_MAX));
   }
-  kernel::PlanNode& totals = plan.nodes[node];
-  if (!groups.empty() && totals.kind == kernel::PlanNode::Kind::kTotals && !totals.is_global &&
-      *groups.rbegin() < totals.keys.size()) {
-    if (groups.size() < totals.keys.size()) {
+  kernel::PlanNode& aggregate_node = plan.nodes[node];
+  if (!key_source_columns.empty() &&
+      aggregate_node.kind == kernel::PlanNode::Kind::kUpdatingAggregate &&
+      !aggregate_node.is_global && *key_source_columns.rbegin() < aggregate_node.keys.size()) {
+    if (key_source_columns.size() < aggregate_node.keys.size()) {
       return fail(
           "its key must have all columns of GROUP BY, or different groups would overwrite each "
           "other. For GROUP BY a, b, declare the table with PRIMARY KEY (a, b). If a alone "
@@ -145,7 +146,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
     // The plan's last node computes the net change for each key of the table. It is not needed if
     // the key is the only GROUP BY column: the aggregation can then emit upserts directly.
     if (columns.size() == 1) {
-      totals.emits_upserts = true;
+      aggregate_node.emits_upserts = true;
       plan.nodes.pop_back();
       return Status::success();
     }
@@ -158,14 +159,14 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
 }
 
 Status prepare_append_only(kernel::Engine& engine, const kernel::ConnectorTable& target,
-                           kernel::Plan& plan, const ViewPlanLookup& view) {
+                           kernel::Plan& plan, const ViewPlanLookup& find_view_plan) {
   // A table without a key never replaces rows, so there is nothing to check. The option `key` of a
   // Kafka topic does not count as a key here, because it only chooses the partition.
   if (target.key.empty() && !has_keyed_rows(target)) {
     return Status::success();
   }
   bool has_union = false;
-  const EmitMode mode = find_emit_mode(plan, plan.nodes.size() - 1, view, has_union);
+  const EmitMode mode = find_emit_mode(plan, plan.nodes.size() - 1, find_view_plan, has_union);
   if (mode == EmitMode::kEvents) {
     return Status::success();
   }
@@ -180,7 +181,7 @@ Status prepare_append_only(kernel::Engine& engine, const kernel::ConnectorTable&
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);
   kernel::PlanNode& node = plan.nodes.emplace_back();
-  node.kind = kernel::PlanNode::Kind::kUnique;
+  node.kind = kernel::PlanNode::Kind::kCheckUnique;
   node.is_ordered = has_union;
   node.text = "check of the key";
   node.inputs = {plan.nodes.size() - 2};

@@ -20,6 +20,6 @@ using ViewPlanLookup = std::function<kernel::Plan*(const std::string&)>;
 // undefined. This function therefore adds an operator that fails if two such rows share a key.
 [[nodiscard]] Status prepare_append_only(kernel::Engine& engine,
                                          const kernel::ConnectorTable& target, kernel::Plan& plan,
-                                         const ViewPlanLookup& view);
+                                         const ViewPlanLookup& find_view_plan);
 
 }  // namespace quorate::stream

@@ -107,12 +107,12 @@ Result<json::value> call_api(client::HttpClient& http, const std::string& method
 bool counts_late_rows(std::string_view metric) { return metric.ends_with("LateRecordsDropped"); }
 
 // Returns the field to which a metric of an operator is added, or null.
-uint64_t* total_for(std::string_view metric, FlinkMetrics& totals) {
+uint64_t* total_for_metric(std::string_view metric, FlinkMetrics& totals) {
   if (metric.ends_with(".skipped")) {
-    return &totals.skipped;
+    return &totals.skipped_lines;
   }
   if (counts_late_rows(metric)) {
-    return &totals.late;
+    return &totals.late_rows;
   }
   if (!metric.starts_with("Source__")) {
     return nullptr;
@@ -136,7 +136,7 @@ Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
     } else if (option.starts_with("web=") && is_http_url(value)) {
       options.job_manager_url = value.substr(0, value.find_last_not_of('/') + 1);
     } else if (option == "state=rocksdb") {
-      options.state = value;
+      options.state_backend = value;
     } else {
       is_valid = false;
     }
@@ -307,7 +307,7 @@ Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics
   RETURN_IF_ERROR(available);
   for (const json::value& metric : list_at(*available, "")) {
     const std::string name = text_at(metric, "/id");
-    if (uint64_t* const total = total_for(name, metrics)) {
+    if (uint64_t* const total = total_for_metric(name, metrics)) {
       const auto value =
           call_api(*job_manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
       RETURN_IF_ERROR(value);

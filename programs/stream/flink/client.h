@@ -21,7 +21,7 @@ struct RunnerOptions {
   std::string gateway;
   std::string
       job_manager_url;  // the URL of the job manager; empty: as in the gateway's configuration
-  std::string state;    // the state backend; empty: Flink's default
+  std::string state_backend;  // the state backend; empty: Flink's default
 
   [[nodiscard]] static Result<RunnerOptions> parse(std::string_view text);
 };
@@ -55,8 +55,8 @@ struct FlinkMetrics {
   uint64_t rows = 0;
   uint64_t rows_per_second = 0;
   uint64_t lag = 0;
-  uint64_t skipped = 0;
-  uint64_t late = 0;             // rows that Flink has aggregated in advance count as one
+  uint64_t skipped_lines = 0;
+  uint64_t late_rows = 0;        // rows that Flink has aggregated in advance count as one
   bool lacks_watermark = false;  // a step that runs by event time has not received one yet
 };
 

@@ -30,14 +30,14 @@ constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
 constexpr uint64_t kCheckpointIntervalMillisMin = 1'000;
 
 // The worker sends SIGTERM when the job is no longer its own. run_assigned_job() has blocked it.
-bool is_unwanted() { return system::StopSignal::is_pending(); }
+bool is_stop_requested() { return system::StopSignal::is_pending(); }
 
 // Identifies a run. The fields are part of its name in Flink, so that the next attempt finds a run
 // whose worker died before it could record it.
 struct FlinkRunKey {
   uint64_t submitted_at_ms = 0;
   uint64_t checkpoint = 0;  // the number of our last checkpoint before the run
-  uint64_t parallel = 0;
+  uint64_t parallelism = 0;
 };
 
 // FlinkRun is the content of our checkpoints.
@@ -46,23 +46,23 @@ struct FlinkRun {
   std::string id = {};  // empty before the first run
   // The state from which the next run starts; empty: none. Until this run completes a checkpoint,
   // it is the state from which this run has started.
-  std::string path = {};
+  std::string state_path = {};
   bool has_checkpoint = false;
   bool has_ended = false;
-  bool was_stopped = false;  // the run was told to end, and has not finished or failed
-  uint64_t fingerprint = 0;  // see flink::TranslatedJob
-  std::string marks = {};    // see TableVersionGuard::save()
+  bool was_stopped = false;         // the run was told to end, and has not finished or failed
+  uint64_t fingerprint = 0;         // see flink::TranslatedJob
+  std::string table_versions = {};  // see TableVersionGuard::save()
   static void fields(auto& self, auto& io) {
     io("submitted_at_ms", self.key.submitted_at_ms);
     io("checkpoint", self.key.checkpoint);
-    io("parallel", self.key.parallel);
+    io("parallel", self.key.parallelism);
     io("id", self.id);
-    io("path", self.path);
+    io("path", self.state_path);
     io("has_checkpoint", self.has_checkpoint);
     io("has_ended", self.has_ended);
     io("was_stopped", self.was_stopped);
     io("fingerprint", self.fingerprint);
-    io("marks", self.marks);
+    io("marks", self.table_versions);
   }
 };
 
@@ -70,8 +70,8 @@ bool is_transient(const Status& status) {
   return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
 }
 
-std::string too_few_slots_error(uint64_t parallel) {
-  return "too few free task slots: the job needs " + std::to_string(parallel) +
+std::string too_few_slots_error(uint64_t parallelism) {
+  return "too few free task slots: the job needs " + std::to_string(parallelism) +
          ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
 }
 
@@ -89,8 +89,8 @@ class FlinkAttempt {
       : client_(client),
         assignment_(assignment),
         runner_(std::move(runner)),
-        prefix_("quorate/" + assignment.worker.pool + "/" + assignment.job + "@"),
-        number_(assignment.number) {}
+        run_name_prefix_("quorate/" + assignment.worker.pool + "/" + assignment.job + "@"),
+        checkpoint_number_(assignment.checkpoint_number) {}
 
   Status run();
 
@@ -98,7 +98,7 @@ class FlinkAttempt {
   [[nodiscard]] bool is_run_current() const {
     return !(run_.has_ended && run_.was_stopped) &&
            run_.key.submitted_at_ms == assignment_.submitted_at_ms &&
-           run_.key.parallel == assignment_.parallel;
+           run_.key.parallelism == assignment_.parallelism;
   }
   [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
   // Returns the last error, or the reason why the run makes no progress. It is usually empty.
@@ -116,15 +116,15 @@ class FlinkAttempt {
   [[nodiscard]] Status poll();
   [[nodiscard]] Status read_progress();
   [[nodiscard]] Status record_lost_run();
-  [[nodiscard]] Status record();
-  [[nodiscard]] Status leave();
+  [[nodiscard]] Status commit_run_record();
+  [[nodiscard]] Status handle_unassignment();
 
   Client& client_;
   const Assignment& assignment_;
   const flink::RunnerOptions runner_;
-  const std::string prefix_;  // the names of all runs begin with it
+  const std::string run_name_prefix_;  // the names of all runs begin with it
   std::unique_ptr<flink::FlinkClient> flink_;
-  uint64_t number_;  // the number of our last checkpoint
+  uint64_t checkpoint_number_;  // the number of our last checkpoint
   FlinkRun run_;
   // These fields have Flink's latest responses about run_.
   FlinkJobStatus job_status_;
@@ -135,15 +135,15 @@ class FlinkAttempt {
 };
 
 Status FlinkAttempt::run() {
-  if (number_ != 0 && !verb::read_value(assignment_.state, run_)) {
+  if (checkpoint_number_ != 0 && !verb::read_value(assignment_.checkpoint_bytes, run_)) {
     return Status(Code::kCorrupted, "the checkpoint is not that of a job in Flink");
   }
   Status status = ensure_current_run();
   if (status.ok()) {
     status = monitor_run();
   }
-  if (is_unwanted() || status.code() == Code::kLeaseLost) {
-    return leave();
+  if (is_stop_requested() || status.code() == Code::kLeaseLost) {
+    return handle_unassignment();
   }
   return status;
 }
@@ -157,21 +157,21 @@ Status FlinkAttempt::ensure_current_run() {
   }
   RETURN_IF_ERROR(stop_run());
   // A run may end by itself just before a rescale. Another run would read all input again.
-  if (run_.has_ended && !run_.was_stopped && run_.path.empty() &&
+  if (run_.has_ended && !run_.was_stopped && run_.state_path.empty() &&
       run_.key.submitted_at_ms == assignment_.submitted_at_ms) {
     return Status::success();
   }
-  return start_run({assignment_.submitted_at_ms, number_, assignment_.parallel});
+  return start_run({assignment_.submitted_at_ms, checkpoint_number_, assignment_.parallelism});
 }
 
 std::optional<FlinkRunKey> FlinkAttempt::key_of(const FlinkJobStatus& job) const {
-  if (!job.name.starts_with(prefix_)) {
+  if (!job.name.starts_with(run_name_prefix_)) {
     return std::nullopt;
   }
   FlinkRunKey key;
-  std::istringstream text(job.name.substr(prefix_.size()));
+  std::istringstream text(job.name.substr(run_name_prefix_.size()));
   const bool is_valid = text >> key.submitted_at_ms && text.get() == '.' &&
-                        text >> key.checkpoint && text.get() == '.' && text >> key.parallel;
+                        text >> key.checkpoint && text.get() == '.' && text >> key.parallelism;
   if (!is_valid || !text.eof()) {
     return std::nullopt;
   }
@@ -192,15 +192,16 @@ Status FlinkAttempt::adopt_unrecorded_run() {
   RETURN_IF_ERROR(connect_to_flink());
   const auto jobs = flink_->jobs();
   RETURN_IF_ERROR(jobs);
-  const uint64_t since = run_.id.empty() ? assignment_.submitted_at_ms : run_.key.submitted_at_ms;
+  const uint64_t min_submitted_at_ms =
+      run_.id.empty() ? assignment_.submitted_at_ms : run_.key.submitted_at_ms;
   for (const FlinkJobStatus& job : *jobs) {
     const auto key = key_of(job);
     if (!key || key->submitted_at_ms > assignment_.submitted_at_ms) {
       continue;
     }
-    if (key->submitted_at_ms >= since && key->checkpoint == number_) {
+    if (key->submitted_at_ms >= min_submitted_at_ms && key->checkpoint == checkpoint_number_) {
       RETURN_IF_ERROR(start_run(*key, job.id));
-    } else if (key->submitted_at_ms < since && !job.has_ended()) {
+    } else if (key->submitted_at_ms < min_submitted_at_ms && !job.has_ended()) {
       RETURN_IF_ERROR(flink_->cancel(job.id));
     }
   }
@@ -213,10 +214,10 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
   const auto job = flink::translate({{assignment_.job, assignment_.script}},
                                     assignment_.worker.pool + "/" + assignment_.job,
                                     [&](const std::vector<kernel::Statement>& statements) {
-                                      return guard.open(statements, run_.marks);
+                                      return guard.open(statements, run_.table_versions);
                                     });
   RETURN_IF_ERROR(job);
-  if (!run_.path.empty() && job->fingerprint != run_.fingerprint) {
+  if (!run_.state_path.empty() && job->fingerprint != run_.fingerprint) {
     return Status(Code::kPreconditionFailed,
                   "the state in Flink belongs to other queries or tables. Only the source of "
                   "Python functions may change. Undo the change, or start the job over");
@@ -231,13 +232,13 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
   // writes to it. The version is the submission time, which a restart does not change. This step
   // comes last, so that the sinks do not count as written if Flink rejects the script.
   for (const std::string& sink : job->sinks) {
-    guard.advance(sink, key.submitted_at_ms);
+    guard.choose_next_mark(sink, key.submitted_at_ms);
   }
   run_ = {.key = key,
           .id = id,
-          .path = run_.path,
+          .state_path = run_.state_path,
           .fingerprint = job->fingerprint,
-          .marks = guard.save()};
+          .table_versions = guard.save()};
   job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
@@ -247,8 +248,8 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
     RETURN_IF_ERROR(flink_->cancel(id));
   }
   RETURN_IF_ERROR(published);
-  run_.marks = guard.save();
-  return record();
+  run_.table_versions = guard.save();
+  return commit_run_record();
 }
 
 Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::TranslatedJob& job) {
@@ -258,7 +259,7 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
                   "the job cannot run, because Python is not allowed here. To allow it, start the "
                   "worker with: quorate stream worker --python python3");
   }
-  if (run_.path.starts_with('<')) {  // Flink's placeholder for a checkpoint in memory
+  if (run_.state_path.starts_with('<')) {  // Flink's placeholder for a checkpoint in memory
     return Status(Code::kPreconditionFailed,
                   "Flink has not kept the job's state. Set execution.checkpointing.dir in Flink, "
                   "and start the job over");
@@ -266,11 +267,11 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   const auto details =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   RETURN_IF_ERROR(details);
-  const std::string delay = "restart-strategy.exponential-delay.";
+  const std::string backoff_prefix = "restart-strategy.exponential-delay.";
   flink::FlinkClient::Settings settings = {
-      {"pipeline.name", prefix_ + to_string(key.submitted_at_ms) + "." + to_string(key.checkpoint) +
-                            "." + to_string(key.parallel)},
-      {"parallelism.default", to_string(key.parallel)},
+      {"pipeline.name", run_name_prefix_ + to_string(key.submitted_at_ms) + "." +
+                            to_string(key.checkpoint) + "." + to_string(key.parallelism)},
+      {"parallelism.default", to_string(key.parallelism)},
       {"pipeline.max-parallelism", to_string(limits::kStreamParallelismMax)},
       {"execution.checkpointing.interval",
        to_string(std::max(assignment_.interval_ms, kCheckpointIntervalMillisMin)) + " ms"},
@@ -278,18 +279,18 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
       {"execution.checkpointing.num-retained", "1"},  // see record_lost_run()
       // By default, Flink restarts a failing job forever.
       {"restart-strategy.type", details->failures_max == 0 ? "none" : "exponential-delay"},
-      {delay + "attempts-before-reset-backoff", to_string(details->failures_max)},
-      {delay + "backoff-multiplier", "2"},
+      {backoff_prefix + "attempts-before-reset-backoff", to_string(details->failures_max)},
+      {backoff_prefix + "backoff-multiplier", "2"},
       // Flink resets its failure count after this long without a failure. The time must exceed the
       // five minutes for which a restarted job may wait for task slots.
-      {delay + "reset-backoff-threshold", "10 min"}};
+      {backoff_prefix + "reset-backoff-threshold", "10 min"}};
   settings.insert(job.settings.begin(), job.settings.end());
-  if (!runner_.state.empty()) {
-    settings["state.backend.type"] = runner_.state;
+  if (!runner_.state_backend.empty()) {
+    settings["state.backend.type"] = runner_.state_backend;
     settings["execution.checkpointing.incremental"] = "true";
   }
-  if (!run_.path.empty()) {
-    settings["execution.state-recovery.path"] = run_.path;
+  if (!run_.state_path.empty()) {
+    settings["execution.state-recovery.path"] = run_.state_path;
   }
   RETURN_IF_ERROR(check_assignment(client_, assignment_));
   return submit_once(job.statements, std::move(settings));
@@ -329,7 +330,7 @@ Status FlinkAttempt::stop_run() {
 // Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
 // not an error, because the cluster would then give up on a job that may still be running.
 Status FlinkAttempt::monitor_run() {
-  for (; !is_unwanted(); std::this_thread::sleep_for(kStatusPollInterval)) {
+  for (; !is_stop_requested(); std::this_thread::sleep_for(kStatusPollInterval)) {
     const Status polled = poll();
     if (is_transient(polled)) {
       continue;
@@ -369,23 +370,24 @@ Status FlinkAttempt::poll() {
       RETURN_IF_ERROR(flink_->cancel(other.id));
     }
   }
-  const auto before = std::pair(checkpoint_.number, status_message());
+  const auto previous_progress = std::pair(checkpoint_.number, status_message());
   job_status_ = *job;
   RETURN_IF_ERROR(read_progress());
   if (checkpoint_.number != 0) {
-    run_.path = checkpoint_.path;
+    run_.state_path = checkpoint_.path;
     run_.has_checkpoint = true;
   }
   run_.has_ended = job_status_.has_ended();
   run_.was_stopped |= checkpoint_.is_final_savepoint;
   if (job_status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
-    run_.path = run_.marks = "";  // Flink deletes the state of a job that has read all its input
+    run_.state_path = run_.table_versions =
+        "";  // Flink deletes the state of a job that has read all its input
     run_.was_stopped = false;
   }
-  if (!run_.has_ended && before == std::pair(checkpoint_.number, status_message())) {
+  if (!run_.has_ended && previous_progress == std::pair(checkpoint_.number, status_message())) {
     return Status::success();
   }
-  return record();
+  return commit_run_record();
 }
 
 Status FlinkAttempt::read_progress() {
@@ -403,15 +405,15 @@ Status FlinkAttempt::read_progress() {
   error_ = has_recovered ? "" : error->root_cause;
   // A standalone Flink lets jobs wait for slots only in its first minutes. Later, they fail.
   if (error_.find("NoResourceAvailableException") != error_.npos) {
-    error_ = too_few_slots_error(run_.key.parallel);
+    error_ = too_few_slots_error(run_.key.parallelism);
   }
   const auto now = std::chrono::steady_clock::now();
   if (job_status_.state == "FINISHED") {
     const auto metrics = flink_->metrics(run_.id);
     RETURN_IF_ERROR(metrics);
     metrics_ = {.rows = metrics->rows,
-                .skipped = std::max(metrics_.skipped, metrics->skipped),
-                .late = std::max(metrics_.late, metrics->late)};
+                .skipped_lines = std::max(metrics_.skipped_lines, metrics->skipped_lines),
+                .late_rows = std::max(metrics_.late_rows, metrics->late_rows)};
   } else if (job_status_.state == "RUNNING" && now >= metrics_due_) {
     metrics_due_ = now + kFlinkMetricsInterval;
     if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
@@ -431,7 +433,7 @@ Status FlinkAttempt::record_lost_run() {
   }
   run_.has_ended = true;
   job_status_ = {run_.id, "", "unknown"};
-  return record();
+  return commit_run_record();
 }
 
 std::string FlinkAttempt::status_message() const {
@@ -439,7 +441,7 @@ std::string FlinkAttempt::status_message() const {
     return "the last error in Flink: " + error_;
   }
   if (job_status_.waits_for_slots) {
-    return "Flink has " + too_few_slots_error(run_.key.parallel);
+    return "Flink has " + too_few_slots_error(run_.key.parallelism);
   }
   if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
     return "event time has not started in Flink: it waits for a row from every partition, and for "
@@ -448,7 +450,7 @@ std::string FlinkAttempt::status_message() const {
   return "";
 }
 
-Status FlinkAttempt::record() {
+Status FlinkAttempt::commit_run_record() {
   const std::string state = verb::encode_record(run_);
   const std::string url = flink_->web_ui_url(job_status_);
   const std::string error = status_message();
@@ -458,16 +460,16 @@ Status FlinkAttempt::record() {
       .pool = assignment_.worker.pool,
       .job = assignment_.job,
       .token = Token(assignment_.token),
-      .number = number_ + 1,
+      .number = checkpoint_number_ + 1,
       .state = state,
       .bytes = checkpoint_.bytes,
       .rows = metrics_.rows,
       .load = {.lag = metrics_.lag,
                .checkpoint_time = elapsed,
-               .late = metrics_.late,
-               .skipped = metrics_.skipped},
+               .late_rows = metrics_.late_rows,
+               .skipped_lines = metrics_.skipped_lines},
       .url = std::string_view(url).substr(0, limits::kStreamLocationBytesMax),
-      .rate = metrics_.rows_per_second,
+      .rows_per_second = metrics_.rows_per_second,
       .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
   // The outcome must be known before the number is used for another record.
   Status status = send_request(client_, commit).wait().status();
@@ -476,23 +478,24 @@ Status FlinkAttempt::record() {
     status = send_request(client_, commit).wait().status();
   }
   RETURN_IF_ERROR(status);
-  ++number_;
+  ++checkpoint_number_;
   return Status::success();
 }
 
 // Stops the run if the user has cancelled, removed or resubmitted the job. If the job was rescaled
 // or has moved to another worker, the next attempt takes the run over.
-Status FlinkAttempt::leave() {
+Status FlinkAttempt::handle_unassignment() {
   const auto job =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status();
   }
-  const bool is_monitored =
+  const bool has_next_attempt =
       job.ok() && is_active(job->job_status.state) &&
       static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
   const auto deadline = std::chrono::steady_clock::now() + kFlinkStopTimeout;
-  while (!is_monitored && is_transient(stop_run()) && std::chrono::steady_clock::now() < deadline) {
+  while (!has_next_attempt && is_transient(stop_run()) &&
+         std::chrono::steady_clock::now() < deadline) {
     std::this_thread::sleep_for(kStatusPollInterval);
   }
   return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");

@@ -19,15 +19,15 @@ namespace {
 using kernel::add_item;
 using kernel::flink_assertion;
 using kernel::flink_call;
+using kernel::flink_identifier;
 using kernel::flink_interval;
-using kernel::flink_name;
 using kernel::flink_string;
 using kernel::FlinkValue;
 using Properties = std::map<std::string, std::string>;
 
 // Raise it, here and in flink/java/Format.java, when a job needs a change in that folder.
 constexpr const char* kLibraryVersion = "1";
-constexpr kernel::Time kDefaultAheadMaxMicros = kernel::Time{86'400} * 1'000'000;
+constexpr kernel::Time kDefaultFutureSkewMaxMicros = kernel::Time{86'400} * 1'000'000;
 
 // Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
 // client, so the name of the login module has Flink's prefix.
@@ -56,39 +56,40 @@ Result<std::string> jaas_config(Properties& properties) {
 // Converts the settings of librdkafka to those of the Java client. Certificates and keys are sent
 // as text, because the machines of Flink do not have the worker's files.
 Result<Properties> client_settings(const kernel::ConnectorTable& table, bool reads_files) {
-  static const Properties kNames = {{"security.protocol", "security.protocol"},
-                                    {"sasl.mechanism", "sasl.mechanism"},
-                                    {"sasl.username", ""},
-                                    {"sasl.password", ""},
-                                    {"socket.nagle.disable", ""},  // Java always disables it
-                                    {"client.id", "client.id"},
-                                    {"compression.type", "compression.type"},
-                                    {"linger.ms", "linger.ms"},
-                                    {"ssl.ca.pem", "ssl.truststore.certificates"},
-                                    {"ssl.certificate.pem", "ssl.keystore.certificate.chain"},
-                                    {"ssl.key.pem", "ssl.keystore.key"},
-                                    {"ssl.key.password", "ssl.key.password"}};
+  static const Properties kJavaSettingNames = {
+      {"security.protocol", "security.protocol"},
+      {"sasl.mechanism", "sasl.mechanism"},
+      {"sasl.username", ""},
+      {"sasl.password", ""},
+      {"socket.nagle.disable", ""},  // Java always disables it
+      {"client.id", "client.id"},
+      {"compression.type", "compression.type"},
+      {"linger.ms", "linger.ms"},
+      {"ssl.ca.pem", "ssl.truststore.certificates"},
+      {"ssl.certificate.pem", "ssl.keystore.certificate.chain"},
+      {"ssl.key.pem", "ssl.keystore.key"},
+      {"ssl.key.password", "ssl.key.password"}};
   const auto settings = kafka::user_settings(table);
   RETURN_IF_ERROR(settings);
   Properties properties;
   Properties result;
   for (auto [name, value] : *settings) {
-    const std::string pem = name.substr(0, name.rfind('.')) + ".pem";
-    if (name.ends_with(".location") && kNames.contains(pem)) {
+    const std::string pem_setting_name = name.substr(0, name.rfind('.')) + ".pem";
+    if (name.ends_with(".location") && kJavaSettingNames.contains(pem_setting_name)) {
       std::ostringstream text;
       if (reads_files && !(text << std::ifstream(value).rdbuf())) {
         return Status(Code::kUnavailable, "cannot read " + value + ", which " + name + " names");
       }
-      name = pem;
+      name = pem_setting_name;
       value = text.str();
     }
     if (name == "sasl.mechanisms") {
       name = "sasl.mechanism";
     }
-    if (!kNames.contains(name)) {
+    if (!kJavaSettingNames.contains(name)) {
       return unsupported("the Kafka setting " + name);
     }
-    properties[name] = result[kNames.at(name)] = value;
+    properties[name] = result[kJavaSettingNames.at(name)] = value;
   }
   result.erase("");
   if (result.contains("client.id")) {  // a source has several clients, and names them itself
@@ -133,7 +134,8 @@ std::string create_table(const std::string& name, const std::string& columns,
   for (const auto& [key, value] : options) {
     add_item(list, flink_string(key) + " = " + flink_string(value));
   }
-  return "CREATE TEMPORARY TABLE " + flink_name(name) + " (" + columns + ") WITH (" + list + ")";
+  return "CREATE TEMPORARY TABLE " + flink_identifier(name) + " (" + columns + ") WITH (" + list +
+         ")";
 }
 
 // The columns that one instance of the format reads or writes: a message, or its key.
@@ -145,7 +147,7 @@ struct FormatColumns {
 
   // `field` is the name in the message, and `column` the name in Flink.
   void add(const std::string& field, const std::string& column, const FlinkValue& value) {
-    add_item(definitions, flink_name(column) + " " + value.flink_type);
+    add_item(definitions, flink_identifier(column) + " " + value.flink_type);
     names += (count++ == 0 ? "" : ";") + column;
     add_item(descriptors, json_string(field) + ":" + value.descriptor);
   }
@@ -184,48 +186,49 @@ class SourceTranslator {
         skips_errors_(option(table, "on_error") == "skip"),
         is_debezium_(option(table, "format") == "debezium"),
         options_(std::move(options)),
-        from_(flink_name(table.name + "$messages")) {}
+        from_(flink_identifier(table.name + "$messages")) {}
 
-  Result<std::vector<std::string>> translate(const kernel::FlinkQuery& queries) {
+  Result<std::vector<std::string>> translate(const kernel::FlinkQuery& combined_query) {
     RETURN_IF_ERROR(add_fields());
     RETURN_IF_ERROR(add_message_key());
     RETURN_IF_ERROR(add_metadata());
     const bool has_time = !table_.event_time.empty() && !table_.is_changelog;
     if (has_time) {
-      RETURN_IF_ERROR(add_watermark(queries));
+      RETURN_IF_ERROR(add_watermark(combined_query));
     }
-    for (const kernel::ComputedColumn& column : table_.computed) {
+    for (const kernel::ComputedColumn& column : table_.computed_columns) {
       RETURN_IF_ERROR(add_computed(column));
     }
-    std::string list = has_time ? flink_name(kernel::kFlinkRowtime) : "";
+    std::string list = has_time ? flink_identifier(kernel::kFlinkRowtime) : "";
     for (const kernel::ColumnSpec& column : table_.columns) {
       if (values_.contains(column.name)) {
-        add_item(list, "CASE WHEN " + is_needed(column.name) + " THEN " +
+        add_item(list, "CASE WHEN " + is_needed_sql(column.name) + " THEN " +
                            values_.at(column.name).sql + " END AS " + value_name(column.name));
       }
     }
     std::string rows = "SELECT " + list + " FROM " + from_;
-    if (has_time && queries.needs_event_time) {
+    if (has_time && combined_query.needs_event_time) {
       rows += " WHERE " + flink_assertion(values_.at(table_.event_time).sql + " IS NOT NULL",
                                           "this job needs an event time in each row");
     }
     const auto view = table_.is_changelog ? last_row_of_each_key(rows) : Result<std::string>(rows);
     RETURN_IF_ERROR(view);
     return std::vector{create_table(table_.name + "$messages", definitions_, options_),
-                       "CREATE TEMPORARY VIEW " + flink_name(table_.name) + " AS " + *view};
+                       "CREATE TEMPORARY VIEW " + flink_identifier(table_.name) + " AS " + *view};
   }
 
  private:
   static std::string value_name(const std::string& column) {
-    return flink_name(column + kernel::kFlinkValueSuffix);
+    return flink_identifier(column + kernel::kFlinkValueSuffix);
   }
 
-  [[nodiscard]] Properties format(const std::string& syntax, const std::string& key) const {
+  [[nodiscard]] Properties format_options(const std::string& syntax,
+                                          const std::string& key_indexes) const {
     Properties options = {{"syntax", syntax},
                           {"timestamps", timestamp_format(table_)},
                           {"skip", skips_errors_ ? "true" : "false"}};
-    if (!key.empty()) {
-      options["key"] = key.substr(1);
+    if (!key_indexes.empty()) {
+      options["key"] = key_indexes.substr(1);
     }
     return options;
   }
@@ -241,12 +244,12 @@ class SourceTranslator {
   }
 
   // A deletion may lack all fields but those of its key, so a computed column could fail for it.
-  [[nodiscard]] std::string is_needed(const std::string& column) const {
-    if (!table_.is_changelog || column == kernel::kDeleted ||
+  [[nodiscard]] std::string is_needed_sql(const std::string& column) const {
+    if (!table_.is_changelog || column == kernel::kDeletedColumn ||
         std::ranges::count(table_.key, column) > 0) {
       return "TRUE";
     }
-    return values_.at(kernel::kDeleted).sql + " IS NOT TRUE";
+    return values_.at(kernel::kDeletedColumn).sql + " IS NOT TRUE";
   }
 
   // The same fields are parsed as in the built-in engine, so the same messages are unreadable.
@@ -254,58 +257,62 @@ class SourceTranslator {
     const std::vector<kernel::ColumnSpec> inputs = without_computed(table_).columns;
     const std::vector<bool> is_required = required_columns(engine_, table_);
     FormatColumns fields;
-    std::string key;
+    std::string key_indexes;
     for (size_t i = 0; i < inputs.size(); ++i) {
       if (!is_required[i]) {
         continue;
       }
       const std::string column = "$field" + std::to_string(i);
-      const auto value = value_of_type(engine_, inputs[i].type, flink_name(column));
+      const auto value = value_of_type(engine_, inputs[i].type, flink_identifier(column));
       RETURN_IF_ERROR(value);
       if (std::ranges::count(table_.key, inputs[i].name) > 0) {
-        key += ";" + std::to_string(fields.count);
+        key_indexes += ";" + std::to_string(fields.count);
       }
       fields.add(inputs[i].name, column, values_[inputs[i].name] = *value);
     }
-    fields.configure(value_prefix(table_), format(syntax(), key), options_);
+    fields.configure(value_prefix(table_), format_options(syntax(), key_indexes), options_);
     definitions_ = fields.definitions;
     return Status::success();
   }
 
   // The key of a message is the value of _key, and has the PRIMARY KEY of a tombstone.
   Status add_message_key() {
-    const auto whole = std::ranges::find(table_.message, "_key", &kernel::ColumnSpec::name);
-    if (!is_in_kafka(table_) || (whole == table_.message.end() && !table_.is_changelog)) {
+    const auto key_column =
+        std::ranges::find(table_.metadata_columns, "_key", &kernel::ColumnSpec::name);
+    if (!is_in_kafka(table_) ||
+        (key_column == table_.metadata_columns.end() && !table_.is_changelog)) {
       return Status::success();
     }
-    const bool is_parsed = std::ranges::all_of(
+    const bool are_key_columns_parsed = std::ranges::all_of(
         table_.key, [this](const auto& name) { return values_.contains(name); });
     FormatColumns fields;
-    std::string key;
-    for (size_t i = 0; is_parsed && i < table_.key.size(); ++i) {
+    std::string key_indexes;
+    for (size_t i = 0; are_key_columns_parsed && i < table_.key.size(); ++i) {
       const std::string column = "$key" + std::to_string(i);
       FlinkValue& value = values_.at(table_.key[i]);
       fields.add(table_.key[i], column, value);
-      key += ";" + std::to_string(i);
-      value.sql = is_debezium_ ? "COALESCE(" + value.sql + ", " + flink_name(column) + ")"
-                               : "COALESCE(" + flink_name(column) + ", " + value.sql + ")";
+      key_indexes += ";" + std::to_string(i);
+      value.sql = is_debezium_ ? "COALESCE(" + value.sql + ", " + flink_identifier(column) + ")"
+                               : "COALESCE(" + flink_identifier(column) + ", " + value.sql + ")";
     }
-    const auto value =
-        value_of_type(engine_, whole == table_.message.end() ? "VARCHAR" : whole->type, "`$key`");
+    const auto value = value_of_type(
+        engine_, key_column == table_.metadata_columns.end() ? "VARCHAR" : key_column->type,
+        "`$key`");
     RETURN_IF_ERROR(value);
     fields.add("$key", "$key", *value);
     values_.emplace("_key", *value);
-    fields.configure("key.", format(is_debezium_ ? "DEBEZIUM_KEY" : "KEY", key), options_);
+    fields.configure("key.", format_options(is_debezium_ ? "DEBEZIUM_KEY" : "KEY", key_indexes),
+                     options_);
     add_item(definitions_, fields.definitions);
     return Status::success();
   }
 
   Status add_metadata() {
-    for (const kernel::ColumnSpec& column : table_.message) {
+    for (const kernel::ColumnSpec& column : table_.metadata_columns) {
       if (column.name == "_key") {
         continue;
       }
-      const std::string name = flink_name("$" + column.name);
+      const std::string name = flink_identifier("$" + column.name);
       auto value = value_of_type(engine_, column.type, name);
       RETURN_IF_ERROR(value);
       const bool is_headers = column.name == "_headers";
@@ -322,14 +329,15 @@ class SourceTranslator {
   // The format derives the rowtime from a field, because Flink would compute an expression again
   // for each use. Any other event time must be one expression over the table of messages.
   Status add_rowtime() {
-    const std::string time = flink_name(kernel::kFlinkRowtime);
+    const std::string time = flink_identifier(kernel::kFlinkRowtime);
     if (values_.contains(table_.event_time)) {
       options_[value_prefix(table_) + "quorate.time"] = table_.event_time;
       add_item(definitions_, time + " TIMESTAMP(3)");
       return Status::success();
     }
     kernel::FlinkValues values = values_;
-    for (auto column = table_.computed.begin(); !values.contains(table_.event_time); ++column) {
+    for (auto column = table_.computed_columns.begin(); !values.contains(table_.event_time);
+         ++column) {
       auto value = engine_.flink_value(values, column->expression);
       if (value.ok() && value->may_fail && skips_errors_) {
         value = engine_.flink_value(values, "TRY(" + column->expression + ")");
@@ -349,23 +357,24 @@ class SourceTranslator {
   //
   // An event time before 1970 fails the job. Without this check, Flink operators that start with a
   // watermark of 0 would silently drop the row.
-  Status add_watermark(const kernel::FlinkQuery& queries) {
-    if (!table_.watermark_delay || *table_.watermark_delay % kernel::kFlinkTimeUnit != 0) {
+  Status add_watermark(const kernel::FlinkQuery& combined_query) {
+    if (!table_.watermark_delay || *table_.watermark_delay % kernel::kFlinkTimeUnitMicros != 0) {
       return unsupported("the watermark of table " + table_.name +
                          ", which must be a column minus a constant number of milliseconds");
     }
     RETURN_IF_ERROR(add_rowtime());
-    const std::string time = flink_name(kernel::kFlinkRowtime);
+    const std::string time = flink_identifier(kernel::kFlinkRowtime);
     const kernel::Time delay = *table_.watermark_delay;
-    const kernel::Time ahead = table_.ahead_max > 0 ? table_.ahead_max : kDefaultAheadMaxMicros;
-    add_item(definitions_,
-             "WATERMARK FOR " + time + " AS CASE WHEN " +
-                 flink_assertion(time + " > TIMESTAMP '1970-01-01 00:00:00'",
-                                 "an event time must be after the start of 1970") +
-                 " AND " + time + " <= LOCALTIMESTAMP + " + flink_interval(delay + ahead) +
-                 " THEN " + time + " - " +
-                 flink_interval(delay + (queries.has_session ? 2 : 1) * kernel::kFlinkTimeUnit) +
-                 " END");
+    const kernel::Time future_skew_max =
+        table_.future_skew_max > 0 ? table_.future_skew_max : kDefaultFutureSkewMaxMicros;
+    add_item(definitions_, "WATERMARK FOR " + time + " AS CASE WHEN " +
+                               flink_assertion(time + " > TIMESTAMP '1970-01-01 00:00:00'",
+                                               "an event time must be after the start of 1970") +
+                               " AND " + time + " <= LOCALTIMESTAMP + " +
+                               flink_interval(delay + future_skew_max) + " THEN " + time + " - " +
+                               flink_interval(delay + (combined_query.has_session ? 2 : 1) *
+                                                          kernel::kFlinkTimeUnitMicros) +
+                               " END");
     // There is no default: Flink's timeout also expires for a partition with unread messages, whose
     // rows are then dropped as late.
     if (const std::string idle = option(table_, "idle"); !idle.empty()) {
@@ -380,17 +389,17 @@ class SourceTranslator {
     const std::string name = "computed" + std::to_string(values_.size());
     auto value = engine_.flink_value(values_, column.expression, name + "_result");
     RETURN_IF_ERROR(value);
-    std::string rest = value->join;
+    std::string from_suffix = value->join_clause;
     if (value->may_fail && skips_errors_) {
       const auto list =
           engine_.flink_value(values_, "TRY([" + column.expression + "])", name + "_result");
       RETURN_IF_ERROR(list);
-      rest = list->join + " WHERE " + list->sql + " IS NOT NULL OR NOT (" + is_needed(column.name) +
-             ")";
+      from_suffix = list->join_clause + " WHERE " + list->sql + " IS NOT NULL OR NOT (" +
+                    is_needed_sql(column.name) + ")";
       value->sql = flink_call("member", value->descriptor, {list->sql, "0"});
     }
     from_ = "(SELECT *, " + std::exchange(value->sql, name) + " AS " + name + " FROM " + from_ +
-            rest + ")";
+            from_suffix + ")";
     values_[column.name] = *value;
     return Status::success();
   }
@@ -412,7 +421,7 @@ class SourceTranslator {
     }
     return "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys +
            " ORDER BY PROCTIME() DESC) AS `$age` FROM (" + changes + ") WHERE " + has_key +
-           ") WHERE `$age` = 1 AND " + value_name(kernel::kDeleted) + " IS NOT TRUE";
+           ") WHERE `$age` = 1 AND " + value_name(kernel::kDeletedColumn) + " IS NOT TRUE";
   }
 
   kernel::Engine& engine_;
@@ -453,14 +462,14 @@ class SinkTranslator {
     if (writes_changes && plan.flink.is_updating) {
       rows = "TO_CHANGELOG(input => " + rows + ")";
     }
-    return FlinkSink{
-        create_table(name, definitions_, options_),
-        "INSERT INTO " + flink_name(name) + " SELECT " + list_ + " FROM " + rows + joins_};
+    return FlinkSink{create_table(name, definitions_, options_),
+                     "INSERT INTO " + flink_identifier(name) + " SELECT " + select_list_ +
+                         " FROM " + rows + joins_};
   }
 
  private:
   Result<FlinkValue> evaluate(const std::string& expression) {
-    return engine_.flink_value(columns_, expression, "result" + std::to_string(count_));
+    return engine_.flink_value(columns_, expression, "result" + std::to_string(value_count_));
   }
 
   // The format writes most types as text itself. A cast would hide from Flink that a key is unique.
@@ -475,14 +484,14 @@ class SinkTranslator {
   }
 
   void select(const std::string& sql, const std::string& join) {
-    add_item(list_, sql);
+    add_item(select_list_, sql);
     joins_ += join;
-    ++count_;
+    ++value_count_;
   }
 
   void add(FormatColumns& fields, const std::string& field, const FlinkValue& value) {
-    fields.add(field, "c" + std::to_string(count_), value);
-    select(value.sql, value.join);
+    fields.add(field, "c" + std::to_string(value_count_), value);
+    select(value.sql, value.join_clause);
   }
 
   Status add_value(bool writes_changes, bool has_retractions) {
@@ -501,10 +510,10 @@ class SinkTranslator {
       }
     }
     if (writes_changes) {
-      const auto flag = value_of_type(
+      const auto deletion_flag = value_of_type(
           engine_, "BOOLEAN", has_retractions ? "op IN ('UPDATE_BEFORE', 'DELETE')" : "FALSE");
-      RETURN_IF_ERROR(flag);
-      add(fields, kernel::kDeleted, *flag);
+      RETURN_IF_ERROR(deletion_flag);
+      add(fields, kernel::kDeletedColumn, *deletion_flag);
     }
     fields.configure(value_prefix(table_), {{"syntax", syntax}}, options_);
     definitions_ = fields.definitions;
@@ -545,7 +554,7 @@ class SinkTranslator {
                           "the timestamp of a message must be after the start of 1970");
       add_item(definitions_, "`timestamp` TIMESTAMP_LTZ(3) METADATA");
       select("CASE WHEN " + is_valid + " THEN TO_TIMESTAMP_LTZ(" + value->sql + ", 3) END",
-             value->join);
+             value->join_clause);
     }
     if (const std::string headers = option(table_, "headers"); !headers.empty()) {
       auto value = evaluate(headers);
@@ -556,7 +565,7 @@ class SinkTranslator {
       add_item(definitions_, "`headers` MAP<STRING, BYTES> METADATA");
       select(flink_call("write_headers", R"("HEADERS")",
                         {value->sql, flink_string(value->descriptor)}),
-             value->join);
+             value->join_clause);
     }
     return Status::success();
   }
@@ -566,13 +575,13 @@ class SinkTranslator {
   Properties options_;
   kernel::FlinkValues columns_;  // the results of the query
   std::string definitions_;
-  std::string list_;  // the values for definitions_
+  std::string select_list_;  // the values for definitions_
   std::string joins_;
-  size_t count_ = 0;  // the number of values
+  size_t value_count_ = 0;  // the number of values
 };
 
 // Flink fails on a topic that does not exist yet, but waits for one that matches a pattern.
-void wait_for_topic(Properties& options) {
+void use_topic_pattern(Properties& options) {
   options["topic-pattern"] = "\\Q" + options["topic"] + "\\E";
   options["scan.topic-partition-discovery.interval"] = "10 s";
   options.erase("topic");
@@ -589,12 +598,12 @@ Status check_table(const kernel::ConnectorTable& table) {
       "ahead", "brokers",   "changes",   "connector",  "delivery", "format",   "headers",
       "idle",  "keep",      "key",       "on_error",   "path",     "settings", "start",
       "stop",  "state_ttl", "timestamp", "timestamps", "topic",    "value",    "watermark"};
-  static const std::map<std::string, std::set<std::string>> kValues = {
+  static const std::map<std::string, std::set<std::string>> kSupportedValues = {
       {"connector", {"kafka", "file"}},
       {"format", {"json", "debezium", "text", "raw"}},
       {"start", {"earliest", "latest"}}};
   const std::string table_suffix = " of table " + table.name;
-  for (const auto& [name, values] : kValues) {
+  for (const auto& [name, values] : kSupportedValues) {
     if (table.options.contains(name) && !values.contains(option(table, name))) {
       return unsupported(name + " = '" + option(table, name) + "'" + table_suffix);
     }
@@ -613,7 +622,7 @@ Status check_table(const kernel::ConnectorTable& table) {
 Result<std::vector<std::string>> define_source(kernel::Engine& engine,
                                                const kernel::ConnectorTable& table,
                                                const std::string& job,
-                                               const kernel::FlinkQuery& queries) {
+                                               const kernel::FlinkQuery& combined_query) {
   auto options = connector_options(table, job);
   RETURN_IF_ERROR(options);
   if (is_in_kafka(table)) {
@@ -624,10 +633,10 @@ Result<std::vector<std::string>> define_source(kernel::Engine& engine,
                      {"properties.auto.offset.reset", "none"},
                      {"properties.isolation.level", "read_committed"}});
     if (!is_bounded) {  // a bounded source would end at once, as if the topic were empty
-      wait_for_topic(*options);
+      use_topic_pattern(*options);
     }
   }
-  return SourceTranslator(engine, table, std::move(*options)).translate(queries);
+  return SourceTranslator(engine, table, std::move(*options)).translate(combined_query);
 }
 
 Result<FlinkSink> define_sink(kernel::Engine& engine, const kernel::ConnectorTable& table,

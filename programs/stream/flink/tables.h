@@ -18,11 +18,10 @@ namespace quorate::stream::flink {
 // The functions below get the engine that has read the job's scripts. `job` is as for translate().
 
 // Returns the statements that define a view with the name of the table (flink/planner/text.h).
-// `queries` has the properties of all queries together.
-[[nodiscard]] Result<std::vector<std::string>> define_source(kernel::Engine& engine,
-                                                             const kernel::ConnectorTable& table,
-                                                             const std::string& job,
-                                                             const kernel::FlinkQuery& queries);
+// `combined_query` has the properties of all queries together.
+[[nodiscard]] Result<std::vector<std::string>> define_source(
+    kernel::Engine& engine, const kernel::ConnectorTable& table, const std::string& job,
+    const kernel::FlinkQuery& combined_query);
 
 struct FlinkSink {
   std::string definition;

@@ -13,7 +13,7 @@ namespace quorate::stream::flink {
 namespace {
 
 using kernel::add_item;
-using kernel::flink_name;
+using kernel::flink_identifier;
 using kernel::flink_string;
 
 // The functions in flink/java that translated queries call, by their names in SQL.
@@ -49,12 +49,13 @@ Status check_function(const kernel::PythonFunction& function) {
 std::string view_statement(const kernel::ConnectorTable& view, const kernel::FlinkQuery& query) {
   std::string columns;
   for (size_t i = 0; i + (view.is_changelog ? 1 : 0) < view.columns.size(); ++i) {
-    add_item(columns, flink_name(view.columns[i].name + kernel::kFlinkValueSuffix));
+    add_item(columns, flink_identifier(view.columns[i].name + kernel::kFlinkValueSuffix));
   }
   if (query.event_time) {
-    add_item(columns, flink_name(kernel::kFlinkRowtime));
+    add_item(columns, flink_identifier(kernel::kFlinkRowtime));
   }
-  return "CREATE TEMPORARY VIEW " + flink_name(view.name) + " (" + columns + ") AS " + query.select;
+  return "CREATE TEMPORARY VIEW " + flink_identifier(view.name) + " (" + columns + ") AS " +
+         query.select;
 }
 
 // The statements for one job.
@@ -89,7 +90,7 @@ class FlinkTranslation {
     }
     std::vector<std::string>& statements = result_.statements;
     for (const std::string& name : sources_) {
-      const auto source = define_source(engine_, *tables_.at(name), job_, combined_);
+      const auto source = define_source(engine_, *tables_.at(name), job_, combined_query_);
       RETURN_IF_ERROR(source);
       statements.insert(statements.end(), source->begin(), source->end());
       queries += source->back();
@@ -114,12 +115,14 @@ class FlinkTranslation {
         sources_.insert(node.table);
       }
     }
-    combined_.has_session |= flink.has_session;
-    combined_.needs_event_time |= flink.needs_event_time;
-    combined_.has_permanent_state |= flink.has_permanent_state;
-    combined_.functions.insert(flink.functions.begin(), flink.functions.end());
-    combined_.tables.insert(flink.tables.begin(), flink.tables.end());
-    combined_.window_delay = std::max(combined_.window_delay, views_delay_ + flink.window_delay);
+    combined_query_.has_session |= flink.has_session;
+    combined_query_.needs_event_time |= flink.needs_event_time;
+    combined_query_.has_permanent_state |= flink.has_permanent_state;
+    combined_query_.python_functions.insert(flink.python_functions.begin(),
+                                            flink.python_functions.end());
+    combined_query_.static_tables.insert(flink.static_tables.begin(), flink.static_tables.end());
+    combined_query_.window_delay =
+        std::max(combined_query_.window_delay, views_delay_ + flink.window_delay);
     if (!query.plan.is_view) {
       return add_insert(query);
     }
@@ -152,18 +155,18 @@ class FlinkTranslation {
   // flink/java/Lookup.java and the module quorate.flink of the Python client load them.
   void add_functions() {
     const auto define = [this](const std::string& name, const std::string& definition) {
-      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_name(name) + " AS " +
-                                   definition);
+      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_identifier(name) +
+                                   " AS " + definition);
     };
     for (const auto& [name, java_class] : kJavaFunctions) {
       define(name, flink_string("quorate.flink." + java_class));
     }
-    for (const std::string& name : combined_.functions) {
+    for (const std::string& name : combined_query_.python_functions) {
       define(name, flink_string("quorate.flink." + name) + " LANGUAGE PYTHON");
     }
-    std::map<std::string, std::string> parameters = combined_.tables;
+    std::map<std::string, std::string> parameters = combined_query_.static_tables;
     for (const kernel::PythonFunction* const function : functions_) {
-      parameters["quorate.program"] = kFunctionProgram;
+      parameters["quorate.program"] = kFunctionRunnerSource;
       parameters["quorate.function." + function->name] = definition_json(*function);
     }
     for (const auto& [name, value] : parameters) {
@@ -185,13 +188,13 @@ class FlinkTranslation {
     if (ttls.contains(0)) {
       return unsupported("the option state_ttl on only some sources. Set it on all or none");
     }
-    if (combined_.has_permanent_state) {
+    if (combined_query_.has_permanent_state) {
       return unsupported(
           "the option state_ttl in a job with a step that must not expire, such as a total without "
           "a key, or an inner join without the option keep");
     }
     result_.settings["table.exec.state.ttl"] =
-        std::to_string((*ttls.rbegin() + combined_.window_delay + 999) / 1'000) + " ms";
+        std::to_string((*ttls.rbegin() + combined_query_.window_delay + 999) / 1'000) + " ms";
     return Status::success();
   }
 
@@ -201,8 +204,8 @@ class FlinkTranslation {
   std::set<std::string> sources_;
   std::vector<const kernel::PythonFunction*> functions_;
   std::vector<std::string> views_;
-  kernel::Time views_delay_ = 0;  // the time by which all views together can delay a row
-  kernel::FlinkQuery combined_;   // the properties of all queries together
+  kernel::Time views_delay_ = 0;       // the time by which all views together can delay a row
+  kernel::FlinkQuery combined_query_;  // the properties of all queries together
   std::string inserts_;
   TranslatedJob result_;
 };
@@ -216,13 +219,14 @@ Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std
   kernel::Engine& validator = **engine;
   validator.enable_validation_mode();
   validator.translate_for_flink();
-  const auto created = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
-  RETURN_IF_ERROR(created);
+  const auto created_job =
+      Job::make(scripts, Job::OutputMode::kReject, nullptr, std::move(*engine));
+  RETURN_IF_ERROR(created_job);
   if (validator.has_stopped_checking()) {
     return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
   FlinkTranslation translation(validator, job);
-  for (const kernel::Statement& statement : (*created)->statements()) {
+  for (const kernel::Statement& statement : (*created_job)->statements()) {
     const Status status = translation.add(statement);
     if (statement.location.empty()) {
       RETURN_IF_ERROR(status);
@@ -231,7 +235,7 @@ Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std
     }
   }
   if (inspect) {
-    RETURN_IF_ERROR(inspect((*created)->statements()));
+    RETURN_IF_ERROR(inspect((*created_job)->statements()));
   }
   return translation.finish();
 }

@@ -34,11 +34,11 @@ Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& work
           .submitted_at_ms = static_cast<uint64_t>(job.submitted_at.millis()),
           .script = std::string(job.script),
           .interval_ms = static_cast<uint64_t>(job.interval.millis()),
-          .parallel = job.parallel,
+          .parallelism = job.parallelism,
           .runner = std::string(job.runner),
-          .number = job.checkpoint.number,
-          .place = std::string(job.checkpoint.place),
-          .state = std::string(job.checkpoint.state)};
+          .checkpoint_number = job.checkpoint.number,
+          .checkpoint_path = std::string(job.checkpoint.location),
+          .checkpoint_bytes = std::string(job.checkpoint.state)};
 }
 
 Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::string& keyspace) {
@@ -67,9 +67,10 @@ Status check_assignment(Client& client, const Assignment& assignment) {
   if (!response.ok() && response.status().code() != Code::kNotFound) {
     return response.status();
   }
-  const bool is_ours = response.ok() && std::ranges::count(response->jobs, Token(assignment.token),
-                                                           &verbs::HeartbeatResult::Job::token) > 0;
-  if (!is_ours) {
+  const bool is_still_assigned =
+      response.ok() && std::ranges::count(response->jobs, Token(assignment.token),
+                                          &verbs::HeartbeatResult::Job::token) > 0;
+  if (!is_still_assigned) {
     return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
   }
   return Status::success();

@@ -26,9 +26,9 @@ struct WorkerOptions {
   std::string name = {};                 // unique for each worker process
   std::string pool = "default";
   uint64_t slots = 1;
-  std::string checkpoints = {};  // shared directory or S3 URL; empty: none
-  std::string python = {};       // Python interpreter; empty: Python functions are disabled
-  uint64_t memory_bytes = 0;     // limit for each job; 0: a share of the machine
+  std::string checkpoint_location = {};  // shared directory or S3 URL; empty: none
+  std::string python = {};               // Python interpreter; empty: Python functions are disabled
+  uint64_t memory_bytes = 0;             // limit for each job; 0: a share of the machine
   // Paths of PEM files. Setting the CA certificate (tls_authority) enables TLS. The other two are
   // for clusters that require client certificates.
   std::string tls_authority = {};
@@ -39,7 +39,7 @@ struct WorkerOptions {
     io("name", self.name);
     io("pool", self.pool);
     io("slots", self.slots);
-    io("checkpoints", self.checkpoints);
+    io("checkpoints", self.checkpoint_location);
     io("python", self.python);
     io("memory_bytes", self.memory_bytes);
     io("tls_authority", self.tls_authority);
@@ -57,13 +57,13 @@ struct Assignment {
   uint64_t submitted_at_ms = 0;  // distinguishes this job from earlier ones with the same name
   std::string script = {};
   uint64_t interval_ms = 0;
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   std::string runner = {};
   // The number of the checkpoint to resume from, or 0 if there is none. A small checkpoint is in
-  // `state`; for a large one, `place` is the path of its file.
-  uint64_t number = 0;
-  std::string place = {};
-  std::string state = {};
+  // `checkpoint_bytes`; for a large one, `checkpoint_path` is the path of its file.
+  uint64_t checkpoint_number = 0;
+  std::string checkpoint_path = {};
+  std::string checkpoint_bytes = {};
   static void fields(auto& self, auto& io) {
     io("worker", self.worker);
     io("job", self.job);
@@ -72,11 +72,11 @@ struct Assignment {
     io("submitted_at_ms", self.submitted_at_ms);
     io("script", self.script);
     io("interval_ms", self.interval_ms);
-    io("parallel", self.parallel);
+    io("parallel", self.parallelism);
     io("runner", self.runner);
-    io("number", self.number);
-    io("place", self.place);
-    io("state", self.state);
+    io("number", self.checkpoint_number);
+    io("place", self.checkpoint_path);
+    io("state", self.checkpoint_bytes);
   }
 };
 

@@ -68,13 +68,13 @@ namespace {
 // If the worker runs without --checkpoints, a checkpoint must fit into a Raft log entry, including
 // the rows that the sinks have buffered. A checkpoint is then taken as soon as the sinks buffer
 // this many bytes. Without this limit, a job with a backlog would buffer more than an entry holds.
-constexpr size_t kHeldBytesMax = 256 << 10;
-constexpr uint64_t kUnpackedBytesMax = 64 << 20;
+constexpr size_t kBufferedBytesMax = 256 << 10;
+constexpr uint64_t kDecompressedBytesMax = 64 << 20;
 
 // Reporting a checkpoint to the cluster is retried for this long, which covers several leader
 // elections. After that, commit() returns the last error.
 constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
-constexpr auto kPause = std::chrono::milliseconds(50);
+constexpr auto kCommitRetryDelay = std::chrono::milliseconds(50);
 
 std::string folder_of(std::string_view path) {
   return std::string(path.substr(0, path.rfind('/')));
@@ -99,7 +99,7 @@ Result<std::string> decompress(const std::string& state) {
     return state;
   }
   const uint64_t size = ZSTD_getFrameContentSize(state.data(), state.size());
-  std::string bytes(size <= kUnpackedBytesMax ? size : 0, '\0');
+  std::string bytes(size <= kDecompressedBytesMax ? size : 0, '\0');
   if (bytes.empty() ||
       ZSTD_decompress(bytes.data(), bytes.size(), state.data(), state.size()) != size) {
     return Status(Code::kCorrupted, "the checkpoint in the cluster's Raft log is damaged");
@@ -108,8 +108,8 @@ Result<std::string> decompress(const std::string& state) {
 }
 
 // Builds the request that reports a completed checkpoint to the cluster. The caller must still set
-// either `state` (the checkpoint's bytes) or `place` (the path of its file). Both arguments must
-// outlive the request, which holds views into them.
+// either `state` (the checkpoint's bytes) or `checkpoint_path` (the path of its file). Both
+// arguments must outlive the request, which holds views into them.
 verbs::CommitCheckpoint make_commit_request(const StoredCheckpoint& checkpoint,
                                             const Assignment& assignment) {
   const LoadMetrics& load = checkpoint.load;
@@ -123,14 +123,14 @@ verbs::CommitCheckpoint make_commit_request(const StoredCheckpoint& checkpoint,
       .rows = checkpoint.rows,
       .event_time = static_cast<uint64_t>(std::max<int64_t>(checkpoint.event_time, 0)),
       .load = {.lag = load.lag,
-               .busy = load.busy_percent,
-               .blocked = load.blocked_percent,
+               .busy_percent = load.busy_percent,
+               .blocked_percent = load.blocked_percent,
                .checkpoint_time = Duration::millis(load.checkpoint_time.count()),
-               .slowest =
+               .slowest_source =
                    std::string_view(checkpoint.slowest_table).substr(0, limits::kNameBytesMax),
-               .late = checkpoint.dropped_rows.late + checkpoint.dropped_rows.null_time,
-               .skipped = checkpoint.dropped_rows.skipped},
-      .changes = checkpoint.name.first != 0};
+               .late_rows = checkpoint.dropped_rows.late + checkpoint.dropped_rows.null_time,
+               .skipped_lines = checkpoint.dropped_rows.skipped},
+      .is_incremental = checkpoint.name.base_number != 0};
   for (const auto& [table, rows] : checkpoint.rows_by_source) {
     request.load.sources.push_back({table, rows});
     if (request.load.name_bytes() > limits::kStreamLoadBytesMax) {
@@ -158,62 +158,63 @@ class ClusterCheckpoints final : public CheckpointStorage {
   ClusterCheckpoints(Client& client, const Assignment& assignment)
       : client_(client),
         assignment_(assignment),
-        store_(assignment.worker.checkpoints),
-        has_files_(!assignment.worker.checkpoints.empty()) {}
+        store_(assignment.worker.checkpoint_location),
+        has_files_(!assignment.worker.checkpoint_location.empty()) {}
 
   uint64_t attempt() const override { return assignment_.token; }
   size_t buffered_bytes_max() const override {
-    if (assignment_.worker.checkpoints.empty()) {
-      return kHeldBytesMax;
+    if (assignment_.worker.checkpoint_location.empty()) {
+      return kBufferedBytesMax;
     }
     return CheckpointStorage::buffered_bytes_max();
   }
 
   Result<std::optional<StoredCheckpoint>> newest() override {
-    if (assignment_.number == 0) {
+    if (assignment_.checkpoint_number == 0) {
       return std::optional<StoredCheckpoint>();
     }
-    auto checkpoint = read_checkpoint(assignment_.number, assignment_.place, assignment_.state);
+    auto checkpoint = read_checkpoint(assignment_.checkpoint_number, assignment_.checkpoint_path,
+                                      assignment_.checkpoint_bytes);
     RETURN_IF_ERROR(checkpoint);
-    checkpoint->is_foreign =
-        !assignment_.place.empty() && folder_of(assignment_.place) != directory();
+    checkpoint->is_from_other_job = !assignment_.checkpoint_path.empty() &&
+                                    folder_of(assignment_.checkpoint_path) != directory();
     return std::optional(std::move(*checkpoint));
   }
 
   Status commit(const StoredCheckpoint& checkpoint) override {
-    verbs::CommitCheckpoint verb = make_commit_request(checkpoint, assignment_);
+    verbs::CommitCheckpoint request = make_commit_request(checkpoint, assignment_);
     const std::string path = directory() + "/" + checkpoint.name.text();
     // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
     // go into a file. Without --checkpoints there is no place for files, so try to compress it to
     // fit.
-    const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_incremental;
-    const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
+    const bool has_files = checkpoint.name.base_number != 0 || checkpoint.name.is_chain_file;
+    const bool fits_in_log = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     std::string compressed;
-    if (!has_files && !fits && assignment_.worker.checkpoints.empty()) {
+    if (!has_files && !fits_in_log && assignment_.worker.checkpoint_location.empty()) {
       compressed = compress(checkpoint.bytes);
     }
-    if (!has_files &&
-        (fits || (!compressed.empty() && compressed.size() <= limits::kStreamStateBytesMax))) {
-      verb.state = fits ? checkpoint.bytes : compressed;
+    if (!has_files && (fits_in_log || (!compressed.empty() &&
+                                       compressed.size() <= limits::kStreamStateBytesMax))) {
+      request.state = fits_in_log ? checkpoint.bytes : compressed;
     } else {
       RETURN_IF_ERROR(write(checkpoint.name, checkpoint.bytes));
       has_files_ = true;
-      verb.place = path;
+      request.location = path;
     }
     // The request is idempotent, so it can be retried.
-    const auto end = std::chrono::steady_clock::now() + kCheckpointTimeout;
+    const auto deadline = std::chrono::steady_clock::now() + kCheckpointTimeout;
     while (true) {
-      const auto reply = send_request(client_, verb).wait();
+      const auto reply = send_request(client_, request).wait();
       if (reply.ok()) {
-        remove_obsolete(reply->keep);
-        has_files_ = !reply->keep.empty();
+        remove_obsolete(reply->files_to_keep);
+        has_files_ = !reply->files_to_keep.empty();
         return Status::success();
       }
       if (info_of(reply.status().code()).retry == RetrySafety::kNo ||
-          std::chrono::steady_clock::now() > end) {
+          std::chrono::steady_clock::now() > deadline) {
         return reply.status();
       }
-      std::this_thread::sleep_for(kPause);
+      std::this_thread::sleep_for(kCommitRetryDelay);
     }
   }
 
@@ -224,7 +225,7 @@ class ClusterCheckpoints final : public CheckpointStorage {
   // Each call creates its own CheckpointFileStore, because the checkpoint thread and the compaction
   // thread may call write() concurrently.
   Status write(const CheckpointName& name, std::string_view bytes) override {
-    if (assignment_.worker.checkpoints.empty()) {
+    if (assignment_.worker.checkpoint_location.empty()) {
       return Status(
           Code::kInvalidArgument,
           "the state of the job is too large for the cluster's Raft log. Start the workers "
@@ -237,18 +238,19 @@ class ClusterCheckpoints final : public CheckpointStorage {
   // Returns the folder for this job's checkpoint files. It includes the job's submission time,
   // because another cluster may use the same store for a job of the same name.
   [[nodiscard]] std::string directory() const {
-    return assignment_.worker.checkpoints + "/" + percent_encode(assignment_.worker.pool) + "/" +
-           percent_encode(assignment_.job) + "/" + std::to_string(assignment_.submitted_at_ms);
+    return assignment_.worker.checkpoint_location + "/" + percent_encode(assignment_.worker.pool) +
+           "/" + percent_encode(assignment_.job) + "/" +
+           std::to_string(assignment_.submitted_at_ms);
   }
 
-  // Deletes all files except those that the checkpoints in `keep` need. `keep` lists the
-  // checkpoints from which the job can still be resumed.
-  void remove_obsolete(const std::vector<std::string_view>& keep) {
+  // Deletes all files except those that the checkpoints in `retained_paths` need. `retained_paths`
+  // lists the checkpoints from which the job can still be resumed.
+  void remove_obsolete(const std::vector<std::string_view>& retained_paths) {
     if (!has_files_) {
       return;
     }
     std::vector<std::string> kept;
-    for (const std::string_view path : keep) {
+    for (const std::string_view path : retained_paths) {
       if (folder_of(path) == directory()) {
         kept.push_back(file_name_of(path));
       }
@@ -280,7 +282,7 @@ Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& pat
     return Status(Code::kInvalidArgument, path + " is not the name of a checkpoint file");
   }
   checkpoint.name = *name;
-  checkpoint.read = [folder = folder_of(path)](const std::string& file) {
+  checkpoint.read_file = [folder = folder_of(path)](const std::string& file) {
     auto bytes = CheckpointFileStore(folder).read(folder + "/" + file);
     if (!bytes.ok()) {
       bytes = bytes.status().with_message(
@@ -291,7 +293,7 @@ Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& pat
     }
     return bytes;
   };
-  auto bytes = checkpoint.read(file_name_of(path));
+  auto bytes = checkpoint.read_file(file_name_of(path));
   RETURN_IF_ERROR(bytes);
   checkpoint.bytes = std::move(*bytes);
   return checkpoint;

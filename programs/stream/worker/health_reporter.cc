@@ -37,7 +37,7 @@ void HealthReporter::report() {
   const LatencyPercentiles latency = job_.latency();
   const verbs::JobHealth health = {stalled_on, rounded_up(latency.p50), rounded_up(latency.p95),
                                    rounded_up(latency.p99)};
-  if (health == reported_) {
+  if (health == last_report_) {
     return;
   }
   const verbs::ReportHealth request = {.worker = assignment_.worker.name,
@@ -48,11 +48,11 @@ void HealthReporter::report() {
                                        .latency_p50 = health.latency_p50,
                                        .latency_p95 = health.latency_p95,
                                        .latency_p99 = health.latency_p99};
-  reported_.reset();
+  last_report_.reset();
   if (send_request(client_, request).wait().ok()) {
     stalled_on_ = stalled_on;
-    reported_ = health;
-    reported_->stalled_on = stalled_on_;
+    last_report_ = health;
+    last_report_->stalled_on = stalled_on_;
   }
 }
 

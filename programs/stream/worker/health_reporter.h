@@ -26,9 +26,9 @@ class HealthReporter {
   Client& client_;
   const Assignment& assignment_;
   const Job& job_;
-  std::string stalled_on_;  // the text that reported_ refers to
+  std::string stalled_on_;  // the text that last_report_ refers to
   // The last report, or nothing if it has failed: the cluster may or may not have applied it.
-  std::optional<verbs::JobHealth> reported_ = verbs::JobHealth();
+  std::optional<verbs::JobHealth> last_report_ = verbs::JobHealth();
   std::promise<void> stop_;
   std::thread thread_;
 };

@@ -70,15 +70,15 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   if (!assignment.runner.empty()) {
     return supervise_flink_job(client, assignment);
   }
-  ClusterTableConnector tables(client, assignment);
+  ClusterTableConnector table_connector(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
   // does not count: checkpoints, buffers and Python functions.
   const ResourceLimits resources{.python = assignment.worker.python,
                                  .memory_bytes = assignment.worker.memory_bytes / 2};
-  const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kRefused,
-                             &tables, std::move(engine), resources);
+  const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kReject,
+                             &table_connector, std::move(engine), resources);
   RETURN_IF_ERROR(job);
-  (*job)->set_reader_count(assignment.parallel);
+  (*job)->set_reader_count(assignment.parallelism);
   (*job)->enable_checkpoints(cluster_checkpoints(client, assignment),
                              std::chrono::milliseconds(assignment.interval_ms));
   const HealthReporter reporter(client, assignment, **job);
@@ -90,12 +90,12 @@ verbs::AttemptOutcome outcome_of(const Status& status) {
     return verbs::AttemptOutcome::kFinished;
   }
   if (status.code() == Code::kQuotaExceeded) {
-    return verbs::AttemptOutcome::kFull;
+    return verbs::AttemptOutcome::kSinkFull;
   }
   if (info_of(status.code()).retry == RetrySafety::kNo) {
     return verbs::AttemptOutcome::kFatal;
   }
-  return verbs::AttemptOutcome::kBroken;
+  return verbs::AttemptOutcome::kTransientError;
 }
 
 }  // namespace
@@ -158,7 +158,7 @@ Status export_job(const WorkerOptions& worker, const ExportOptions& options) {
   }
   RETURN_IF_ERROR(state);
   const auto checkpoint =
-      read_checkpoint(state->number, std::string(state->place), std::string(state->state));
+      read_checkpoint(state->number, std::string(state->location), std::string(state->state));
   RETURN_IF_ERROR(checkpoint);
   RETURN_IF_ERROR(check_local_path(options.directory));
   std::error_code error;
@@ -169,8 +169,8 @@ Status export_job(const WorkerOptions& worker, const ExportOptions& options) {
     return Status(Code::kUnavailable,
                   "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
   }
-  ClusterTableConnector tables(**client, worker);
-  const auto job = Job::make({{options.job, script}}, Job::OutputMode::kNowhere, &tables);
+  ClusterTableConnector table_connector(**client, worker);
+  const auto job = Job::make({{options.job, script}}, Job::OutputMode::kDiscard, &table_connector);
   RETURN_IF_ERROR(job);
   return (*job)->export_state(*checkpoint, options.directory);
 }

@@ -46,9 +46,9 @@ std::string uri_encode(std::string_view text, bool keep_slash) {
   std::string result;
   for (const char c : text) {
     const auto byte = static_cast<unsigned char>(c);
-    const bool is_plain = (byte < 128 && std::isalnum(byte) != 0) ||
-                          std::string_view("-_.~").find(c) != std::string_view::npos;
-    if (is_plain || (c == '/' && keep_slash)) {
+    const bool is_unreserved = (byte < 128 && std::isalnum(byte) != 0) ||
+                               std::string_view("-_.~").find(c) != std::string_view::npos;
+    if (is_unreserved || (c == '/' && keep_slash)) {
       result += c;
     } else {
       result += '%';
@@ -67,14 +67,15 @@ std::map<std::string, std::string> signed_headers(const S3Request& request,
   char text[32] = {};
   const std::string time(text, std::strftime(text, sizeof(text), "%Y%m%dT%H%M%SZ", &utc));
   const std::string day = time.substr(0, 8);
-  const std::string body = hex(sha256(request.body));
-  constexpr std::string_view kSigned = "host;x-amz-content-sha256;x-amz-date";
+  const std::string body_hash = hex(sha256(request.body));
+  constexpr std::string_view kSignedHeaders = "host;x-amz-content-sha256;x-amz-date";
   std::string canonical;
   for (const std::string_view part :
        {request.method, std::string_view("\n"), request.path, std::string_view("\n"), request.query,
         std::string_view("\nhost:"), request.host, std::string_view("\nx-amz-content-sha256:"),
-        std::string_view(body), std::string_view("\nx-amz-date:"), std::string_view(time),
-        std::string_view("\n\n"), kSigned, std::string_view("\n"), std::string_view(body)}) {
+        std::string_view(body_hash), std::string_view("\nx-amz-date:"), std::string_view(time),
+        std::string_view("\n\n"), kSignedHeaders, std::string_view("\n"),
+        std::string_view(body_hash)}) {
     canonical += part;
   }
   const std::string scope = day + "/" + credentials.region + "/s3/aws4_request";
@@ -85,10 +86,10 @@ std::map<std::string, std::string> signed_headers(const S3Request& request,
   }
   const std::string signature =
       hex(hmac(key, "AWS4-HMAC-SHA256\n" + time + "\n" + scope + "\n" + hex(sha256(canonical))));
-  return {{"x-amz-content-sha256", body},
+  return {{"x-amz-content-sha256", body_hash},
           {"x-amz-date", time},
           {"Authorization", "AWS4-HMAC-SHA256 Credential=" + credentials.key_id + "/" + scope +
-                                ", SignedHeaders=" + std::string(kSigned) +
+                                ", SignedHeaders=" + std::string(kSignedHeaders) +
                                 ", Signature=" + signature}};
 }
 
@@ -199,11 +200,11 @@ Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
   const std::string bucket = name.substr(0, slash);
   const std::string prefix = name.substr(std::min(slash + 1, name.size()));
   std::vector<std::string> urls;
-  std::string next;  // S3 lists a thousand objects at a time
+  std::string next_token;  // S3 lists a thousand objects at a time
   do {
     std::string continuation;
-    if (!next.empty()) {
-      continuation = "continuation-token=" + uri_encode(next, false) + "&";
+    if (!next_token.empty()) {
+      continuation = "continuation-token=" + uri_encode(next_token, false) + "&";
     }
     const auto response = http_.call(
         make_request("GET", "/" + uri_encode(bucket, false),
@@ -213,8 +214,8 @@ Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
       urls.push_back(std::string(kScheme) + bucket + "/" + key);
     }
     const auto tokens = xml_element_texts(response->body, "NextContinuationToken");
-    next = tokens.empty() ? "" : tokens.front();
-  } while (!next.empty());
+    next_token = tokens.empty() ? "" : tokens.front();
+  } while (!next_token.empty());
   return urls;
 }
 

@@ -24,7 +24,7 @@
 
 namespace quorate::stream {
 
-uint64_t memory_of(int pid) {
+uint64_t process_tree_memory(int pid) {
   const std::filesystem::path folder = "/proc/" + std::to_string(pid);
   uint64_t total = 0;
   uint64_t resident = 0;
@@ -39,7 +39,7 @@ uint64_t memory_of(int pid) {
        !error && thread != end; thread.increment(error)) {
     std::ifstream children(thread->path() / "children");
     for (int child = 0; children >> child;) {
-      bytes += memory_of(child);
+      bytes += process_tree_memory(child);
     }
   }
   return bytes;
@@ -48,10 +48,10 @@ uint64_t memory_of(int pid) {
 CheckpointCleaner::CheckpointCleaner(Client& client, const WorkerOptions& worker)
     : client_(client),
       worker_(worker),
-      folder_(worker.checkpoints + "/" + percent_encode(worker.pool)),
+      folder_(worker.checkpoint_location + "/" + percent_encode(worker.pool)),
       store_(folder_) {}
 
-void CheckpointCleaner::clean(const Jobs& started) {
+void CheckpointCleaner::clean(const SubmissionsByJob& started) {
   for (const auto& [job, submissions] : started) {
     known_jobs_[job].insert(submissions.begin(), submissions.end());
   }
@@ -79,14 +79,14 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
   }
   // Postpone the cleanup if the newest checkpoint has changed between these requests. The job may
   // have been resubmitted from a later checkpoint, whose files must not be deleted.
-  const auto still_newest = checkpoint_path(job, 0);
-  if (!still_newest.ok() || *still_newest != *newest) {
+  const auto rechecked_newest = checkpoint_path(job, 0);
+  if (!rechecked_newest.ok() || *rechecked_newest != *newest) {
     return;
   }
-  std::string current;
+  std::string current_submission;
   std::set<std::string> needed = {*newest};
   if (status.ok()) {
-    current = std::to_string(status->job_status.submitted_at.millis());
+    current_submission = std::to_string(status->job_status.submitted_at.millis());
     for (const uint64_t savepoint : status->savepoints) {
       const auto path = checkpoint_path(job, savepoint);
       if (!path.ok()) {
@@ -98,10 +98,10 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
   const std::string folder = folder_ + "/" + percent_encode(job);
   const bool was_known = !submissions.empty();
   std::erase_if(submissions, [&](const std::string& submission) {
-    return submission != current && clean_folder(folder + "/" + submission, needed);
+    return submission != current_submission && clean_folder(folder + "/" + submission, needed);
   });
-  if (!current.empty()) {
-    submissions.insert(current);
+  if (!current_submission.empty()) {
+    submissions.insert(current_submission);
   } else if (was_known && submissions.empty()) {
     store_.remove(folder);  // only succeeds for an empty directory
   }
@@ -131,15 +131,15 @@ Result<std::string> CheckpointCleaner::checkpoint_path(const std::string& job, u
     return std::string();
   }
   RETURN_IF_ERROR(state);
-  return std::string(state->place);
+  return std::string(state->location);
 }
 
 namespace {
 
 // The cluster considers a worker dead if it has heard nothing from it for this long. The time is
 // short so that the job of a dead worker produces results again within two seconds.
-constexpr auto kLease = std::chrono::milliseconds(1000);
-constexpr auto kHeartbeatInterval = kLease / 5;
+constexpr auto kLeaseTtl = std::chrono::milliseconds(1000);
+constexpr auto kHeartbeatInterval = kLeaseTtl / 5;
 // How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
 constexpr auto kLeasePollTimeout = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
@@ -196,7 +196,7 @@ Status Worker::run(const system::GracefulStop& stop) {
     std::this_thread::sleep_for(kTick);
   }
   jobs_.clear();  // kills their processes
-  next_ = {};
+  spare_process_ = {};
   return send_request(*client_, verbs::Leave{options_.name, options_.pool}).wait();
 }
 
@@ -216,7 +216,7 @@ void Worker::request_jobs() {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
         log_line(assignment.job + " could not be started: " + status.message());
-        (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kBroken,
+        (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kTransientError,
                              status.message());
       }
     }
@@ -225,9 +225,9 @@ void Worker::request_jobs() {
     // STREAM.TAKE also renews the worker's lease. A worker without a free slot therefore keeps
     // sending it, but does not wait for a job.
     const bool is_full = jobs_.size() >= options_.slots;
-    const verbs::LeaseJobs verb = {options_.name, options_.pool, options_.slots,
-                                   Duration::millis(kLease.count())};
-    pending_lease_ = send_request(*lease_client_, verb,
+    const verbs::LeaseJobs request = {options_.name, options_.pool, options_.slots,
+                                      Duration::millis(kLeaseTtl.count())};
+    pending_lease_ = send_request(*lease_client_, request,
                                   Duration::millis(is_full ? 0 : kLeasePollTimeout.count()));
     next_lease_at_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
   }
@@ -235,7 +235,7 @@ void Worker::request_jobs() {
 
 // All workers of a cluster that only this machine can reach see the same directory.
 void Worker::choose_checkpoint_storage() {
-  if (options_.checkpoints.empty()) {
+  if (options_.checkpoint_location.empty()) {
     const auto slots = client_->command({"KV.SLOTS"}).wait();
     if (!slots.ok()) {
       return;
@@ -245,12 +245,12 @@ void Worker::choose_checkpoint_storage() {
     if (is_local_cluster(*slots)) {
       std::filesystem::create_directories(folder, error);
       std::filesystem::permissions(folder, std::filesystem::perms::owner_all, error);
-      options_.checkpoints = error ? "" : folder;
+      options_.checkpoint_location = error ? "" : folder;
     }
   }
   has_chosen_storage_ = true;
-  if (!options_.checkpoints.empty()) {
-    log_line("keeps large checkpoints in " + options_.checkpoints);
+  if (!options_.checkpoint_location.empty()) {
+    log_line("keeps large checkpoints in " + options_.checkpoint_location);
     cleaner_.emplace(*client_, options_);
   }
 }
@@ -260,23 +260,25 @@ Result<Worker::Process> Worker::spawn() {
   RETURN_IF_ERROR(sockets);
   // main() dispatches on this argv[0]. The child notices the worker's death by its socket.
   Result<system::Subprocess> child =
-      system::Subprocess::start({.words = {"run-assigned-job"}, .path = "/proc/self/exe"},
+      system::Subprocess::start({.argv = {"run-assigned-job"}, .path = "/proc/self/exe"},
                                 {.input = sockets->child.get(), .parent_death_signal = 0});
   RETURN_IF_ERROR(child);
   return Process{std::move(sockets->parent), std::move(*child)};
 }
 
 void Worker::spawn_spare() {
-  if (next_.child.pid() == 0 && jobs_.size() < options_.slots && Clock::now() >= next_spare_at_) {
+  if (spare_process_.child.pid() == 0 && jobs_.size() < options_.slots &&
+      Clock::now() >= next_spare_at_) {
     if (Result<Process> process = spawn(); process.ok()) {
-      next_ = std::move(*process);
+      spare_process_ = std::move(*process);
     }
     next_spare_at_ = Clock::now() + kLeasePollTimeout;
   }
 }
 
 Status Worker::start(Assignment assignment) {
-  Result<Process> process = next_.child.pid() != 0 ? std::exchange(next_, {}) : spawn();
+  Result<Process> process =
+      spare_process_.child.pid() != 0 ? std::exchange(spare_process_, {}) : spawn();
   RETURN_IF_ERROR(process);
   log_line("runs " + assignment.job + " with token " + std::to_string(assignment.token));
   // Give the job's process all known nodes, since those on the worker's command line may be gone.
@@ -301,8 +303,8 @@ Status Worker::start(Assignment assignment) {
 }
 
 void Worker::reap() {
-  if (next_.child.pid() != 0 && next_.child.poll_exit().has_value()) {
-    next_ = {};
+  if (spare_process_.child.pid() != 0 && spare_process_.child.poll_exit().has_value()) {
+    spare_process_ = {};
   }
   for (auto job = jobs_.begin(); job != jobs_.end();) {
     const std::optional<system::ExitStatus> status = job->second.process.child.poll_exit();
@@ -318,7 +320,7 @@ void Worker::reap() {
         reason = "its process died of signal " + std::to_string(status->signal);
       }
       log_line(job->second.assignment.job + ": " + reason);
-      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kBroken,
+      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kTransientError,
                            reason);
     }
     job = jobs_.erase(job);
@@ -331,7 +333,7 @@ void Worker::enforce_memory_limits() {
   }
   next_memory_check_at_ = Clock::now() + kMemorySampleInterval;
   for (auto& [token, job] : jobs_) {
-    if (memory_of(job.process.child.pid()) > options_.memory_bytes) {
+    if (process_tree_memory(job.process.child.pid()) > options_.memory_bytes) {
       job.is_over_memory_limit = true;
       job.process.child.signal(SIGKILL);
     }
@@ -387,13 +389,13 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
 
 void Worker::clean() {
   const auto now = Clock::now();
-  const bool is_busy =
-      cleaning_.valid() && cleaning_.wait_for(Clock::duration()) != std::future_status::ready;
+  const bool is_busy = pending_cleanup_.valid() &&
+                       pending_cleanup_.wait_for(Clock::duration()) != std::future_status::ready;
   if (cleaner_ && !is_busy && now >= next_cleanup_at_) {
     next_cleanup_at_ = now + kCleanInterval;
-    cleaning_ = std::async(std::launch::async, [this, started = std::exchange(started_jobs_, {})] {
-      cleaner_->clean(started);
-    });
+    pending_cleanup_ = std::async(
+        std::launch::async,
+        [this, started = std::exchange(started_jobs_, {})] { cleaner_->clean(started); });
   }
 }
 

@@ -30,7 +30,7 @@
 namespace quorate::stream {
 
 // Returns the resident memory of a process and its descendants, excluding mapped files.
-[[nodiscard]] uint64_t memory_of(int pid);
+[[nodiscard]] uint64_t process_tree_memory(int pid);
 
 // Deletes the checkpoint files of jobs that were removed or resubmitted. PLACE is the
 // value of --checkpoints.
@@ -44,7 +44,7 @@ namespace quorate::stream {
 class CheckpointCleaner {
  public:
   // For each job name, the times at which it was submitted, as decimal milliseconds since 1970.
-  using Jobs = std::map<std::string, std::set<std::string>>;
+  using SubmissionsByJob = std::map<std::string, std::set<std::string>>;
 
   // Both arguments must outlive this object.
   CheckpointCleaner(Client& client, const WorkerOptions& worker);
@@ -52,7 +52,7 @@ class CheckpointCleaner {
   // Runs one cleanup pass. `started` are the jobs that this worker has received since the last
   // call. The pass makes blocking calls to the cluster and the file store, so it should run on its
   // own thread.
-  void clean(const Jobs& started);
+  void clean(const SubmissionsByJob& started);
 
  private:
   void clean(const std::string& job, std::set<std::string>& submissions);
@@ -67,7 +67,7 @@ class CheckpointCleaner {
   const WorkerOptions& worker_;
   const std::string folder_;  // the pool's folder in the store
   CheckpointFileStore store_;
-  Jobs known_jobs_;  // jobs that were seen in the cluster and may have files
+  SubmissionsByJob known_jobs_;  // jobs that were seen in the cluster and may have files
 };
 
 class Worker {
@@ -120,7 +120,7 @@ class Worker {
   std::optional<wire::PendingCall<verbs::Heartbeat>> pending_heartbeat_;
   Clock::time_point heartbeat_at_;       // when the last heartbeat was sent
   Clock::time_point next_lease_at_;      // earliest time of the next STREAM.TAKE
-  Process next_;                         // a process started in advance for the next job
+  Process spare_process_;                // a process started in advance for the next job
   Clock::time_point next_spare_at_;      // earliest time to start another spare
   std::map<uint64_t, RunningJob> jobs_;  // by token
 
@@ -128,12 +128,12 @@ class Worker {
   // to this worker to the time since which it is missing here. After a while, the worker returns
   // such a job to the cluster.
   std::map<uint64_t, Clock::time_point> missing_since_;
-  Clock::time_point next_memory_check_at_;    // time of the next memory check
-  CheckpointCleaner::Jobs started_jobs_;      // jobs not yet passed to cleaner_
-  bool has_chosen_storage_ = false;           // from then on, options_ does not change
+  Clock::time_point next_memory_check_at_;            // time of the next memory check
+  CheckpointCleaner::SubmissionsByJob started_jobs_;  // jobs not yet passed to cleaner_
+  bool has_chosen_storage_ = false;                   // from then on, options_ does not change
   std::optional<CheckpointCleaner> cleaner_;  // set if there is a place for checkpoint files
   Clock::time_point next_cleanup_at_;         // time of the next cleanup
-  std::future<void> cleaning_;                // uses cleaner_
+  std::future<void> pending_cleanup_;         // uses cleaner_
 };
 
 }  // namespace quorate::stream

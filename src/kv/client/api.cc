@@ -19,28 +19,28 @@
 namespace quorate::kv {
 namespace {
 
-constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
+constexpr char kResponseTooLargeError[] = "the response would be too large; ask for fewer keys";
 constexpr char kCrossGroupError[] = "the keys are in several groups: give them the same {tag}";
 
-void add(const PutManyResult& part, PutManyResult& sum) {
+void add_to_total(const PutManyResult& part, PutManyResult& sum) {
   sum.count += part.count;
   sum.revision = part.revision;
 }
 
-void add(const DeleteResult& part, DeleteResult& sum) {
+void add_to_total(const DeleteResult& part, DeleteResult& sum) {
   sum.count += part.count;
   sum.revision = part.revision;
   sum.more = sum.more || part.more;
 }
 
-void add(const TouchResult& part, TouchResult& sum) {
+void add_to_total(const TouchResult& part, TouchResult& sum) {
   sum.count += part.count;
   sum.expires = part.expires;
 }
 
-void add(const AdminResult& part, AdminResult& sum) { sum.steps += part.steps; }
+void add_to_total(const AdminResult& part, AdminResult& sum) { sum.steps += part.steps; }
 
-void add(const KeyspaceUsage& part, KeyspaceUsage& sum) {
+void add_to_total(const KeyspaceUsage& part, KeyspaceUsage& sum) {
   sum.keys += part.keys;
   sum.bytes += part.bytes;
   sum.expiring += part.expiring;
@@ -49,8 +49,8 @@ void add(const KeyspaceUsage& part, KeyspaceUsage& sum) {
   sum.saved_bytes += part.saved_bytes;
 }
 
-struct GroupCursor {
-  size_t at;
+struct GatherTarget {
+  size_t answer_index;
   GroupId group;
 };
 
@@ -62,10 +62,10 @@ Validated<Verb> as_validated(const Verb& part) {
 }
 
 template <class Verb>
-void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
-            const Gather& gathered, GroupCursor part) {
+void send_gather_query(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
+                       const GatheredAnswersPtr& gathered, GatherTarget part) {
   std::string body;
-  begin_routed(options.routing, body);
+  append_routing_header(options.routing, body);
   encode(Query(*query), body);
   verb::gather(proposer,
                {.group = part.group,
@@ -73,8 +73,8 @@ void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& option
                 .mode = options.mode,
                 .body = body,
                 .timeout = options.timeout,
-                .user = user_hash_of(options.caller)},
-               gathered, part.at);
+                .user_hash = user_hash_of(options.caller)},
+               gathered, part.answer_index);
 }
 
 // Decodes the answer of one group. An error is stored in `failure` and fails the whole request.
@@ -115,46 +115,47 @@ struct PageLimits {
   uint64_t bytes_max = 0;
 };
 
-template <class Asked>
-PageLimits page_limits_of(const Asked& asked) {
-  return {asked.backwards, bounded(asked.limit, limits::kScanItemsMax),
-          bounded(asked.bytes_max, limits::kScanBytesMax)};
+template <class Request>
+PageLimits page_limits_of(const Request& request) {
+  return {request.backwards, effective_limit(request.limit, limits::kScanItemsMax),
+          effective_limit(request.bytes_max, limits::kScanBytesMax)};
 }
 
 // Tells merge_pages() where a page type keeps its entries (`list`), and by which field of an entry
-// they are sorted (`place`).
-template <class Whole, class Each>
+// they are sorted (`sort_key`).
+template <class PageType, class EntryType>
 struct PageAccessors {
-  std::vector<Each> Whole::*list;
-  std::string_view Each::*position;
+  std::vector<EntryType> PageType::*list;
+  std::string_view EntryType::*position;
 };
 
 // Merges one page from each group into a single sorted page. If a group has more entries, we only
 // know its entries up to its resume position. So the result ends at the earliest resume position of
 // any group. Entries beyond that are dropped here, and fetched again for the next page.
-template <class Whole, class Each>
-Whole merge_pages(const PageLimits& page_limits, std::vector<Whole> pages,
-                  PageAccessors<Whole, Each> accessors) {
+template <class PageType, class EntryType>
+PageType merge_pages(const PageLimits& page_limits, std::vector<PageType> pages,
+                     PageAccessors<PageType, EntryType> accessors) {
   const auto comes_before = [&](std::string_view left, std::string_view right) {
     return page_limits.backwards ? right < left : left < right;
   };
-  Whole merged;
-  std::vector<Each>& items = merged.*accessors.list;
-  std::string_view bound;
-  for (Whole& page : pages) {
-    if (!page.resume.empty() && (bound.empty() || comes_before(page.resume, bound))) {
-      bound = page.resume;
+  PageType merged;
+  std::vector<EntryType>& items = merged.*accessors.list;
+  std::string_view earliest_resume;
+  for (PageType& page : pages) {
+    if (!page.resume.empty() &&
+        (earliest_resume.empty() || comes_before(page.resume, earliest_resume))) {
+      earliest_resume = page.resume;
     }
     items.insert(items.end(), (page.*accessors.list).begin(), (page.*accessors.list).end());
   }
-  std::sort(items.begin(), items.end(), [&](const Each& left, const Each& right) {
+  std::sort(items.begin(), items.end(), [&](const EntryType& left, const EntryType& right) {
     return comes_before(left.*accessors.position, right.*accessors.position);
   });
-  const auto first_excess = std::find_if(items.begin(), items.end(), [&](const Each& each) {
-    return !bound.empty() && comes_before(bound, each.*accessors.position);
+  const auto first_excess = std::find_if(items.begin(), items.end(), [&](const EntryType& each) {
+    return !earliest_resume.empty() && comes_before(earliest_resume, each.*accessors.position);
   });
   items.erase(first_excess, items.end());
-  merged.resume = bound;
+  merged.resume = earliest_resume;
   uint64_t bytes = 0;
   for (size_t at = 0; at < items.size(); ++at) {
     if (at == page_limits.items_max || bytes >= page_limits.bytes_max) {
@@ -168,19 +169,19 @@ Whole merge_pages(const PageLimits& page_limits, std::vector<Whole> pages,
 }
 
 // Tells gather_pages() how to decode, merge and encode the pages that the groups return.
-template <class Whole, class Each>
+template <class PageType, class EntryType>
 struct PageCodec {
-  using Page = Whole;
-  void decode(const std::string& bytes, Whole& page, Status& failure) const {
+  using Page = PageType;
+  void decode(const std::string& bytes, PageType& page, Status& failure) const {
     (void)decode_part(bytes, page, failure);
   }
-  [[nodiscard]] Whole merge(std::vector<Whole> pages) const {
-    return merge_pages(bounds, std::move(pages), accessors);
+  [[nodiscard]] PageType merge(std::vector<PageType> pages) const {
+    return merge_pages(page_limits, std::move(pages), accessors);
   }
-  void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
+  void encode(const PageType& page, std::string& out) const { kv::encode(Answer(page), out); }
 
-  PageLimits bounds;
-  PageAccessors<Whole, Each> accessors;
+  PageLimits page_limits;
+  PageAccessors<PageType, EntryType> accessors;
 };
 
 // Merges the status of an index in one group into the list for the whole keyspace. The entry counts
@@ -195,7 +196,7 @@ void merge_index_status(const IndexList::Index& part, IndexList& list) {
     return;
   }
   found->entries += part.entries;
-  const auto distance = [](IndexStage stage) {
+  const auto stage_severity = [](IndexStage stage) {
     if (stage == IndexStage::kReady) {
       return 0;
     }
@@ -204,7 +205,7 @@ void merge_index_status(const IndexList::Index& part, IndexList& list) {
     }
     return 2;
   };
-  if (distance(part.stage) > distance(found->stage)) {
+  if (stage_severity(part.stage) > stage_severity(found->stage)) {
     found->stage = part.stage;
     found->cursor = part.cursor;
   }
@@ -230,7 +231,7 @@ struct Api::FanOut {
     ASSERT(groups_left > 0);
     if (status.ok()) {
       ++succeeded;
-      add(*part, sum);
+      add_to_total(*part, sum);
       if (failure.ok()) {
         merge_origin(part_origin, origin);
       }
@@ -245,8 +246,8 @@ struct Api::FanOut {
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
       // The batch was partly applied. A permanent error keeps its code, since a retry would fail
       // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
-      const bool is_final = info_of(failure.code()).retry == RetrySafety::kNo;
-      if (is_final) {
+      const bool is_permanent = info_of(failure.code()).retry == RetrySafety::kNo;
+      if (is_permanent) {
         failure =
             failure.with_message(failure.message() + "; the batch was applied in only some groups");
       } else {
@@ -285,9 +286,9 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     part_options.key = options.key.for_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
-        send_control(group, SweepDeleted{.limit = 0},
-                     {.key = part_options.key, .timeout = part_options.timeout},
-                     [](const Result<AdminResult>&, const AnswerOrigin&) {});
+        send_internal_command(group, SweepDeleted{.limit = 0},
+                              {.key = part_options.key, .timeout = part_options.timeout},
+                              [](const Result<AdminResult>&, const AnswerOrigin&) {});
       }
     }
   }
@@ -302,9 +303,9 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
 }
 
-bool Api::reduces_size(GroupId group, Validated<Put> command) {
+bool Api::is_non_growing_overwrite(GroupId group, Validated<Put> command) {
   const LocalReadView view =
-      proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
+      proposer_.read_local(group, ServiceId::kKv, {Consistency::kEventual, {}});
   const State* const state = machine_cast<State>(view.machine);
   if (state == nullptr) {
     return false;
@@ -321,12 +322,12 @@ bool Api::is_routing_current(GroupId group, const RoutingHeader& routing) {
     return routing.epoch == 0;  // its values never move
   }
   const AnyMachine* const owner =
-      proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
+      proposer_.read_local(group, routing.owner, {Consistency::kEventual, {}}).machine;
   return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
 }
 
 void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {
-  const auto checked = admit(command, options.caller, done);
+  const auto checked = check_request(command, options.caller, done);
   if (!checked) {
     return;
   }
@@ -346,7 +347,7 @@ void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<P
 
 template <class Verb>
 void Api::split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done) {
-  if (!admit(command, options.caller, done)) {
+  if (!check_request(command, options.caller, done)) {
     return;
   }
   Verb without_keys = command;
@@ -372,7 +373,7 @@ void Api::touch_many(const TouchMany& command, const WriteOptions& options,
 template <class Verb>
 void Api::broadcast_to_range(const Verb& command, const Range& range, const WriteOptions& options,
                              DoneOf<Verb> done) {
-  const auto checked = admit(command, options.caller, done);
+  const auto checked = check_request(command, options.caller, done);
   if (!checked) {
     return;
   }
@@ -398,7 +399,7 @@ void Api::reset_fence(const ResetFence& command, const WriteOptions& options,
 }
 
 void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done) {
-  const auto checked = admit(command, options.caller, done);
+  const auto checked = check_request(command, options.caller, done);
   if (!checked) {
     return;
   }
@@ -425,7 +426,7 @@ void Api::txn(const Txn& command, const WriteOptions& options, DoneOf<Txn> done)
 }
 
 void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetMany> done) {
-  const auto checked = admit(query, options.caller, done);
+  const auto checked = check_request(query, options.caller, done);
   if (!checked) {
     return;
   }
@@ -447,42 +448,44 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     groups.push_back(group);
   }
   gathered->finish = [groups, positions = std::move(positions),
-                      done = std::move(done)](GatheredAnswers& it) mutable {
+                      done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
     std::map<GroupId, GetManyResult> by_group;
-    for (size_t at = 0; at < groups.size() && it.failure.ok(); ++at) {
-      (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
+    for (size_t at = 0; at < groups.size() && gathered_answers.failure.ok(); ++at) {
+      (void)decode_part(gathered_answers.answers[at], by_group[groups[at]],
+                        gathered_answers.failure);
     }
     GetManyResult items;
     size_t bytes = 0;  // the response limit also applies to the sum of all groups
-    for (const auto& [group, number] : positions) {
-      if (it.failure.ok() && number >= by_group[group].items.size()) {
-        it.failure = Status(Code::kCorrupted, "the response of a group has too few items");
+    for (const auto& [group, position] : positions) {
+      if (gathered_answers.failure.ok() && position >= by_group[group].items.size()) {
+        gathered_answers.failure =
+            Status(Code::kCorrupted, "the response of a group has too few items");
       }
-      if (it.failure.ok()) {
-        items.items.push_back(by_group[group].items[number]);
+      if (gathered_answers.failure.ok()) {
+        items.items.push_back(by_group[group].items[position]);
         bytes += items.items.back().value.size();
       }
-      if (it.failure.ok() && bytes > limits::kRequestBytesMax) {
-        it.failure = Status(Code::kTooLarge, kTooManyBytes);
+      if (gathered_answers.failure.ok() && bytes > limits::kRequestBytesMax) {
+        gathered_answers.failure = Status(Code::kTooLarge, kResponseTooLargeError);
       }
     }
-    done(value_or_failure(it.failure, std::move(items)), it.origin);
+    done(value_or_failure(gathered_answers.failure, std::move(items)), gathered_answers.origin);
   };
   // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
   // return a partial result, so the answers are freed and the request fails.
-  gathered->merge = [](GatheredAnswers& it) {
-    it.failure = Status(Code::kTooLarge, kTooManyBytes);
-    std::vector<std::string>(it.answers.size()).swap(it.answers);
-    it.bytes = 0;
+  gathered->merge = [](GatheredAnswers& gathered_answers) {
+    gathered_answers.failure = Status(Code::kTooLarge, kResponseTooLargeError);
+    std::vector<std::string>(gathered_answers.answers.size()).swap(gathered_answers.answers);
+    gathered_answers.bytes = 0;
   };
   size_t at = 0;
   for (const auto& [group, part] : parts) {
-    gather(proposer_, as_validated(part), options, gathered, {at++, group});
+    send_gather_query(proposer_, as_validated(part), options, gathered, {at++, group});
   }
 }
 
 void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done) {
-  const auto checked = admit(query, options.caller, done);
+  const auto checked = check_request(query, options.caller, done);
   if (!checked) {
     return;
   }
@@ -495,7 +498,7 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
   gather_pages(PageCodec<ScanPage, Item>{page_limits_of(query), {&ScanPage::items, &Item::key}},
                page_callback(std::move(done)), *gathered);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
@@ -520,31 +523,32 @@ void Api::drop_index(const DropIndex& command, const WriteOptions& options,
 }
 
 void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done) {
-  const auto checked = admit(query, options.caller, done);
+  const auto checked = check_request(query, options.caller, done);
   if (!checked) {
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
   auto gathered = std::make_shared<GatheredAnswers>(groups.size());
-  gathered->finish = [done = std::move(done)](GatheredAnswers& it) mutable {
+  gathered->finish = [done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
     IndexList list;
-    for (size_t at = 0; at < it.answers.size() && it.failure.ok(); ++at) {
+    for (size_t at = 0; at < gathered_answers.answers.size() && gathered_answers.failure.ok();
+         ++at) {
       IndexList part;
-      if (decode_part(it.answers[at], part, it.failure)) {
+      if (decode_part(gathered_answers.answers[at], part, gathered_answers.failure)) {
         for (const IndexList::Index& index : part.indexes) {
           merge_index_status(index, list);
         }
       }
     }
-    done(value_or_failure(it.failure, std::move(list)), it.origin);
+    done(value_or_failure(gathered_answers.failure, std::move(list)), gathered_answers.origin);
   };
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
-void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
-  const auto checked = admit(query, options.caller, done);
+void Api::find_by_index(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
+  const auto checked = check_request(query, options.caller, done);
   if (!checked) {
     return;
   }
@@ -554,16 +558,16 @@ void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done)
     return;
   }
   auto gathered = std::make_shared<GatheredAnswers>(groups.size());
-  gather_pages(
-      PageCodec<FindResult, IndexHit>{page_limits_of(query), {&FindResult::hits, &IndexHit::place}},
-      page_callback(std::move(done)), *gathered);
+  gather_pages(PageCodec<FindResult, IndexHit>{page_limits_of(query),
+                                               {&FindResult::hits, &IndexHit::sort_key}},
+               page_callback(std::move(done)), *gathered);
   for (size_t at = 0; at < groups.size(); ++at) {
-    gather(proposer_, *checked, options, gathered, {at, groups[at]});
+    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
   }
 }
 
 void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done) {
-  const auto checked = admit(query, options.caller, done);
+  const auto checked = check_request(query, options.caller, done);
   if (!checked) {
     return;
   }
@@ -600,7 +604,7 @@ void Api::read_change_feed(GroupId group, const ReadChangeFeed& query, const Rea
 template <class Verb>
 void Api::query_group(GroupId group, const Verb& query, const ReadOptions& options,
                       DoneOf<Verb> done) {
-  if (const auto checked = admit(query, options.caller, done)) {
+  if (const auto checked = check_request(query, options.caller, done)) {
     send_query(group, *checked, options, std::move(done));
   }
 }
@@ -608,18 +612,18 @@ void Api::query_group(GroupId group, const Verb& query, const ReadOptions& optio
 void Api::set_partitions(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
   if (!partitions.empty()) {
     partitions_.resize(std::max<size_t>(partitions_.size(), keyspace.value() + 1));
-    partitions_[keyspace.value()] = &*layouts_.insert(partitions).first;
+    partitions_[keyspace.value()] = &*partition_layouts_.insert(partitions).first;
     if (keyspace.none()) {
-      home_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
+      default_keyspace_group_ = partitions.size() == 1 ? partitions.front() : GroupId();
     }
   }
 }
 
 void Api::set_local_reads(KeyspaceId keyspace, bool has_local_reads) {
   if (has_local_reads) {
-    local_reads_.insert(keyspace);
+    local_read_keyspaces_.insert(keyspace);
   } else {
-    local_reads_.erase(keyspace);
+    local_read_keyspaces_.erase(keyspace);
   }
 }
 
@@ -641,12 +645,12 @@ const std::vector<GroupId>* Api::find_partitions(KeyspaceId keyspace) const {
 
 bool Api::has_absolute_expiry(const PutMany& command) {
   return std::ranges::any_of(command.items, [](const PutMany::Item& item) {
-    return item.lifetime.kind() == Expiration::Kind::kUntil;
+    return item.expiration.kind() == Expiration::Kind::kUntil;
   });
 }
 
 void Api::insert_fingerprint(RedisBatch batch, size_t at, std::string& body) {
-  batch.level = state::kFirstLevel;
+  batch.level = state::kBaselineLevel;
   batch.is_clock_skewed = false;
   std::string original = body.substr(at);
   encode(batch, original);
@@ -656,8 +660,8 @@ void Api::insert_fingerprint(RedisBatch batch, size_t at, std::string& body) {
   body.insert(at, state::begin_substitute(command));
 }
 
-void Api::send_control(GroupId group, const Command& command, const WriteOptions& options,
-                       DoneOf<SetKeyspace> done) {
+void Api::send_internal_command(GroupId group, const Command& command, const WriteOptions& options,
+                                DoneOf<SetKeyspace> done) {
   if (const Status status = check(command); !status.ok()) {
     return done(status, {});
   }
@@ -670,13 +674,13 @@ void Api::send_control(GroupId group, const Command& command, const WriteOptions
   send<AdminResult>(group, {body, level}, options, std::move(done));
 }
 
-GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
+GroupId Api::group_by_key_slot(KeyspaceId keyspace, std::string_view key) const {
   return group_of_slot(keyspace, slot_of(key));
 }
 
 GroupId Api::only_group_of(KeyspaceId keyspace) const {
-  if (keyspace.none() && !home_group_.none()) {
-    return home_group_;
+  if (keyspace.none() && !default_keyspace_group_.none()) {
+    return default_keyspace_group_;
   }
   const auto* const found = find_partitions(keyspace);
   const size_t count = found == nullptr ? proposer_.groups() : found->size();
@@ -712,8 +716,8 @@ std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) con
 
 // ---- Redis commands -----------------------------------------------------------------------------
 
-Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Command& command,
-                   redis::Arguments arguments) {
+Status Api::check_permission(const Caller* caller, KeyspaceId keyspace,
+                             const redis::Command& command, redis::Arguments arguments) {
   if ((command.flags & redis::kInternal) != 0) {
     return Status(Code::kInvalidArgument, "there is no such command");
   }
@@ -728,7 +732,7 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   redis::KeyUses uses;
   command.add_keys(arguments, uses);
   if ((command.flags & redis::kAllKeys) != 0) {
-    uses.push_back({"", command.may_change() ? rights::kWrite : rights::kRead});
+    uses.push_back({"", command.may_change_state() ? rights::kWrite : rights::kRead});
   }
   for (const redis::KeyUse& use : uses) {
     if (use.rights != 0 && !caller->is_allowed(use.rights, scope, use.key)) {
@@ -746,25 +750,26 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   return Status::success();
 }
 
-redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
-                                   bool with_grants) const {
+redis::ClientAccess Api::client_access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
+                                          bool with_grants) const {
   const auto* const found = find_partitions(keyspace);
-  const auto shares = found == nullptr ? proposer_.groups() : static_cast<uint32_t>(found->size());
-  const uint32_t share = partition_of_slot(slot, shares);
-  redis::ClientAccess access{.first_slot = first_slot_of(share, shares),
-                             .end_slot = first_slot_of(share + 1, shares)};
+  const auto partition_count =
+      found == nullptr ? proposer_.groups() : static_cast<uint32_t>(found->size());
+  const uint32_t partition = partition_of_slot(slot, partition_count);
+  redis::ClientAccess access{.first_slot = first_slot_of(partition, partition_count),
+                             .end_slot = first_slot_of(partition + 1, partition_count)};
   if (caller == nullptr) {
     return access;
   }
   const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
-  access.is_limited = !caller->is_allowed(redis::kReadWrite, scope, "");
+  access.is_restricted_to_grants = !caller->is_allowed(redis::kReadWrite, scope, "");
   if (with_grants) {
     access.user = caller->name();
-    access.denied = caller->denied_categories(scope);
+    access.denied_categories = caller->denied_categories(scope);
     for (const Caller::Grant* const grant : caller->grants_in(scope)) {
       access.grants.push_back({grant->prefix, grant->rights});
     }
-  } else if (access.is_limited && caller->is_allowed(rights::kRead, scope, "")) {
+  } else if (access.is_restricted_to_grants && caller->is_allowed(rights::kRead, scope, "")) {
     access.grants.push_back({"", rights::kRead});  // SORT checks for read access to all keys
   }
   return access;
@@ -773,17 +778,18 @@ redis::ClientAccess Api::access_of(const Caller* caller, KeyspaceId keyspace, ui
 void Api::propose_request(GroupId group, const TranslatedRequest& request,
                           const WriteOptions& options,
                           UniqueFunction<void(const TranslatedResult&, const AnswerOrigin&)> done) {
-  const RedisTranslator operations(request);
-  run(group, operations.batch(), options,
-      [decoder = operations.decoder(), done = std::move(done)](
+  const RedisTranslator translator(request);
+  propose_redis_batch(
+      group, translator.batch(), options,
+      [decoder = translator.decoder(), done = std::move(done)](
           const Result<RedisBatchResult>& result, const AnswerOrigin& origin) mutable {
         done(result.ok() ? decoder.decode(*result) : TranslatedResult(result.status()), origin);
       });
 }
 
-void Api::run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
-                    DoneOf<RedisBatch> done) {
-  if (const auto checked = admit(query, nullptr, done)) {
+void Api::query_redis_batch(GroupId group, const RedisBatch& query, const ReadOptions& options,
+                            DoneOf<RedisBatch> done) {
+  if (const auto checked = check_request(query, nullptr, done)) {
     send_query(group, *checked, options, std::move(done));
   }
 }

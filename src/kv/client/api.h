@@ -75,11 +75,11 @@ template <class T>
   if (T* const fields = std::get_if<T>(&answer)) {
     return std::move(*fields);
   }
-  const Status* const refusal = std::get_if<Status>(&answer);
-  if (refusal == nullptr) {
+  const Status* const error = std::get_if<Status>(&answer);
+  if (error == nullptr) {
     return Status(Code::kCorrupted, "the response belongs to another operation");
   }
-  return *refusal;
+  return *error;
 }
 
 // Returns the error for a feature that a volatile keyspace lacks, such as "indexes".
@@ -96,14 +96,14 @@ class Api {
   // Runs a Put, Delete, Touch, Increment, Append, SetRange or RateLimit.
   template <class Single, class F>
   void write(const Single& command, const WriteOptions& options, F&& done) {
-    if (const auto checked = admit(command, options.caller, done)) {
+    if (const auto checked = check_request(command, options.caller, done)) {
       propose(route(*checked), *checked, options, std::forward<F>(done));
     }
   }
   // Like write(), for a caller that already knows the group of the key.
   template <class F>
   void write_to_group(GroupId group, const Put& command, const WriteOptions& options, F&& done) {
-    if (const auto checked = admit(command, options.caller, done)) {
+    if (const auto checked = check_request(command, options.caller, done)) {
       propose(group, *checked, options, std::forward<F>(done));
     }
   }
@@ -111,7 +111,7 @@ class Api {
   // Returns not_found if the key does not exist.
   template <class F>
   void get(const Get& query, const ReadOptions& options, F&& done) {
-    const auto checked = admit(query, options.caller, done);
+    const auto checked = check_request(query, options.caller, done);
     if (!checked) {
       return;
     }
@@ -124,7 +124,7 @@ class Api {
   // all if the local replica cannot serve the read right now.
   template <class F>
   void try_get_locally(const Get& query, const ReadOptions& options, F done) {
-    if (const auto checked = admit(query, options.caller, done)) {
+    if (const auto checked = check_request(query, options.caller, done)) {
       try_serve_locally(route(*checked), *checked, options, done);
     }
   }
@@ -133,20 +133,22 @@ class Api {
 
   // Checks the caller's rights for the keys of a Redis command, and rejects internal commands.
   // REQUIRES: the arguments match the command's arity.
-  [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
-                                     const redis::Command& command, redis::Arguments arguments);
+  [[nodiscard]] static Status check_permission(const Caller* caller, KeyspaceId keyspace,
+                                               const redis::Command& command,
+                                               redis::Arguments arguments);
   // Returns the data that the state machine needs to check nested Redis commands, such as those in
   // a script: the caller's rights, and the slot range of the partition that contains `slot`.
   // `with_grants` adds the user's name and all grants; set it if the request may run a script. The
   // result points into `caller`.
-  [[nodiscard]] redis::ClientAccess access_of(const Caller* caller, KeyspaceId keyspace,
-                                              uint16_t slot, bool with_grants) const;
-  // run(), run_query() and renew_subscriptions() send a request to the given group. They do not
-  // check the client's rights for the keys; call permit() first. run() proposes Redis commands to
-  // the log, and run_query() runs them as a read. renew_subscriptions() is the heartbeat that keeps
-  // a node's Pub/Sub subscriptions alive.
+  [[nodiscard]] redis::ClientAccess client_access_of(const Caller* caller, KeyspaceId keyspace,
+                                                     uint16_t slot, bool with_grants) const;
+  // propose_redis_batch(), query_redis_batch() and renew_subscriptions() send a request to the
+  // given group. They do not check the client's rights for the keys; call check_permission() first.
+  // propose_redis_batch() proposes Redis commands to the log, and query_redis_batch() runs them as
+  // a read. renew_subscriptions() is the heartbeat that keeps a node's Pub/Sub subscriptions alive.
   template <class F>
-  void run(GroupId group, const RedisBatch& command, const WriteOptions& options, F&& done) {
+  void propose_redis_batch(GroupId group, const RedisBatch& command, const WriteOptions& options,
+                           F&& done) {
     if (const Status level_status = command.check_supported(); !level_status.ok()) {
       return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, level_status.message())),
                   AnswerOrigin{});
@@ -154,14 +156,14 @@ class Api {
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
       RedisBatch marked_batch = command;
       marked_batch.is_clock_skewed = true;
-      return run(group, marked_batch, options, std::forward<F>(done));
+      return propose_redis_batch(group, marked_batch, options, std::forward<F>(done));
     }
-    if (const auto checked = admit(command, nullptr, done)) {
+    if (const auto checked = check_request(command, nullptr, done)) {
       propose(group, *checked, options, std::forward<F>(done));
     }
   }
-  void run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
-                 DoneOf<RedisBatch> done);
+  void query_redis_batch(GroupId group, const RedisBatch& query, const ReadOptions& options,
+                         DoneOf<RedisBatch> done);
   void renew_subscriptions(GroupId group, const RenewSubscriptions& query,
                            DoneOf<RenewSubscriptions> done);
 
@@ -207,7 +209,7 @@ class Api {
   void indexes(const Indexes& query, const ReadOptions& options, DoneOf<Indexes> done);
   // Looks keys up in an index. It returns pages like scan(), sorted by indexed value and then by
   // key.
-  void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
+  void find_by_index(const Find& query, const ReadOptions& options, DoneOf<Find> done);
 
   // Reads the recent changes of one group in all keyspaces, without checking rights.
   void read_change_feed(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
@@ -223,7 +225,8 @@ class Api {
   void set_local_reads(KeyspaceId keyspace, bool has_local_reads);
   void set_caching_proposer(Proposer& proposer) { caching_proposer_ = &proposer; }
   [[nodiscard]] bool has_local_reads(KeyspaceId keyspace) const {
-    return caching_proposer_ != nullptr && local_reads_.contains(parent_keyspace(keyspace));
+    return caching_proposer_ != nullptr &&
+           local_read_keyspaces_.contains(parent_keyspace(keyspace));
   }
   [[nodiscard]] bool is_volatile(KeyspaceId keyspace) const {
     return state::is_volatile(group_of_slot(keyspace, 0));
@@ -233,20 +236,20 @@ class Api {
   [[nodiscard]] std::vector<GroupId> raft_groups_of(KeyspaceId keyspace) const;
   // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, AcknowledgePops,
   // DropSubscriptions, SweepDeleted or SetEvictionTarget) to one group, without checking rights.
-  void send_control(GroupId group, const Command& command, const WriteOptions& options,
-                    DoneOf<SetKeyspace> done);
+  void send_internal_command(GroupId group, const Command& command, const WriteOptions& options,
+                             DoneOf<SetKeyspace> done);
 
   [[nodiscard]] GroupId group_of(KeyspaceId keyspace, std::string_view key) const {
     if (keyspace.none()) {
       return group_of(key);
     }
-    return group_in(keyspace, key);
+    return group_by_key_slot(keyspace, key);
   }
   [[nodiscard]] GroupId group_of(std::string_view key) const {
-    if (home_group_.none()) {
-      return group_in({}, key);
+    if (default_keyspace_group_.none()) {
+      return group_by_key_slot({}, key);
     }
-    return home_group_;
+    return default_keyspace_group_;
   }
   // Returns the group of a keyspace that has one partition, and otherwise a zero GroupId.
   [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;
@@ -261,8 +264,8 @@ class Api {
   // error and returns nullopt. The functions that route and send a request take a Validated<V>, so
   // that the limits cannot be left unchecked by mistake.
   template <class V, class F>
-  [[nodiscard]] static std::optional<Validated<V>> admit(const V& verb, const Caller* caller,
-                                                         F& done) {
+  [[nodiscard]] static std::optional<Validated<V>> check_request(const V& verb,
+                                                                 const Caller* caller, F& done) {
     const Status allowed = kv::permit(caller, verb);
     const Result<Validated<V>> checked = Validated<V>::of(verb);
     if (!allowed.ok() || !checked.ok()) {
@@ -282,7 +285,7 @@ class Api {
   // Returns true if the local replica has served the read.
   template <class F>
   bool try_serve_locally(GroupId group, Validated<Get> query, const ReadOptions& options, F& done) {
-    const LocalReadView view = proposer_.read_here(group, ServiceId::kKv, options.mode);
+    const LocalReadView view = proposer_.read_local(group, ServiceId::kKv, options.mode);
     const State* const state = machine_cast<State>(view.machine);
     if (state == nullptr ||
         (!options.routing.none() && !is_routing_current(group, options.routing))) {
@@ -305,7 +308,7 @@ class Api {
   // Writes such as Delete and Txn (see TranslatedRequest) have no command of their own in the log.
   // This overload sends them as Redis commands, and converts the replies back to the typed answer.
   template <class V, class F>
-  requires kIsRequest<V>
+  requires kIsTranslatedRequest<V>
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     propose_request(
         group, *checked, options,
@@ -323,33 +326,35 @@ class Api {
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) &&
-        ((may_grow(command) && !reduces_size(group, checked)) ||
-         (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
-      return done(Result<typename V::Answer>(proposer_.shortage_error(ServiceId::kKv)),
+        ((may_grow(command) && !is_non_growing_overwrite(group, checked)) ||
+         (!proposer_.has_memory_reserve() &&
+          (uses_memory_reserve(command) || !options.fence.none())))) {
+      return done(Result<typename V::Answer>(proposer_.memory_shortage_error(ServiceId::kKv)),
                   AnswerOrigin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
       // An absolute expiry time needs an accurate clock. The error must be retryable. The clock
       // also counts as skewed for a moment after a restart, when a client may be retrying a write
       // that was applied before the restart.
-      const Status refusal(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
-      return done(Result<typename V::Answer>(refusal), AnswerOrigin{});
+      const Status error(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
+      return done(Result<typename V::Answer>(error), AnswerOrigin{});
     }
     // Move the buffer out of scratch_ while it is in use, because a callback may reenter this
     // function.
     std::string body = std::exchange(scratch_, {});
     body.clear();
-    begin_routed(options.routing, body);
+    append_routing_header(options.routing, body);
     const size_t routing_bytes = body.size();
     if (!options.fence.none()) {
-      Status status =
-          state::is_volatile(group) ? volatile_keyspace_error("fences") : begin<V>(options, body);
+      Status status = state::is_volatile(group) ? volatile_keyspace_error("fences")
+                                                : append_fence_prefix<V>(options, body);
       if (!status.ok()) {
         return done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
       }
     }
     if constexpr (std::is_same_v<V, RedisBatch>) {
-      if ((command.level != state::kFirstLevel || command.is_clock_skewed) && !options.key.none()) {
+      if ((command.level != state::kBaselineLevel || command.is_clock_skewed) &&
+          !options.key.none()) {
         insert_fingerprint(command, routing_bytes, body);
       }
     }
@@ -370,21 +375,21 @@ class Api {
   static void insert_fingerprint(RedisBatch batch, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
-  [[nodiscard]] bool reduces_size(GroupId group, Validated<Put> command);
-  [[nodiscard]] static bool reduces_size(GroupId, const auto&) { return false; }
+  [[nodiscard]] bool is_non_growing_overwrite(GroupId group, Validated<Put> command);
+  [[nodiscard]] static bool is_non_growing_overwrite(GroupId, const auto&) { return false; }
   // True for commands that add only a little data. A node that is short of memory has a reserve for
   // such commands, and rejects them only when the reserve is used up. A command with a fencing
   // token needs the reserve too (see propose()), because the group stores the token.
-  [[nodiscard]] static bool uses_reserve(const RedisBatch& command) {
+  [[nodiscard]] static bool uses_memory_reserve(const RedisBatch& command) {
     return command.uses_reserve();
   }
-  [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
-  [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
+  [[nodiscard]] static bool uses_memory_reserve(const RateLimit&) { return true; }
+  [[nodiscard]] static bool uses_memory_reserve(const auto&) { return false; }
   // True if the command gives an expiry as an absolute time instead of a TTL. It is always false
   // for a batch of Redis commands (a RedisBatch), because each Redis command checks its own expiry
   // arguments.
   [[nodiscard]] static bool has_absolute_expiry(const Put& command) {
-    return command.lifetime.kind() == Expiration::Kind::kUntil;
+    return command.expiration.kind() == Expiration::Kind::kUntil;
   }
   [[nodiscard]] static bool has_absolute_expiry(const PutMany& command);
   [[nodiscard]] static bool has_absolute_expiry(const auto&) { return false; }
@@ -419,7 +424,7 @@ class Api {
   // Checks the fencing token in `options`, and appends the prefix that turns the following command
   // into a Fenced command.
   template <class Verb>
-  [[nodiscard]] static Status begin(const WriteOptions& options, std::string& out) {
+  [[nodiscard]] static Status append_fence_prefix(const WriteOptions& options, std::string& out) {
     if constexpr (!kMayBeFenced<Verb>) {
       return Status(Code::kInvalidArgument, "this command does not support a fence");
     }
@@ -435,7 +440,7 @@ class Api {
   void send_query(GroupId group, Validated<Verb> query, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
     std::string body;
-    begin_routed(options.routing, body);
+    append_routing_header(options.routing, body);
     Proposer* proposer = &proposer_;
     if constexpr (std::is_same_v<Verb, Get>) {
       encode(*query, body);
@@ -450,7 +455,7 @@ class Api {
                      .mode = options.mode,
                      .body = body,
                      .timeout = options.timeout,
-                     .user = user_hash_of(options.caller)},
+                     .user_hash = user_hash_of(options.caller)},
                     [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                    const AnswerOrigin& origin) mutable {
                       done(result_of<T>(status, answer), origin);
@@ -473,20 +478,21 @@ class Api {
   void split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
                    DoneOf<Verb> done);
 
-  [[nodiscard]] GroupId group_in(KeyspaceId keyspace, std::string_view key) const;
+  [[nodiscard]] GroupId group_by_key_slot(KeyspaceId keyspace, std::string_view key) const;
 
   // Returns null if set_partitions() was not called for the keyspace.
   [[nodiscard]] const std::vector<GroupId>* find_partitions(KeyspaceId keyspace) const;
 
   Proposer& proposer_;
   // The partitions by keyspace id. A dropped keyspace stays, because a late write must reach a
-  // group that rejects it. So keyspaces with the same partitions share one element of layouts_.
+  // group that rejects it. So keyspaces with the same partitions share one element of
+  // partition_layouts_.
   std::vector<const std::vector<GroupId>*> partitions_;
-  std::set<std::vector<GroupId>> layouts_;
+  std::set<std::vector<GroupId>> partition_layouts_;
   // The only group of the default keyspace, or zero if that keyspace has several partitions.
-  GroupId home_group_;
+  GroupId default_keyspace_group_;
   Proposer* caching_proposer_ = nullptr;
-  std::set<KeyspaceId> local_reads_;
+  std::set<KeyspaceId> local_read_keyspaces_;
   std::string scratch_;  // encoding buffer, reused to avoid allocations
 };
 

@@ -241,7 +241,7 @@ struct ManyGroups final : Proposer {
     done({}, answer, {});
     bytes_max = std::max(bytes_max, mallinfo2().uordblks);
   }
-  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_local(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 100; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return GroupId(slot % 100 + 1);

@@ -22,18 +22,18 @@ Status not_found_error(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
 }
 
-Status has_region_error(const std::string& name) {
+Status has_cache_region_error(const std::string& name) {
   return Status(Code::kPreconditionFailed,
                 "the keyspace has cache settings; remove them first: quorate cache rm " + name);
 }
 
-Status is_database(const std::string& name) {
+Status database_name_error(const std::string& name) {
   return Status(Code::kInvalidArgument,
                 "'" + name + "' is a database of the keyspace '" + parent_name(name) +
                     "': it cannot be created, changed or dropped separately from that keyspace");
 }
 
-Status ids_used_up() {
+Status ids_exhausted_error() {
   return Status(Code::kQuotaExceeded, "all " + std::to_string(kRealKeyspaceIdMax) +
                                           " keyspace ids are used up; an id is never reused");
 }
@@ -53,11 +53,11 @@ Result<Keyspace> from_catalog_object(const meta::CatalogObject& object) {
   RETURN_IF_ERROR(settings);
   Keyspace keyspace;
   keyspace.name = object.name;
-  keyspace.object = object.id;
+  keyspace.catalog_id = object.id;
   keyspace.settings = *settings;
   keyspace.created_at = object.created_at;
   if (!is_default(object.name) && object.id > kRealKeyspaceIdMax) {
-    return ids_used_up();
+    return ids_exhausted_error();
   }
   if (!is_default(object.name)) {
     keyspace.id = KeyspaceId(static_cast<uint32_t>(object.id));
@@ -93,7 +93,7 @@ void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& 
   settings.is_volatile = requested.is_volatile.value_or(settings.is_volatile);
 }
 
-Status cannot_convert_error(const Keyspace& keyspace) {
+Status volatility_change_error(const Keyspace& keyspace) {
   return Status(Code::kPreconditionFailed,
                 "the keyspace '" + keyspace.name + "' is " +
                     (keyspace.settings.is_volatile ? "volatile" : "durable") +
@@ -104,8 +104,8 @@ meta::ChangeObject make_change_object(const Keyspace& keyspace) {
   meta::ChangeObject change;
   change.kind = ServiceId::kKv;
   change.name = keyspace.name;
-  change.id = keyspace.object;
-  change.expected = encode(keyspace.settings);
+  change.id = keyspace.catalog_id;
+  change.expected_options = encode(keyspace.settings);
   return change;
 }
 
@@ -133,7 +133,8 @@ redis::DbIndex parse_database_name(std::string_view name) {
   name.remove_prefix(name.find(':') + 1);  // npos + 1 is 0
   redis::DbIndex db = 0;
   const bool is_database_name = name.starts_with("db") && !name.starts_with("db0") &&
-                                parse_whole_number(name.substr(2), db) && db < redis::kDatabases;
+                                parse_whole_number(name.substr(2), db) &&
+                                db < redis::kDatabaseCount;
   return is_database_name ? db : 0;
 }
 
@@ -189,7 +190,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
 
 std::optional<Keyspace> Keyspaces::find_locally(const std::string& name) const {
   const LocalReadView view =
-      proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
+      proposer_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
   const auto* const state = machine_cast<meta::State>(view.machine);
   std::optional<meta::CatalogObject> object;
   if (state != nullptr) {
@@ -219,7 +220,7 @@ std::optional<KeyspaceId> Keyspaces::resolve_locally(const std::string& name) {
   return keyspace_of(local->id, db);
 }
 
-void Keyspaces::refresh_default() {
+void Keyspaces::refresh_default_keyspace() {
   if (const std::optional<Keyspace> local = find_locally(std::string(kDefaultKeyspace))) {
     register_keyspace(*local);
   }
@@ -259,7 +260,7 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
       is_internal);
 }
 
-void Keyspaces::finish_resolve(const Keyspace& found, const Shared& done) {
+void Keyspaces::finish_resolve(const Keyspace& found, const SharedCallback& done) {
   switch (found.settings.stage) {
     case KeyspaceSettings::LifecycleStage::kReady:
       register_keyspace(found);
@@ -341,7 +342,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
 // ---- create, change ----------------------------------------------------------------------------
 
 // An older release could not decode the settings.
-Status Keyspaces::check_level(const SettingsUpdate& requested) const {
+Status Keyspaces::check_format_level(const SettingsUpdate& requested) const {
   const bool is_volatile = requested.is_volatile.value_or(false);
   if ((is_volatile || requested.has_local_reads.value_or(false)) &&
       proposer_.active_level() < state::kVolatileLevel) {
@@ -353,9 +354,10 @@ Status Keyspaces::check_level(const SettingsUpdate& requested) const {
 }
 
 void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done) {
-  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
-  Status error = parse_database_name(create_request.name) != 0 ? is_database(create_request.name)
-                                                               : check_name(create_request.name);
+  const auto shared_done = std::make_shared<Done<Keyspace>>(std::move(done));
+  Status error = parse_database_name(create_request.name) != 0
+                     ? database_name_error(create_request.name)
+                     : check_name(create_request.name);
   if (error.ok() && is_default(create_request.name)) {
     error = Status(Code::kAlreadyExists, "the default keyspace always exists");
   }
@@ -366,35 +368,36 @@ void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done)
                                                " partitions, at most one per Raft group");
   }
   if (error.ok()) {
-    error = check_level(create_request.requested);
+    error = check_format_level(create_request.requested);
   }
   if (!error.ok()) {
-    (*shared)(error, {});
+    (*shared_done)(error, {});
     return;
   }
   const std::optional<Keyspace> local = find_locally(create_request.name);
   if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kDropping) {
-    create_object(create_request, shared);
+    create_object(create_request, shared_done);
     return;
   }
   // A keyspace of this name is still being dropped, perhaps by a client that has crashed. Finish
   // that drop first.
-  drop(create_request.name, [this, create_request, shared](const Status& status, const Keyspace&) {
-    if (status.ok() || status.code() == Code::kNotFound) {
-      create_object(create_request, shared);
-    } else {
-      (*shared)(status, {});
-    }
-  });
+  drop(create_request.name,
+       [this, create_request, shared_done](const Status& status, const Keyspace&) {
+         if (status.ok() || status.code() == Code::kNotFound) {
+           create_object(create_request, shared_done);
+         } else {
+           (*shared_done)(status, {});
+         }
+       });
 }
 
-void Keyspaces::create_object(const CreateRequest& create_request, const Shared& done) {
+void Keyspaces::create_object(const CreateRequest& create_request, const SharedCallback& done) {
   // An object with too large an id would occupy the name, although nobody could use or drop it.
   const auto* const catalogue = machine_cast<meta::State>(
-      proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
+      proposer_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
           .machine);
   if (catalogue != nullptr && catalogue->object_id_last() >= kRealKeyspaceIdMax) {
-    return (*done)(ids_used_up(), {});
+    return (*done)(ids_exhausted_error(), {});
   }
   KeyspaceSettings settings;
   apply_update(create_request.requested, settings);
@@ -415,18 +418,18 @@ void Keyspaces::create_object(const CreateRequest& create_request, const Shared&
 void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
                        Done<Keyspace> done) {
   if (parse_database_name(name) != 0) {
-    return done(is_database(name), {});
+    return done(database_name_error(name), {});
   }
-  if (const Status status = check_level(requested); !status.ok()) {
+  if (const Status status = check_format_level(requested); !status.ok()) {
     return done(status, {});
   }
-  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
-  find(name, [this, requested, shared](const Status& status, const Keyspace& found) {
+  const auto shared_done = std::make_shared<Done<Keyspace>>(std::move(done));
+  find(name, [this, requested, shared_done](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
-        (*shared)(not_found_error(found.name), {});
+        (*shared_done)(not_found_error(found.name), {});
       } else {
-        (*shared)(status, {});
+        (*shared_done)(status, {});
       }
       return;
     }
@@ -435,14 +438,14 @@ void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
     ++settings.revision;
     apply_update(requested, settings);
     if (settings.is_volatile != found.settings.is_volatile) {
-      return (*shared)(cannot_convert_error(found), {});
+      return (*shared_done)(volatility_change_error(found), {});
     }
     store_settings(found, settings,
-                   [this, shared](const Status& write_status, const Keyspace& changed) {
+                   [this, shared_done](const Status& write_status, const Keyspace& changed) {
                      if (write_status.ok()) {
-                       apply_settings(changed, shared);
+                       apply_settings(changed, shared_done);
                      } else {
-                       (*shared)(write_status, {});
+                       (*shared_done)(write_status, {});
                      }
                    });
   });
@@ -458,7 +461,7 @@ void Keyspaces::store_settings(const Keyspace& keyspace, const KeyspaceSettings&
       done(stored.status(), {});
     }
   };
-  if (keyspace.object == 0) {  // the default keyspace is catalogued on its first change
+  if (keyspace.catalog_id == 0) {  // the default keyspace is catalogued on its first change
     meta_.apply(meta::CreateObject{ServiceId::kKv, keyspace.name, 1, encode(settings)},
                 std::move(finish));
     return;
@@ -468,7 +471,7 @@ void Keyspaces::store_settings(const Keyspace& keyspace, const KeyspaceSettings&
   meta_.apply(change, std::move(finish));
 }
 
-void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::apply_settings(const Keyspace& keyspace, const SharedCallback& done) {
   register_keyspace(keyspace);
   const size_t groups = api_.groups_of(keyspace.id, {}).size();
   const SetKeyspace command{.keyspace = keyspace.id,
@@ -478,23 +481,24 @@ void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
                             .is_volatile = keyspace.settings.is_volatile};
   const SetCompression compression{.keyspace = keyspace.id,
                                    .revision = keyspace.settings.revision,
-                                   .above = keyspace.settings.compress_above};
-  broadcast(keyspace, command, [this, keyspace, compression, done](const Status& broadcast_status) {
-    if (!broadcast_status.ok()) {
-      (*done)(broadcast_status, {});
-      return;
-    }
-    broadcast(keyspace, compression, [this, keyspace, done](const Status& status) {
-      if (status.ok()) {
-        finish_applying_settings(keyspace, done);
-      } else {
-        (*done)(status, {});
-      }
-    });
-  });
+                                   .threshold_bytes = keyspace.settings.compress_above};
+  broadcast_command(
+      keyspace, command, [this, keyspace, compression, done](const Status& broadcast_status) {
+        if (!broadcast_status.ok()) {
+          (*done)(broadcast_status, {});
+          return;
+        }
+        broadcast_command(keyspace, compression, [this, keyspace, done](const Status& status) {
+          if (status.ok()) {
+            finish_applying_settings(keyspace, done);
+          } else {
+            (*done)(status, {});
+          }
+        });
+      });
 }
 
-void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const SharedCallback& done) {
   KeyspaceSettings settings = keyspace.settings;
   settings.stage = KeyspaceSettings::LifecycleStage::kReady;
   store_settings(keyspace, settings,
@@ -504,8 +508,9 @@ void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const Shared&
                      return;
                    }
                    // Another client has already stored the same or newer settings. Return those.
-                   find(name,
-                        [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
+                   find(name, [done](const Status& find_status, const Keyspace& current) {
+                     (*done)(find_status, current);
+                   });
                  });
 }
 
@@ -513,41 +518,41 @@ void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const Shared&
 
 void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
   if (parse_database_name(name) != 0) {
-    return done(is_database(name), {});
+    return done(database_name_error(name), {});
   }
-  const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
+  const auto shared_done = std::make_shared<Done<Keyspace>>(std::move(done));
   if (is_default(name)) {
-    (*shared)(Status(Code::kInvalidArgument,
-                     "the default keyspace cannot be dropped; delete its keys instead"),
-              {});
+    (*shared_done)(Status(Code::kInvalidArgument,
+                          "the default keyspace cannot be dropped; delete its keys instead"),
+                   {});
     return;
   }
-  find(name, [this, shared](const Status& status, const Keyspace& found) {
+  find(name, [this, shared_done](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
-        finish_drop(found, shared);
+        finish_drop(found, shared_done);
       } else {
-        (*shared)(status, {});
+        (*shared_done)(status, {});
       }
       return;
     }
     // Refuse the drop while the cache service has settings for this keyspace. The cache would go on
     // serving and saving the keyspace's values.
     meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
-                [this, found, shared](const meta::Answer& region, const AnswerOrigin&) {
+                [this, found, shared_done](const meta::Answer& region, const AnswerOrigin&) {
                   if (region.status().code() == Code::kNotFound) {
-                    return begin_drop(found, shared);
+                    return begin_drop(found, shared_done);
                   }
                   if (region.ok()) {
-                    (*shared)(has_region_error(found.name), {});
+                    (*shared_done)(has_cache_region_error(found.name), {});
                   } else {
-                    (*shared)(region.status(), {});
+                    (*shared_done)(region.status(), {});
                   }
                 });
   });
 }
 
-void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::begin_drop(const Keyspace& keyspace, const SharedCallback& done) {
   KeyspaceSettings settings = keyspace.settings;
   settings.stage = KeyspaceSettings::LifecycleStage::kDropping;
   store_settings(keyspace, settings,
@@ -560,10 +565,10 @@ void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
                  });
 }
 
-void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
+void Keyspaces::finish_drop(const Keyspace& keyspace, const SharedCallback& done) {
   api_.set_partitions(keyspace.id, keyspace.partitions);
   api_.set_local_reads(keyspace.id, false);
-  broadcast(
+  broadcast_command(
       keyspace, DropKeyspace{keyspace.id}, [this, keyspace, done](const Status& broadcast_status) {
         if (!broadcast_status.ok()) {
           (*done)(broadcast_status, {});
@@ -572,15 +577,15 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
         meta::ChangeObject change = make_change_object(keyspace);
         change.remove = true;
         meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
-          const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
-          (*done)(is_gone ? Status() : answer.status(), keyspace);
+          const bool is_removed = answer.ok() || answer.status().code() == Code::kNotFound;
+          (*done)(is_removed ? Status() : answer.status(), keyspace);
         });
       });
 }
 
 // Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
-void Keyspaces::broadcast(const Keyspace& keyspace, const Command& command,
-                          UniqueFunction<void(const Status&)> done) {
+void Keyspaces::broadcast_command(const Keyspace& keyspace, const Command& command,
+                                  UniqueFunction<void(const Status&)> done) {
   struct FanOut {
     size_t groups_left = 0;
     Status failure;
@@ -591,15 +596,15 @@ void Keyspaces::broadcast(const Keyspace& keyspace, const Command& command,
   fan_out->groups_left = groups.size();
   fan_out->done = std::move(done);
   for (const GroupId group : groups) {
-    api_.send_control(group, command, {},
-                      [fan_out](const Result<AdminResult>& result, const AnswerOrigin&) {
-                        if (!result.ok() && fan_out->failure.ok()) {
-                          fan_out->failure = result.status();
-                        }
-                        if (--fan_out->groups_left == 0) {
-                          fan_out->done(fan_out->failure);
-                        }
-                      });
+    api_.send_internal_command(group, command, {},
+                               [fan_out](const Result<AdminResult>& result, const AnswerOrigin&) {
+                                 if (!result.ok() && fan_out->failure.ok()) {
+                                   fan_out->failure = result.status();
+                                 }
+                                 if (--fan_out->groups_left == 0) {
+                                   fan_out->done(fan_out->failure);
+                                 }
+                               });
   }
 }
 

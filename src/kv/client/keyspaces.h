@@ -56,7 +56,7 @@ struct KeyspaceSettings {
   uint64_t keys_max = 0;  // the quota for all groups together; 0: no quota
   uint64_t bytes_max = 0;
   // Values of at least this size are compressed. 0 turns compression off.
-  uint64_t compress_above = limits::kKvCompressAboveDefault;
+  uint64_t compress_above = limits::kKvCompressThresholdDefault;
   // The keys are only in the memory of their leaders. This never changes, so a node cannot route a
   // request by an outdated value.
   bool is_volatile = false;
@@ -69,7 +69,7 @@ struct KeyspaceSettings {
 struct Keyspace {
   std::string name;
   KeyspaceId id = {};
-  uint64_t object = 0;  // id in the catalogue; 0 if not catalogued
+  uint64_t catalog_id = 0;  // id in the catalogue; 0 if not catalogued
   // The group of each partition. If empty, the keys are spread over all groups by hash slot. The
   // groups of a volatile keyspace are volatile (state/volatile_group.h).
   std::vector<GroupId> partitions = {};
@@ -118,7 +118,7 @@ class Keyspaces {
   [[nodiscard]] bool is_volatile(KeyspaceId keyspace) const { return api_.is_volatile(keyspace); }
   // Tells the Api the settings of the default keyspace, for which resolve() does not look. Should
   // be called several times a second.
-  void refresh_default();
+  void refresh_default_keyspace();
   // Sets a function that is called with the name of each resolved keyspace that has local reads.
   void set_local_reads_observer(UniqueFunction<void(const std::string&)> observer) {
     local_reads_observer_ = std::move(observer);
@@ -134,22 +134,22 @@ class Keyspaces {
   void drop(const std::string& name, Done<Keyspace> done);
 
  private:
-  using Shared = std::shared_ptr<Done<Keyspace>>;
+  using SharedCallback = std::shared_ptr<Done<Keyspace>>;
 
   [[nodiscard]] std::optional<Keyspace> find_locally(const std::string& name) const;
   void find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal = false);
   void register_keyspace(const Keyspace& keyspace);
-  [[nodiscard]] Status check_level(const SettingsUpdate& requested) const;
-  void finish_resolve(const Keyspace& found, const Shared& done);
-  void apply_settings(const Keyspace& keyspace, const Shared& done);
-  void finish_applying_settings(const Keyspace& keyspace, const Shared& done);
-  void begin_drop(const Keyspace& keyspace, const Shared& done);
-  void finish_drop(const Keyspace& keyspace, const Shared& done);
+  [[nodiscard]] Status check_format_level(const SettingsUpdate& requested) const;
+  void finish_resolve(const Keyspace& found, const SharedCallback& done);
+  void apply_settings(const Keyspace& keyspace, const SharedCallback& done);
+  void finish_applying_settings(const Keyspace& keyspace, const SharedCallback& done);
+  void begin_drop(const Keyspace& keyspace, const SharedCallback& done);
+  void finish_drop(const Keyspace& keyspace, const SharedCallback& done);
   void store_settings(const Keyspace& keyspace, const KeyspaceSettings& settings,
                       Done<Keyspace> done);
-  void broadcast(const Keyspace& keyspace, const Command& command,
-                 UniqueFunction<void(const Status&)> done);
-  void create_object(const CreateRequest& create_request, const Shared& done);
+  void broadcast_command(const Keyspace& keyspace, const Command& command,
+                         UniqueFunction<void(const Status&)> done);
+  void create_object(const CreateRequest& create_request, const SharedCallback& done);
 
   Api& api_;
   Proposer& proposer_;

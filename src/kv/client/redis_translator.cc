@@ -23,12 +23,12 @@ class CommandBuilder {
     return *this;
   }
   CommandBuilder& number(std::integral auto number) {
-    return word(digits_.emplace_back(std::to_string(number)));
+    return word(number_strings_.emplace_back(std::to_string(number)));
   }
-  CommandBuilder& lifetime(const Expiration& lifetime) {
+  CommandBuilder& expiration(const Expiration& expiration) {
     // Redis commands take times in milliseconds. Round up, so that the key does not expire early.
-    const int64_t millis = std::max<int64_t>((lifetime.micros() + 999) / 1'000, 1);
-    switch (lifetime.kind()) {
+    const int64_t millis = std::max<int64_t>((expiration.micros() + 999) / 1'000, 1);
+    switch (expiration.kind()) {
       case Expiration::Kind::kForever: break;
       case Expiration::Kind::kKeep: return word("keepttl");
       case Expiration::Kind::kRelativeTtl: return word("px").number(millis);
@@ -42,7 +42,7 @@ class CommandBuilder {
       case WriteCondition::Kind::kAbsent: return word("nx");
       case WriteCondition::Kind::kPresent: return word("xx");
       case WriteCondition::Kind::kVersion: return word("ifversion").number(condition.number);
-      case WriteCondition::Kind::kModified: return word("ifrevision").number(condition.number);
+      case WriteCondition::Kind::kModRevision: return word("ifrevision").number(condition.number);
       case WriteCondition::Kind::kValue: return word("ifvalue").word(condition.value);
     }
     return *this;
@@ -51,45 +51,45 @@ class CommandBuilder {
 
  private:
   std::vector<std::string_view> words_;
-  std::deque<std::string> digits_;
+  std::deque<std::string> number_strings_;
 };
 
-void append_row(const Get& op, std::string& out) {
+void append_redis_command(const Get& op, std::string& out) {
   CommandBuilder{"_kv.get", op.key}.word("novalue", !op.with_value).append_to(out);
 }
 
-void append_row(const Put& op, std::string& out) {
+void append_redis_command(const Put& op, std::string& out) {
   CommandBuilder{"_kv.put", op.key, op.value}
-      .lifetime(op.lifetime)
+      .expiration(op.expiration)
       .condition(op.condition)
       .word("get", op.with_previous)
       .append_to(out);
 }
 
-void append_row(const Delete& op, std::string& out) {
+void append_redis_command(const Delete& op, std::string& out) {
   CommandBuilder{"_kv.del", op.key}
       .condition(op.condition)
       .word("get", op.with_previous)
       .append_to(out);
 }
 
-void append_row(const Touch& op, std::string& out) {
+void append_redis_command(const Touch& op, std::string& out) {
   // The condition argument of the internal Redis command _KV.TOUCH, indexed by Touch::TtlCondition.
-  constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};
-  CommandBuilder{"_kv.touch", op.key, kWhen[static_cast<size_t>(op.when)]}
-      .lifetime(op.lifetime)
+  constexpr std::string_view kTtlConditionNames[] = {"always", "nx", "xx", "gt", "lt"};
+  CommandBuilder{"_kv.touch", op.key, kTtlConditionNames[static_cast<size_t>(op.when)]}
+      .expiration(op.expiration)
       .append_to(out);
 }
 
-void append_row(const Increment& op, std::string& out) {
-  CommandBuilder{"_kv.incr", op.key}.number(op.delta).lifetime(op.lifetime).append_to(out);
+void append_redis_command(const Increment& op, std::string& out) {
+  CommandBuilder{"_kv.incr", op.key}.number(op.delta).expiration(op.expiration).append_to(out);
 }
 
-void append_row(const Append& op, std::string& out) {
+void append_redis_command(const Append& op, std::string& out) {
   CommandBuilder{"_kv.append", op.key, op.value}.append_to(out);
 }
 
-void append_row(const SetRange& op, std::string& out) {
+void append_redis_command(const SetRange& op, std::string& out) {
   CommandBuilder{"_kv.setrange", op.key}.number(op.offset).word(op.value).append_to(out);
 }
 
@@ -100,20 +100,20 @@ class RespMapReader {
   explicit RespMapReader(std::string_view reply) : rest_(reply) { (void)next_element(); }
 
   int64_t integer() { return next_value().number; }
-  uint64_t count() { return static_cast<uint64_t>(integer()); }
-  Revision revision() { return Revision(count()); }
+  uint64_t unsigned_integer() { return static_cast<uint64_t>(integer()); }
+  Revision revision() { return Revision(unsigned_integer()); }
   Stamp stamp() { return Stamp::from_micros(integer()); }
   // Reads a key's value and metadata from the next map entries. The order of the fields must match
   // write_internal_item() in redis/plain/kv.cc.
   Item item() {
     return {.value = next_value().text,
-            .version = count(),
+            .version = unsigned_integer(),
             .created = revision(),
             .modified = revision(),
             .expires = stamp(),
-            .value_bytes = count(),
-            .type = static_cast<redis::Type>(count()),
-            .count = count()};
+            .value_bytes = unsigned_integer(),
+            .type = static_cast<redis::Type>(unsigned_integer()),
+            .count = unsigned_integer()};
   }
   // Reads a value that is either null or a nested map with the fields of a key.
   Item nested_item() { return next_value().kind == '*' ? item() : Item(); }
@@ -148,11 +148,13 @@ RedisTranslator::RedisTranslator(const TranslatedRequest& request) {
   if (decoder_.shape_ != ReplyDecoder::RequestShape::kOneKey) {
     batch_.kind = RedisBatch::Kind::kAtomic;
   }
-  batch_.commands = then_;
-  batch_.otherwise = otherwise_;
+  batch_.commands = then_commands_;
+  batch_.else_commands = else_commands_;
 }
 
-void RedisTranslator::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
+void RedisTranslator::add(const Txn::Op& op) {
+  decoder_.then_kinds_.push_back(append(op, then_commands_));
+}
 
 void RedisTranslator::add(const Txn& txn) {
   decoder_.shape_ = ReplyDecoder::RequestShape::kTxn;
@@ -161,7 +163,7 @@ void RedisTranslator::add(const Txn& txn) {
     add(op);
   }
   for (const Txn::Op& op : txn.otherwise) {
-    decoder_.otherwise_.push_back(append(op, otherwise_));
+    decoder_.else_kinds_.push_back(append(op, else_commands_));
   }
 }
 
@@ -170,32 +172,32 @@ void RedisTranslator::add(const Txn& txn) {
 void RedisTranslator::add(const DeleteMany& request) {
   decoder_.shape_ = ReplyDecoder::RequestShape::kDeleteMany;
   for (const std::string_view key : request.keys) {
-    redis::append_command(std::array<std::string_view, 2>{"del", key}, then_);
+    redis::append_command(std::array<std::string_view, 2>{"del", key}, then_commands_);
   }
 }
 
 void RedisTranslator::add(const TouchMany& request) {
   decoder_.shape_ = ReplyDecoder::RequestShape::kTouchMany;
   for (const std::string_view key : request.keys) {
-    append_row(Touch{.key = key, .lifetime = request.lifetime}, then_);
+    append_redis_command(Touch{.key = key, .expiration = request.expiration}, then_commands_);
   }
 }
 
 RedisTranslator::ReplyDecoder::ResultKind RedisTranslator::append(const Txn::Op& op,
                                                                   std::string& commands) {
   const auto append_one = [&commands]<class V>(const V& verb) {
-    append_row(verb, commands);
+    append_redis_command(verb, commands);
     using T = typename V::Answer;
     if constexpr (std::is_same_v<T, GetResult>) {
-      return ReplyDecoder::ResultKind::kFound;
+      return ReplyDecoder::ResultKind::kGet;
     } else if constexpr (std::is_same_v<T, PutResult>) {
-      return ReplyDecoder::ResultKind::kWritten;
+      return ReplyDecoder::ResultKind::kPut;
     } else if constexpr (std::is_same_v<T, DeleteResult>) {
-      return ReplyDecoder::ResultKind::kRemoved;
+      return ReplyDecoder::ResultKind::kDelete;
     } else if constexpr (std::is_same_v<T, TouchResult>) {
-      return ReplyDecoder::ResultKind::kTouched;
+      return ReplyDecoder::ResultKind::kTouch;
     } else {
-      return ReplyDecoder::ResultKind::kCounted;
+      return ReplyDecoder::ResultKind::kIncrement;
     }
   };
   return std::visit(append_one, op);
@@ -206,7 +208,7 @@ RedisTranslator::ReplyDecoder::ResultKind RedisTranslator::append(const Txn::Op&
 TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& result) const {
   std::vector<std::string_view> replies;
   std::string_view rest = result.replies;
-  for (const uint64_t size : result.sizes) {
+  for (const uint64_t size : result.reply_sizes) {
     replies.push_back(rest.substr(0, size));
     rest.remove_prefix(replies.back().size());
   }
@@ -217,7 +219,7 @@ TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& r
   if (shape_ == RequestShape::kTouchMany) {
     TouchResult sum;
     for (const std::string_view reply : replies) {
-      const TxnOpResult answer = decode_reply(ResultKind::kTouched, reply);
+      const TxnOpResult answer = decode_reply(ResultKind::kTouch, reply);
       if (const auto* const touched =
               std::get_if<TouchResult>(&answer)) {  // else the key is missing
         sum = {sum.count + touched->count, touched->expires};
@@ -225,19 +227,19 @@ TranslatedResult RedisTranslator::ReplyDecoder::decode(const RedisBatchResult& r
     }
     return sum;
   }
-  const std::vector<ResultKind>& kinds = result.held ? then_ : otherwise_;
+  const std::vector<ResultKind>& kinds = result.conditions_met ? then_kinds_ : else_kinds_;
   if (replies.size() != kinds.size()) {
     return Status(Code::kCorrupted, "the number of replies differs from the number of commands");
   }
-  TxnResult done{.held = result.held, .revision = result.revision};
+  TxnResult txn_result{.conditions_met = result.conditions_met, .revision = result.revision};
   for (size_t at = 0; at < kinds.size(); ++at) {
-    done.answers.push_back(decode_reply(kinds[at], replies[at]));
+    txn_result.answers.push_back(decode_reply(kinds[at], replies[at]));
   }
   if (shape_ == RequestShape::kTxn) {
-    return done;
+    return txn_result;
   }
   return std::visit([](const auto& answer) { return TranslatedResult(answer); },
-                    done.answers.front());
+                    txn_result.answers.front());
 }
 
 // Each call on `map` consumes the next value of the reply. Several calls in one braced list are
@@ -248,18 +250,18 @@ TxnOpResult RedisTranslator::ReplyDecoder::decode_reply(ResultKind kind, std::st
   }
   RespMapReader map(reply);
   switch (kind) {
-    case ResultKind::kFound: return GetResult{map.item()};
-    case ResultKind::kWritten: {
-      const uint64_t version = map.count();
-      return PutResult{map.revision(), version, map.count(), map.nested_item()};
+    case ResultKind::kGet: return GetResult{map.item()};
+    case ResultKind::kPut: {
+      const uint64_t version = map.unsigned_integer();
+      return PutResult{map.revision(), version, map.unsigned_integer(), map.nested_item()};
     }
-    case ResultKind::kRemoved:
-      return DeleteResult{map.count(), map.revision(), false, map.nested_item()};
-    case ResultKind::kTouched: return TouchResult{map.count(), map.stamp()};
-    case ResultKind::kCounted: break;
+    case ResultKind::kDelete:
+      return DeleteResult{map.unsigned_integer(), map.revision(), false, map.nested_item()};
+    case ResultKind::kTouch: return TouchResult{map.unsigned_integer(), map.stamp()};
+    case ResultKind::kIncrement: break;
   }
   const int64_t value = map.integer();
-  const uint64_t version = map.count();
+  const uint64_t version = map.unsigned_integer();
   return IncrementResult{value, map.revision(), version};
 }
 

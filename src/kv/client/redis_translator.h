@@ -32,13 +32,13 @@ class RedisTranslator {
     friend class RedisTranslator;
     enum class RequestShape : uint8_t { kOneKey, kDeleteMany, kTouchMany, kTxn };
     // The answer type of an operation.
-    enum class ResultKind : uint8_t { kFound, kWritten, kRemoved, kTouched, kCounted };
+    enum class ResultKind : uint8_t { kGet, kPut, kDelete, kTouch, kIncrement };
 
     [[nodiscard]] static TxnOpResult decode_reply(ResultKind kind, std::string_view reply);
 
     RequestShape shape_ = RequestShape::kOneKey;
-    std::vector<ResultKind> then_;
-    std::vector<ResultKind> otherwise_;
+    std::vector<ResultKind> then_kinds_;
+    std::vector<ResultKind> else_kinds_;
   };
 
   // REQUIRES: the request passed check(), and the bytes that it points to outlive this object.
@@ -57,8 +57,8 @@ class RedisTranslator {
   void add(const Txn::Op& op);
   [[nodiscard]] static ReplyDecoder::ResultKind append(const Txn::Op& op, std::string& commands);
 
-  std::string then_;
-  std::string otherwise_;
+  std::string then_commands_;
+  std::string else_commands_;
   RedisBatch batch_;
   ReplyDecoder decoder_;
 };

@@ -18,7 +18,7 @@ namespace {
 // the result must still fit into the buffer of an HTTP stream.
 constexpr uint64_t kPageItems = 256;
 constexpr uint64_t kPageBytes = limits::kHttpStreamBytesMax / 8;
-constexpr size_t kChangeBytes = 100;  // overhead of a change, besides its strings
+constexpr size_t kChangeOverheadBytes = 100;  // overhead of a change, besides its strings
 // A watch that covers more than this many groups gets proportionally smaller pages. The reason is
 // that each change is sent with a cursor, whose length grows with the number of groups.
 constexpr uint64_t kFullPageGroupsMax = 64;
@@ -39,14 +39,14 @@ Status invalid_cursor_error() {
 }
 
 Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspace,
-                                        const std::vector<GroupId>& covered) {
+                                        const std::vector<GroupId>& covered_groups) {
   using Positions = Watches::Positions;
   if (const size_t slash = text.find('/'); slash != text.npos) {
-    uint32_t group_number = 0;
-    if (!parse_whole_number(text.substr(0, slash), group_number)) {
+    uint32_t keyspace_number = 0;
+    if (!parse_whole_number(text.substr(0, slash), keyspace_number)) {
       return invalid_cursor_error();
     }
-    if (KeyspaceId(group_number) != keyspace) {
+    if (KeyspaceId(keyspace_number) != keyspace) {
       return Status(Code::kPreconditionFailed,
                     "compacted: the cursor belongs to a dropped or different keyspace; read the "
                     "keys again and watch from there");
@@ -55,10 +55,10 @@ Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspa
   }
   uint64_t revision = 0;
   if (parse_whole_number(text, revision)) {
-    if (covered.size() > 1) {
+    if (covered_groups.size() > 1) {
       return Result<Positions>(invalid_cursor_error());
     }
-    return Positions{{covered.front(), Revision(revision)}};
+    return Positions{{covered_groups.front(), Revision(revision)}};
   }
   Positions positions;
   for (size_t begin = 0; begin <= text.size();) {
@@ -68,7 +68,7 @@ Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspa
     uint64_t group = 0;
     if (!parse_whole_number(part.substr(0, colon), group) || group > limits::kGroupsMax ||
         !parse_whole_number(part.substr(std::min(colon + 1, part.size())), revision) ||
-        positions.size() > covered.size()) {
+        positions.size() > covered_groups.size()) {
       return invalid_cursor_error();
     }
     positions.push_back({GroupId(static_cast<uint32_t>(group)), Revision(revision)});
@@ -88,13 +88,13 @@ class Watches::PrefixWatch final : public Watch {
         loop_(owner.loop_),
         spec_(std::move(spec)),
         sink_(*sink),
-        sources_(groups.size()),
+        poll_states_(groups.size()),
         groups_starting_(groups.size()) {
     for (size_t group_index = 0; group_index < groups.size(); ++group_index) {
-      sources_[group_index].scan = &owner.scans_[groups[group_index]];
+      poll_states_[group_index].scan = &owner.scans_[groups[group_index]];
     }
   }
-  ~PrefixWatch() override { std::ranges::for_each(sources_, &GroupPollState::unpark); }
+  ~PrefixWatch() override { std::ranges::for_each(poll_states_, &GroupPollState::unpark); }
 
   void query_start_revision(size_t group_index);
   // REQUIRES: the watch is parked in this group.
@@ -118,13 +118,14 @@ class Watches::PrefixWatch final : public Watch {
     }
 
     GroupScan* scan = nullptr;
-    std::optional<GroupScan::Parked::iterator> parked;
+    std::optional<GroupScan::ParkedWatches::iterator> parked;
     bool is_query_in_flight = false;  // a query to the leader is in flight
     bool is_dropped = false;
     Instant next_query_at = {};
   };
 
-  [[nodiscard]] Status set_start_revision(GroupRevision& at, const KeyspaceUsage& usage) const;
+  [[nodiscard]] Status set_start_revision(GroupRevision& position,
+                                          const KeyspaceUsage& usage) const;
   [[nodiscard]] Changes next_page_query(size_t group_index) const;
   void skip_scanned_changes();
   void query_leader(size_t group_index);
@@ -136,7 +137,7 @@ class Watches::PrefixWatch final : public Watch {
   WatchLoop& loop_;
   const WatchSpec spec_;
   Sink& sink_;  // the base class owns it
-  std::vector<GroupPollState> sources_;
+  std::vector<GroupPollState> poll_states_;
   size_t groups_starting_;            // groups that have not reported their revision yet
   Status failure_;                    // the error that prevents the watch from starting
   bool has_unreported_page_ = false;  // a position has advanced since the last on_page()
@@ -152,33 +153,34 @@ std::string Watches::Sink::cursor() const {
   if (!keyspace_.none()) {
     text = std::to_string(keyspace_.value()) + "/";
   }
-  for (size_t number = 0; number < positions_.size(); ++number) {
-    const GroupRevision& at = positions_[number];
-    if (number != 0) {
+  for (size_t index = 0; index < positions_.size(); ++index) {
+    const GroupRevision& position = positions_[index];
+    if (index != 0) {
       text += ",";
     }
-    text += std::to_string(at.group.value()) + ":" + std::to_string(at.after.value());
+    text += std::to_string(position.group.value()) + ":" +
+            std::to_string(position.delivered_through.value());
   }
   return text;
 }
 
-Result<Watches::WatchSpec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
-                                          std::string_view prefix,
-                                          std::optional<std::string_view> cursor) const {
+Result<Watches::WatchSpec> Watches::validate_request(const Caller* caller, KeyspaceId keyspace,
+                                                     std::string_view prefix,
+                                                     std::optional<std::string_view> cursor) const {
   const Changes changes{.keyspace = keyspace, .prefix = prefix};
   RETURN_IF_ERROR(verb::check(changes));
   RETURN_IF_ERROR(kv::permit(caller, changes));
   if (api_.is_volatile(keyspace)) {
     return volatile_keyspace_error("watches");
   }
-  RETURN_IF_ERROR(loop_.admit());
+  RETURN_IF_ERROR(loop_.check_capacity());
   WatchSpec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
   if (cursor.has_value()) {
     const std::string end = prefix_end(prefix);
     Result<Positions> after =
         parse_cursor(*cursor, keyspace, api_.groups_of(keyspace, {prefix, end}));
     RETURN_IF_ERROR(after);
-    spec.after = std::move(*after);
+    spec.resume_positions = std::move(*after);
   }
   return spec;
 }
@@ -228,28 +230,31 @@ void Watches::PrefixWatch::query_start_revision(size_t group_index) {
                 });
 }
 
-Status Watches::PrefixWatch::set_start_revision(GroupRevision& at,
+Status Watches::PrefixWatch::set_start_revision(GroupRevision& position,
                                                 const KeyspaceUsage& usage) const {
-  if (spec_.after.empty() || MUTANT(watch_begins_anew)) {
-    at.after = usage.revision;
+  if (spec_.resume_positions.empty() || MUTANT(watch_begins_anew)) {
+    position.delivered_through = usage.revision;
     return Status::success();
   }
   const auto resume_position =
-      std::find_if(spec_.after.begin(), spec_.after.end(),
-                   [&](const GroupRevision& it) { return it.group == at.group; });
-  if (resume_position == spec_.after.end()) {
+      std::find_if(spec_.resume_positions.begin(), spec_.resume_positions.end(),
+                   [&](const GroupRevision& it) { return it.group == position.group; });
+  if (resume_position == spec_.resume_positions.end()) {
     return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
   }
-  if (resume_position->after > usage.revision) {
-    return Status(Code::kInvalidArgument,
-                  "group " + std::to_string(at.group.value()) + " has not reached that revision");
+  if (resume_position->delivered_through > usage.revision) {
+    return Status(Code::kInvalidArgument, "group " + std::to_string(position.group.value()) +
+                                              " has not reached that revision");
   }
-  at.after = resume_position->after;
+  position.delivered_through = resume_position->delivered_through;
   const State* const local_state = machine_cast<State>(
-      api_.proposer().read_here(at.group, ServiceId::kKv, {Consistency::kEventual, {}}).machine);
-  const bool is_local = local_state != nullptr && local_state->history().begin() <= at.after;
-  if (at.after < usage.history_begin && !is_local) {
-    return compacted_error(at.group, usage.history_begin);
+      api_.proposer()
+          .read_local(position.group, ServiceId::kKv, {Consistency::kEventual, {}})
+          .machine);
+  const bool is_in_local_history =
+      local_state != nullptr && local_state->history().begin() <= position.delivered_through;
+  if (position.delivered_through < usage.history_begin && !is_in_local_history) {
+    return compacted_error(position.group, usage.history_begin);
   }
   return Status::success();
 }
@@ -258,9 +263,10 @@ Status Watches::PrefixWatch::set_start_revision(GroupRevision& at,
 // from another node. Then there is nothing to deliver until the replica has caught up.
 bool Watches::PrefixWatch::has_changes(size_t group_index, const LocalReadView& view) const {
   const State* const state = machine_cast<State>(view.machine);
-  const Revision after = sink_.positions_[group_index].after;
-  const GroupPollState& source = sources_[group_index];
-  return !source.parked.has_value() && !source.is_query_in_flight && !source.is_dropped &&
+  const Revision after = sink_.positions_[group_index].delivered_through;
+  const GroupPollState& poll_state = poll_states_[group_index];
+  return !poll_state.parked.has_value() && !poll_state.is_query_in_flight &&
+         !poll_state.is_dropped &&
          (state == nullptr ? is_stale(group_index)
                            : state->revision() > after ||
                                  (state->revision() == after && state->is_dropped(spec_.keyspace)));
@@ -268,7 +274,7 @@ bool Watches::PrefixWatch::has_changes(size_t group_index, const LocalReadView& 
 
 Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& view, Instant now) {
   const State* const state = machine_cast<State>(view.machine);
-  const Revision after = sink_.positions_[group_index].after;
+  const Revision after = sink_.positions_[group_index].delivered_through;
   if (state != nullptr && state->revision() == after) {
     on_keyspace_dropped(group_index);
     return Instant::never();
@@ -276,10 +282,10 @@ Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& v
   // Fetch the changes from the leader when they are not available locally: either this node has no
   // replica, or the replica's history has been compacted past the watch's position.
   if (state == nullptr || state->history().begin() > after) {
-    if (now < sources_[group_index].next_query_at) {
-      return sources_[group_index].next_query_at;
+    if (now < poll_states_[group_index].next_query_at) {
+      return poll_states_[group_index].next_query_at;
     }
-    sources_[group_index].next_query_at = now + kLeaderQueryIntervalMin;
+    poll_states_[group_index].next_query_at = now + kLeaderQueryIntervalMin;
     query_leader(group_index);
     return Instant::never();
   }
@@ -287,22 +293,22 @@ Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& v
   std::deque<std::string> decompressed;
   state->history().read(next_page_query(group_index), list, decompressed);
   list.revision = state->revision();
-  list.is_dropped = list.through == list.revision && state->is_dropped(spec_.keyspace);
+  list.is_dropped = list.resume_after == list.revision && state->is_dropped(spec_.keyspace);
   deliver_changes(group_index, list);
-  return list.through < list.revision ? now : Instant::never();
+  return list.resume_after < list.revision ? now : Instant::never();
 }
 
 Changes Watches::PrefixWatch::next_page_query(size_t group_index) const {
-  const uint64_t group_count = std::max<uint64_t>(sources_.size(), kFullPageGroupsMax);
+  const uint64_t group_count = std::max<uint64_t>(poll_states_.size(), kFullPageGroupsMax);
   return {.keyspace = spec_.keyspace,
           .prefix = spec_.prefix,
-          .after = sink_.positions_[group_index].after,
+          .after = sink_.positions_[group_index].delivered_through,
           .limit = std::max<uint64_t>(kPageItems * kFullPageGroupsMax / group_count, 1),
           .bytes_max = kPageBytes};
 }
 
 void Watches::PrefixWatch::query_leader(size_t group_index) {
-  sources_[group_index].is_query_in_flight = true;
+  poll_states_[group_index].is_query_in_flight = true;
   set_stale(group_index, false);
   api_.changes(sink_.positions_[group_index].group, next_page_query(group_index),
                {.mode = kWithNotification},
@@ -315,12 +321,12 @@ void Watches::PrefixWatch::query_leader(size_t group_index) {
 }
 
 void Watches::PrefixWatch::handle_page(size_t group_index, const Result<ChangeList>& list) {
-  sources_[group_index].is_query_in_flight = false;
+  poll_states_[group_index].is_query_in_flight = false;
   loop_.resume(*this, group_index);
   if (!list.ok() && info_of(list.status().code()).retry == RetrySafety::kNo) {
     loop_.end(*this, list.status());
-  } else if (list.ok() && loop_.may_send(*this) && sink_.has_room()) {
-    set_stale(group_index, is_stale(group_index) || list->through < list->revision);
+  } else if (list.ok() && loop_.may_send(*this) && sink_.is_writable()) {
+    set_stale(group_index, is_stale(group_index) || list->resume_after < list->revision);
     deliver_changes(group_index, *list);
   } else {
     set_stale(group_index,
@@ -329,17 +335,18 @@ void Watches::PrefixWatch::handle_page(size_t group_index, const Result<ChangeLi
 }
 
 void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList& list) {
-  GroupRevision& at = sink_.positions_[group_index];
-  ASSERT(list.through >= at.after);
-  if (list.through != at.after) {
+  GroupRevision& position = sink_.positions_[group_index];
+  ASSERT(list.resume_after >= position.delivered_through);
+  if (list.resume_after != position.delivered_through) {
     skip_scanned_changes();
     has_unreported_page_ = false;
     for (const Change& change : list.changes) {
-      loop_.charge(kChangeBytes + change.key.size() + change.value.size() + change.previous.size());
-      at.after = change.revision;
-      sink_.on_change(at.group, change);
+      loop_.charge(kChangeOverheadBytes + change.key.size() + change.value.size() +
+                   change.previous.size());
+      position.delivered_through = change.revision;
+      sink_.on_change(position.group, change);
     }
-    at.after = list.through;
+    position.delivered_through = list.resume_after;
     sink_.on_page(list.changes.size());
   }
   if (list.is_dropped) {
@@ -350,9 +357,9 @@ void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList&
 // When a keyspace is dropped, each of its groups deletes its keys in the background. Notes that one
 // group has finished. The watch only ends when all have, so that it delivers every deletion.
 void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
-  sources_[group_index].is_dropped = true;
-  if (std::all_of(sources_.begin(), sources_.end(),
-                  [](const GroupPollState& source) { return source.is_dropped; })) {
+  poll_states_[group_index].is_dropped = true;
+  if (std::all_of(poll_states_.begin(), poll_states_.end(),
+                  [](const GroupPollState& poll_state) { return poll_state.is_dropped; })) {
     loop_.end(*this, Status(Reason::kKeyspaceDropped));
   }
 }
@@ -363,19 +370,19 @@ void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
 // must look at every entry.
 bool Watches::PrefixWatch::try_park(size_t group_index, const LocalReadView& view) {
   const State* const state = machine_cast<State>(view.machine);
-  GroupPollState& source = sources_[group_index];
-  if (!source.parked.has_value() && !source.is_query_in_flight && state != nullptr &&
+  GroupPollState& poll_state = poll_states_[group_index];
+  if (!poll_state.parked.has_value() && !poll_state.is_query_in_flight && state != nullptr &&
       state->is_live(spec_.keyspace) &&
-      sink_.positions_[group_index].after >= source.scan->through) {
-    source.parked =
-        source.scan->parked.insert({{spec_.keyspace, spec_.prefix}, {this, group_index}});
+      sink_.positions_[group_index].delivered_through >= poll_state.scan->scanned_through) {
+    poll_state.parked =
+        poll_state.scan->parked.insert({{spec_.keyspace, spec_.prefix}, {this, group_index}});
   }
-  return source.parked.has_value();
+  return poll_state.parked.has_value();
 }
 
 void Watches::PrefixWatch::wake(size_t group_index) {
   skip_scanned_changes();
-  sources_[group_index].unpark();
+  poll_states_[group_index].unpark();
   loop_.resume(*this, group_index);
 }
 
@@ -387,11 +394,11 @@ void Watches::PrefixWatch::on_check() {
 }
 
 void Watches::PrefixWatch::skip_scanned_changes() {
-  for (size_t group_index = 0; group_index < sources_.size(); ++group_index) {
-    const GroupPollState& source = sources_[group_index];
-    Revision& after = sink_.positions_[group_index].after;
-    if (source.parked.has_value() && after < source.scan->through) {
-      after = source.scan->through;
+  for (size_t group_index = 0; group_index < poll_states_.size(); ++group_index) {
+    const GroupPollState& poll_state = poll_states_[group_index];
+    Revision& after = sink_.positions_[group_index].delivered_through;
+    if (poll_state.parked.has_value() && after < poll_state.scan->scanned_through) {
+      after = poll_state.scan->scanned_through;
       has_unreported_page_ = true;
     }
   }
@@ -402,20 +409,20 @@ void Watches::GroupScan::scan(const LocalReadView& view) {
   if (state == nullptr) {
     return wake_all();
   }
-  if (through < state->history().begin() || through > state->revision()) {
+  if (scanned_through < state->history().begin() || scanned_through > state->revision()) {
     wake_all();
   } else if (!parked.empty()) {
-    (void)state->history().visit(through, [this](const ChangeHistory::Entry& entry) {
+    (void)state->history().visit(scanned_through, [this](const ChangeHistory::Entry& entry) {
       if (entry.change.kind <= Change::Kind::kExpire) {
         wake_matching(entry.keyspace, entry.change.key);
       } else if (entry.change.kind != Change::Kind::kTouch) {
         wake_all();  // the other kinds are rare, and may concern a whole keyspace
       }
-      through = entry.change.revision;
+      scanned_through = entry.change.revision;
       return !parked.empty();
     });
   }
-  through = state->revision();
+  scanned_through = state->revision();
 }
 
 // If the nearest prefix before the key does not match, all matching prefixes are within the part

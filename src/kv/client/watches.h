@@ -15,7 +15,7 @@
 //      more than it can buffer.
 //   4. A watch ends when its keyspace is dropped. Its cursors are not valid for a new keyspace
 //      with the same name.
-//   5. A watch that is parked in a group has no change there up to GroupScan::through.
+//   5. A watch that is parked in a group has no change there up to GroupScan::scanned_through.
 //
 // A watch that has caught up with a local replica is parked. One scan of each new change finds the
 // parked watches with a matching prefix, so the cost of a write does not depend on the others.
@@ -42,14 +42,14 @@ class Watches {
  public:
   struct GroupRevision {
     GroupId group = {};
-    Revision after = {};
+    Revision delivered_through = {};
     bool operator==(const GroupRevision&) const = default;
   };
   using Positions = std::vector<GroupRevision>;
   struct WatchSpec {
     KeyspaceId keyspace = {};
     std::string prefix = {};
-    Positions after = {};  // where to resume in each group; empty: start now
+    Positions resume_positions = {};  // where to resume in each group; empty: start now
   };
 
   // Receives the events of one watch. on_end() may get these errors: precondition_failed (the
@@ -85,9 +85,9 @@ class Watches {
   // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
   // cursor has one revision per Raft group. If all keys with the prefix live in one group, the
   // cursor may also be a plain revision number.
-  [[nodiscard]] Result<WatchSpec> admit(const Caller* caller, KeyspaceId keyspace,
-                                        std::string_view prefix,
-                                        std::optional<std::string_view> cursor) const;
+  [[nodiscard]] Result<WatchSpec> validate_request(const Caller* caller, KeyspaceId keyspace,
+                                                   std::string_view prefix,
+                                                   std::optional<std::string_view> cursor) const;
   // Starts the watch and returns its id. The sink may be called before this returns.
   uint64_t start(WatchSpec spec, std::shared_ptr<Sink> sink);
   [[nodiscard]] WatchLoop& loop() { return loop_; }
@@ -96,15 +96,15 @@ class Watches {
   class PrefixWatch;
   struct GroupScan {
     // The values are a watch and the index of the group within that watch.
-    using Parked =
+    using ParkedWatches =
         std::multimap<std::pair<KeyspaceId, std::string_view>, std::pair<PrefixWatch*, size_t>>;
 
     void scan(const LocalReadView& view);
     void wake_matching(KeyspaceId keyspace, std::string_view key);
     void wake_all();
 
-    Parked parked;  // by keyspace and prefix
-    Revision through;
+    ParkedWatches parked;  // by keyspace and prefix
+    Revision scanned_through;
   };
 
   Api& api_;

@@ -17,9 +17,9 @@ using Positions = std::vector<Watches::GroupRevision>;
 
 class Notes final : public Watches::Sink {
  public:
-  [[nodiscard]] bool has_room() const override { return room; }
+  [[nodiscard]] bool is_writable() const override { return room; }
   [[nodiscard]] bool is_disconnected() const override { return left; }
-  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> callback) override {
+  [[nodiscard]] bool notify_when_writable(UniqueFunction<void()> callback) override {
     wake = std::move(callback);
     return announces_room;
   }
@@ -80,7 +80,7 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
   WatchesTest() { cluster.reads_here = GetParam(); }
 
   void put(std::string_view key, std::string_view value, Expiration lifetime = {}) {
-    api.write(Put{.key = key, .value = value, .lifetime = lifetime}, {},
+    api.write(Put{.key = key, .value = value, .expiration = lifetime}, {},
               [](const Result<PutResult>& written, const AnswerOrigin&) {
                 ASSERT_TRUE(written.ok()) << written.status().to_string();
               });
@@ -92,7 +92,8 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
   }
   std::shared_ptr<Notes> watch(std::string prefix, Positions after = {}) {
     auto notes = std::make_shared<Notes>();
-    last = watches.start({.prefix = std::move(prefix), .after = std::move(after)}, notes);
+    last =
+        watches.start({.prefix = std::move(prefix), .resume_positions = std::move(after)}, notes);
     return notes;
   }
   // With a local replica, time does not advance, so changes can arrive only through a wake-up.
@@ -318,7 +319,7 @@ TEST(watches, quiet_and_stalled_watches_cost_one_poll_a_second) {
   Api api{cluster};
   Watches watches{api};
   size_t wakes = 0;
-  watches.loop().on_wait([&wakes] { ++wakes; });
+  watches.loop().set_wake_callback([&wakes] { ++wakes; });
   const auto quiet = std::make_shared<Notes>();
   const auto stalled = std::make_shared<Notes>();
   stalled->room = false;
@@ -375,7 +376,7 @@ TEST(watches, a_write_gives_no_turn_to_other_watches_but_their_cursors_advance) 
   }
   EXPECT_EQ(notes->pages, 0u);
   run(watches, now, Duration::seconds(1));
-  EXPECT_EQ(notes->positions.front().after, Revision(41));
+  EXPECT_EQ(notes->positions.front().delivered_through, Revision(41));
   write("{a}quiet");
   EXPECT_EQ(notes->event_lines.size(), 1u);
 }

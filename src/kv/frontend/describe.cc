@@ -36,15 +36,15 @@ std::map<std::string, kv::KeyspaceId> keyspace_ids_by_name(const LocalReadView& 
   return ids;
 }
 
-void report_keyspaces(const LeaderMachines& led, Metrics& metrics) {
-  if (const auto* const catalogue = machine_cast<meta::State>(led.catalogue.machine)) {
+void report_keyspaces(const LeaderMachines& leader_machines, Metrics& metrics) {
+  if (const auto* const catalogue = machine_cast<meta::State>(leader_machines.catalogue.machine)) {
     const uint64_t used = std::min<uint64_t>(catalogue->object_id_last(), kRealKeyspaceIdMax);
     metrics.gauge("quorate_kv_keyspace_ids_left", "How many more keyspaces can ever be created.")
         .set(static_cast<int64_t>(kRealKeyspaceIdMax - used));
   }
-  for (const auto& [name, id] : keyspace_ids_by_name(led.catalogue)) {
+  for (const auto& [name, id] : keyspace_ids_by_name(leader_machines.catalogue)) {
     kv::KeyspaceUsage sum;
-    for (const LocalReadView& view : led.machines) {
+    for (const LocalReadView& view : leader_machines.machines) {
       const kv::KeyspaceUsage usage = machine_cast<kv::State>(view.machine)->usage(id);
       sum.keys += usage.keys;
       sum.bytes += usage.bytes;
@@ -82,9 +82,9 @@ ServiceInfo describe_kv() {
   return {.id = ServiceId::kKv,
           .name = {.singular = "kv",
                    .plural = "kv",
-                   .text = "Keys and values",
-                   .about = "read and write keys",
-                   .view = "keys"},
+                   .title = "Keys and values",
+                   .description = "read and write keys",
+                   .console_path = "keys"},
           .make = [](SpillDisk*) { return make_machine(nullptr); },
           .report_objects = report_keyspaces,
           .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
@@ -92,7 +92,7 @@ ServiceInfo describe_kv() {
             const kv::KeyspaceUsage usage = state.usage();
             return {{{"keys", usage.keys},
                      {"bytes", usage.bytes},
-                     {"evicted", state.memory().evicted_keys}}};
+                     {"evicted", state.memory_stats().evicted_keys}}};
           },
           .fences =
               [](const AnyMachine& machine) { return machine_cast<kv::State>(&machine)->fences(); },

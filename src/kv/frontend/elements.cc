@@ -7,7 +7,7 @@ namespace quorate::kv {
 namespace {
 
 constexpr size_t kReplyDepthMax = 16;
-const ReplyTree kNoReply;
+const ReplyTree kNullReply;
 
 bool read_nested(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree& reply,
                  size_t depth) {
@@ -35,7 +35,7 @@ const ReplyTree& ReplyTree::at(size_t index) const {
   if (index < items.size()) {
     return items[index];
   }
-  return kNoReply;
+  return kNullReply;
 }
 
 const ReplyTree& ReplyTree::field(std::string_view name) const {
@@ -44,7 +44,7 @@ const ReplyTree& ReplyTree::field(std::string_view name) const {
       return at(index + 1);
     }
   }
-  return kNoReply;
+  return kNullReply;
 }
 
 bool read_reply(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree& reply) {

@@ -59,11 +59,12 @@ class JsonResponseBuilder {
 
 class KeyHandlers {
  public:
-  explicit KeyHandlers(const KvDependencies& parts)
-      : api_(parts.api),
-        clock_(parts.clock),
-        watches_(std::make_shared<HttpKeyWatches>(parts.api, parts.clock, parts.timer)),
-        pending_(parts.pending) {}
+  explicit KeyHandlers(const KvDependencies& dependencies)
+      : api_(dependencies.api),
+        clock_(dependencies.clock),
+        watches_(std::make_shared<HttpKeyWatches>(dependencies.api, dependencies.clock,
+                                                  dependencies.timer)),
+        pending_batches_(dependencies.pending_batches) {}
 
   // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
   // member function of kv::Api that runs it; the default is write().
@@ -73,7 +74,8 @@ class KeyHandlers {
   [[nodiscard]] Status put(const KeyspaceRequest& request, const Responder& responder);
 
   [[nodiscard]] Status get(const KeyspaceRequest& request, const Responder& responder);
-  [[nodiscard]] Status commands(const KeyspaceRequest& request, const Responder& responder);
+  [[nodiscard]] Status run_redis_commands(const KeyspaceRequest& request,
+                                          const Responder& responder);
   [[nodiscard]] Status txn(const KeyspaceRequest& request, const Responder& responder);
   [[nodiscard]] Status watch(const KeyspaceRequest& request, const Responder& responder) {
     return watches_->watch(request.keyspace, request.request, responder);
@@ -86,8 +88,8 @@ class KeyHandlers {
   void send_item(const kv::Get& get, const Responder& responder, Status status,
                  const kv::Item& item, const state::AnswerOrigin& origin);
   // Responds with a page of a collection. REQUIRES: the client has read access to the key.
-  [[nodiscard]] Status browse(const KeyspaceRequest& request, const kv::Item& item,
-                              const Responder& responder);
+  [[nodiscard]] Status send_collection_page(const KeyspaceRequest& request, const kv::Item& item,
+                                            const Responder& responder);
   // Returns a callback that sends an operation's result or error to the client. The function
   // `write` converts a successful result to JSON fields.
   template <class T, class Write>
@@ -96,7 +98,7 @@ class KeyHandlers {
   kv::Api& api_;
   const env::Clock& clock_;
   std::shared_ptr<HttpKeyWatches> watches_;
-  const std::shared_ptr<PendingRedisBatches> pending_;
+  const std::shared_ptr<PendingRedisBatches> pending_batches_;
 };
 
 template <class T, class Write>
@@ -130,7 +132,7 @@ auto json_writer_for(const V& verb) {
 // Reads the options of a request that returns keys and values. Unlike read_read_options(), it
 // leaves the consistency unspecified if the client gave none. A node that is cut off from the
 // majority may then serve the read, if `minority_reads` is enabled.
-Result<kv::ReadOptions> read_key_options(const Request& request) {
+Result<kv::ReadOptions> parse_key_read_options(const Request& request) {
   Result<kv::ReadOptions> options = read_read_options(request);
   if (options.ok() && !request.query_value("consistency").has_value()) {
     options->mode = state::kUnspecifiedRead;
@@ -141,7 +143,7 @@ Result<kv::ReadOptions> read_key_options(const Request& request) {
 template <class V>
 auto read_options_of(const Request& request) {
   if constexpr (requires { &V::with_values; }) {
-    return read_key_options(request);
+    return parse_key_read_options(request);
   } else if constexpr (kv::kInfoOf<V>.is_query) {
     return read_read_options(request);
   } else {
@@ -156,8 +158,8 @@ class VerbParser {
  public:
   [[gnu::noinline]] VerbParser(const KeyspaceRequest& request, bool has_json_body)
       : keyspace_(request.keyspace),
-        query_(request.request, texts_),
-        json_(body_, texts_, request.request.body) {
+        query_(request.request, arena_),
+        json_(body_, arena_, request.request.body) {
     if (has_json_body) {
       Result<boost::json::object> parsed = parse_object(request.request.body);
       parse_status_ = parsed.status();
@@ -171,7 +173,7 @@ class VerbParser {
 
   template <class V>
   [[nodiscard]] V read() {
-    return kv::RequestBuilder(*source_, keyspace_, texts_).read<V>();
+    return kv::RequestBuilder(*source_, keyspace_, arena_).read<V>();
   }
   // Returns the first error in the request.
   [[nodiscard, gnu::noinline]] Status finish() {
@@ -185,7 +187,7 @@ class VerbParser {
   const kv::KeyspaceId keyspace_;
   boost::json::object body_;
   Status parse_status_;
-  kv::StringArena texts_;
+  kv::StringArena arena_;
   QueryStringFields query_;
   JsonBodyFields json_;
   verb::FieldSource* source_ = &query_;
@@ -243,46 +245,49 @@ namespace {
 // ---- the table ----------------------------------------------------------------------------------
 
 // A handler. It returns an error if the request is invalid; otherwise it responds, now or later.
-using KvRun = Status (KeyHandlers::*)(const KeyspaceRequest&, const Responder&);
+using KvHandler = Status (KeyHandlers::*)(const KeyspaceRequest&, const Responder&);
 
 struct KvRoute {
-  RouteDoc text;  // empty if it is generated from the declaration in `verb`
-  KvRun run;
+  RouteDoc doc;  // empty if it is generated from the declaration in `verb`
+  KvHandler handler;
   const verb::VerbInfo* verb = nullptr;
 };
 
 template <class V, auto kCall = nullptr>
-constexpr KvRoute declared(KvRun run = &KeyHandlers::handle_verb<V, kCall>) {
-  return {{.method = Method::kOther, .pattern = {}}, run, &kv::kInfoOf<V>};
+constexpr KvRoute route_for_verb(KvHandler handler = &KeyHandlers::handle_verb<V, kCall>) {
+  return {{.method = Method::kOther, .pattern = {}}, handler, &kv::kInfoOf<V>};
 }
 
-constexpr std::string_view kKvGroup = "Keys and values";
+constexpr std::string_view kKvDocsHeading = "Keys and values";
 constexpr std::string_view kBase64ParameterHelp = "Base64 form of the parameter, for binary data.";
 
-constexpr ParameterDoc kKeyspace = {"keyspace", ParameterLocation::kQuery, "string",
-                                    "The keyspace to use. You can also set it with the "
-                                    "Quorate-Keyspace header. Default: 'default'."};
-constexpr ParameterDoc kFence = {
+constexpr ParameterDoc kKeyspaceParameter = {"keyspace", ParameterLocation::kQuery, "string",
+                                             "The keyspace to use. You can also set it with the "
+                                             "Quorate-Keyspace header. Default: 'default'."};
+constexpr ParameterDoc kKvFenceParameter = {
     "fence", ParameterLocation::kQuery, "string",
     "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
     "holder of the lock has already written to the same Raft group and "
     "keyspace. You can also use the Quorate-Fence header."};
-constexpr ParameterDoc kFenceDomain = {"fence_domain", ParameterLocation::kQuery, "integer",
-                                       "The domain of the lock named in 'fence'. Default: 0."};
-constexpr ParameterDoc kConsistency = {"consistency", ParameterLocation::kQuery, "string",
-                                       "linearizable (default), follower, bounded, eventual."};
-constexpr ParameterDoc kBound = {"bound", ParameterLocation::kQuery, "string",
-                                 "Maximum staleness for consistency=bounded, such as 100ms."};
+constexpr ParameterDoc kKvFenceDomainParameter = {
+    "fence_domain", ParameterLocation::kQuery, "integer",
+    "The domain of the lock named in 'fence'. Default: 0."};
+constexpr ParameterDoc kKvConsistencyParameter = {
+    "consistency", ParameterLocation::kQuery, "string",
+    "linearizable (default), follower, bounded, eventual."};
+constexpr ParameterDoc kKvBoundParameter = {
+    "bound", ParameterLocation::kQuery, "string",
+    "Maximum staleness for consistency=bounded, such as 100ms."};
 constexpr ParameterDoc kIfMatch = {
     "If-Match", ParameterLocation::kHeader, "string",
     "Write only if the key has this ETag. With *, only if it exists."};
 constexpr ParameterDoc kIfNoneMatch = {"If-None-Match", ParameterLocation::kHeader, "string",
                                        "With *, write only if the key does not exist."};
 
-constexpr ParameterDoc kGet[] = {
+constexpr ParameterDoc kGetParameters[] = {
     {"key", ParameterLocation::kPath, "string", kv::kKeyName.text},
-    kConsistency,
-    kBound,
+    kKvConsistencyParameter,
+    kKvBoundParameter,
     {"meta", ParameterLocation::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
     {"cursor", ParameterLocation::kQuery, "string",
      "For a collection: the value of 'next' in the previous page."},
@@ -290,9 +295,9 @@ constexpr ParameterDoc kGet[] = {
      "For a collection: the approximate number of elements per page, at most 1000. Default: 100."},
     {"Accept", ParameterLocation::kHeader, "string",
      "application/json: return the value and its metadata as JSON."},
-    kKeyspace,
+    kKeyspaceParameter,
     kTimeoutParameter};
-constexpr ParameterDoc kWatch[] = {
+constexpr ParameterDoc kWatchParameters[] = {
     {"prefix", ParameterLocation::kQuery, "string",
      "Watch only keys with this prefix. Default: all keys."},
     {"prefix_base64", ParameterLocation::kQuery, "string", kBase64ParameterHelp},
@@ -301,16 +306,19 @@ constexpr ParameterDoc kWatch[] = {
      "revision works too. Default: start now."},
     {"format", ParameterLocation::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
-    kKeyspace,
+    kKeyspaceParameter,
     {"Accept", ParameterLocation::kHeader, "string",
      "text/event-stream is the same as format=events."},
     {"Last-Event-ID", ParameterLocation::kHeader, "string",
      "The same as the parameter 'after'. Browsers send it when they reconnect."}};
-constexpr ParameterDoc kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
-                                      kTimeoutParameter};
+constexpr ParameterDoc kTxnParameters[] = {kKvFenceParameter, kKvFenceDomainParameter,
+                                           kKeyspaceParameter, kIdempotencyKeyParameter,
+                                           kTimeoutParameter};
+constexpr ParameterDoc kCommandsParameters[] = {kKvConsistencyParameter, kKvBoundParameter,
+                                                kKeyspaceParameter, kIdempotencyKeyParameter,
+                                                kTimeoutParameter};
 
-constexpr std::string_view kItem =
+constexpr std::string_view kItemExample =
     R"({"key":"a","value":"1","version":1,"created":7,"modified":7,"bytes":1,)"
     R"("expires_at_ms":null,"ttl_ms":null})";
 constexpr std::string_view kItemExtraFields =
@@ -323,100 +331,100 @@ constexpr std::string_view kTxnExtraFields =
     R"("value":"1","value_base64":"AP8=","exists":true,"is":"="}]})";
 
 constexpr KvRoute kKvRoutes[] = {
-    declared<kv::Put>(&KeyHandlers::put),
+    route_for_verb<kv::Put>(&KeyHandlers::put),
     {{.method = Method::kGet,
       .pattern = "/v1/kv/{key...}",
-      .group = kKvGroup,
+      .group = kKvDocsHeading,
       .summary = "Read the raw value of a key. With Accept: application/json, the response also "
                  "has its metadata. A list, set, zset, hash or stream is always returned as JSON, "
                  "with its type, its element count and one page of elements. If more may follow, "
                  "'next' is the cursor of the next page.",
-      .parameters = kGet,
-      .response_example = kItem,
+      .parameters = kGetParameters,
+      .response_example = kItemExample,
       .returns_raw_value = true,
       .response_extra_fields = kItemExtraFields},
      &KeyHandlers::get},
-    declared<kv::Delete>(),
-    declared<kv::Touch>(),
-    declared<kv::Increment>(),
-    declared<kv::Append>(),
-    declared<kv::SetRange>(),
-    declared<kv::PutMany, &kv::Api::put_many>(),
-    declared<kv::GetMany, &kv::Api::get_many>(),
-    declared<kv::DeleteMany, &kv::Api::delete_many>(),
-    declared<kv::TouchMany, &kv::Api::touch_many>(),
-    declared<kv::DeleteRange, &kv::Api::delete_range>(),
-    {{Method::kPost, "/v1/kv:txn", kKvGroup,
+    route_for_verb<kv::Delete>(),
+    route_for_verb<kv::Touch>(),
+    route_for_verb<kv::Increment>(),
+    route_for_verb<kv::Append>(),
+    route_for_verb<kv::SetRange>(),
+    route_for_verb<kv::PutMany, &kv::Api::put_many>(),
+    route_for_verb<kv::GetMany, &kv::Api::get_many>(),
+    route_for_verb<kv::DeleteMany, &kv::Api::delete_many>(),
+    route_for_verb<kv::TouchMany, &kv::Api::touch_many>(),
+    route_for_verb<kv::DeleteRange, &kv::Api::delete_range>(),
+    {{Method::kPost, "/v1/kv:txn", kKvDocsHeading,
       "Compare keys, then run one of two lists of operations, atomically. All keys must be in one "
       "group: give them the same {tag}. A comparison tests version, created, modified, value or "
       "exists. The operations are get, put, delete, touch, increment, append and set_range. If an "
       "operation fails, it returns its error, and the others still take effect. If it violates a "
       "quota, a unique index or a size limit, the whole transaction is rolled back. The fence can "
       "also be given in the body: \"fence\":{\"lock\":\"seats\",\"token\":7}.",
-      kTxn, BodyKind::kJson,
+      kTxnParameters, BodyKind::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u7}:seat","value":"12A"},)"
       R"({"op":"increment","key":"{u7}:count","by":1}],)"
       R"("else":[{"op":"get","key":"{u7}:seat"}]})",
       R"({"held":true,"revision":9,"answers":[{"version":1,"revision":8,"bytes":3},)"
       R"({"value":1,"version":1,"revision":9}]})",
-      RouteAccess::kKnown, kTxnExtraFields},
+      RouteAccess::kAuthenticated, kTxnExtraFields},
      &KeyHandlers::txn},
     {as_streaming(
-         {Method::kGet, "/v1/kv:watch", kKvGroup,
+         {Method::kGet, "/v1/kv:watch", kKvDocsHeading,
           "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
           "order within its group, with the previous value. Every event has a cursor, from "
           "which you can resume on any node. If the cursor is older than the history, the "
           "error is precondition_failed, with details.compacted.",
-          kWatch, BodyKind::kNone, "",
+          kWatchParameters, BodyKind::kNone, "",
           R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
           R"("group":3,"cursor":"3:8"})"}),
      &KeyHandlers::watch},
-    declared<kv::Scan, &kv::Api::scan>(),
+    route_for_verb<kv::Scan, &kv::Api::scan>(),
     {{.method = Method::kPost,
       .pattern = "/v1/kv:commands",
-      .group = kKvGroup,
+      .group = kKvDocsHeading,
       .summary = "Run Redis commands for import, export and restore. Only the commands needed to "
                  "copy keys are allowed. The body contains the commands in RESP, and the response "
                  "has one reply for each. Commands on the same key run in order. Resend any "
                  "command whose reply is the error NOTRUN.",
-      .parameters = kCommands,
+      .parameters = kCommandsParameters,
       .body = BodyKind::kRaw,
       .body_example = "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n",
       .returns_raw_value = true,
       .is_destructive = true},
-     &KeyHandlers::commands},
-    declared<kv::Find, &kv::Api::find>(),
-    declared<kv::Indexes, &kv::Api::indexes>(),
-    declared<kv::CreateIndex, &kv::Api::create_index>(),
-    declared<kv::DropIndex, &kv::Api::drop_index>(),
-    declared<kv::ResetFence, &kv::Api::reset_fence>(),
-    declared<kv::RateLimit>(),
-    declared<kv::Stats, &kv::Api::stats>(),
+     &KeyHandlers::run_redis_commands},
+    route_for_verb<kv::Find, &kv::Api::find_by_index>(),
+    route_for_verb<kv::Indexes, &kv::Api::indexes>(),
+    route_for_verb<kv::CreateIndex, &kv::Api::create_index>(),
+    route_for_verb<kv::DropIndex, &kv::Api::drop_index>(),
+    route_for_verb<kv::ResetFence, &kv::Api::reset_fence>(),
+    route_for_verb<kv::RateLimit>(),
+    route_for_verb<kv::Stats, &kv::Api::stats>(),
 };
 
 // ---- from a row to a route ----------------------------------------------------------------------
 
 // A route with its documentation. The route's handler must keep this struct alive, because the
-// views in `text` point into `parameters` and `texts`.
+// views in `doc` point into `parameters` and `owned_strings`.
 struct BoundRoute {
-  std::shared_ptr<KeyHandlers> rows;
+  std::shared_ptr<KeyHandlers> handlers;
   kv::Keyspaces& keyspaces;
-  KvRun run;
-  RouteDoc text;
+  KvHandler handler;
+  RouteDoc doc;
   std::vector<ParameterDoc> parameters = {};
-  std::deque<std::string> texts = {};
+  std::deque<std::string> owned_strings = {};
 };
 
-void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
+void document_query_fields(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   for (const verb::FieldInfo& field : fields) {
     if (field.name == "value") {
       const std::string_view quoted = field.rule->example;
-      route.text.body = BodyKind::kRaw;
-      route.text.body_example = quoted.substr(1, quoted.size() - 2);
+      route.doc.body = BodyKind::kRaw;
+      route.doc.body_example = quoted.substr(1, quoted.size() - 2);
       continue;
     }
-    const ParameterLocation in =
+    const ParameterLocation location =
         field.name == "key" ? ParameterLocation::kPath : ParameterLocation::kQuery;
     std::string_view type = "string";
     if (field.type == verb::FieldType::kNumber) {
@@ -424,13 +432,13 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     } else if (field.type == verb::FieldType::kFlag) {
       type = "boolean";
     }
-    route.parameters.push_back({field.name, in, type, field.rule->text});
+    route.parameters.push_back({field.name, location, type, field.rule->text});
     if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
     }
-    if (in == ParameterLocation::kQuery && kv::is_bytes_field(field.name)) {
-      route.parameters.push_back(
-          {route.texts.emplace_back(field.name).append("_base64"), in, type, kBase64ParameterHelp});
+    if (location == ParameterLocation::kQuery && kv::is_bytes_field(field.name)) {
+      route.parameters.push_back({route.owned_strings.emplace_back(field.name).append("_base64"),
+                                  location, type, kBase64ParameterHelp});
     }
   }
 }
@@ -438,67 +446,71 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
 // Documents a JSON request body. It generates a short example with the fields that declare an
 // example value, and a second object that completes the OpenAPI schema
 // (RouteDoc::body_extra_fields).
-void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
-  std::string& example_text = route.texts.emplace_back();
-  std::string& more_text = route.texts.emplace_back();
+void document_body_fields(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
+  std::string& example_text = route.owned_strings.emplace_back();
+  std::string& extra_fields_text = route.owned_strings.emplace_back();
   JsonWriter example(example_text);
-  JsonWriter more(more_text);
+  JsonWriter extra_fields(extra_fields_text);
   example.begin_object();
-  more.begin_object();
+  extra_fields.begin_object();
   for (const verb::FieldInfo& field : fields) {
     if (!field.rule->example.empty()) {
       example.key(field.name).raw(field.rule->example);
     }
-    more.key(field.name).raw(kv::is_scalar_field(field.name) ? "null" : verb::example_of(field));
+    extra_fields.key(field.name)
+        .raw(kv::is_scalar_field(field.name) ? "null" : verb::example_of(field));
     if (kv::is_bytes_field(field.name)) {
-      more.field(std::string(field.name) + "_base64", "");
+      extra_fields.field(std::string(field.name) + "_base64", "");
     }
   }
   example.end_object();
-  more.end_object();
-  route.text.body = BodyKind::kJson;
-  route.text.body_example = example_text;
-  route.text.body_extra_fields = more_text;
+  extra_fields.end_object();
+  route.doc.body = BodyKind::kJson;
+  route.doc.body_example = example_text;
+  route.doc.body_extra_fields = extra_fields_text;
 }
 
-void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
+void document_route(const verb::VerbInfo& info, BoundRoute& route) {
   const verb::Verb& verb = info.verb;
   const verb::HttpRoute http = verb::http_route_of({}, info);
   for (const Method method : {Method::kGet, Method::kPut, Method::kPost, Method::kDelete}) {
     if (name_of(method) == http.method) {
-      route.text.method = method;
+      route.doc.method = method;
     }
   }
-  route.text.pattern = route.texts.emplace_back(http.pattern);
-  route.text.group = kKvGroup;
-  route.text.administers = info.is_administrative();
-  route.text.is_destructive = info.is_destructive();
-  route.text.summary = route.texts.emplace_back(verb.text)
-                           .append(verb.details.empty() ? "" : " ")
-                           .append(verb.details);
-  (kv::has_json_body(verb) ? describe_body : describe_query)(verb::fields_of(info), route);
-  std::string& example = route.texts.emplace_back(example_response(info));
+  route.doc.pattern = route.owned_strings.emplace_back(http.pattern);
+  route.doc.group = kKvDocsHeading;
+  route.doc.is_administrative = info.is_administrative();
+  route.doc.is_destructive = info.is_destructive();
+  route.doc.summary = route.owned_strings.emplace_back(verb.text)
+                          .append(verb.details.empty() ? "" : " ")
+                          .append(verb.details);
+  (kv::has_json_body(verb) ? document_body_fields : document_query_fields)(verb::fields_of(info),
+                                                                           route);
+  std::string& example = route.owned_strings.emplace_back(example_response(info));
   if (verb.name == kv::GetMany::kVerb.name) {
     example.insert(example.rfind(']'), ",null");  // the item of a missing key
   }
-  route.text.response_example = example;
+  route.doc.response_example = example;
   std::vector<ParameterDoc>& parameters = route.parameters;
   if (info.can_be_fenced) {
-    parameters.insert(parameters.end(), {kFence, kFenceDomain});
+    parameters.insert(parameters.end(), {kKvFenceParameter, kKvFenceDomainParameter});
   }
   if (info.is_query) {
-    parameters.insert(parameters.end(), {kConsistency, kBound, kKeyspace, kTimeoutParameter});
+    parameters.insert(parameters.end(), {kKvConsistencyParameter, kKvBoundParameter,
+                                         kKeyspaceParameter, kTimeoutParameter});
   } else {
-    parameters.insert(parameters.end(), {kKeyspace, kKeyParameter, kTimeoutParameter});
+    parameters.insert(parameters.end(),
+                      {kKeyspaceParameter, kIdempotencyKeyParameter, kTimeoutParameter});
   }
-  route.text.parameters = parameters;
+  route.doc.parameters = parameters;
 }
 
 // Rejects a request body if the route takes none. Ignoring the body would hide mistakes: an
 // increment with the body {"by":5} would add 1. An empty JSON object is allowed, because some
 // clients always send one.
-Status check_no_body(const Request& request, const RouteDoc& text) {
-  if (text.body != BodyKind::kNone || request.method == Method::kGet || request.body.empty()) {
+Status check_no_body(const Request& request, const RouteDoc& doc) {
+  if (doc.body != BodyKind::kNone || request.method == Method::kGet || request.body.empty()) {
     return Status::success();
   }
   const Result<boost::json::object> body = parse_object(request.body);
@@ -510,7 +522,8 @@ Status check_no_body(const Request& request, const RouteDoc& text) {
 }
 
 void run_route(kv::KeyspaceId keyspace, const BoundRoute& route, const Responder& responder) {
-  const Status status = (*route.rows.*route.run)({responder.request(), keyspace}, responder);
+  const Status status =
+      (*route.handlers.*route.handler)({responder.request(), keyspace}, responder);
   if (!status.ok()) {
     responder.fail(status);
   }
@@ -518,17 +531,17 @@ void run_route(kv::KeyspaceId keyspace, const BoundRoute& route, const Responder
 
 Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
              const Responder& responder) {
-  RETURN_IF_ERROR(check_query(request, route->text.parameters));
-  RETURN_IF_ERROR(check_no_body(request, route->text));
+  RETURN_IF_ERROR(check_query(request, route->doc.parameters));
+  RETURN_IF_ERROR(check_no_body(request, route->doc));
   if (const auto name = request.query_value("keyspace")) {
-    route->keyspaces.resolve(std::string(*name),
-                             [route, responder](const Status& found, kv::KeyspaceId keyspace) {
-                               if (found.ok()) {
-                                 run_route(keyspace, *route, responder);
-                               } else {
-                                 responder.fail(found);
-                               }
-                             });
+    route->keyspaces.resolve(std::string(*name), [route, responder](const Status& resolve_status,
+                                                                    kv::KeyspaceId keyspace) {
+      if (resolve_status.ok()) {
+        run_route(keyspace, *route, responder);
+      } else {
+        responder.fail(resolve_status);
+      }
+    });
   } else {
     run_route({}, *route, responder);
   }
@@ -537,15 +550,15 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
 
 }  // namespace
 
-void bind_kv(const KvDependencies& parts, Router& router) {
-  const auto rows = std::make_shared<KeyHandlers>(parts);
-  for (const KvRoute& row : kKvRoutes) {
-    const auto route =
-        std::make_shared<BoundRoute>(BoundRoute{rows, parts.keyspaces, row.run, row.text});
-    if (row.verb != nullptr) {
-      describe_route(*row.verb, *route);
+void bind_kv(const KvDependencies& dependencies, Router& router) {
+  const auto handlers = std::make_shared<KeyHandlers>(dependencies);
+  for (const KvRoute& definition : kKvRoutes) {
+    const auto route = std::make_shared<BoundRoute>(
+        BoundRoute{handlers, dependencies.keyspaces, definition.handler, definition.doc});
+    if (definition.verb != nullptr) {
+      document_route(*definition.verb, *route);
     }
-    router.add(route->text, [route](const Request& request, const Responder& responder) {
+    router.add(route->doc, [route](const Request& request, const Responder& responder) {
       if (const Status status = serve(route, request, responder); !status.ok()) {
         responder.fail(status);
       }
@@ -578,8 +591,8 @@ std::string etag_of(const kv::Item& item) {
 bool is_large_on_local_replica(kv::Api& api, const kv::Get& get) {
   constexpr size_t kLargeBytes = 256 * 1024;  // copying this takes a tenth of a millisecond
   const state::LocalReadView view =
-      api.proposer().read_here(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
-                               {state::Consistency::kEventual, {}});
+      api.proposer().read_local(api.group_of(get.keyspace, get.key), state::ServiceId::kKv,
+                                {state::Consistency::kEventual, {}});
   const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   return state != nullptr &&
          state->get_additional({get.keyspace, get.key, false}, view.now).value_bytes > kLargeBytes;
@@ -631,8 +644,8 @@ void add_item_headers(const kv::Item& item, Response& response) {
 
 Status KeyHandlers::get(const KeyspaceRequest& keyspace_request, const Responder& responder) {
   const Request& request = keyspace_request.request;
-  FirstError errors;
-  const kv::ReadOptions options = errors(read_key_options(request));
+  FirstErrorCollector errors;
+  const kv::ReadOptions options = errors(parse_key_read_options(request));
   const bool wants_metadata = errors(read_flag(request, "meta"));
   if (const auto limit = request.query_value("limit"); limit.has_value()) {
     (void)errors(
@@ -679,7 +692,7 @@ void KeyHandlers::send_item(const kv::Get& get, const Responder& responder, Stat
   if (status.ok() && !item.found()) {
     status = Status(Reason::kNoSuchKey);
   } else if (status.ok() && item.is_collection() && get.with_value) {
-    status = browse({request, get.keyspace}, item, responder);
+    status = send_collection_page({request, get.keyspace}, item, responder);
   } else if (status.ok()) {
     Response response = value_response(request, item, !get.with_value, clock_.wall());
     add_origin_headers(origin, response);
@@ -702,18 +715,18 @@ kv::Compare read_compare(verb::FieldSource& source) {
   // The operators of a comparison, in the order of the enum kv::Compare::Relation.
   constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
-  size_t given = 0;
+  size_t property_count = 0;
   for (const Property property : {Property::kVersion, Property::kCreated, Property::kModified}) {
     if (const auto number =
             source.number({verb::kNamesOf<Property>[static_cast<size_t>(property)]})) {
-      ++given;
-      compare.what = property;
+      ++property_count;
+      compare.property = property;
       compare.number = *number;
     }
   }
   if (const auto value = source.text({"value"})) {
-    ++given;
-    compare.what = Property::kValue;
+    ++property_count;
+    compare.property = Property::kValue;
     compare.value = *value;
   }
   const auto exists = source.flag({"exists"});
@@ -723,7 +736,7 @@ kv::Compare read_compare(verb::FieldSource& source) {
   const auto* const relation = std::find(kRelations.begin(), kRelations.end(), name);
   if (relation == kRelations.end()) {
     source.record_error(invalid_argument_error("'is' must be =, !=, < or >"));
-  } else if (given + (exists ? 1 : 0) != 1 || (exists && relation_name)) {
+  } else if (property_count + (exists ? 1 : 0) != 1 || (exists && relation_name)) {
     source.record_error(invalid_argument_error(
         "a comparison must have exactly one of 'version', 'created', 'modified', 'value' and "
         "'exists'; 'exists' must not be combined with 'is'"));
@@ -740,10 +753,10 @@ bool read_op(std::string_view name, kv::RequestBuilder& builder, std::variant<V.
   return ((name == V::kVerb.name && (op = builder.read<V>(), true)) || ...);
 }
 
-void read_ops(JsonBodyFields& body, std::string_view list, kv::StringArena& texts, kv::Txn& txn) {
+void read_ops(JsonBodyFields& body, std::string_view list, kv::StringArena& arena, kv::Txn& txn) {
   std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
   body.list({list}, [&](verb::FieldSource& item) {
-    kv::RequestBuilder builder(item, txn.keyspace, texts);
+    kv::RequestBuilder builder(item, txn.keyspace, arena);
     if (!read_op(item.text({"op"}).value_or(""), builder, ops.emplace_back())) {
       // Record the error in `body`. item.finish() would hide it behind an "unknown field" error,
       // because the operation's other fields have not been read.
@@ -753,11 +766,11 @@ void read_ops(JsonBodyFields& body, std::string_view list, kv::StringArena& text
   });
 }
 
-Status read_fence_field(const json::value& value, kv::StringArena& texts, verb::Fence& fence) {
+Status read_fence_field(const json::value& value, kv::StringArena& arena, verb::Fence& fence) {
   if (!value.is_object() || !fence.none()) {
     return invalid_argument_error("'fence' must be an object, and must be given only once");
   }
-  JsonBodyFields source(value.get_object(), texts);
+  JsonBodyFields source(value.get_object(), arena);
   const std::string_view lock = source.text({"lock"}).value_or("");
   const uint64_t token = source.number({"token"}).value_or(0);
   const uint64_t domain = source.number({"domain"}).value_or(0);
@@ -773,12 +786,12 @@ struct OpAnswerWriter {
   JsonWriter& out;
   Stamp now;
 
-  void operator()(const Status& refusal) {
-    out.key("error").begin_object().field("code", info_of(refusal.code()).name);
-    if (refusal.reason() != Reason::kNone) {
-      out.field("reason", info_of(refusal.reason()).name);
+  void operator()(const Status& error) {
+    out.key("error").begin_object().field("code", info_of(error.code()).name);
+    if (error.reason() != Reason::kNone) {
+      out.field("reason", info_of(error.reason()).name);
     }
-    out.field("message", std::string_view(refusal.message())).end_object();
+    out.field("message", std::string_view(error.message())).end_object();
   }
   void operator()(const kv::GetResult& found) {
     write_fields(kv::ResponseItem::of({}, found.item, true), now, out);
@@ -797,33 +810,33 @@ struct OpAnswerWriter {
 }  // namespace
 
 Status KeyHandlers::txn(const KeyspaceRequest& request, const Responder& responder) {
-  FirstError errors;
+  FirstErrorCollector errors;
   kv::WriteOptions options = errors(read_write_options(request.request));
   const json::object object = errors(parse_object(request.request.body));
   RETURN_IF_ERROR(errors.status());
-  kv::StringArena texts;
-  JsonBodyFields body(object, texts);
+  kv::StringArena arena;
+  JsonBodyFields body(object, arena);
   kv::Txn txn{.keyspace = request.keyspace};
   body.list({"compare"},
             [&txn](verb::FieldSource& item) { txn.compares.push_back(read_compare(item)); });
-  read_ops(body, "then", texts, txn);
-  read_ops(body, "else", texts, txn);
+  read_ops(body, "then", arena, txn);
+  read_ops(body, "else", arena, txn);
   if (const json::value* const fence = body.find("fence")) {
-    body.record_error(read_fence_field(*fence, texts, options.fence));
+    body.record_error(read_fence_field(*fence, arena, options.fence));
   }
   RETURN_IF_ERROR(body.finish());
   api_.txn(txn, options,
-           respond_with<kv::TxnResult>(
-               responder, [](const kv::TxnResult& done, JsonWriter& out, Stamp now) {
-                 out.field("held", done.held).field("revision", done.revision.value());
-                 out.key("answers").begin_array();
-                 for (const kv::TxnOpResult& each : done.answers) {
-                   out.begin_object();
-                   std::visit(OpAnswerWriter{out, now}, each);
-                   out.end_object();
-                 }
-                 out.end_array();
-               }));
+           respond_with<kv::TxnResult>(responder, [](const kv::TxnResult& result, JsonWriter& out,
+                                                     Stamp now) {
+             out.field("held", result.conditions_met).field("revision", result.revision.value());
+             out.key("answers").begin_array();
+             for (const kv::TxnOpResult& each : result.answers) {
+               out.begin_object();
+               std::visit(OpAnswerWriter{out, now}, each);
+               out.end_object();
+             }
+             out.end_array();
+           }));
   return Status::success();
 }
 
@@ -846,18 +859,18 @@ kv::RedisBatch make_batch(kv::KeyspaceId keyspace, std::string_view commands) {
 // long, because it can yield to the event loop.
 void run_read_commands(kv::Api& api, GroupId group, const kv::RedisBatch& batch,
                        const kv::ReadOptions& options, verb::DoneOf<kv::RedisBatch> done) {
-  api.run_query(
+  api.query_redis_batch(
       group, batch, options,
-      [&api, group, speculative = batch, commands = std::string(batch.commands),
+      [&api, group, speculative_batch = batch, commands = std::string(batch.commands),
        user = std::string(batch.user), timeout = options.timeout, done = std::move(done)](
           const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) mutable {
-        if (!result.ok() || !result->sizes.empty()) {
+        if (!result.ok() || !result->reply_sizes.empty()) {
           return done(result, origin);
         }
-        speculative.is_speculative = true;
-        speculative.commands = commands;
-        speculative.user = user;
-        api.run(group, speculative, {.timeout = timeout}, std::move(done));
+        speculative_batch.is_speculative = true;
+        speculative_batch.commands = commands;
+        speculative_batch.user = user;
+        api.propose_redis_batch(group, speculative_batch, {.timeout = timeout}, std::move(done));
       });
 }
 
@@ -883,7 +896,7 @@ void write_element(redis::Type type, const kv::Strings& element, JsonWriter& jso
   json.end_object();
 }
 
-struct BrowseRequest {
+struct CollectionPageRequest {
   kv::Api& api;
   const env::Clock& clock;
   Responder responder;
@@ -946,19 +959,19 @@ struct BrowseRequest {
 // ---- commands ----------------------------------------------------------------------------------
 
 // The commands that /v1/kv:commands accepts. None of them blocks or runs a script.
-constexpr std::string_view kCopyingCommands =
+constexpr std::string_view kImportExportCommands =
     ",del,exists,get,hscan,hset,lrange,rpush,sadd,set,sscan,time,type,pttl,xadd,xclaim,xdel,xgroup,"
     "xinfo,xrange,xsetid,xtrim,zadd,zrange,xpending,pexpire,pexpireat,pexpiretime,persist,rename,"
     "renamenx,hpexpireat,hpexpiretime,function list,function load,function delete,script load,"
     "config set,object freq,";
 
-bool is_for_copying(redis::Arguments words) {
+bool is_import_export_command(redis::Arguments words) {
   const std::string name = lower_case(words[0]);
   const std::string full_name =
       name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
   const auto is_listed = [](const std::string& text) {
     return text.find(',') == std::string::npos &&
-           kCopyingCommands.find("," + text + ",") != std::string_view::npos;
+           kImportExportCommands.find("," + text + ",") != std::string_view::npos;
   };
   return is_listed(name) || is_listed(full_name);
 }
@@ -988,11 +1001,11 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
         responder_(std::move(responder)),
         keyspace_(request.keyspace),
         all_pending_(std::move(all_pending)),
-        pending_(all_pending_->insert(all_pending_->end(), {request.request})) {}
-  ~RedisOverHttpCall() { all_pending_->erase(pending_); }
+        pending_batch_(all_pending_->insert(all_pending_->end(), {request.request})) {}
+  ~RedisOverHttpCall() { all_pending_->erase(pending_batch_); }
 
   Status start(const Request& request) {
-    FirstError errors;
+    FirstErrorCollector errors;
     read_options_ = errors(read_read_options(request));
     write_options_ = errors(read_write_options(request));
     RETURN_IF_ERROR(errors.status());
@@ -1020,7 +1033,7 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
   };
 
   Status add(std::vector<std::string_view> words) {
-    if (!is_for_copying(words)) {
+    if (!is_import_export_command(words)) {
       return Status(Code::kInvalidArgument,
                     "this route only accepts the Redis commands that import and export use");
     }
@@ -1045,14 +1058,14 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
         })) {
       return Status(Code::kInvalidArgument, "the keys of a command must be in one slot");
     }
-    const bool targets_all_groups = uses.empty() && command->may_change();
+    const bool targets_all_groups = uses.empty() && command->may_change_state();
     const Caller* const caller = write_options_.caller;
     const Caller::AccessScope scope{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
     if (targets_all_groups && caller != nullptr && !caller->is_allowed(rights::kAdmin, scope, "")) {
       return verb::permission_error(*caller, is_config ? "config set" : command->name, "");
     }
     if (!is_config) {
-      RETURN_IF_ERROR(kv::Api::permit(caller, keyspace_, *command, words));
+      RETURN_IF_ERROR(kv::Api::check_permission(caller, keyspace_, *command, words));
     }
     std::vector<GroupId> groups;
     if (is_config) {
@@ -1070,24 +1083,24 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
           group_batch.is_speculative || (command->flags & redis::kSpeculative) != 0;
     }
     replies_.push_back({groups.size()});
-    has_writes_ = has_writes_ || command->may_change();
+    has_writes_ = has_writes_ || command->may_change_state();
     return Status::success();
   }
 
   void run_next_group() {
-    if (group_batches_.empty() || bytes_ >= kResponseTargetBytes) {
+    if (group_batches_.empty() || reply_bytes_ >= kResponseTargetBytes) {
       return respond();
     }
     const auto& [group, group_batch] = *group_batches_.begin();
     kv::RedisBatch batch = make_batch(keyspace_, group_batch.commands);
     batch.is_speculative = group_batch.is_speculative && has_writes_;
     batch.level = api_.proposer().active_level();
-    pending_->group = group;
-    pending_->commands = group_batch.commands;
+    pending_batch_->group = group;
+    pending_batch_->commands = group_batch.commands;
     // Include the client's identity, so that a long-running command can be attributed to it. Leave
     // the address out if the request has an idempotency key: a retry may come from another address,
     // but deduplication requires the same command bytes.
-    const Request& request = pending_->request;
+    const Request& request = pending_batch_->request;
     batch.client = write_options_.key.none() ? request.peer : std::string_view();
     if (request.caller == nullptr) {
       batch.user = std::string_view();
@@ -1099,7 +1112,7 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
       self->handle_replies(result, origin);
     };
     if (has_writes_) {
-      api_.run(group, batch, write_options_, done);
+      api_.propose_redis_batch(group, batch, write_options_, done);
     } else {
       run_read_commands(api_, group, batch, read_options_, done);
     }
@@ -1107,9 +1120,9 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
 
   void handle_replies(const Result<kv::RedisBatchResult>& result,
                       const state::AnswerOrigin& origin) {
-    pending_->commands = {};
+    pending_batch_->commands = {};
     if (!result.ok()) {
-      const bool is_partly_done = has_writes_ && bytes_ > 0;
+      const bool is_partly_done = has_writes_ && reply_bytes_ > 0;
       return fail_with_origin(responder_,
                               is_partly_done
                                   ? Status(Code::kUnknownOutcome, result.status().message())
@@ -1118,15 +1131,15 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
     }
     const auto group_batch = group_batches_.extract(group_batches_.begin());
     std::string_view rest = result->replies;
-    for (size_t at = 0; at < result->sizes.size(); ++at) {
+    for (size_t at = 0; at < result->reply_sizes.size(); ++at) {
       ReplyProgress& reply = replies_[group_batch.mapped().reply_indexes[at]];
       --reply.groups_left;
       if (!reply.bytes.starts_with('-')) {
-        reply.bytes = rest.substr(0, result->sizes[at]);
+        reply.bytes = rest.substr(0, result->reply_sizes[at]);
       }
-      rest.remove_prefix(result->sizes[at]);
+      rest.remove_prefix(result->reply_sizes[at]);
     }
-    bytes_ += result->replies.size();
+    reply_bytes_ += result->replies.size();
     run_next_group();
   }
 
@@ -1143,28 +1156,28 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
   const Responder responder_;
   const kv::KeyspaceId keyspace_;
   const std::shared_ptr<PendingRedisBatches> all_pending_;
-  const PendingRedisBatches::iterator pending_;
+  const PendingRedisBatches::iterator pending_batch_;
   kv::ReadOptions read_options_;
   kv::WriteOptions write_options_;
   std::map<GroupId, GroupBatch> group_batches_;  // the commands of the groups that have not run yet
   std::vector<ReplyProgress> replies_;
   bool has_writes_ = false;
-  size_t bytes_ = 0;  // the total size of the replies so far
+  size_t reply_bytes_ = 0;  // the total size of the replies so far
 };
 
 }  // namespace
 
-Status KeyHandlers::commands(const KeyspaceRequest& request, const Responder& responder) {
-  return std::make_shared<RedisOverHttpCall>(api_, responder, request, pending_)
+Status KeyHandlers::run_redis_commands(const KeyspaceRequest& request, const Responder& responder) {
+  return std::make_shared<RedisOverHttpCall>(api_, responder, request, pending_batches_)
       ->start(request.request);
 }
 
-Status KeyHandlers::browse(const KeyspaceRequest& keyspace_request, const kv::Item& item,
-                           const Responder& responder) {
+Status KeyHandlers::send_collection_page(const KeyspaceRequest& keyspace_request,
+                                         const kv::Item& item, const Responder& responder) {
   constexpr uint64_t kElementsMax = 1'000;
   const Request& request = keyspace_request.request;
-  FirstError errors;
-  const kv::ReadOptions options = errors(read_key_options(request));
+  FirstErrorCollector errors;
+  const kv::ReadOptions options = errors(parse_key_read_options(request));
   const uint64_t limit =
       errors(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(errors.status());
@@ -1179,8 +1192,8 @@ Status KeyHandlers::browse(const KeyspaceRequest& keyspace_request, const kv::It
                       ? "'limit' must be at least 1"
                       : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
-  BrowseRequest{api_,    clock_, responder, keyspace_request.keyspace,
-                options, item,   cursor,    request.caller}
+  CollectionPageRequest{api_,    clock_, responder, keyspace_request.keyspace,
+                        options, item,   cursor,    request.caller}
       .request_page();
   return Status::success();
 }

@@ -36,10 +36,10 @@ struct KvDependencies {
   const env::Clock& clock;
   env::Timer& timer;
   // A shared_ptr, because a request's callback may still run while the server is being destroyed.
-  std::shared_ptr<PendingRedisBatches> pending = std::make_shared<PendingRedisBatches>();
+  std::shared_ptr<PendingRedisBatches> pending_batches = std::make_shared<PendingRedisBatches>();
 };
 
-void bind_kv(const KvDependencies& parts, Router& router);
+void bind_kv(const KvDependencies& dependencies, Router& router);
 
 // Adds /v1/keyspaces and /v1/keyspaces/{name}. The arguments must outlive the router.
 void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router);

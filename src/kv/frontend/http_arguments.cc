@@ -34,7 +34,7 @@ std::optional<T> value_or_record_error(verb::FieldSource& source, const Result<T
 
 // Decodes the field "NAME_base64", which a client gives instead of NAME.
 Result<std::string_view> decode_field(std::string_view name, bool has_text,
-                                      std::string_view base64_text, kv::StringArena& texts) {
+                                      std::string_view base64_text, kv::StringArena& arena) {
   const std::string base64_name = std::string(name).append(kBase64NameSuffix);
   if (has_text) {
     return invalid_argument_error("give '" + std::string(name) + "' or '" + base64_name +
@@ -44,7 +44,7 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text,
   if (!bytes) {
     return type_error(base64_name, "base64");
   }
-  return std::string_view(texts.emplace_front(std::move(*bytes)));
+  return std::string_view(arena.emplace_front(std::move(*bytes)));
 }
 
 // Converts the ETag of an If-Match header to a condition. An ETag is the revision of the key's last
@@ -56,7 +56,7 @@ Result<kv::WriteCondition> etag_condition(std::string_view text) {
   }
   const Result<uint64_t> modified = parse_number(text.substr(0, text.find('-')), "If-Match");
   RETURN_IF_ERROR(modified);
-  return kv::WriteCondition{kv::WriteCondition::Kind::kModified, *modified};
+  return kv::WriteCondition{kv::WriteCondition::Kind::kModRevision, *modified};
 }
 
 }  // namespace
@@ -74,7 +74,7 @@ std::optional<std::string_view> QueryStringFields::text(const Field& field) {
   const auto base64_text = request_.query_value(std::string(field.name).append(kBase64NameSuffix));
   if (base64_text) {
     return value_or_record_error(*this,
-                                 decode_field(field.name, text.has_value(), *base64_text, texts_));
+                                 decode_field(field.name, text.has_value(), *base64_text, arena_));
   }
   return text;
 }
@@ -150,14 +150,14 @@ std::optional<std::string_view> JsonBodyFields::text(const Field& field) {
     if (value->is_double()) {
       return kv::find_field(json_, field.name).text;
     }
-    return std::string_view(texts_.emplace_front(json::serialize(*value)));
+    return std::string_view(arena_.emplace_front(json::serialize(*value)));
   }
   const auto text = string_of(value, field.name);
   if (kv::is_bytes_field(field.name)) {
     const std::string base64_name = std::string(field.name).append(kBase64NameSuffix);
     if (const auto base64_text = string_of(object_.if_contains(base64_name), base64_name)) {
       return value_or_record_error(
-          *this, decode_field(field.name, text.has_value(), *base64_text, texts_));
+          *this, decode_field(field.name, text.has_value(), *base64_text, arena_));
     }
   }
   if (!text && field.is_required) {
@@ -204,7 +204,7 @@ void JsonBodyFields::list(const Field& field, UniqueFunction<void(FieldSource&)>
   for (size_t at = 0; value != nullptr && at < value->get_array().size() && first_error().ok();
        ++at) {
     const json::value& element = value->get_array()[at];
-    JsonBodyFields item(element.is_object() ? element.get_object() : no_fields, texts_);
+    JsonBodyFields item(element.is_object() ? element.get_object() : no_fields, arena_);
     item.item_ = &element;
     item.list_name_ = field.name;
     read_item(item);
@@ -216,10 +216,10 @@ Status JsonBodyFields::finish() {
   const std::span<const std::string_view> known_names(known_names_.data(), known_name_count_);
   for (const auto& field : object_) {
     const std::string_view name(field.key().data(), field.key().size());
-    const std::string_view plain = name.substr(
+    const std::string_view base_name = name.substr(
         0, name.size() - (name.ends_with(kBase64NameSuffix) ? kBase64NameSuffix.size() : 0));
-    if (std::find(known_names.begin(), known_names.end(), plain) != known_names.end() &&
-        (plain.size() == name.size() || kv::is_bytes_field(plain))) {
+    if (std::find(known_names.begin(), known_names.end(), base_name) != known_names.end() &&
+        (base_name.size() == name.size() || kv::is_bytes_field(base_name))) {
       continue;
     }
     std::string names;
@@ -238,7 +238,7 @@ Status JsonBodyFields::finish() {
 // ---- options and headers ------------------------------------------------------------------------
 
 Result<kv::WriteOptions> read_write_options(const Request& request) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const CallOptions call = errors(read_call_options(request));
   const verb::Fence fence = errors(read_fence(request));
   RETURN_IF_ERROR(errors.status());
@@ -247,7 +247,7 @@ Result<kv::WriteOptions> read_write_options(const Request& request) {
 }
 
 Result<kv::ReadOptions> read_read_options(const Request& request) {
-  FirstError errors;
+  FirstErrorCollector errors;
   const CallOptions call = errors(read_call_options(request));
   const state::ReadMode mode = errors(parse_read_mode(request));
   RETURN_IF_ERROR(errors.status());
@@ -264,18 +264,19 @@ Status read_etags(const Request& request, kv::WriteCondition& condition) {
   if (none_match && *none_match != "*") {
     return invalid_argument_error("in a write, If-None-Match must be *");
   }
-  Result<kv::WriteCondition> tag = kv::WriteCondition{Kind::kAbsent};
+  Result<kv::WriteCondition> header_condition = kv::WriteCondition{Kind::kAbsent};
   if (match == "*") {
-    tag = kv::WriteCondition{Kind::kPresent};
+    header_condition = kv::WriteCondition{Kind::kPresent};
   } else if (match) {
-    tag = etag_condition(*match);
+    header_condition = etag_condition(*match);
   }
-  RETURN_IF_ERROR(tag);
-  const bool is_repeated = condition == *tag && tag->kind != Kind::kModified;
-  if ((none_match && match) || (condition.kind != Kind::kNone && !is_repeated)) {
+  RETURN_IF_ERROR(header_condition);
+  const bool is_same_condition =
+      condition == *header_condition && header_condition->kind != Kind::kModRevision;
+  if ((none_match && match) || (condition.kind != Kind::kNone && !is_same_condition)) {
     return invalid_argument_error("give one condition only");
   }
-  condition = *tag;
+  condition = *header_condition;
   return Status::success();
 }
 

@@ -22,21 +22,21 @@ namespace quorate::http {
 // the value is the body, and all other fields are in the query string.
 class QueryStringFields final : public verb::FieldSource {
  public:
-  QueryStringFields(const Request& request, kv::StringArena& texts)
-      : request_(request), texts_(texts) {}
+  QueryStringFields(const Request& request, kv::StringArena& arena)
+      : request_(request), arena_(arena) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field&, UniqueFunction<void(FieldSource&)>) override {}
-  void pairs(const verb::Field&, Pairs) override {}
+  void pairs(const verb::Field&, PairVisitor) override {}
   // This need not check for unknown parameters, because the route has already rejected them.
   [[nodiscard]] Status finish() override { return first_error(); }
 
  private:
   const Request& request_;
-  kv::StringArena& texts_;
+  kv::StringArena& arena_;
 };
 
 // Reads the fields of a key-value request from a JSON object, which must outlive the parsed
@@ -46,16 +46,16 @@ class QueryStringFields final : public verb::FieldSource {
 class JsonBodyFields final : public verb::FieldSource {
  public:
   // `json` is the text of the object. Only the fields of kv::is_scalar_field() need it.
-  JsonBodyFields(const boost::json::object& object, kv::StringArena& texts,
+  JsonBodyFields(const boost::json::object& object, kv::StringArena& arena,
                  std::string_view json = {})
-      : object_(object), texts_(texts), json_(json) {}
+      : object_(object), arena_(arena), json_(json) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> read_item) override;
-  void pairs(const verb::Field&, Pairs) override {}
+  void pairs(const verb::Field&, PairVisitor) override {}
   // Returns the first error. Unknown fields are reported first, because a misspelled name also
   // explains why a required field is missing.
   [[nodiscard]] Status finish() override;
@@ -68,7 +68,7 @@ class JsonBodyFields final : public verb::FieldSource {
                                                           std::string_view name);
 
   const boost::json::object& object_;
-  kv::StringArena& texts_;
+  kv::StringArena& arena_;
   const std::string_view json_;
   // Set if this object reads one item of a list. list_name_ is then the name of that list.
   const boost::json::value* item_ = nullptr;

@@ -103,8 +103,9 @@ Status read_settings_update(const boost::json::object& body,
   return read_optional_setting(body, "compress_above", requested.compress_above);
 }
 
-Status create(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
-  FirstError errors;
+Status create(const KeyspaceHandlers& handlers, const Request& request,
+              const Responder& responder) {
+  FirstErrorCollector errors;
   const kv::WriteOptions options = errors(read_write_options(request));
   const boost::json::object body =
       errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above",
@@ -119,58 +120,60 @@ Status create(const KeyspaceHandlers& rows, const Request& request, const Respon
   RETURN_IF_ERROR(read_settings_update(body, create_request.requested));
   create_request.partitions = static_cast<uint32_t>(partitions);
   create_request.key = options.key;
-  rows.keyspaces.create(create_request, respond_with_keyspace(responder));
+  handlers.keyspaces.create(create_request, respond_with_keyspace(responder));
   return Status::success();
 }
 
-Status update(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+Status update(const KeyspaceHandlers& handlers, const Request& request,
+              const Responder& responder) {
   const Result<boost::json::object> body =
       read_body(request, {"keys_max", "bytes_max", "compress_above", "volatile", "local_reads"});
   RETURN_IF_ERROR(body);
   kv::Keyspaces::SettingsUpdate requested;
   RETURN_IF_ERROR(read_settings_update(*body, requested));
-  rows.keyspaces.update(request.path_parameter("name"), requested,
-                        respond_with_keyspace(responder));
+  handlers.keyspaces.update(request.path_parameter("name"), requested,
+                            respond_with_keyspace(responder));
   return Status::success();
 }
 
-Status drop(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
-  rows.keyspaces.drop(request.path_parameter("name"),
-                      [responder](const Status& status, const kv::Keyspace&) {
-                        if (status.ok()) {
-                          responder.send({.body = "{}\n"});
-                        } else {
-                          responder.fail(status);
-                        }
-                      });
+Status drop(const KeyspaceHandlers& handlers, const Request& request, const Responder& responder) {
+  handlers.keyspaces.drop(request.path_parameter("name"),
+                          [responder](const Status& status, const kv::Keyspace&) {
+                            if (status.ok()) {
+                              responder.send({.body = "{}\n"});
+                            } else {
+                              responder.fail(status);
+                            }
+                          });
   return Status::success();
 }
 
-Status describe(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+Status describe(const KeyspaceHandlers& handlers, const Request& request,
+                const Responder& responder) {
   const Result<kv::ReadOptions> options = read_read_options(request);
   RETURN_IF_ERROR(options);
-  rows.keyspaces.find(request.path_parameter("name"),
-                      [&api = rows.api, options = *options, responder](
-                          const Status& status, const kv::Keyspace& keyspace) {
-                        if (!status.ok()) {
-                          responder.fail(status);
-                          return;
-                        }
-                        api.set_partitions(kv::parent_keyspace(keyspace.id), keyspace.partitions);
-                        api.stats({.keyspace = keyspace.id}, options,
-                                  [keyspace, responder](const Result<kv::KeyspaceUsage>& usage,
-                                                        const state::AnswerOrigin&) {
-                                    if (!usage.ok()) {
-                                      responder.fail(usage.status());
-                                      return;
-                                    }
-                                    send_object(responder, [&](JsonWriter& json) {
-                                      write_keyspace(keyspace, json);
-                                      json.field("keys", usage->keys).field("bytes", usage->bytes);
-                                      json.field("saved_bytes", usage->saved_bytes);
-                                    });
-                                  });
-                      });
+  handlers.keyspaces.find(
+      request.path_parameter("name"), [&api = handlers.api, options = *options, responder](
+                                          const Status& status, const kv::Keyspace& keyspace) {
+        if (!status.ok()) {
+          responder.fail(status);
+          return;
+        }
+        api.set_partitions(kv::parent_keyspace(keyspace.id), keyspace.partitions);
+        api.stats({.keyspace = keyspace.id}, options,
+                  [keyspace, responder](const Result<kv::KeyspaceUsage>& usage,
+                                        const state::AnswerOrigin&) {
+                    if (!usage.ok()) {
+                      responder.fail(usage.status());
+                      return;
+                    }
+                    send_object(responder, [&](JsonWriter& json) {
+                      write_keyspace(keyspace, json);
+                      json.field("keys", usage->keys).field("bytes", usage->bytes);
+                      json.field("saved_bytes", usage->saved_bytes);
+                    });
+                  });
+      });
   return Status::success();
 }
 
@@ -180,7 +183,7 @@ Status describe(const KeyspaceHandlers& rows, const Request& request, const Resp
 struct KeyspaceListing {
   Responder responder;
   kv::Keyspaces::KeyspacePage page;
-  std::string last;  // the last name that came from the catalogue
+  std::string last_name;  // the last name that came from the catalogue
   size_t pending_counts = 1;
 
   void on_count_done() {
@@ -198,7 +201,7 @@ struct KeyspaceListing {
       }
       json.end_array();
       if (page.more) {
-        json.field("after", std::string_view(last));
+        json.field("after", std::string_view(last_name));
       }
     });
   }
@@ -211,12 +214,12 @@ void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<KeyspaceListing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
                                 .timeout = Duration::seconds(1)};
-  for (redis::DbIndex db = 1; db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 1; db < redis::kDatabaseCount; ++db) {
     const kv::Keyspace keyspace{
         .name = kv::name_of_database(db),
         .id = kv::keyspace_of({}, db),
         .settings = {.stage = kv::KeyspaceSettings::LifecycleStage::kReady}};
-    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
+    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last_name)) {
       continue;
     }
     ++listing->pending_counts;
@@ -232,24 +235,25 @@ void add_databases(kv::Api& api, const std::string& after,
   listing->on_count_done();
 }
 
-Status list(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+Status list(const KeyspaceHandlers& handlers, const Request& request, const Responder& responder) {
   const Result<uint64_t> limit =
       parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);
   const Result<state::ReadMode> mode = parse_read_mode(request);
   RETURN_IF_ERROR(mode);
   const std::string after(request.query_value("after").value_or(""));
-  rows.keyspaces.list(
+  handlers.keyspaces.list(
       after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
-      [&api = rows.api, after, responder](const Status& status,
-                                          const kv::Keyspaces::KeyspacePage& found) {
+      [&api = handlers.api, after, responder](const Status& status,
+                                              const kv::Keyspaces::KeyspacePage& found) {
         if (!status.ok()) {
           responder.fail(status);
           return;
         }
-        const std::string last = found.keyspaces.empty() ? after : found.keyspaces.back().name;
-        add_databases(api, after,
-                      std::make_shared<KeyspaceListing>(KeyspaceListing{responder, found, last}));
+        const std::string last_name = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        add_databases(
+            api, after,
+            std::make_shared<KeyspaceListing>(KeyspaceListing{responder, found, last_name}));
       },
       *mode);
   return Status::success();
@@ -257,19 +261,20 @@ Status list(const KeyspaceHandlers& rows, const Request& request, const Responde
 
 // ---- the table ---------------------------------------------------------------------------------
 
-constexpr ParameterDoc kKeyspaceName[] = {
+constexpr ParameterDoc kNameParameters[] = {
     {"name", ParameterLocation::kPath, "string", "The keyspace."}};
-constexpr ParameterDoc kCreate[] = {{"Idempotency-Key", ParameterLocation::kHeader, "string",
-                                     "Makes retries safe: a request with the same key is executed "
-                                     "once, and gets the same response."}};
-constexpr ParameterDoc kList[] = {
+constexpr ParameterDoc kCreateParameters[] = {
+    {"Idempotency-Key", ParameterLocation::kHeader, "string",
+     "Makes retries safe: a request with the same key is executed "
+     "once, and gets the same response."}};
+constexpr ParameterDoc kListParameters[] = {
     {"after", ParameterLocation::kQuery, "string", "List only names that sort after this name."},
     {"limit", ParameterLocation::kQuery, "integer", "Maximum number of results. Default: 100."},
     {"consistency", ParameterLocation::kQuery, "string",
      "linearizable (default), follower, bounded, eventual."},
     {"bound", ParameterLocation::kQuery, "string",
      "Maximum staleness for consistency=bounded, such as 100ms."}};
-constexpr std::string_view kExample =
+constexpr std::string_view kKeyspaceExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
     R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false})";
 
@@ -277,7 +282,7 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
       "List all keyspaces, sorted by name. The list includes the default keyspace, and the Redis "
       "databases db1 to db15 if they have keys. Pass 'after' to get the next page.",
-      kList, BodyKind::kNone, "", R"({"keyspaces":[]})"},
+      kListParameters, BodyKind::kNone, "", R"({"keyspaces":[]})"},
      list},
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
       "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
@@ -288,12 +293,12 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "the memory of its leader, and starts empty after a failover; this cannot be changed later. "
       "With local_reads, every node serves repeated reads of single keys from its coherent cache, "
       "and writes wait for those copies.",
-      kCreate, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
-      RouteAccess::kAdmin,
+      kCreateParameters, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})",
+      kKeyspaceExample, RouteAccess::kAdmin,
       R"({"bytes_max":1073741824,"compress_above":null,"volatile":false,"local_reads":false})"},
      create},
     {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
-      kKeyspaceName, BodyKind::kNone, "",
+      kNameParameters, BodyKind::kNone, "",
       R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
       R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false,"keys":12,)"
       R"("bytes":48000,"saved_bytes":21000})"},
@@ -302,14 +307,15 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "Change the quotas, the compression threshold or local_reads of a keyspace. An omitted "
       "setting is unchanged, and null removes a setting. Lowering a quota deletes nothing, and "
       "existing values are not recompressed. If volatile is given, it must have its current value.",
-      kKeyspaceName, BodyKind::kJson, R"({"bytes_max":1073741824})", kExample, RouteAccess::kAdmin,
+      kNameParameters, BodyKind::kJson, R"({"bytes_max":1073741824})", kKeyspaceExample,
+      RouteAccess::kAdmin,
       R"({"keys_max":null,"bytes_max":null,"compress_above":null,"local_reads":false,)"
       R"("volatile":false})"},
      update},
     {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
       "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "
       "background. The request is safe to retry if its outcome is unknown.",
-      kKeyspaceName, BodyKind::kNone, "", "{}", RouteAccess::kAdmin},
+      kNameParameters, BodyKind::kNone, "", "{}", RouteAccess::kAdmin},
      drop},
 };
 

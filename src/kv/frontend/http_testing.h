@@ -19,9 +19,9 @@
 
 namespace quorate::http {
 
-class TwoGroups final : public state::NotifyingProposer {
+class TwoGroupProposer final : public state::NotifyingProposer {
  public:
-  TwoGroups() : machines_(registry(), kv::kTestGroups) { kv::found(machines_, now); }
+  TwoGroupProposer() : machines_(registry(), kv::kTestGroups) { kv::found(machines_, now); }
 
   void propose(const state::Command& command, state::Done done) override {
     if (!injected_error.ok()) {
@@ -36,7 +36,9 @@ class TwoGroups final : public state::NotifyingProposer {
     last_mode = query.mode;
     done(response.status, response.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
-  state::LocalReadView read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
+  state::LocalReadView read_local(GroupId, state::ServiceId, state::ReadMode) override {
+    return {};
+  }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return kv::test_group_of_slot(slot);
@@ -66,8 +68,10 @@ class KvOverHttp : public ::testing::Test {
     bind_keyspaces(keyspaces_, api_, router_);
   }
 
-  Response say(Method method, std::string target, std::string body = {}, TestHeaders headers = {}) {
-    return ask(router_, method, std::move(target), std::move(body), std::move(headers));
+  Response send(Method method, std::string target, std::string body = {},
+                TestHeaders headers = {}) {
+    return send_test_request(router_, method, std::move(target), std::move(body),
+                             std::move(headers));
   }
   static std::string header(const Response& response, std::string_view name) {
     for (const auto& [header_name, value] : response.headers) {
@@ -78,11 +82,11 @@ class KvOverHttp : public ::testing::Test {
     return "none";
   }
 
-  TwoGroups groups_;
-  listener::FakeClock clock_{groups_.now};
+  TwoGroupProposer proposer_;
+  listener::FakeClock clock_{proposer_.now};
   listener::ManualTimer timer_;
-  kv::Api api_{groups_};
-  kv::Keyspaces keyspaces_{api_, groups_};
+  kv::Api api_{proposer_};
+  kv::Keyspaces keyspaces_{api_, proposer_};
   Router router_;
 };
 

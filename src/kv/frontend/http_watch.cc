@@ -14,10 +14,10 @@ namespace quorate::http {
 
 namespace {
 
-constexpr std::string_view kCompacted = R"({"compacted":true})";
+constexpr std::string_view kCompactedDetails = R"({"compacted":true})";
 // If a change's values have at least this size, its JSON is encoded once and cached for all watches
 // (ChangeJsonCache). For a smaller change, a cache lookup would take as long as encoding it again.
-constexpr size_t kLargeBytes = 4 * 1024;
+constexpr size_t kLargeChangeBytes = 4 * 1024;
 // A large change is written in pieces of this size.
 constexpr size_t kPieceBytes = 64 * 1024;
 
@@ -49,21 +49,21 @@ void write_change(GroupId group, const kv::Change& change, std::string& out) {
 }  // namespace
 
 ChangeJsonCache::Text ChangeJsonCache::json_of(GroupId group, const kv::Change& change) {
-  const auto found = std::find_if(newest_.begin(), newest_.end(), [&](const Entry& entry) {
+  const auto found = std::find_if(entries_.begin(), entries_.end(), [&](const Entry& entry) {
     return entry.group == group && entry.revision == change.revision;
   });
-  if (found != newest_.end()) {
+  if (found != entries_.end()) {
     return found->json;
   }
-  if (newest_.size() == kNewest) {
-    newest_.pop_front();
+  if (entries_.size() == kEntriesMax) {
+    entries_.pop_front();
   }
   std::string text;
   write_change(group, change, text);
-  *held_bytes_ += text.size();
-  const std::shared_ptr<const Json> json(new Json{std::move(text), held_bytes_});
-  newest_.push_back({group, change.revision, Text(json, &json->text)});
-  return newest_.back().json;
+  *retained_bytes_ += text.size();
+  const std::shared_ptr<const Json> json(new Json{std::move(text), retained_bytes_});
+  entries_.push_back({group, change.revision, Text(json, &json->text)});
+  return entries_.back().json;
 }
 
 namespace {
@@ -74,23 +74,24 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
       : EventStream(std::move(responder), is_sse), json_cache_(json_cache) {}
   ~WatchStream() override { json_cache_.clear(); }
 
-  [[nodiscard]] bool has_room() const override {
-    return pieces_.empty() && json_cache_.has_room() && EventStream::has_room();
+  [[nodiscard]] bool is_writable() const override {
+    return pending_pieces_.empty() && json_cache_.is_below_memory_limit() &&
+           EventStream::is_writable();
   }
-  [[nodiscard]] bool has_backlog() const override { return !pieces_.empty(); }
+  [[nodiscard]] bool has_backlog() const override { return !pending_pieces_.empty(); }
 
   void on_start() override {
     open();
     send_cursor("ready");
   }
   void on_change(GroupId group, const kv::Change& change) override {
-    const std::string end = ",\"cursor\":\"" + cursor() + "\"}";
-    if (change.value.size() + change.previous.size() >= kLargeBytes) {
-      return send_large(name_of(change.kind), json_cache_.json_of(group, change), end);
+    const std::string cursor_suffix = ",\"cursor\":\"" + cursor() + "\"}";
+    if (change.value.size() + change.previous.size() >= kLargeChangeBytes) {
+      return send_large(name_of(change.kind), json_cache_.json_of(group, change), cursor_suffix);
     }
     std::string body;
     write_change(group, change, body);
-    send(name_of(change.kind), body + end);
+    send(name_of(change.kind), body + cursor_suffix);
   }
   void on_page(size_t changes) override { is_cursor_stale_ = changes == 0; }
   // Sends the client its current cursor in a "progress" event. A stream of JSON lines gets the
@@ -98,36 +99,38 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   // they get it only if the cursor has advanced past changes that did not match the watch.
   void on_heartbeat() override {
     json_cache_.clear();  // frees the cache; a lagging stream encodes its change again
-    if (has_room() && (std::exchange(is_cursor_stale_, false) || !use_sse_)) {
+    if (is_writable() && (std::exchange(is_cursor_stale_, false) || !use_sse_)) {
       send_cursor("progress");
     }
   }
   void on_end(const Status& status) override {
     is_finished_ = true;
-    end_with_error(status, status.code() == Code::kPreconditionFailed ? kCompacted : "");
+    end_with_error(status, status.code() == Code::kPreconditionFailed ? kCompactedDetails : "");
   }
 
   size_t send_backlog(size_t bytes_max, Instant now) override {
     size_t bytes = 0;
-    while (!pieces_.empty() && bytes < bytes_max && EventStream::has_room()) {
-      const std::string_view piece = std::string_view(*pieces_.front())
-                                         .substr(sent_, std::min(kPieceBytes, bytes_max - bytes));
-      sent_ += piece.size();
+    while (!pending_pieces_.empty() && bytes < bytes_max && EventStream::is_writable()) {
+      const std::string_view piece =
+          std::string_view(*pending_pieces_.front())
+              .substr(front_piece_offset_, std::min(kPieceBytes, bytes_max - bytes));
+      front_piece_offset_ += piece.size();
       bytes += piece.size();
       (void)stream_->write(piece);
-      if (sent_ == pieces_.front()->size()) {
-        pieces_.pop_front();
-        sent_ = 0;
+      if (front_piece_offset_ == pending_pieces_.front()->size()) {
+        pending_pieces_.pop_front();
+        front_piece_offset_ = 0;
       }
     }
-    if (bytes > 0 || sent_at_ == Instant::never()) {
-      sent_at_ = now;
+    if (bytes > 0 || last_progress_at_ == Instant::never()) {
+      last_progress_at_ = now;
     }
     // A client that has stopped reading keeps its queued large changes in memory. Disconnect it if
     // that memory runs out. On reconnecting, it resumes after the last change that it got in full.
-    const bool is_stuck = !json_cache_.has_room() && now - sent_at_ >= listener::kSlowReaderTimeout;
-    if (is_stuck || !stream_->is_connected() || (pieces_.empty() && is_finished_)) {
-      pieces_.clear();
+    const bool is_stuck = !json_cache_.is_below_memory_limit() &&
+                          now - last_progress_at_ >= listener::kSlowReaderTimeout;
+    if (is_stuck || !stream_->is_connected() || (pending_pieces_.empty() && is_finished_)) {
+      pending_pieces_.clear();
       stream_->finish();
     }
     return bytes;
@@ -136,10 +139,10 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
  private:
   [[nodiscard]] std::string event_id() const override { return cursor(); }
   void write(std::string text) override {
-    if (pieces_.empty()) {
+    if (pending_pieces_.empty()) {
       (void)stream_->write(text);
     } else {
-      pieces_.push_back(std::make_shared<const std::string>(std::move(text)));
+      pending_pieces_.push_back(std::make_shared<const std::string>(std::move(text)));
     }
   }
   void send_cursor(std::string_view type) {
@@ -151,26 +154,27 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   // Queues a large change without copying its JSON, which all watches share. The JSON has no line
   // feeds, so a server-sent event needs no escaping: it is just a prefix, the JSON and a suffix.
   void send_large(std::string_view type, const ChangeJsonCache::Text& json,
-                  const std::string& end) {
+                  const std::string& cursor_suffix) {
     constexpr std::string_view kEventTerminator = "\n\n";
-    if (pieces_.empty()) {
-      sent_at_ = Instant::never();
+    if (pending_pieces_.empty()) {
+      last_progress_at_ = Instant::never();
     }
     if (use_sse_) {
-      std::string begin = sse_event(type, cursor(), "");
-      begin.resize(begin.size() - kEventTerminator.size());
-      write(std::move(begin));
+      std::string event_prefix = sse_event(type, cursor(), "");
+      event_prefix.resize(event_prefix.size() - kEventTerminator.size());
+      write(std::move(event_prefix));
     }
-    pieces_.push_back(json);
-    write(end + std::string(use_sse_ ? kEventTerminator : "\n"));
+    pending_pieces_.push_back(json);
+    write(cursor_suffix + std::string(use_sse_ ? kEventTerminator : "\n"));
   }
 
   ChangeJsonCache& json_cache_;
-  bool is_cursor_stale_ = false;              // the position is past the last cursor that was sent
-  std::deque<ChangeJsonCache::Text> pieces_;  // not yet written to the stream; none is empty
-  size_t sent_ = 0;                           // the bytes of the first piece already written
-  Instant sent_at_;                           // when the client last read something
-  bool is_finished_ = false;                  // the stream ends after these pieces
+  bool is_cursor_stale_ = false;  // the position is past the last cursor that was sent
+  std::deque<ChangeJsonCache::Text>
+      pending_pieces_;             // not yet written to the stream; none is empty
+  size_t front_piece_offset_ = 0;  // the bytes of the first piece already written
+  Instant last_progress_at_;       // when the client last read something
+  bool is_finished_ = false;       // the stream ends after these pieces
 };
 
 Result<std::string> read_prefix(const Request& request) {
@@ -200,10 +204,10 @@ Status HttpKeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
   RETURN_IF_ERROR(is_sse);
   RETURN_IF_ERROR(prefix);
   // A browser that reconnects sends the id of the last event that it saw.
-  Result<kv::Watches::WatchSpec> spec = watches_.admit(
+  Result<kv::Watches::WatchSpec> spec = watches_.validate_request(
       request.caller.get(), keyspace, *prefix, query_or_header(request, "after", "Last-Event-ID"));
   if (spec.status().code() == Code::kPreconditionFailed) {
-    responder.fail(spec.status(), kCompacted);
+    responder.fail(spec.status(), kCompactedDetails);
     return Status::success();
   }
   RETURN_IF_ERROR(spec);

@@ -34,14 +34,14 @@ class ChangeJsonCache {
   // The JSON of a change stays in memory while it is being sent to any client. Returns false if
   // these texts have reached their memory limit. Watches then pause until slow clients have caught
   // up or have been disconnected.
-  [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
-  void clear() { newest_.clear(); }
+  [[nodiscard]] bool is_below_memory_limit() const { return *retained_bytes_ < kRetainedBytesMax; }
+  void clear() { entries_.clear(); }
 
  private:
   struct Json {
-    ~Json() { *held_bytes -= text.size(); }
+    ~Json() { *retained_bytes -= text.size(); }
     const std::string text;
-    const std::shared_ptr<size_t> held_bytes;
+    const std::shared_ptr<size_t> retained_bytes;
   };
   struct Entry {
     GroupId group;
@@ -50,10 +50,10 @@ class ChangeJsonCache {
   };
   // The number of cached changes. A few are enough, because the watches that keep up all send the
   // same change at about the same time.
-  static constexpr size_t kNewest = 4;
-  static constexpr size_t kHeldBytesMax = 256 * 1024 * 1024;
-  const std::shared_ptr<size_t> held_bytes_ = std::make_shared<size_t>(0);
-  std::deque<Entry> newest_;
+  static constexpr size_t kEntriesMax = 4;
+  static constexpr size_t kRetainedBytesMax = 256 * 1024 * 1024;
+  const std::shared_ptr<size_t> retained_bytes_ = std::make_shared<size_t>(0);
+  std::deque<Entry> entries_;
 };
 
 class HttpKeyWatches {

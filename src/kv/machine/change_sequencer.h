@@ -26,11 +26,11 @@ class ChangeSequencer {
   struct Savepoint {
     Revision revision;
     ChangeHistory::Savepoint history;
-    ChangeHistory::Savepoint messages;
+    ChangeHistory::Savepoint pubsub_history;
   };
 
   explicit ChangeSequencer(size_t history_bytes_max = limits::kKvHistoryBytesMax)
-      : history_(history_bytes_max), messages_(history_bytes_max) {}
+      : history_(history_bytes_max), pubsub_history_(history_bytes_max) {}
 
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
   // The history has size limits per entry and per command (history.h), and starts counting again.
@@ -38,18 +38,18 @@ class ChangeSequencer {
   void begin_command(Stamp at) {
     command_time_ = at;
     history_.begin_command();
-    messages_.begin_command();
+    pubsub_history_.begin_command();
   }
   // Assigns the next revision and the current command's timestamp to the change, and appends it to
   // the history.
   void append(ChangeHistory::Entry&& entry) {
     entry.change.revision = ++revision_;
-    entry.at = command_time_;
+    entry.timestamp = command_time_;
     if (is_speculating_) {
       return;
     }
-    if (entry.change.is_pubsub() || entry.change.kind == Change::Kind::kDrop) {
-      messages_.append(entry);
+    if (entry.change.is_pubsub() || entry.change.kind == Change::Kind::kKeyspaceDropped) {
+      pubsub_history_.append(entry);
       entry.change.key = entry.change.value = {};
     } else if (omits_values_) {
       entry.change.value = entry.change.previous = {};
@@ -82,24 +82,24 @@ class ChangeSequencer {
   void roll_back_to(const Savepoint& savepoint) {
     revision_ = savepoint.revision;
     history_.roll_back_to(savepoint.history);
-    messages_.roll_back_to(savepoint.messages);
+    pubsub_history_.roll_back_to(savepoint.pubsub_history);
   }
   // Drops the history. The next change gets the revision that follows `revision`.
   void reset(Revision revision) {
     revision_ = revision;
     history_.reset(revision);
-    messages_.reset(revision);
+    pubsub_history_.reset(revision);
   }
 
   [[nodiscard]] Savepoint savepoint() const {
-    return {revision_, history_.savepoint(), messages_.savepoint()};
+    return {revision_, history_.savepoint(), pubsub_history_.savepoint()};
   }
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const ChangeHistory& history() const { return history_; }
   // The history of Pub/Sub messages, which is kept apart from history(). It includes the events
-  // that end subscriptions: kForgotten (a subscribed node is gone) and kDrop (a keyspace was
-  // dropped).
-  [[nodiscard]] const ChangeHistory& messages() const { return messages_; }
+  // that end subscriptions: kForgotten (a subscribed node is gone) and kKeyspaceDropped (a keyspace
+  // was dropped).
+  [[nodiscard]] const ChangeHistory& pubsub_history() const { return pubsub_history_; }
   // The time of the current command.
   [[nodiscard]] Stamp command_time() const { return command_time_; }
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
@@ -114,7 +114,7 @@ class ChangeSequencer {
   bool is_speculating_ = false;
   bool omits_values_ = false;
   ChangeHistory history_;
-  ChangeHistory messages_;
+  ChangeHistory pubsub_history_;
 };
 
 }  // namespace quorate::kv

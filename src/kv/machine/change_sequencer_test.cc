@@ -12,7 +12,7 @@ std::string logged_keys(const ChangeSequencer& sequencer) {
   std::string keys;
   sequencer.history().visit(sequencer.history().begin(), [&](const ChangeHistory::Entry& entry) {
     keys += std::string(entry.change.key) + std::to_string(entry.change.revision.value()) + "@" +
-            std::to_string(entry.at.micros()) + " ";
+            std::to_string(entry.timestamp.micros()) + " ";
     return true;
   });
   return keys;

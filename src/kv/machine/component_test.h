@@ -23,7 +23,7 @@ class KvComponentTest : public ::testing::Test {
   // Begins a command in a new log entry.
   const ApplyContext& next() {
     ++context.index;
-    EXPECT_TRUE(keys.begin(context));
+    EXPECT_TRUE(keys.begin_command(context));
     return context;
   }
   void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {

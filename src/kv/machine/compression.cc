@@ -42,15 +42,15 @@ class ValueCompressor {
   void run() {
     size_t at = 0;
     while (at + kLastMatchMarginBytes <= value_.size()) {
-      const size_t source = find(at);
+      const size_t source = find_match(at);
       if (source == at) {
-        at += 1 + ((at - begin_) >> kSkipShift);
+        at += 1 + ((at - literals_begin_) >> kSkipShift);
         continue;
       }
       const size_t length = match_length(source, at);
       write_sequence(at, at - source, length);
       at += length;
-      begin_ = at;
+      literals_begin_ = at;
     }
     write_literals(value_.size(), 0);
   }
@@ -58,14 +58,14 @@ class ValueCompressor {
  private:
   // Returns an earlier position that has the same four bytes as position `at`, or `at` itself if
   // none is known within the maximum distance. It also records `at` for later searches.
-  size_t find(size_t at) {
+  size_t find_match(size_t at) {
     const uint32_t word = word_at(value_, at);
     uint32_t& slot = hash_table_[(word * 2'654'435'761u) >> (32 - table_bits_)];
     const uint32_t candidate = slot;  // position + 1; 0 means empty
     slot = static_cast<uint32_t>(at) + 1;
-    const bool fits = candidate != 0 && at - (candidate - 1) <= kDistanceMax &&
-                      word_at(value_, candidate - 1) == word;
-    return fits ? candidate - 1 : at;
+    const bool is_match = candidate != 0 && at - (candidate - 1) <= kDistanceMax &&
+                          word_at(value_, candidate - 1) == word;
+    return is_match ? candidate - 1 : at;
   }
 
   [[nodiscard]] size_t match_length(size_t source, size_t at) const {
@@ -86,11 +86,11 @@ class ValueCompressor {
     write_extended_length(extra_length);
   }
 
-  void write_literals(size_t end, size_t match) {
-    const size_t count = end - begin_;
-    out_.push_back(static_cast<char>(std::min(count, kTokenLengthMax) << 4 | match));
+  void write_literals(size_t end, size_t token_match_length) {
+    const size_t count = end - literals_begin_;
+    out_.push_back(static_cast<char>(std::min(count, kTokenLengthMax) << 4 | token_match_length));
     write_extended_length(count);
-    out_.append(value_, begin_, count);
+    out_.append(value_, literals_begin_, count);
   }
 
   void write_extended_length(size_t count) {
@@ -106,7 +106,7 @@ class ValueCompressor {
 
   std::string_view value_;
   std::string& out_;
-  size_t begin_ = 0;  // start of the pending literals
+  size_t literals_begin_ = 0;  // start of the pending literals
   unsigned table_bits_;
   std::array<uint32_t, size_t{1} << kTableBitsMax> hash_table_;
 };
@@ -114,8 +114,8 @@ class ValueCompressor {
 class ValueDecompressor {
  public:
   ValueDecompressor(std::string_view compressed, size_t size, std::string& out)
-      : in_(compressed), out_(out), base_(out.size()), end_(out.size() + size) {
-    out_.reserve(end_);
+      : in_(compressed), out_(out), output_begin_(out.size()), output_end_(out.size() + size) {
+    out_.reserve(output_end_);
   }
 
   bool run() {
@@ -138,7 +138,7 @@ class ValueDecompressor {
   }
 
  private:
-  [[nodiscard]] size_t bytes_left() const { return end_ - out_.size(); }
+  [[nodiscard]] size_t bytes_left() const { return output_end_ - out_.size(); }
 
   char read_byte() {
     const char byte = in_.front();
@@ -154,7 +154,7 @@ class ValueDecompressor {
       return count;
     }
     uint8_t byte = 255;
-    while (byte == 255 && !in_.empty() && count <= end_) {
+    while (byte == 255 && !in_.empty() && count <= output_end_) {
       byte = static_cast<uint8_t>(read_byte());
       count += byte;
     }
@@ -168,37 +168,37 @@ class ValueDecompressor {
     size_t distance = static_cast<uint8_t>(read_byte());
     distance |= static_cast<size_t>(static_cast<uint8_t>(read_byte())) << 8;
     const size_t length = read_extended_length(token_length) + kMatchBytesMin;
-    if (distance == 0 || distance > out_.size() - base_ || length > bytes_left()) {
+    if (distance == 0 || distance > out_.size() - output_begin_ || length > bytes_left()) {
       return false;
     }
     // In LZ4, a match may be longer than its distance, and then repeats the bytes that it has just
     // produced. Each pass copies everything from `source` to the end, which doubles the available
     // bytes. So even a long run of one byte takes only a few passes.
     const size_t source = out_.size() - distance;
-    for (size_t done = 0; done < length;) {
-      const size_t part = std::min(length - done, distance + done);
+    for (size_t copied = 0; copied < length;) {
+      const size_t part = std::min(length - copied, distance + copied);
       out_.append(out_, source, part);
-      done += part;
+      copied += part;
     }
     return true;
   }
 
   std::string_view in_;
   std::string& out_;
-  size_t base_;
-  size_t end_;
+  size_t output_begin_;
+  size_t output_end_;
 };
 
 }  // namespace
 
-bool pack(std::string_view value, std::string& compressed) {
+bool lz4_compress(std::string_view value, std::string& compressed) {
   ASSERT(value.size() < UINT32_MAX);
   compressed.clear();
   ValueCompressor(value, compressed).run();
   return compressed.size() <= value.size() - value.size() / 8 && compressed.size() < value.size();
 }
 
-bool unpack(std::string_view compressed, size_t size, std::string& value) {
+bool lz4_decompress(std::string_view compressed, size_t size, std::string& value) {
   return ValueDecompressor(compressed, size, value).run();
 }
 

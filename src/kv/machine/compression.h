@@ -23,12 +23,12 @@ namespace quorate::kv {
 
 // Compresses `value` into `compressed` in linear time. Returns true if the result is at least one
 // eighth smaller.
-[[nodiscard]] bool pack(std::string_view value, std::string& compressed);
+[[nodiscard]] bool lz4_compress(std::string_view value, std::string& compressed);
 
 // Decompresses `compressed`, and appends the result to `value`. Returns false unless `compressed`
 // is valid and decompresses to exactly `size` bytes; `value` may then have grown by up to `size`
 // bytes. REQUIRES: `size` does not exceed the maximum value size, because the memory is allocated
 // first.
-[[nodiscard]] bool unpack(std::string_view compressed, size_t size, std::string& value);
+[[nodiscard]] bool lz4_decompress(std::string_view compressed, size_t size, std::string& value);
 
 }  // namespace quorate::kv

@@ -47,8 +47,8 @@ std::string noise_of(Prng& prng, size_t size) {
 void expect_back(std::string_view value) {
   std::string packed;
   std::string back = "before";
-  (void)pack(value, packed);
-  ASSERT_TRUE(unpack(packed, value.size(), back)) << value.size();
+  (void)lz4_compress(value, packed);
+  ASSERT_TRUE(lz4_decompress(packed, value.size(), back)) << value.size();
   ASSERT_EQ(back, "before" + std::string(value));
 }
 
@@ -69,25 +69,25 @@ TEST(value_compression, every_value_round_trips) {
 TEST(value_compression, a_value_is_compressed_only_if_it_shrinks_by_an_eighth) {
   Prng prng(testing::seed(2));
   std::string packed;
-  EXPECT_FALSE(pack("", packed));
-  EXPECT_FALSE(pack("short", packed));
-  EXPECT_FALSE(pack(noise_of(prng, 10'000), packed));
+  EXPECT_FALSE(lz4_compress("", packed));
+  EXPECT_FALSE(lz4_compress("short", packed));
+  EXPECT_FALSE(lz4_compress(noise_of(prng, 10'000), packed));
   const std::string text = random_text(prng, 10'000);
-  EXPECT_TRUE(pack(text, packed));
+  EXPECT_TRUE(lz4_compress(text, packed));
   EXPECT_LT(packed.size(), 7'000u);
-  EXPECT_TRUE(pack(std::string(1'000'000, 'x'), packed));
+  EXPECT_TRUE(lz4_compress(std::string(1'000'000, 'x'), packed));
   EXPECT_LT(packed.size(), 4'000u);
 }
 
 // Compressed bytes are stored in snapshots and count in digests, so the encoder must not change.
 TEST(value_compression, the_compressed_format_is_stable) {
   std::string packed;
-  EXPECT_TRUE(pack(std::string(40, 'a'), packed));
+  EXPECT_TRUE(lz4_compress(std::string(40, 'a'), packed));
   EXPECT_EQ(packed, std::string("\x1f"
                                 "a\x01\x00\x0f\x50"
                                 "aaaaa",
                                 11));
-  EXPECT_TRUE(pack(repeated("abcdefgh", 8), packed));
+  EXPECT_TRUE(lz4_compress(repeated("abcdefgh", 8), packed));
   EXPECT_EQ(packed, std::string("\xdf"
                                 "abcdefghabcde\x08\x00\x1bPdefgh",
                                 23));
@@ -96,7 +96,7 @@ TEST(value_compression, the_compressed_format_is_stable) {
                            14'361'130'310'544'139'420u};
   size_t at = 0;
   for (const size_t size : {1'024u, 70'000u, 300'000u}) {
-    (void)pack(random_text(prng, size), packed);
+    (void)lz4_compress(random_text(prng, size), packed);
     EXPECT_EQ(hash64(packed, 0), sums[at]) << size;
     ++at;
   }
@@ -106,20 +106,20 @@ TEST(value_compression, a_wrong_size_or_truncation_is_detected) {
   Prng prng(testing::seed(4));
   const std::string value = random_text(prng, 2'000);
   std::string packed;
-  ASSERT_TRUE(pack(value, packed));
+  ASSERT_TRUE(lz4_compress(value, packed));
   std::string out;
-  EXPECT_FALSE(unpack(packed, value.size() - 1, out));
-  EXPECT_FALSE(unpack(packed, value.size() + 1, out));
+  EXPECT_FALSE(lz4_decompress(packed, value.size() - 1, out));
+  EXPECT_FALSE(lz4_decompress(packed, value.size() + 1, out));
   for (size_t cut = 0; cut < packed.size(); ++cut) {
     out.clear();
-    EXPECT_FALSE(unpack(std::string_view(packed).substr(0, cut), value.size(), out)) << cut;
+    EXPECT_FALSE(lz4_decompress(std::string_view(packed).substr(0, cut), value.size(), out)) << cut;
   }
 }
 
 TEST(value_compression, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(5));
   std::string packed;
-  ASSERT_TRUE(pack(random_text(prng, 500), packed));
+  ASSERT_TRUE(lz4_compress(random_text(prng, 500), packed));
   for (int round = 0; round < 200'000; ++round) {
     std::string bytes = packed;
     if (prng.bernoulli(1, 2)) {
@@ -129,7 +129,7 @@ TEST(value_compression, arbitrary_bytes_are_handled_safely) {
     }
     std::string out;
     const size_t size = prng.below(1'000);
-    (void)unpack(bytes, size, out);
+    (void)lz4_decompress(bytes, size, out);
     ASSERT_LE(out.size(), size);
   }
 }

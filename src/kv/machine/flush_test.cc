@@ -61,7 +61,7 @@ TEST_F(KvFlush, a_flush_takes_constant_time_and_the_keys_are_freed_in_the_backgr
   harness_.checks_invariants = true;
   EXPECT_EQ(harness_("get old1"), "_");
   EXPECT_EQ(harness_("dbsize"), ":0");
-  EXPECT_EQ(state().memory().flushed_keys, 5'000u);
+  EXPECT_EQ(state().memory_stats().flushed_keys, 5'000u);
   const Revision revision = state().revision();
   EXPECT_EQ(run_due(), 3u);
   EXPECT_EQ(state().table().size(), 0u);
@@ -79,7 +79,7 @@ TEST_F(KvFlush, the_sweep_continues_after_more_new_keys_than_one_command_may_vis
 TEST_F(KvFlush, a_watcher_of_any_prefix_gets_one_event_for_its_own_database) {
   harness_("set a 1");
   const Revision before = state().revision();
-  flush({.has_all_databases = true});
+  flush({.include_all_databases = true});
   run_due();
   const auto changes_of = [&](KeyspaceId keyspace) {
     const Changes query{.keyspace = keyspace, .prefix = "user:", .after = before};
@@ -116,7 +116,7 @@ TEST_F(KvFlush, an_unacknowledged_pop_does_not_revive_a_flushed_list) {
 TEST_F(KvFlush, an_index_in_any_flushed_database_refuses_the_whole_flush) {
   harness_("set a 1");
   apply(CreateIndex{.keyspace = keyspace_of({}, 3), .index = "n", .path = "n"});
-  EXPECT_TRUE(flush({.has_all_databases = true}).more);
+  EXPECT_TRUE(flush({.include_all_databases = true}).more);
   EXPECT_EQ(harness_("get a"), "1");
   EXPECT_EQ(flush().count, 1u);
 }

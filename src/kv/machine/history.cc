@@ -15,7 +15,7 @@ namespace {
 constexpr uint8_t kHadPrevious = 1;
 constexpr uint8_t kValueIsCompressed = 2;
 constexpr uint8_t kPreviousIsCompressed = 4;
-constexpr uint8_t kExpiryTime = 8;
+constexpr uint8_t kHasExpiryTime = 8;
 constexpr uint8_t kValueOmitted = 16;
 constexpr unsigned kTypeShift = 5;
 // Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
@@ -64,7 +64,7 @@ void decompress_into(uint64_t size, std::string_view& value,
     return;
   }
   std::string& bytes = decompressed.emplace_back();
-  const bool is_valid = unpack(value, static_cast<size_t>(size), bytes);
+  const bool is_valid = lz4_decompress(value, static_cast<size_t>(size), bytes);
   ASSERT(is_valid, "cannot decompress a value that the state machine compressed");
   value = bytes;
 }
@@ -82,9 +82,10 @@ char* ChangeHistory::AppendBuffer::begin_append(size_t bytes_needed) {
 }
 
 // Appends an encoded change to `out`. The revision is not stored, only the number of revisions
-// `skipped` since the previous change. The time is stored relative to `before`, the time of the
-// previous change.
-void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out) {
+// `skipped_revisions` since the previous change. The time is stored relative to `previous_time`,
+// the time of the previous change.
+void ChangeHistory::write(const Entry& entry, uint64_t skipped_revisions, Stamp previous_time,
+                          AppendBuffer& out) {
   const Change& change = entry.change;
   const bool has_expiry = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
@@ -101,17 +102,17 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
     tag |= kPreviousIsCompressed;
   }
   if (has_expiry) {
-    tag |= kExpiryTime;
+    tag |= kHasExpiryTime;
   }
   UncheckedWriter writer(out.begin_append(kFieldsBytesMax + change.key.size() +
                                           change.value.size() + change.previous.size()));
   writer.u8(static_cast<uint8_t>(tag));
   writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) |
-                                 (skipped > 0 ? kHasRevisionGap : 0)));
-  if (skipped > 0) {
-    writer.varint(skipped);
+                                 (skipped_revisions > 0 ? kHasRevisionGap : 0)));
+  if (skipped_revisions > 0) {
+    writer.varint(skipped_revisions);
   }
-  write_signed(writer, (entry.at - before).micros());
+  write_signed(writer, (entry.timestamp - previous_time).micros());
   writer.varint(entry.keyspace.value());
   writer.value(change.key, 0);
   if (change.type == redis::Type::kString) {
@@ -129,17 +130,18 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
   out.end_append(writer.end());
 }
 
-ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stamp before) {
+ChangeHistory::Entry ChangeHistory::read_entry(Reader& reader, Revision previous_revision,
+                                               Stamp previous_time) {
   Entry entry;
   const uint8_t tag = reader.u8();
   const uint8_t kind = reader.u8();
   entry.change.kind = static_cast<Change::Kind>(kind & ~kHasRevisionGap);
-  entry.change.revision =
-      Revision(last.value() + 1 + ((kind & kHasRevisionGap) != 0 ? reader.varint() : 0));
+  entry.change.revision = Revision(previous_revision.value() + 1 +
+                                   ((kind & kHasRevisionGap) != 0 ? reader.varint() : 0));
   entry.change.type = static_cast<redis::Type>(tag >> kTypeShift);
   entry.change.had_previous = (tag & kHadPrevious) != 0;
   entry.change.value_omitted = (tag & kValueOmitted) != 0;
-  entry.at = before + Duration::micros(read_signed(reader));
+  entry.timestamp = previous_time + Duration::micros(read_signed(reader));
   entry.keyspace = reader.id<KeyspaceId>();
   entry.change.key = reader.bytes();
   entry.uncompressed_sizes.value = (tag & kValueIsCompressed) != 0 ? reader.varint() : 0;
@@ -153,7 +155,7 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
     entry.uncompressed_sizes.previous = (tag & kPreviousIsCompressed) != 0 ? reader.varint() : 0;
     entry.change.previous = reader.bytes();
   }
-  if ((tag & kExpiryTime) != 0) {
+  if ((tag & kHasExpiryTime) != 0) {
     entry.expires = reader.stamp();
   }
   ASSERT(reader.ok());
@@ -162,7 +164,7 @@ ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stam
 
 void ChangeHistory::append(const Entry& entry) {
   ASSERT(entry.change.revision > end_);
-  if (entry.change.previous.size() > previous_bytes_left_) {
+  if (entry.change.previous.size() > old_value_bytes_left_) {
     Entry truncated = entry;
     truncated.change.previous = {};
     truncated.change.had_previous = false;
@@ -171,23 +173,24 @@ void ChangeHistory::append(const Entry& entry) {
     return;
   }
   if (blocks_.empty() || blocks_.back().bytes.view().size() >= kBlockBytes) {
-    blocks_.push_back({stored_revision_, entry.at,
+    blocks_.push_back({last_stored_revision_, entry.timestamp,
                        AppendBuffer(std::min(kBlockBytes, charged_bytes_max_) + 1'024)});
-    last_ = entry.at;
+    last_time_ = entry.timestamp;
   }
   Block& block = blocks_.back();
   const size_t before = block.bytes.view().size();
-  const uint64_t skipped = entry.change.revision.value() - stored_revision_.value() - 1;
-  write(entry, skipped, last_, block.bytes);
+  const uint64_t skipped_revisions =
+      entry.change.revision.value() - last_stored_revision_.value() - 1;
+  write(entry, skipped_revisions, last_time_, block.bytes);
   const size_t size = block.bytes.view().size() - before;
   const size_t charged_bytes = std::min(size, command_bytes_left_);
   command_bytes_left_ -= charged_bytes;
-  previous_bytes_left_ -= entry.change.previous.size();
+  old_value_bytes_left_ -= entry.change.previous.size();
   block.charged_bytes += charged_bytes;
   charged_bytes_ += charged_bytes;
   bytes_ += size;
-  end_ = stored_revision_ = entry.change.revision;
-  last_ = entry.at;
+  end_ = last_stored_revision_ = entry.change.revision;
+  last_time_ = entry.timestamp;
   evict_old_blocks();
 }
 
@@ -196,12 +199,13 @@ void ChangeHistory::evict_old_blocks() {
     bytes_ -= blocks_.front().bytes.view().size();
     charged_bytes_ -= blocks_.front().charged_bytes;
     blocks_.pop_front();
-    begin_ = blocks_.empty() ? stored_revision_ : blocks_.front().base_revision;
+    begin_ = blocks_.empty() ? last_stored_revision_ : blocks_.front().base_revision;
   }
 }
 
 ChangeHistory::Savepoint ChangeHistory::savepoint() const {
-  return {end_, stored_revision_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
+  return {end_, last_stored_revision_, last_time_,
+          blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
           blocks_.empty() ? 0 : blocks_.back().charged_bytes};
 }
 
@@ -209,9 +213,9 @@ ChangeHistory::Savepoint ChangeHistory::savepoint() const {
 // revision instead of a block index, because evict_old_blocks() may have dropped old blocks in the
 // meantime, including the marked block itself.
 void ChangeHistory::roll_back_to(const Savepoint& savepoint) {
-  while (!blocks_.empty() && stored_revision_ > savepoint.stored_revision) {
+  while (!blocks_.empty() && last_stored_revision_ > savepoint.last_stored_revision) {
     Block& block = blocks_.back();
-    const bool keeps_block = block.base_revision < savepoint.stored_revision;
+    const bool keeps_block = block.base_revision < savepoint.last_stored_revision;
     bytes_ -= block.bytes.view().size() - (keeps_block ? savepoint.bytes : 0);
     charged_bytes_ -= block.charged_bytes - (keeps_block ? savepoint.charged_bytes : 0);
     if (keeps_block) {
@@ -219,15 +223,15 @@ void ChangeHistory::roll_back_to(const Savepoint& savepoint) {
       block.charged_bytes = savepoint.charged_bytes;
       break;
     }
-    stored_revision_ = block.base_revision;
+    last_stored_revision_ = block.base_revision;
     blocks_.pop_back();
   }
   if (blocks_.empty()) {
-    begin_ = savepoint.stored_revision;
+    begin_ = savepoint.last_stored_revision;
   }
   end_ = savepoint.end;
-  stored_revision_ = savepoint.stored_revision;
-  last_ = savepoint.last;
+  last_stored_revision_ = savepoint.last_stored_revision;
+  last_time_ = savepoint.last_time;
 }
 
 void ChangeHistory::reset(Revision revision) {
@@ -235,7 +239,7 @@ void ChangeHistory::reset(Revision revision) {
   bytes_ = 0;
   charged_bytes_ = 0;
   begin_ = revision;
-  end_ = stored_revision_ = revision;
+  end_ = last_stored_revision_ = revision;
 }
 
 bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& visitor) const {
@@ -248,10 +252,10 @@ bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& vis
   for (; block != blocks_.end(); ++block) {
     Reader reader(block->bytes.view());
     Revision revision = block->base_revision;
-    Stamp at = block->begin;
+    Stamp at = block->first_time;
     while (reader.remaining() > 0) {
-      Entry entry = read_one(reader, revision, at);
-      at = entry.at;
+      Entry entry = read_entry(reader, revision, at);
+      at = entry.timestamp;
       revision = entry.change.revision;
       if (revision > after && !visitor(entry)) {
         return false;
@@ -267,9 +271,9 @@ void ChangeHistory::decompress_value(Entry& entry, std::deque<std::string>& deco
 
 void ChangeHistory::read(const Changes& query, ChangeList& list,
                          std::deque<std::string>& decompressed) const {
-  const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
+  const uint64_t max = effective_limit(query.limit, limits::kScanItemsMax);
   PageBudget budget(query.bytes_max);
-  list.through = query.after;
+  list.resume_after = query.after;
   const bool is_complete = visit(query.after, [&](Entry& entry) {
     if (list.changes.size() == max) {
       return false;
@@ -286,11 +290,11 @@ void ChangeHistory::read(const Changes& query, ChangeList& list,
       }
       list.changes.push_back(change);
     }
-    list.through = change.revision;
+    list.resume_after = change.revision;
     return true;
   });
   if (is_complete) {
-    list.through = std::max(list.through, end_);
+    list.resume_after = std::max(list.resume_after, end_);
   }
 }
 

@@ -12,7 +12,7 @@
 // memory. It leaves room for the most that one command can add:
 //
 //   new values  16 MiB  the size limit of a request
-//   old values   1 MiB  kPreviousBytesMax; further old values in the same log entry are omitted
+//   old values   1 MiB  kOldValueBytesMax; further old values in the same log entry are omitted
 //   key names   40 MiB  a DeleteRange of 10,000 keys with the longest possible names
 //
 // Only a transaction can add more (up to its redis::WorkBudget), by copying values.
@@ -41,7 +41,8 @@ namespace quorate::kv {
 class PageBudget {
  public:
   // A `bytes_max` of 0 selects the largest allowed page.
-  explicit PageBudget(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
+  explicit PageBudget(uint64_t bytes_max)
+      : bytes_max_(effective_limit(bytes_max, limits::kScanBytesMax)) {}
   [[nodiscard]] bool try_reserve(uint64_t bytes) {
     if (used_bytes_ > 0 && used_bytes_ + bytes > bytes_max_) {
       return false;
@@ -63,7 +64,7 @@ class ChangeHistory {
   // A change normally includes the key's old value. Once the old values in one log entry add up to
   // this size, further ones are omitted, because copying a large old value would take as long as
   // the write itself.
-  static constexpr size_t kPreviousBytesMax = 1024 * 1024;
+  static constexpr size_t kOldValueBytesMax = 1024 * 1024;
   // The hard limit on the history's real memory use. The normal size limit does not bound memory,
   // because it counts at most kCommandChargeBytesMax bytes per command. The hard limit leaves room
   // for the largest command.
@@ -81,13 +82,13 @@ class ChangeHistory {
     KeyspaceId keyspace = {};
     Change change = {};
     UncompressedSizes uncompressed_sizes = {};
-    Stamp at = {};                   // the timestamp of the command
+    Stamp timestamp = {};            // the timestamp of the command
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
-  // They reset the byte budgets per entry (kPreviousBytesMax) and per command
+  // They reset the byte budgets per entry (kOldValueBytesMax) and per command
   // (kCommandChargeBytesMax).
-  void begin_entry() { previous_bytes_left_ = kPreviousBytesMax; }
+  void begin_entry() { old_value_bytes_left_ = kOldValueBytesMax; }
   void begin_command() { command_bytes_left_ = kCommandChargeBytesMax; }
   // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
   // one sequence of revisions but are stored in separate ChangeHistory objects.
@@ -98,8 +99,8 @@ class ChangeHistory {
   // it.
   struct Savepoint {
     Revision end;
-    Revision stored_revision;
-    Stamp last;
+    Revision last_stored_revision;
+    Stamp last_time;
     size_t bytes;  // the size of the last block
     size_t charged_bytes;
   };
@@ -114,7 +115,7 @@ class ChangeHistory {
   [[nodiscard]] Revision end() const { return end_; }
 
   // Adds one page of the changes that match the query to `list`. The next call continues after
-  // `list.through`. The views in `list` are valid until the history changes or `decompressed`,
+  // `list.resume_after`. The views in `list` are valid until the history changes or `decompressed`,
   // which holds the decompressed values, is destroyed. REQUIRES: begin() <= query.after.
   void read(const Changes& query, ChangeList& list, std::deque<std::string>& decompressed) const;
 
@@ -136,7 +137,7 @@ class ChangeHistory {
   void prefetch_end() const {
     if (!blocks_.empty()) {
       const std::string_view bytes = blocks_.back().bytes.view();
-      prefetch_address(bytes.data() + bytes.size(), kTypicalSizeBytes);
+      prefetch_address(bytes.data() + bytes.size(), kTypicalChangeBytes);
     }
   }
 
@@ -162,15 +163,17 @@ class ChangeHistory {
   };
   struct Block {
     Revision base_revision;  // revision before the block's first change
-    Stamp begin;             // time of the block's first change
+    Stamp first_time;        // time of the block's first change
     AppendBuffer bytes;
     size_t charged_bytes = 0;
   };
   static constexpr size_t kBlockBytes = 64 * 1024;
-  static constexpr size_t kTypicalSizeBytes = 192;  // the typical size of an encoded change
+  static constexpr size_t kTypicalChangeBytes = 192;  // the typical size of an encoded change
 
-  static void write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out);
-  [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
+  static void write(const Entry& entry, uint64_t skipped_revisions, Stamp previous_time,
+                    AppendBuffer& out);
+  [[nodiscard]] static Entry read_entry(Reader& reader, Revision previous_revision,
+                                        Stamp previous_time);
   void evict_old_blocks();
 
   const size_t charged_bytes_max_;
@@ -178,13 +181,13 @@ class ChangeHistory {
   size_t bytes_ = 0;
   size_t charged_bytes_ = 0;
   // The remaining byte budgets of the current command (see kCommandChargeBytesMax) and of the
-  // current log entry (see kPreviousBytesMax).
+  // current log entry (see kOldValueBytesMax).
   size_t command_bytes_left_ = kCommandChargeBytesMax;
-  size_t previous_bytes_left_ = kPreviousBytesMax;
+  size_t old_value_bytes_left_ = kOldValueBytesMax;
   Revision begin_;
   Revision end_;
-  Revision stored_revision_;  // the revision of the last change that was not skipped
-  Stamp last_;                // the timestamp of the last change
+  Revision last_stored_revision_;  // the revision of the last change that was not skipped
+  Stamp last_time_;                // the timestamp of the last change
 };
 
 }  // namespace quorate::kv

@@ -23,7 +23,7 @@ void expect_equal(const ChangeHistory::Entry& found, const ChangeHistory::Entry&
   EXPECT_EQ(found.change, given.change);
   EXPECT_EQ(found.uncompressed_sizes.value, given.uncompressed_sizes.value);
   EXPECT_EQ(found.uncompressed_sizes.previous, given.uncompressed_sizes.previous);
-  EXPECT_EQ(found.at, given.at);
+  EXPECT_EQ(found.timestamp, given.timestamp);
   EXPECT_EQ(found.expires, given.expires);
 }
 
@@ -31,7 +31,7 @@ TEST(kv_history, every_field_of_a_recorded_change_is_read_back_unchanged) {
   constexpr uint64_t kGreat = uint64_t{1} << 40;
   std::vector<ChangeHistory::Entry> given;
   given.push_back({.change = {.revision = Revision(1), .key = "a", .version = 1},
-                   .at = Stamp::from_micros(1'000)});
+                   .timestamp = Stamp::from_micros(1'000)});
   given.push_back({.keyspace = KeyspaceId(300),
                    .change = {.revision = Revision(2),
                               .key = "b",
@@ -40,13 +40,13 @@ TEST(kv_history, every_field_of_a_recorded_change_is_read_back_unchanged) {
                               .previous = "packed too",
                               .had_previous = true},
                    .uncompressed_sizes = {.value = kGreat, .previous = 200},
-                   .at = Stamp::from_micros(900),
+                   .timestamp = Stamp::from_micros(900),
                    .expires = Stamp::from_micros(5'000)});
   given.push_back({.change = {.kind = Change::Kind::kDelete,
                               .revision = Revision(3),
                               .key = "a",
                               .had_previous = true},
-                   .at = Stamp::from_millis(1'000'000'000'000)});
+                   .timestamp = Stamp::from_millis(1'000'000'000'000)});
   ChangeHistory history;
   for (const ChangeHistory::Entry& entry : given) {
     history.append(entry);
@@ -130,7 +130,7 @@ TEST(kv_history, large_changes_are_limited_in_total_size_and_the_newest_are_kept
 }
 
 TEST(kv_history, a_large_deletion_keeps_previous_values_only_up_to_the_size_limit) {
-  const std::string great(ChangeHistory::kPreviousBytesMax / 16, 'v');
+  const std::string great(ChangeHistory::kOldValueBytesMax / 16, 'v');
   ChangeHistory history;
   append(history, 100, "", great);
   const std::vector<ChangeHistory::Entry> found = entries_of(history);

@@ -27,7 +27,7 @@ bool needs_updates(Stage stage) {
          stage == Stage::kReady;
 }
 
-bool needs_work(Stage stage) {
+bool needs_background_work(Stage stage) {
   return stage == Stage::kBuilding || stage == Stage::kClearing || stage == Stage::kDropping;
 }
 
@@ -46,7 +46,9 @@ struct IndexedValues {
 };
 
 bool is_maintained(const IndexRecord& index) { return needs_updates(index.stage); }
-bool is_enforced(const IndexRecord& index) { return index.unique && needs_updates(index.stage); }
+bool enforces_uniqueness(const IndexRecord& index) {
+  return index.unique && needs_updates(index.stage);
+}
 
 // Parses `value` once for all indexes for which `is_wanted` is true. The others get an empty
 // string.
@@ -67,10 +69,10 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
   }
   for (size_t at = 0; at < count; ++at) {
     // Indexes may share a path, and encoding a number with millions of digits is slow.
-    const auto first = static_cast<size_t>(
+    const auto first_with_same_path = static_cast<size_t>(
         std::ranges::find(fields, fields[at].path, &JsonField::path) - fields.begin());
-    if (first < at) {
-      values.encoded[at] = values.encoded[first];
+    if (first_with_same_path < at) {
+      values.encoded[at] = values.encoded[first_with_same_path];
     } else if (fields[at].value.kind != JsonScalar::Kind::kNone &&
                !append_ordered(fields[at].value, values.encoded[at])) {
       values.over_limit_index = &indexes[at];
@@ -161,9 +163,9 @@ std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
 
 // ---- maintenance on writes ---------------------------------------------------------------------
 
-uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
-                                std::string_view after) {
-  ASSERT(planned_.empty());
+uint64_t SecondaryIndexes::plan_updates(KeyspaceId keyspace, std::string_view key,
+                                        std::string_view before, std::string_view after) {
+  ASSERT(planned_updates_.empty());
   const std::span<Index> indexes = mutable_indexes_of(keyspace);
   const IndexedValues old_values = indexed_values(indexes, is_maintained, before, yielder_);
   const IndexedValues new_values = indexed_values(indexes, is_maintained, after, yielder_);
@@ -179,12 +181,12 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
     if (old_encoded == new_encoded) {
       continue;
     }
-    const std::string prefix = entry_prefix(keyspace, index.record.number);
+    const std::string prefix = index_entry_prefix(keyspace, index.record.number);
     if (!old_encoded.empty() && !MUTANT(index_keeps_old_entries)) {
-      planned_.push_back({&index, (prefix + old_encoded).append(key), false});
+      planned_updates_.push_back({&index, (prefix + old_encoded).append(key), false});
     }
     if (!new_encoded.empty()) {
-      planned_.push_back({&index, (prefix + new_encoded).append(key), true});
+      planned_updates_.push_back({&index, (prefix + new_encoded).append(key), true});
     }
   }
   return work;
@@ -195,31 +197,31 @@ void SecondaryIndexes::charge(std::string_view entry) const {
   work_ += kEntryWork + entry.size();
 }
 
-void SecondaryIndexes::write_planned() {
-  for (const PlannedUpdate& change : planned_) {
+void SecondaryIndexes::write_planned_updates() {
+  for (const PlannedUpdate& change : planned_updates_) {
     charge(change.entry);
     if (change.is_insert) {
       change_cost_.charge_insert(change.entry.size(), 0);
       add_entry(*change.index, change.entry);
     } else if (table_.erase(change.entry)) {
       change_cost_.charge_erase(change.entry.size(), 0);
-      --change.index->entries;
+      --change.index->entry_count;
     }
   }
-  planned_.clear();
+  planned_updates_.clear();
 }
 
 void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
   const Table::LookupHint hint = table_.locate(entry);
   if (!hint.found()) {
     table_.put(hint, {});
-    ++index.entries;
+    ++index.entry_count;
   }
 }
 
 // Returns true if a key other than `key` already has a given indexed value. Expired keys are
-// ignored. `prefix` identifies the index and the value: it consists of the index's entry_prefix()
-// and the encoded value.
+// ignored. `prefix` identifies the index and the value: it consists of the index's
+// index_entry_prefix() and the encoded value.
 bool SecondaryIndexes::is_value_taken(KeyspaceId keyspace, const std::string& prefix,
                                       std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
@@ -237,15 +239,16 @@ bool SecondaryIndexes::is_value_taken(KeyspaceId keyspace, const std::string& pr
 Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
   const std::span<const Index> indexes = indexes_of(keyspace);
-  const IndexedValues values = indexed_values(indexes, is_enforced, value, yielder_);
+  const IndexedValues values = indexed_values(indexes, enforces_uniqueness, value, yielder_);
   if (values.over_limit_index != nullptr) {
     return not_indexable_error(values.over_limit_index->name);
   }
-  for (size_t number = 0; number < indexes.size(); ++number) {
-    const Index& index = indexes[number];
-    const std::string& encoded = values.encoded[number];
+  for (size_t position = 0; position < indexes.size(); ++position) {
+    const Index& index = indexes[position];
+    const std::string& encoded = values.encoded[position];
     if (!encoded.empty() && !MUTANT(index_lets_twins_in) &&
-        is_value_taken(keyspace, entry_prefix(keyspace, index.record.number) + encoded, key, at)) {
+        is_value_taken(keyspace, index_entry_prefix(keyspace, index.record.number) + encoded, key,
+                       at)) {
       return unique_violation_error(index.name);
     }
   }
@@ -256,28 +259,28 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
 // values of other existing keys, and from those of the other items in the batch.
 Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext& context) const {
   const std::span<const Index> indexes = indexes_of(command.keyspace);
-  if (std::ranges::none_of(indexes, is_enforced, &Index::record) ||
+  if (std::ranges::none_of(indexes, enforces_uniqueness, &Index::record) ||
       MUTANT(unique_ignores_batches)) {
     return Status::success();
   }
-  std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
+  std::vector<std::map<std::string, std::string_view>> keys_by_value(indexes.size());
   for (const PutMany::Item& item : command.items) {
-    const IndexedValues values = indexed_values(indexes, is_enforced, item.value, yielder_);
+    const IndexedValues values = indexed_values(indexes, enforces_uniqueness, item.value, yielder_);
     if (values.over_limit_index != nullptr) {
       return not_indexable_error(values.over_limit_index->name);
     }
-    for (size_t number = 0; number < indexes.size(); ++number) {
-      const std::string& encoded = values.encoded[number];
+    for (size_t position = 0; position < indexes.size(); ++position) {
+      const std::string& encoded = values.encoded[position];
       if (encoded.empty()) {
         continue;
       }
       const std::string prefix =
-          entry_prefix(command.keyspace, indexes[number].record.number) + encoded;
-      const auto [owner, is_new] = owners[number].try_emplace(encoded, item.key);
+          index_entry_prefix(command.keyspace, indexes[position].record.number) + encoded;
+      const auto [owner, is_new] = keys_by_value[position].try_emplace(encoded, item.key);
       // Look each value up only once, because thousands of expired keys may have it.
       if (is_new ? is_value_taken(command.keyspace, prefix, item.key, context.at)
                  : owner->second != item.key) {
-        return unique_violation_error(indexes[number].name);
+        return unique_violation_error(indexes[position].name);
       }
     }
     if (context.yielder != nullptr) {
@@ -342,40 +345,41 @@ void SecondaryIndexes::erase_index(KeyspaceId keyspace, std::string_view table_k
   if (found == indexes_.end()) {
     return;
   }
-  std::erase_if(found->second,
-                [&](const Index& it) { return definition_key(keyspace, it.name) == table_key; });
+  std::erase_if(found->second, [&](const Index& it) {
+    return index_definition_key(keyspace, it.name) == table_key;
+  });
   if (found->second.empty()) {
     indexes_.erase(found);
   }
 }
 
 void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
-  table_.put(definition_key(keyspace, index.name), encode_index(index.record));
+  table_.put(index_definition_key(keyspace, index.name), encode_index(index.record));
 }
 
 // ---- incremental build and removal -------------------------------------------------------------
 
-// Continues building and dropping the keyspace's indexes, within a budget of `left` steps. Returns
-// true if no work remains. If the build of a unique index refuses a value, the entries
+// Continues building and dropping the keyspace's indexes, within a budget of `steps_left` steps.
+// Returns true if no work remains. If the build of a unique index refuses a value, the entries
 // built so far are removed, and the index remains in the stage kFailed.
-bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
-  for (size_t number = 0; number < indexes_of(keyspace).size();) {
-    Index& index = mutable_indexes_of(keyspace)[number];
-    if (index.record.stage == Stage::kBuilding && !build(keyspace, index, at, left)) {
+bool SecondaryIndexes::run_background_work(KeyspaceId keyspace, Stamp at, uint64_t& steps_left) {
+  for (size_t position = 0; position < indexes_of(keyspace).size();) {
+    Index& index = mutable_indexes_of(keyspace)[position];
+    if (index.record.stage == Stage::kBuilding && !build(keyspace, index, at, steps_left)) {
       return false;
     }
     const bool is_dropping = index.record.stage == Stage::kDropping;
     if ((is_dropping || index.record.stage == Stage::kClearing) &&
-        !clear_entries(keyspace, index, left)) {
+        !clear_entries(keyspace, index, steps_left)) {
       return false;
     }
     if (is_dropping) {
-      const std::string key = definition_key(keyspace, index.name);
+      const std::string key = index_definition_key(keyspace, index.name);
       const bool existed = table_.erase(key);
       ASSERT(existed);
       erase_index(keyspace, key);
     } else {
-      ++number;
+      ++position;
     }
   }
   return true;
@@ -383,13 +387,13 @@ bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
 
 // Continues building the index, starting after the last key processed (record.cursor). Returns true
 // once the build has ended: the index is ready, or a unique index has refused a value.
-bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left) {
-  const std::string prefix = entry_prefix(keyspace, index.record.number);
+bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& steps_left) {
+  const std::string prefix = index_entry_prefix(keyspace, index.record.number);
   const TableKey begin(keyspace, RecordKind::kKey, {});
-  while (left > 0) {
-    const TableKey end_key(keyspace, RecordKind::kKey, index.record.cursor);
-    Table::Cursor next = table_.at_or_after(end_key.view());
-    if (next.valid() && next.key() == end_key.view()) {
+  while (steps_left > 0) {
+    const TableKey cursor_key(keyspace, RecordKind::kKey, index.record.cursor);
+    Table::Cursor next = table_.at_or_after(cursor_key.view());
+    if (next.valid() && next.key() == cursor_key.view()) {
       next.next();
     }
     if (!next.valid() || !next.key().starts_with(begin.prefix())) {
@@ -400,7 +404,7 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
     index.record.cursor = next.key().substr(begin.prefix().size());
     std::string decompressed;
     const Item item = item_with_value(key_record_of(next.record()), decompressed);
-    left -= std::min(left, 1 + item.value_bytes / kBytesPerStep);
+    steps_left -= std::min(steps_left, 1 + item.value_bytes / kBytesPerStep);
     const IndexedValues values = indexed_values(
         {&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
     const std::string& encoded = values.encoded.front();
@@ -419,10 +423,10 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
 }
 
 // Removes the entries of a dropped or failed index. Returns true once none is left.
-bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left) {
-  const std::string prefix = entry_prefix(keyspace, index.record.number);
-  for (; index.entries > 0; --left) {
-    if (left == 0) {
+bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t& steps_left) {
+  const std::string prefix = index_entry_prefix(keyspace, index.record.number);
+  for (; index.entry_count > 0; --steps_left) {
+    if (steps_left == 0) {
       return false;
     }
     const Table::Cursor first = table_.at_or_after(prefix);
@@ -430,7 +434,7 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
     const std::string entry(first.key());
     const bool existed = table_.erase(entry);
     ASSERT(existed);
-    --index.entries;
+    --index.entry_count;
   }
   if (index.record.stage == Stage::kClearing) {
     index.record.stage = Stage::kFailed;  // the cursor names the key with the refused value
@@ -439,16 +443,17 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
   return true;
 }
 
-bool SecondaryIndexes::has_work(KeyspaceId keyspace) const {
-  return std::ranges::any_of(indexes_of(keyspace),
-                             [](const Index& index) { return needs_work(index.record.stage); });
+bool SecondaryIndexes::has_background_work(KeyspaceId keyspace) const {
+  return std::ranges::any_of(indexes_of(keyspace), [](const Index& index) {
+    return needs_background_work(index.record.stage);
+  });
 }
 
 // ---- restore, invariants -----------------------------------------------------------------------
 
 bool SecondaryIndexes::update_derived_state(const TableKeyParts& parts, std::string_view record,
                                             int64_t sign) {
-  if (parts.name.front() == kDefinition) {
+  if (parts.name.front() == kIndexDefinitionTag) {
     Index index;
     index.name = parts.name.substr(1);
     if (!parse_index(record, index.record) ||
@@ -461,12 +466,13 @@ bool SecondaryIndexes::update_derived_state(const TableKeyParts& parts, std::str
   // This record is an index entry. A restore reads records in key order, and index definitions sort
   // before entries, so the entry's index is already known.
   IndexEntryKey entry;
-  if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.position) == 0) {
+  if (!parse_index_entry(parts.name, entry) || !record.empty() ||
+      ordered_size(entry.position) == 0) {
     return false;
   }
   for (Index& index : mutable_indexes_of(parts.keyspace)) {
     if (index.record.number == entry.number) {
-      index.entries += static_cast<uint64_t>(sign);
+      index.entry_count += static_cast<uint64_t>(sign);
       return true;
     }
   }
@@ -476,7 +482,7 @@ bool SecondaryIndexes::update_derived_state(const TableKeyParts& parts, std::str
 void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
   const TableKey begin(keyspace, RecordKind::kKey, {});
   for (const Index& index : indexes_of(keyspace)) {
-    const std::string prefix = entry_prefix(keyspace, index.record.number);
+    const std::string prefix = index_entry_prefix(keyspace, index.record.number);
     std::set<std::string> expected;
     std::set<std::string> required;  // entries that the build must already have added
     for (Table::Cursor at = table_.at_or_after(begin.view());
@@ -500,7 +506,7 @@ void SecondaryIndexes::check_invariants(KeyspaceId keyspace) const {
       ++entries;
     }
     ASSERT(required.empty());
-    ASSERT(entries == index.entries);
+    ASSERT(entries == index.entry_count);
     ASSERT(index.record.stage != Stage::kFailed || entries == 0);
   }
 }

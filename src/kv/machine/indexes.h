@@ -31,7 +31,7 @@ class SecondaryIndexes {
   struct Index {
     std::string name;
     IndexRecord record;
-    uint64_t entries = 0;  // derived from the table
+    uint64_t entry_count = 0;  // derived from the table
   };
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
@@ -55,16 +55,17 @@ class SecondaryIndexes {
   void drop_all(KeyspaceId keyspace);
   void erase_index(KeyspaceId keyspace, std::string_view table_key);
   // Does background work on the keyspace's indexes: builds new ones, and removes the entries of
-  // dropped or failed ones. Each step decrements `left`. Returns true if no work remains.
-  [[nodiscard]] bool maintain(KeyspaceId keyspace, Stamp at, uint64_t& left);
+  // dropped or failed ones. Each step decrements `steps_left`. Returns true if no work remains.
+  [[nodiscard]] bool run_background_work(KeyspaceId keyspace, Stamp at, uint64_t& steps_left);
 
-  // Updating the indexes takes two calls. plan() computes the changes from the key's old and new
-  // value, and must come before the key is changed, because `before` may point into the table.
-  // write_planned() applies them afterwards. Pass an empty value for a missing key or a collection.
-  // plan() returns the work to charge: the size of both values, once for each index.
-  [[nodiscard]] uint64_t plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
-                              std::string_view after);
-  void write_planned();
+  // Updating the indexes takes two calls. plan_updates() computes the changes from the key's old
+  // and new value, and must come before the key is changed, because `before` may point into the
+  // table. write_planned_updates() applies them afterwards. Pass an empty value for a missing key
+  // or a collection. plan_updates() returns the work to charge: the size of both values, once for
+  // each index.
+  [[nodiscard]] uint64_t plan_updates(KeyspaceId keyspace, std::string_view key,
+                                      std::string_view before, std::string_view after);
+  void write_planned_updates();
 
   // Updates the in-memory list of indexes and their entry counts when a table record is added
   // (`sign` is 1) or removed (-1). Called while a snapshot is restored or changes are rolled back.
@@ -78,7 +79,7 @@ class SecondaryIndexes {
   [[nodiscard]] std::span<const Index> indexes_of(KeyspaceId keyspace) const;
   // Fails if the index does not exist, is still being built, or has failed.
   [[nodiscard]] Result<const Index*> find_ready(KeyspaceId keyspace, std::string_view name) const;
-  [[nodiscard]] bool has_work(KeyspaceId keyspace) const;
+  [[nodiscard]] bool has_background_work(KeyspaceId keyspace) const;
   [[nodiscard]] std::vector<KeyspaceId> keyspaces() const;
   // Fails if writing `value` to `key` would violate a unique index.
   [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
@@ -101,12 +102,13 @@ class SecondaryIndexes {
   void add_entry(Index& index, const std::string& entry);
   [[nodiscard]] bool is_value_taken(KeyspaceId keyspace, const std::string& prefix,
                                     std::string_view key, Stamp at) const;
-  [[nodiscard]] bool build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left);
-  [[nodiscard]] bool clear_entries(KeyspaceId keyspace, Index& index, uint64_t& left);
+  [[nodiscard]] bool build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& steps_left);
+  [[nodiscard]] bool clear_entries(KeyspaceId keyspace, Index& index, uint64_t& steps_left);
 
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
-  std::vector<PlannedUpdate> planned_;  // the changes from plan() that are not yet written
+  std::vector<PlannedUpdate>
+      planned_updates_;  // the changes from plan_updates() that are not yet written
   state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
   ChangeCost change_cost_;

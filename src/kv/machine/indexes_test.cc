@@ -16,12 +16,12 @@ class KvIndexes : public ::testing::Test {
   // Writes a key as KeyStore::write() does.
   void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
     const TableKey table_key(kShop, RecordKind::kKey, key);
-    (void)indexes.plan(kShop, key, live_record(table, table_key, {}).item.value, value);
+    (void)indexes.plan_updates(kShop, key, live_record(table, table_key, {}).item.value, value);
     table.put(table.locate(table_key.view()),
               {KeyHeader(Revision(1), Revision(1), 1, {expires}).view(), value});
-    indexes.write_planned();
+    indexes.write_planned_updates();
   }
-  bool maintain(uint64_t steps) { return indexes.maintain(kShop, {}, steps); }
+  bool maintain(uint64_t steps) { return indexes.run_background_work(kShop, {}, steps); }
 
   const CreateIndex by_n{.keyspace = kShop, .index = "n", .path = "n", .unique = true};
   Table table;
@@ -61,7 +61,7 @@ TEST_F(KvIndexes, an_index_build_misses_no_write_behind_its_cursor) {
   EXPECT_EQ(indexes.find_ready(kShop, "n").status().code(), Code::kPreconditionFailed);
   set("a", R"({"n":3})");
   EXPECT_TRUE(maintain(10));
-  EXPECT_EQ((*indexes.find_ready(kShop, "n"))->entries, 3u);
+  EXPECT_EQ((*indexes.find_ready(kShop, "n"))->entry_count, 3u);
 }
 
 TEST_F(KvIndexes, building_a_unique_index_over_duplicates_fails_and_names_the_key) {

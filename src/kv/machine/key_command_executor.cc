@@ -25,24 +25,26 @@ Answer KeyCommandExecutor::run(const Put& command, const ApplyContext& context) 
 Status KeyCommandExecutor::put(const Put& command, const ApplyContext& context,
                                PutResult& put_result) {
   KeyHandle handle(command.keyspace, command.key);
-  RETURN_IF_ERROR(find_if(handle, command.condition, command.with_previous, context.at));
+  RETURN_IF_ERROR(
+      find_and_check_condition(handle, command.condition, command.with_previous, context.at));
   RETURN_IF_ERROR(keys_.check_write(handle, command.value, context.at));
   if (command.with_previous && handle.item.found()) {
     put_result.previous = handle.item;
-    put_result.previous.value = previous_.assign(handle.item.value);
+    put_result.previous.value = previous_value_.assign(handle.item.value);
   }
   // Compute the write's revision before the write. Afterwards the group's revision may be higher,
   // because each keyspace notification increments it too.
   put_result.revision = revision().next();
   put_result.version = handle.item.version + 1;
   put_result.value_bytes = command.value.size();
-  write(handle, command.value, command.lifetime, context.at);
+  write(handle, command.value, command.expiration, context.at);
   return Status::success();
 }
 
 // Finds a key for a conditional write. A compressed value is only decompressed if it is needed.
-inline Status KeyCommandExecutor::find_if(KeyHandle& handle, const WriteCondition& condition,
-                                          bool with_previous, Stamp at) {
+inline Status KeyCommandExecutor::find_and_check_condition(KeyHandle& handle,
+                                                           const WriteCondition& condition,
+                                                           bool with_previous, Stamp at) {
   keys_.find(handle, at);
   if (with_previous && handle.item.is_collection()) {
     return Status(Reason::kWrongType);
@@ -58,16 +60,16 @@ inline Status KeyCommandExecutor::find_if(KeyHandle& handle, const WriteConditio
 
 // Writes the key, and sends the same keyspace notifications as a Redis SET.
 inline void KeyCommandExecutor::write(KeyHandle& handle, std::string_view value,
-                                      const Expiration& lifetime, Stamp at) {
-  keys_.write(handle, value, lifetime.end(at, handle.item.expires));
-  if (!keys_.has_listeners()) {
+                                      const Expiration& expiration, Stamp at) {
+  keys_.write(handle, value, expiration.expiry_time(at, handle.item.expires));
+  if (!keys_.has_subscribers()) {
     return;
   }
   if (!handle.item.found()) {
     keys_.notify(redis::KeyspaceEventClass::kNew, "new", handle);
   }
   keys_.notify(redis::KeyspaceEventClass::kString, "set", handle);
-  if (lifetime.kind() >= Expiration::Kind::kRelativeTtl) {
+  if (expiration.kind() >= Expiration::Kind::kRelativeTtl) {
     keys_.notify(redis::KeyspaceEventClass::kGeneric, "expire", handle);
   }
 }
@@ -76,7 +78,7 @@ inline void KeyCommandExecutor::write(KeyHandle& handle, std::string_view value,
 
 Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_work(command, context.at));
-  RETURN_IF_ERROR(check_many(command, context));
+  RETURN_IF_ERROR(check_put_many(command, context));
   // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is
   // kFarPrefetchGap items ahead, and the table entry of the key that is kNearPrefetchGap items
   // ahead.
@@ -95,26 +97,26 @@ Answer KeyCommandExecutor::run(const PutMany& command, const ApplyContext& conte
     const PutMany::Item& item = command.items[at];
     KeyHandle handle(command.keyspace, item.key);
     find_item(handle, context);
-    write(handle, item.value, item.lifetime, context.at);
+    write(handle, item.value, item.expiration, context.at);
   }
   return PutManyResult{.count = command.items.size(), .revision = revision()};
 }
 
 // The batch is applied all or nothing, so every item is checked before the first is written. A key
 // that occurs twice in the batch counts once against the quota, with its last value.
-Status KeyCommandExecutor::check_many(const PutMany& command, const ApplyContext& context) {
+Status KeyCommandExecutor::check_put_many(const PutMany& command, const ApplyContext& context) {
   uint64_t keys = 0;
   int64_t bytes = 0;
-  const bool is_limited = keys_.keyspaces().has_quota(command.keyspace);
-  const bool surely_fits =
+  const bool has_quota = keys_.keyspaces().has_quota(command.keyspace);
+  const bool is_far_below_size_limit =
       nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
   // The size check may count every key as new, which saves a lookup per key. Lookups are only
   // needed if if_all_absent is set, the keyspace has a quota, or the table is nearly full.
-  const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
+  const bool needs_lookup = command.if_all_absent || has_quota || !is_far_below_size_limit;
   std::set<std::string_view> seen;
   for (size_t item_index = command.items.size(); item_index > 0; --item_index) {
     const PutMany::Item& item = command.items[item_index - 1];
-    if (is_limited && !seen.insert(item.key).second) {
+    if (has_quota && !seen.insert(item.key).second) {
       continue;
     }
     ++keys;
@@ -133,7 +135,7 @@ Status KeyCommandExecutor::check_many(const PutMany& command, const ApplyContext
     --keys;
     bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
-  RETURN_IF_ERROR(keys_.check_room(command.keyspace, keys, bytes, context.at));
+  RETURN_IF_ERROR(keys_.check_quota(command.keyspace, keys, bytes, context.at));
   return keys_.indexes().check_unique(command, context);
 }
 
@@ -158,12 +160,12 @@ void KeyCommandExecutor::find_item(KeyHandle& handle, const ApplyContext& contex
 // limit already bounds the work. The estimate is only needed if indexes must parse the values, or
 // if the batch may overwrite a lot of data.
 Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
-  const uint64_t parsing_work =
+  const uint64_t parsing_work_per_byte =
       kIndexingWorkPerByte * keys_.indexes().indexes_of(command.keyspace).size();
   const uint64_t replaced_bytes_max =
       std::min<uint64_t>(keys_.table().bytes(), command.items.size() * limits::kValueBytesMax);
   if (command.items.size() <= 1 ||
-      (parsing_work == 0 &&
+      (parsing_work_per_byte == 0 &&
        replaced_bytes_max / kRemovedBytesPerWork <= limits::kKvWorkBytesMax / 2)) {
     return Status::success();
   }
@@ -179,7 +181,7 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
     }
     const uint64_t bytes = item.value.size();
     work += bytes * (bytes >= kLargeItemBytes ? kLargeValueWorkPerByte : 1) +
-            size->second / kRemovedBytesPerWork + parsing_work * (size->second + bytes);
+            size->second / kRemovedBytesPerWork + parsing_work_per_byte * (size->second + bytes);
     size->second = bytes;
   }
   if (work > limits::kKvWorkBytesMax) {
@@ -196,7 +198,8 @@ namespace {
 
 // Copies the names of the first few keys from `begin` on, in descending order, and prefetches their
 // hash buckets. A removal invalidates every cursor, so this saves a search for each key.
-void prefetch_ahead(const Table& table, const TableKey& begin, std::vector<std::string>& names) {
+void read_and_prefetch_keys(const Table& table, const TableKey& begin,
+                            std::vector<std::string>& names) {
   constexpr size_t kPrefetchKeysMax = 16;
   for (Table::Cursor at = table.at_or_after(begin.view());
        names.size() < kPrefetchKeysMax && at.valid() && at.key().starts_with(begin.prefix());
@@ -210,13 +213,13 @@ void prefetch_ahead(const Table& table, const TableKey& begin, std::vector<std::
 }  // namespace
 
 Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& context) {
-  const uint64_t max = bounded(command.limit, limits::kBatchItemsMax);
+  const uint64_t max = effective_limit(command.limit, limits::kBatchItemsMax);
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   DeleteResult removed;
   std::vector<std::string> names;
   for (uint64_t visited = 0;; ++visited, names.pop_back()) {
     if (names.empty()) {
-      prefetch_ahead(keys_.table(), begin, names);
+      read_and_prefetch_keys(keys_.table(), begin, names);
     }
     if (names.empty()) {
       break;
@@ -246,14 +249,14 @@ Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& c
 }
 
 Answer KeyCommandExecutor::run(const ExpireDue& command, const ApplyContext& context) {
-  const Stamp through = std::min(command.through, context.at);
+  const Stamp through = std::min(command.cutoff_time, context.at);
   const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
   ExpireResult expired;
   uint64_t requeued = 0;
   while (expired.count < max && expired.count + requeued < limits::kExpireItemsMax &&
          keys_.next_expiry() != Stamp::never() && !keys_.is_work_limit_reached() &&
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
-    if (keys_.expire_first()) {
+    if (keys_.expire_earliest()) {
       ++expired.count;
     } else {
       ++requeued;
@@ -293,7 +296,7 @@ std::string fence_watermark_key(KeyspaceId keyspace, const Fence& fence) {
 bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
   const KeyRecord record = keys.read(keyspace, compare.key, at);
   const Item& item = record.item;
-  switch (compare.what) {
+  switch (compare.property) {
     case Compare::Property::kVersion:
       return relation_holds(compare.relation, item.version, compare.number);
     case Compare::Property::kCreated:
@@ -320,7 +323,7 @@ namespace {
 Duration fence_lifetime(const KeyStore& keys, KeyspaceId keyspace, const Fence& fence) {
   const std::string key = redis::meta_rows_prefix(parent_keyspace(keyspace).value()) +
                           static_cast<char>(redis::MetaRowKind::kSettings) +
-                          std::string(redis::kFenceLifetimeSetting);
+                          std::string(redis::kFenceTtlSetting);
   uint32_t seconds = 0;
   if (fence.domain == kCacheFenceDomain ||
       !parse_whole_number(keys.table().find(key).value_or(""), seconds)) {
@@ -347,8 +350,8 @@ Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& 
   if (!hint.found() && nominal_bytes(keys.table()) + key.size() > kNominalBytesMax) {
     return group_full_error();
   }
-  keys.put_expiring(hint, encode_watermark(*after), hint.found() ? before.end : Stamp::never(),
-                    after->end);
+  keys.put_expiring_record(hint, encode_watermark(*after),
+                           hint.found() ? before.expires_at : Stamp::never(), after->expires_at);
   return Status::success();
 }
 
@@ -370,7 +373,7 @@ Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext&) {
 // covers the time since the last allowed request.
 namespace {
 
-using Wide = unsigned __int128;
+using Uint128 = unsigned __int128;
 constexpr uint64_t kMicrotokensPerToken = 1'000'000;
 constexpr int64_t kWaitMicrosMax = limits::kTtlMillisMax * 1'000;
 // The expiry time of a bucket's record is rounded up to a whole second. It then rarely changes, so
@@ -386,13 +389,13 @@ void refill(TokenBucket& bucket, const RateLimit& command, Stamp at) {
   const uint64_t capacity = command.burst * kMicrotokensPerToken;
   const uint64_t period = period_of(command);
   const Duration elapsed = std::max(at - bucket.filled_at, Duration());
-  const Wide remainder = bucket.remainder < period ? bucket.remainder : 0;
-  const Wide gained =
-      static_cast<Wide>(elapsed.micros()) * (command.tokens * kMicrotokensPerToken) + remainder;
-  const Wide sum = bucket.micro_tokens + gained / period;
+  const Uint128 remainder = bucket.remainder < period ? bucket.remainder : 0;
+  const Uint128 scaled_refill =
+      static_cast<Uint128>(elapsed.micros()) * (command.tokens * kMicrotokensPerToken) + remainder;
+  const Uint128 sum = bucket.micro_tokens + scaled_refill / period;
   bucket.filled_at = std::max(at, bucket.filled_at);
-  bucket.micro_tokens = static_cast<uint64_t>(std::min<Wide>(sum, capacity));
-  bucket.remainder = sum >= capacity ? 0 : static_cast<uint64_t>(gained % period);
+  bucket.micro_tokens = static_cast<uint64_t>(std::min<Uint128>(sum, capacity));
+  bucket.remainder = sum >= capacity ? 0 : static_cast<uint64_t>(scaled_refill % period);
 }
 
 // The time until the bucket holds `micro_tokens`, rounded up.
@@ -401,14 +404,15 @@ Duration time_until_tokens(const TokenBucket& bucket, const RateLimit& command,
   if (bucket.micro_tokens >= micro_tokens) {
     return {};
   }
-  const Wide deficit =
-      static_cast<Wide>(micro_tokens - bucket.micro_tokens) * period_of(command) - bucket.remainder;
-  const Wide per_micro = command.tokens * kMicrotokensPerToken;
-  const Wide micros = (deficit + per_micro - 1) / per_micro;
-  return Duration::micros(static_cast<int64_t>(std::min<Wide>(micros, kWaitMicrosMax)));
+  const Uint128 deficit =
+      static_cast<Uint128>(micro_tokens - bucket.micro_tokens) * period_of(command) -
+      bucket.remainder;
+  const Uint128 scaled_refill_rate = command.tokens * kMicrotokensPerToken;
+  const Uint128 micros = (deficit + scaled_refill_rate - 1) / scaled_refill_rate;
+  return Duration::micros(static_cast<int64_t>(std::min<Uint128>(micros, kWaitMicrosMax)));
 }
 
-Stamp rounded_up(Stamp end) {
+Stamp round_up_expiry(Stamp end) {
   return Stamp::from_micros((end.micros() / kExpiryRoundingMicros + 1) * kExpiryRoundingMicros);
 }
 
@@ -441,9 +445,9 @@ Answer take_tokens(KeyStore& keys, const RateLimit& command, Stamp at) {
     return result;
   }
   // A missing record counts as a full bucket, so the record can expire when the bucket is full.
-  bucket.end = rounded_up(at + result.full_after);
-  keys.put_expiring(hint, encode_bucket(bucket), hint.found() ? before.end : Stamp::never(),
-                    bucket.end);
+  bucket.expires_at = round_up_expiry(at + result.full_after);
+  keys.put_expiring_record(hint, encode_bucket(bucket),
+                           hint.found() ? before.expires_at : Stamp::never(), bucket.expires_at);
   return result;
 }
 

@@ -24,9 +24,9 @@ class KeyCommandExecutor {
 
   // Call this before each command. It frees the old value that the previous Put has returned, so
   // the views in that answer become invalid.
-  void begin() {
-    if (!previous_.empty()) {
-      std::string().swap(previous_);
+  void begin_command() {
+    if (!previous_value_.empty()) {
+      std::string().swap(previous_value_);
     }
   }
   // Does the same as run() for a Put, but avoids constructing an Answer. REQUIRES: `put_result` is
@@ -38,19 +38,19 @@ class KeyCommandExecutor {
   Answer run(const ResetFence& command, const ApplyContext& context);
   Answer run(const ExpireDue& command, const ApplyContext& context);
 
-  [[nodiscard]] size_t memory_bytes() const { return previous_.size(); }
+  [[nodiscard]] size_t memory_bytes() const { return previous_value_.size(); }
 
  private:
-  [[nodiscard]] Status find_if(KeyHandle& handle, const WriteCondition& condition,
-                               bool with_previous, Stamp at);
-  [[nodiscard]] Status check_many(const PutMany& command, const ApplyContext& context);
+  [[nodiscard]] Status find_and_check_condition(KeyHandle& handle, const WriteCondition& condition,
+                                                bool with_previous, Stamp at);
+  [[nodiscard]] Status check_put_many(const PutMany& command, const ApplyContext& context);
   void find_item(KeyHandle& handle, const ApplyContext& context);
   [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
-  void write(KeyHandle& handle, std::string_view value, const Expiration& lifetime, Stamp at);
+  void write(KeyHandle& handle, std::string_view value, const Expiration& expiration, Stamp at);
   [[nodiscard]] Revision revision() const { return keys_.sequencer().revision(); }
 
   KeyStore& keys_;
-  std::string previous_;  // the replaced value, if the current Put returns it
+  std::string previous_value_;  // the replaced value, if the current Put returns it
 };
 
 // Returns true if this comparison of a transaction holds.

@@ -14,7 +14,7 @@ class KeyCommandExecutorTest : public KvComponentTest {
  protected:
   template <class V>
   Answer run(const V& command) {
-    commands.begin();
+    commands.begin_command();
     return commands.run(command, next());
   }
 

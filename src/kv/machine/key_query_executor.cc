@@ -35,12 +35,12 @@ Item KeyQueryExecutor::get(KeyspaceId keyspace, std::string_view key, Stamp now)
   return to_item(keys_.read(keyspace, key, now), true);
 }
 
-Item KeyQueryExecutor::get_additional(const Get& query, Stamp now) const {
+Item KeyQueryExecutor::get_keeping_earlier_values(const Get& query, Stamp now) const {
   return to_item(keys_.read(query.keyspace, query.key, now), query.with_value);
 }
 
 Answer KeyQueryExecutor::answer(const Get& query, Stamp now) const {
-  const Item item = get_additional(query, now);
+  const Item item = get_keeping_earlier_values(query, now);
   if (query.with_value && item.is_collection()) {
     return Status(Reason::kWrongType);
   }
@@ -74,8 +74,8 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
     range_storage = prefix_end(begin.prefix());
   }
   const std::string_view limit_key = scan.range.end.empty() ? range_storage : end.view();
-  const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
-  const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
+  const uint64_t items_max = effective_limit(scan.limit, limits::kScanItemsMax);
+  const uint64_t bytes_max = effective_limit(scan.bytes_max, limits::kScanBytesMax);
   ScanPage page;
   page.revision = revision();
   if (keys_.keyspaces().usage(scan.keyspace).keys == 0) {
@@ -83,10 +83,11 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
   }
   // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
   // times before falling back to an ordinary scan.
-  constexpr uint64_t kAttemptCountMax = 16;
-  for (uint64_t attempted = 0; scan.random != 0 && attempted < kAttemptCountMax; ++attempted) {
+  constexpr uint64_t kRandomKeyAttemptsMax = 16;
+  for (uint64_t attempt = 0; scan.random_key_seed != 0 && attempt < kRandomKeyAttemptsMax;
+       ++attempt) {
     const Table::Cursor random_entry =
-        keys_.table().random_between(begin.view(), limit_key, scan.random + attempted);
+        keys_.table().random_between(begin.view(), limit_key, scan.random_key_seed + attempt);
     const KeyRecord record =
         random_entry.valid() ? key_record_of(random_entry.record()) : KeyRecord();
     if (record.item.found() && keys_.is_live(scan.keyspace, record.item, now)) {
@@ -124,7 +125,7 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
 
 // A group keeps only its recent key changes (`source`). Checks that a client can resume reading
 // them after the revision `after` without missing any.
-Status KeyQueryExecutor::check_position(const ChangeHistory& source, Revision after) const {
+Status KeyQueryExecutor::check_resume_revision(const ChangeHistory& source, Revision after) const {
   if (after < source.begin()) {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
                                                  std::to_string(source.begin().value()));
@@ -136,24 +137,25 @@ Status KeyQueryExecutor::check_position(const ChangeHistory& source, Revision af
 }
 
 Answer KeyQueryExecutor::answer(const Changes& query, Stamp) const {
-  RETURN_IF_ERROR(check_position(history(), MUTANT(watch_ignores_compaction)
-                                                ? std::max(query.after, history().begin())
-                                                : query.after));
+  RETURN_IF_ERROR(check_resume_revision(history(), MUTANT(watch_ignores_compaction)
+                                                       ? std::max(query.after, history().begin())
+                                                       : query.after));
   ChangeList list;
   history().read(query, list, decompressed_);
   if (MUTANT(watch_skips_what_is_left)) {
-    list.through = revision();
+    list.resume_after = revision();
   }
   list.revision = revision();
-  list.is_dropped = list.through == revision() && is_dropped(query.keyspace);
+  list.is_dropped = list.resume_after == revision() && is_dropped(query.keyspace);
   return list;
 }
 
 Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
-  const ChangeHistory& source = query.only_messages ? keys_.sequencer().messages() : history();
-  RETURN_IF_ERROR(check_position(source, query.after));
-  const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  ChangeFeedPage feed_page{.through = query.after, .revision = revision()};
+  const ChangeHistory& source =
+      query.only_messages ? keys_.sequencer().pubsub_history() : history();
+  RETURN_IF_ERROR(check_resume_revision(source, query.after));
+  const uint64_t max = effective_limit(query.limit, limits::kScanItemsMax);
+  ChangeFeedPage feed_page{.resume_after = query.after, .revision = revision()};
   PageBudget budget(query.bytes_max);
   const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
     Change change = entry.change;
@@ -166,12 +168,12 @@ Answer KeyQueryExecutor::answer(const ReadChangeFeed& query, Stamp) const {
         !budget.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
       return false;
     }
-    feed_page.through = change.revision;
+    feed_page.resume_after = change.revision;
     feed_page.entries.push_back({entry.keyspace, change});
     return true;
   });
   if (is_complete) {
-    feed_page.through = revision();
+    feed_page.resume_after = revision();
   }
   return feed_page;
 }
@@ -197,7 +199,7 @@ Answer KeyQueryExecutor::answer(const Indexes& query, Stamp) const {
                             .path = index.record.path,
                             .unique = index.record.unique,
                             .stage = index.record.stage,
-                            .entries = index.entries,
+                            .entries = index.entry_count,
                             .cursor = index.record.cursor});
   }
   return list;
@@ -206,16 +208,16 @@ Answer KeyQueryExecutor::answer(const Indexes& query, Stamp) const {
 Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
   const auto index = keys_.indexes().find_ready(query.keyspace, query.index);
   RETURN_IF_ERROR(index);
-  const std::string prefix = entry_prefix(query.keyspace, (*index)->record.number);
+  const std::string prefix = index_entry_prefix(query.keyspace, (*index)->record.number);
   std::string begin = prefix + std::string(query.begin);
   std::string end = query.end.empty() ? prefix_end(prefix) : prefix + std::string(query.end);
   if (!query.after.empty()) {
     (query.backwards ? end : begin) = prefix + std::string(query.after);
   }
-  const uint64_t items_max = bounded(query.limit, limits::kScanItemsMax);
-  const uint64_t bytes_max = bounded(query.bytes_max, limits::kScanBytesMax);
-  FindResult hits;
-  hits.revision = revision();
+  const uint64_t items_max = effective_limit(query.limit, limits::kScanItemsMax);
+  const uint64_t bytes_max = effective_limit(query.bytes_max, limits::kScanBytesMax);
+  FindResult result;
+  result.revision = revision();
   size_t bytes = 0;
   size_t scanned = 0;
   Table::Cursor at = query.backwards ? keys_.table().before(end) : keys_.table().at_or_after(begin);
@@ -223,18 +225,18 @@ Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
     at.next();
   }
   while (at.valid() && at.key() >= begin && at.key() < end) {
-    if (hits.hits.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
-      return hits;
+    if (result.hits.size() == items_max || bytes >= bytes_max || scanned == limits::kScanItemsMax) {
+      return result;
     }
     ++scanned;
-    hits.resume = at.key().substr(prefix.size());
-    IndexHit hit{.place = hits.resume, .item = {}};
-    const std::string_view key = hit.place.substr(ordered_size(hit.place));
+    result.resume = at.key().substr(prefix.size());
+    IndexHit hit{.sort_key = result.resume, .item = {}};
+    const std::string_view key = hit.sort_key.substr(ordered_size(hit.sort_key));
     const KeyRecord record = keys_.read(query.keyspace, key, now);
     if (record.item.found()) {
       hit.item = to_item(record, query.with_values);
-      bytes += hit.place.size() + hit.item.value.size();
-      hits.hits.push_back(hit);
+      bytes += hit.sort_key.size() + hit.item.value.size();
+      result.hits.push_back(hit);
     }
     if (query.backwards) {
       at.previous();
@@ -242,8 +244,8 @@ Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
       at.next();
     }
   }
-  hits.resume = {};
-  return hits;
+  result.resume = {};
+  return result;
 }
 
 }  // namespace quorate::kv

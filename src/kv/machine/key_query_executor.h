@@ -20,7 +20,7 @@ class KeyQueryExecutor {
   explicit KeyQueryExecutor(const KeyStore& keys) : keys_(keys) {}
 
   // Begins a query, and invalidates the values decompressed for earlier ones.
-  void begin() const { decompressed_.clear(); }
+  void begin_query() const { decompressed_.clear(); }
   Answer answer(const Get& query, Stamp now) const;
   Answer answer(const GetMany& query, Stamp now) const;
   Answer answer(const Scan& query, Stamp now) const;
@@ -31,13 +31,13 @@ class KeyQueryExecutor {
   Answer answer(const Indexes& query, Stamp now) const;
   // These implement the functions of State that have the same names, and are documented there.
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const;
-  [[nodiscard]] Item get_additional(const Get& query, Stamp now) const;
+  [[nodiscard]] Item get_keeping_earlier_values(const Get& query, Stamp now) const;
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const;
 
  private:
   // Converts a record to an Item, decompressing the value if it is wanted.
   [[nodiscard]] Item to_item(const KeyRecord& record, bool with_value) const;
-  [[nodiscard]] Status check_position(const ChangeHistory& source, Revision after) const;
+  [[nodiscard]] Status check_resume_revision(const ChangeHistory& source, Revision after) const;
   [[nodiscard]] const ChangeHistory& history() const { return keys_.sequencer().history(); }
   [[nodiscard]] Revision revision() const { return keys_.sequencer().revision(); }
 

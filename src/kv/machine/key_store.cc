@@ -16,7 +16,7 @@
 namespace quorate::kv {
 namespace {
 
-int64_t ttl_count(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
+int64_t one_if_expiring(Stamp expires) { return expires == Stamp::never() ? 0 : 1; }
 
 // The size of a key and its value after compression.
 int64_t stored_size(std::string_view name, const KeyRecord& record) {
@@ -26,18 +26,18 @@ int64_t stored_size(std::string_view name, const KeyRecord& record) {
 // A key's contribution to the usage of its keyspace, multiplied by `sign`.
 UsageDelta usage_delta_of(std::string_view name, const KeyRecord& record, int64_t sign) {
   return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
-          sign * record.saved_bytes(), sign * ttl_count(record.item.expires),
-          sign * ttl_count(record.item.expires) * stored_size(name, record)};
+          sign * record.saved_bytes(), sign * one_if_expiring(record.item.expires),
+          sign * one_if_expiring(record.item.expires) * stored_size(name, record)};
 }
 
 // The time under which a record of the table is in the expiry queue.
 Stamp queue_time_of(std::string_view table_key, std::string_view record) {
   const TableKeyParts parts = parts_of(table_key);
   switch (parts.kind) {
-    case RecordKind::kKey: return key_record_of(record).queued_at();
-    case RecordKind::kBucket: return bucket_of(record).end;
+    case RecordKind::kKey: return key_record_of(record).expiry_queue_time();
+    case RecordKind::kBucket: return bucket_of(record).expires_at;
     case RecordKind::kKeyspaceMeta:
-      return is_fence_watermark(parts) ? watermark_of(record).end : Stamp::never();
+      return is_fence_watermark(parts) ? watermark_of(record).expires_at : Stamp::never();
     case RecordKind::kIndex:
     case RecordKind::kRow:
     case RecordKind::kCleanupTask: break;
@@ -53,7 +53,7 @@ KeyExpiry plan_expiry(const KeyRecord& before, Stamp expires, Stamp now) {
     return {expires};
   }
   const KeyExpiry expiry{expires, before.window_bits};
-  if (expiry.queued_at(before.item.created) == before.queued_at()) {
+  if (expiry.expiry_queue_time(before.item.created) == before.expiry_queue_time()) {
     return expiry;
   }
   const uint64_t window =
@@ -93,9 +93,9 @@ void update_deadline(DeadlineQueue& queue, std::string_view table_key, Stamp bef
 // Begins a command. Returns false if the command's log entry has already used up its work limit.
 // The limit is per entry, not per command, because it bounds how long reads are blocked: they wait
 // until the whole entry is applied.
-bool KeyStore::begin(const ApplyContext& context) {
-  if (context.index != entry_) {
-    entry_ = context.index;
+bool KeyStore::begin_command(const ApplyContext& context) {
+  if (context.index != entry_index_) {
+    entry_index_ = context.index;
     work_ = 0;
     steps_ = 0;
     indexes_.reset_work();
@@ -157,7 +157,7 @@ bool KeyStore::read(KeyHandle& handle, Stamp now) const {
 // Looks a key up for a write. An expired or flushed key is removed here, so it counts as missing.
 void KeyStore::find(KeyHandle& handle, Stamp at) {
   if (keyspaces_.has_any_quota() && expiry_queue_.next() <= at) {
-    make_room(handle.keyspace, at);
+    purge_expired_keys(handle.keyspace, at);
   }
   find_without_cleanup(handle, at);
 }
@@ -196,7 +196,7 @@ void KeyStore::load_value(KeyHandle& handle) {
 // Removes expired keys before a write, so that they do not count against the quota when the
 // leader's expiry command is late. A call stops once it has freed enough for the largest value. The
 // limit must not depend on the entry's earlier work, which differs between a script and its replay.
-void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
+void KeyStore::purge_expired_keys(KeyspaceId keyspace, Stamp at) {
   if (!keyspaces_.has_quota(keyspace)) {
     return;
   }
@@ -208,7 +208,7 @@ void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
         parts_of(key).kind == RecordKind::kKey) {
       bytes = key_record_of(*table_.find(key)).item.value_bytes;
     }
-    if (expire_first()) {
+    if (expire_earliest()) {
       freed += bytes;
     }
     charge_bulk_removal();
@@ -216,12 +216,12 @@ void KeyStore::make_room(KeyspaceId keyspace, Stamp at) {
 }
 
 // Even if the first key of the expiry queue was only queued early, expired keys may follow it.
-Status KeyStore::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
-                            bool has_grown) const {
-  Status status = keyspaces_.check_quota(keyspace, keys, bytes, has_grown);
+Status KeyStore::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
+                             bool is_after_write) const {
+  Status status = keyspaces_.check_quota(keyspace, keys, bytes, is_after_write);
   if (status.code() == Code::kQuotaExceeded && expiry_queue_.next() <= at &&
       keyspaces_.has_quota(keyspace) &&
-      keyspaces_.quota_usage(parent_keyspace(keyspace)).expiring > 0) {
+      keyspaces_.quota_usage(parent_keyspace(keyspace)).expiring_keys > 0) {
     status = Status(Reason::kOverloaded);
   }
   return status;
@@ -232,7 +232,7 @@ Status KeyStore::check_write(const KeyHandle& handle, std::string_view value, St
   const int64_t bytes_delta =
       static_cast<int64_t>(value.size() + (is_new ? handle.name.size() : 0)) -
       static_cast<int64_t>(handle.item.value_bytes);
-  Status status = check_room(handle.keyspace, is_new ? 1 : 0, bytes_delta, at);
+  Status status = check_quota(handle.keyspace, is_new ? 1 : 0, bytes_delta, at);
   if (!indexes_.empty() && status.ok()) {
     status = indexes_.check_unique(handle.keyspace, handle.name, value, at);
   }
@@ -257,7 +257,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
     sequencer_.bump_wake_count();
   }
-  charge_write(handle, is_string ? value.size() : collection_header.fields.size());
+  charge_write(handle, is_string ? value.size() : collection_header.payload.size());
   const uint64_t version = before.version + 1;
   const bool is_compressed = is_string && may_compress && try_compress(handle.keyspace, value);
   const std::string_view stored = is_compressed ? value_buffer_ : value;
@@ -267,7 +267,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
                   .key = handle.name,
                   .value = is_string ? stored : std::string_view(),
                   .version = version,
-                  .previous = before.is_collection() ? std::string_view() : handle.stored,
+                  .previous = before.is_collection() ? std::string_view() : handle.stored_value,
                   .had_previous = before.found() && !before.is_collection(),
                   .type = type,
                   .count = collection_header.count},
@@ -276,20 +276,21 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
        .expires = expires});
   const Revision created = before.found() ? before.created : sequencer_.revision();
   const KeyExpiry expiry = plan_expiry(handle, expires, sequencer_.command_time());
-  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), expiry.queued_at(created));
+  update_deadline(expiry_queue_, handle.key.view(), handle.expiry_queue_time(),
+                  expiry.expiry_queue_time(created));
   update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, key.field_expiry);
   const size_t name_bytes = before.found() ? 0 : handle.name.size();
   const auto bytes_delta = static_cast<int64_t>(name_bytes + value.size() +
                                                 collection_header.bytes - before.value_bytes);
   const auto saved_bytes_delta =
       static_cast<int64_t>(value.size() - stored.size()) - handle.saved_bytes();
-  const int64_t expiring_delta = ttl_count(expires) - ttl_count(before.expires);
+  const int64_t expiring_delta = one_if_expiring(expires) - one_if_expiring(before.expires);
   const int64_t expiring_bytes_delta =
-      ttl_count(expires) *
+      one_if_expiring(expires) *
           static_cast<int64_t>(handle.name.size() + stored.size() + collection_header.bytes) -
-      ttl_count(before.expires) * stored_size(handle.name, handle);
-  keyspaces_.count(handle.keyspace, {before.found() ? 0 : 1, bytes_delta, saved_bytes_delta,
-                                     expiring_delta, expiring_bytes_delta});
+      one_if_expiring(before.expires) * stored_size(handle.name, handle);
+  keyspaces_.add_usage(handle.keyspace, {before.found() ? 0 : 1, bytes_delta, saved_bytes_delta,
+                                         expiring_delta, expiring_bytes_delta});
   KeyHeader header(created, sequencer_.revision(), version, expiry,
                    is_string && value.size() >= kInPlaceBytesMin);
   if (is_compressed) {
@@ -304,10 +305,10 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
     table_.put_buffered(handle.hint, {header.view(), stored});
   }
   if (is_indexed) {
-    indexes_.write_planned();
+    indexes_.write_planned_updates();
   }
   if (handle.collection_id != collection_header.id) {
-    rows_.drop({.id = handle.collection_id});
+    rows_.drop_collection_rows({.id = handle.collection_id});
   }
   rows_.eviction().record_access(handle.key.view(), sequencer_.command_time());
 }
@@ -339,14 +340,15 @@ void KeyStore::patch(KeyHandle& handle, redis::StringPatches patches) {
     table_.patch(handle.hint, {header_bytes + each.offset, each.bytes, header_bytes + size});
   }
   const auto bytes_delta = static_cast<int64_t>(size - before.value_bytes);
-  keyspaces_.count(handle.keyspace, {.bytes = bytes_delta,
-                                     .expiring_bytes = ttl_count(before.expires) * bytes_delta});
+  keyspaces_.add_usage(
+      handle.keyspace,
+      {.bytes = bytes_delta, .expiring_bytes = one_if_expiring(before.expires) * bytes_delta});
   rows_.eviction().record_access(handle.key.view(), sequencer_.command_time());
 }
 
 void KeyStore::patch_header(KeyHandle& handle, const KeyHeader& header) {
   change_cost_.charge_update(handle.name.size(), 0, 0);
-  table_.patch(handle.hint, {0, header.view(), header.view().size() + handle.stored.size()});
+  table_.patch(handle.hint, {0, header.view(), header.view().size() + handle.stored_value.size()});
 }
 
 void KeyStore::charge_write(const KeyHandle& handle, uint64_t new_bytes) {
@@ -366,18 +368,18 @@ bool KeyStore::try_compress(KeyspaceId keyspace, std::string_view value) {
     return false;
   }
   work_ += kCompressWorkPerByte * value.size();
-  return pack(value, value_buffer_);
+  return lz4_compress(value, value_buffer_);
 }
 
-// Prepares the index updates for giving the key this value (see SecondaryIndexes::plan()). Returns
-// false if the keyspace has no index.
+// Prepares the index updates for giving the key this value (see SecondaryIndexes::plan_updates()).
+// Returns false if the keyspace has no index.
 bool KeyStore::plan_index_updates(KeyHandle& handle, std::string_view value) {
   if (indexes_.empty() || indexes_.indexes_of(handle.keyspace).empty()) {
     return false;
   }
   load_value(handle);
-  work_ +=
-      kIndexingWorkPerByte * indexes_.plan(handle.keyspace, handle.name, handle.item.value, value);
+  work_ += kIndexingWorkPerByte *
+           indexes_.plan_updates(handle.keyspace, handle.name, handle.item.value, value);
   return true;
 }
 
@@ -385,7 +387,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   ASSERT(handle.hint.found());
   if (keyspaces_.is_flushed(handle.keyspace, handle.item)) {
     erase_flushed_key(handle, keyspaces_.flushes().at(handle.keyspace).cursor);
-    return reset(handle);
+    return reset_handle(handle);
   }
   const redis::CollectionHeader collection_header = collection_header_of(handle);
   const bool was_string = !handle.item.is_collection();
@@ -399,34 +401,34 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
       {.keyspace = handle.keyspace,
        .change = {.kind = kind,
                   .key = handle.name,
-                  .previous = was_string ? handle.stored : std::string_view(),
+                  .previous = was_string ? handle.stored_value : std::string_view(),
                   .had_previous = was_string},
        .uncompressed_sizes = {0, handle.is_compressed ? handle.item.value_bytes : 0}});
   const bool is_indexed = plan_index_updates(handle, {});
   erase_record(handle);
   if (is_indexed) {
-    indexes_.write_planned();
+    indexes_.write_planned_updates();
   }
   if (!keeps_rows || MUTANT(rows_are_swept_early)) {
-    rows_.drop(collection_header);
+    rows_.drop_collection_rows(collection_header);
   }
   if (kind == Change::Kind::kExpire) {
     notify(redis::KeyspaceEventClass::kExpired, "expired", handle);
   }
-  reset(handle);
+  reset_handle(handle);
 }
 
 void KeyStore::erase_record(KeyHandle& handle) {
   work_ += handle.logical_bytes / kRemovedBytesPerWork;
   change_cost_.charge_erase(handle.name.size(), handle.logical_bytes);
-  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(), Stamp::never());
+  update_deadline(expiry_queue_, handle.key.view(), handle.expiry_queue_time(), Stamp::never());
   update_deadline(field_expiry_queue_, handle.key.view(), handle.field_expiry, Stamp::never());
-  keyspaces_.count(handle.keyspace, usage_delta_of(handle.name, handle, -1));
+  keyspaces_.add_usage(handle.keyspace, usage_delta_of(handle.name, handle, -1));
   table_.erase(handle.hint);
 }
 
 // Makes the handle that of a missing key.
-void KeyStore::reset(KeyHandle& handle) const {
+void KeyStore::reset_handle(KeyHandle& handle) const {
   static_cast<KeyRecord&>(handle) = {};
   handle.decompressed.clear();
   handle.hint = table_.locate(handle.key.view());
@@ -477,12 +479,12 @@ void KeyStore::erase_flushed_key(KeyHandle& handle, std::string_view cursor) {
   const redis::CollectionHeader collection_header = collection_header_of(handle);
   PendingFlush flush = keyspaces_.flushes().at(handle.keyspace);
   flush.cursor = cursor;
-  flush.left.add(usage_delta_of(handle.name, handle, -1));
+  flush.remaining_usage.add(usage_delta_of(handle.name, handle, -1));
   keyspaces_.put_flush(handle.keyspace, flush);
   const bool exists = locate(handle);  // the write has invalidated the handle
   ASSERT(exists);
   erase_record(handle);
-  rows_.drop(collection_header);
+  rows_.drop_collection_rows(collection_header);
 }
 
 void KeyStore::touch(KeyHandle& handle, Stamp expires) {
@@ -491,18 +493,19 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
     return;
   }
   const KeyExpiry expiry = plan_expiry(handle, expires, sequencer_.command_time());
-  update_deadline(expiry_queue_, handle.key.view(), handle.queued_at(),
-                  expiry.queued_at(item.created));
-  const int64_t expiring_delta = ttl_count(expires) - ttl_count(item.expires);
-  keyspaces_.count(handle.keyspace,
-                   {.expiring = expiring_delta,
-                    .expiring_bytes = expiring_delta * stored_size(handle.name, handle)});
+  update_deadline(expiry_queue_, handle.key.view(), handle.expiry_queue_time(),
+                  expiry.expiry_queue_time(item.created));
+  const int64_t expiring_delta = one_if_expiring(expires) - one_if_expiring(item.expires);
+  keyspaces_.add_usage(handle.keyspace,
+                       {.expiring_keys = expiring_delta,
+                        .expiring_bytes = expiring_delta * stored_size(handle.name, handle)});
   const KeyHeader header = header_with_expiry(handle, expiry);
   if (handle.has_fixed_header) {
     patch_header(handle, header);
   } else {
     charge_write(handle, handle.logical_bytes);
-    value_buffer_.assign(handle.stored);  // copy the value, since put() overwrites the old record
+    value_buffer_.assign(
+        handle.stored_value);  // copy the value, since put() overwrites the old record
     table_.put(handle.hint, {header.view(), value_buffer_});
   }
   sequencer_.record_change(
@@ -510,8 +513,8 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
       expires);
 }
 
-void KeyStore::put_expiring(const Table::LookupHint& hint, std::string_view record, Stamp before,
-                            Stamp after) {
+void KeyStore::put_expiring_record(const Table::LookupHint& hint, std::string_view record,
+                                   Stamp before, Stamp after) {
   update_deadline(expiry_queue_, hint.key(), before, after);
   if (!hint.found()) {
     count_expiring_record(hint.key(), 1);
@@ -543,17 +546,17 @@ void KeyStore::count_expiring_record(std::string_view table_key, int64_t sign) {
   }
 }
 
-bool KeyStore::expire_first() {
+bool KeyStore::expire_earliest() {
   const std::string key(expiry_queue_.first_item());
   if (const TableKeyParts parts = parts_of(key); parts.kind == RecordKind::kKey) {
     KeyHandle handle(parts.keyspace, parts.name);
     const bool exists = locate(handle);
     ASSERT(exists);
-    if (handle.queued_at() == handle.item.expires) {
+    if (handle.expiry_queue_time() == handle.item.expires) {
       remove(handle, Change::Kind::kExpire);
       return true;
     }
-    update_deadline(expiry_queue_, key, handle.queued_at(), handle.item.expires);
+    update_deadline(expiry_queue_, key, handle.expiry_queue_time(), handle.item.expires);
     // A snapshot in progress may copy the whole record, as it does for a removal.
     work_ += handle.logical_bytes / kRemovedBytesPerWork;
     patch_header(handle, header_with_expiry(handle, {handle.item.expires}));
@@ -577,8 +580,9 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
   if (!parse_key(key, parts)) {
     return false;
   }
-  const auto update_expiry_queue = [&](DeadlineQueue& queue, Stamp end) {
-    update_deadline(queue, key, sign > 0 ? Stamp::never() : end, sign > 0 ? end : Stamp::never());
+  const auto update_expiry_queue = [&](DeadlineQueue& queue, Stamp queue_time) {
+    update_deadline(queue, key, sign > 0 ? Stamp::never() : queue_time,
+                    sign > 0 ? queue_time : Stamp::never());
   };
   if (parts.kind >= RecordKind::kRow) {
     return rows_.update_derived_state(key, record, sign);
@@ -588,7 +592,7 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     if (!parse_bucket(record, bucket)) {
       return false;
     }
-    update_expiry_queue(expiry_queue_, bucket.end);
+    update_expiry_queue(expiry_queue_, bucket.expires_at);
     keyspaces_.count_bucket(key, sign);
     return true;
   }
@@ -598,15 +602,15 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
       return false;
     }
     update_expiry_queue(expiry_queue_,
-                        MUTANT(fences_forgotten_in_snapshot) ? Stamp() : watermark.end);
+                        MUTANT(fences_forgotten_in_snapshot) ? Stamp() : watermark.expires_at);
     keyspaces_.count_fence(key, sign);
     return true;
   }
   if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kFlushRecordName) {
-    return keyspaces_.count_flush(parts.keyspace, record, sign);
+    return keyspaces_.account_flush_record(parts.keyspace, record, sign);
   }
   if (parts.kind == RecordKind::kKeyspaceMeta && parts.name == kRemovedRecordName) {
-    return keyspaces_.restore_removed(parts.keyspace, record);
+    return keyspaces_.restore_removed_bitmap(parts.keyspace, record);
   }
   if (parts.kind == RecordKind::kKeyspaceMeta) {
     return parts.name == kSettingsRecordName && keyspaces_.restore(parts.keyspace, record);
@@ -619,10 +623,10 @@ bool KeyStore::update_derived_state(std::string_view key, std::string_view recor
     return false;
   }
   if (!(MUTANT(undo_forgets_expiry) && sign < 0)) {
-    update_expiry_queue(expiry_queue_, found.queued_at());
+    update_expiry_queue(expiry_queue_, found.expiry_queue_time());
   }
   update_expiry_queue(field_expiry_queue_, found.field_expiry);
-  keyspaces_.count(parts.keyspace, usage_delta_of(parts.name, found, sign));
+  keyspaces_.add_usage(parts.keyspace, usage_delta_of(parts.name, found, sign));
   return true;
 }
 
@@ -633,7 +637,7 @@ void KeyStore::clear() {
   keyspaces_.clear();
   indexes_.clear();
   cardinalities_ = {};
-  entry_ = {};
+  entry_index_ = {};
   work_ = 0;
   steps_ = 0;
 }
@@ -664,14 +668,14 @@ void KeyStore::check_invariants() const {
   expiry_queue_.check_invariants();
   std::map<KeyspaceId, UsageDelta> recounted;
   std::map<KeyspaceId, UsageDelta> flushed;
-  size_t expiring_delta = 0;
+  size_t queued_records = 0;
   size_t with_field_ttls = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const TableKeyParts parts = parts_of(at.key());
-    const Stamp end = queue_time_of(at.key(), at.record());
-    if (end != Stamp::never()) {
-      ASSERT(expiry_queue_.contains(end, at.key()));
-      ++expiring_delta;
+    const Stamp queue_time = queue_time_of(at.key(), at.record());
+    if (queue_time != Stamp::never()) {
+      ASSERT(expiry_queue_.contains(queue_time, at.key()));
+      ++queued_records;
     }
     if (parts.kind == RecordKind::kKey) {
       const KeyRecord record = key_record_of(at.record());
@@ -691,7 +695,7 @@ void KeyStore::check_invariants() const {
       ASSERT(!indexes_.indexes_of(parts.keyspace).empty());
     }
   }
-  ASSERT(expiring_delta == expiry_queue_.size() && with_field_ttls == field_expiry_queue_.size());
+  ASSERT(queued_records == expiry_queue_.size() && with_field_ttls == field_expiry_queue_.size());
   ASSERT(sequencer_.history().end() == sequencer_.revision());
   keyspaces_.check_invariants(recounted, flushed);
   rows_.check_invariants();

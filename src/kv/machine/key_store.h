@@ -41,7 +41,7 @@ namespace quorate::kv {
 //                           either compressed or needs new memory in the table and the history
 //   kIndexingWorkPerByte    the cost of parsing one byte for an index
 //   kRemovedBytesPerWork    the number of bytes that can be removed for 1 unit
-//   kBulkRemovalWork        the cost of each key that DeleteRange or make_room() removes
+//   kBulkRemovalWork        the cost of each key that DeleteRange or purge_expired_keys() removes
 inline constexpr uint64_t kCompressWorkPerByte = 3;
 inline constexpr uint64_t kLargeValueWorkPerByte = 4;
 inline constexpr uint64_t kIndexingWorkPerByte = 2;
@@ -91,11 +91,11 @@ class KeyStore {
   void set_publisher(EventPublisher* publisher) { publisher_ = publisher; }
 
   // Begins a command. Returns false if the current log entry has used up its work limit.
-  [[nodiscard]] bool begin(const ApplyContext& context);
-  // Makes the next begin() reset the work counters, even if the log index is the same. Called after
-  // the leader has executed commands such as scripts speculatively, before logging them. That work
-  // must not count against the limit of the real log entry.
-  void end_entry() { entry_ = {}; }
+  [[nodiscard]] bool begin_command(const ApplyContext& context);
+  // Makes the next begin_command() reset the work counters, even if the log index is the same.
+  // Called after the leader has executed commands such as scripts speculatively, before logging
+  // them. That work must not count against the limit of the real log entry.
+  void end_entry() { entry_index_ = {}; }
   void add_steps(uint64_t steps) {
     steps_ += steps;
     total_steps_ += steps;
@@ -134,17 +134,17 @@ class KeyStore {
   // Besides users' keys, the table stores rate limit buckets and fencing tokens, which also expire.
   // Writes such a record, and moves its expiry time from `before` to `after`. `before` is never()
   // for a new record.
-  void put_expiring(const Table::LookupHint& hint, std::string_view record, Stamp before,
-                    Stamp after);
+  void put_expiring_record(const Table::LookupHint& hint, std::string_view record, Stamp before,
+                           Stamp after);
   // Removes any record from the table: a user's key, a rate limit bucket, a fencing token or an
   // index record. The removal of a user's key, even an expired one, is added to the change log as
   // `kind`. REQUIRES: the record exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
   // Removes the first record of the expiry queue. If that is a key which was queued early, requeues
   // it at its expiry time instead, and returns false. REQUIRES: next_expiry() is not never().
-  bool expire_first();
+  bool expire_earliest();
   void notify(redis::KeyspaceEventClass event, std::string_view name, const KeyHandle& handle) {
-    if (has_listeners()) {
+    if (has_subscribers()) {
       work_ += kWorkPerStep * publisher_->publish(event, name, handle);
     }
   }
@@ -167,14 +167,14 @@ class KeyStore {
   [[nodiscard]] bool is_live(KeyspaceId keyspace, const Item& item, Stamp now) const {
     return !has_expired(item, now) && !keyspaces_.is_flushed(keyspace, item);
   }
-  // Like KeyspaceTable::check_room(), for a write that has called find(). If expired keys may still
-  // take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
+  // Like KeyspaceTable::check_quota(), for a write that has called find(). If expired keys may
+  // still take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
   // retries.
-  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
-                                  bool has_grown = false) const;
+  [[nodiscard]] Status check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
+                                   bool is_after_write = false) const;
   // Fails if writing `value` to the key would exceed the quota or violate a unique index.
   [[nodiscard]] Status check_write(const KeyHandle& handle, std::string_view value, Stamp at) const;
-  [[nodiscard]] bool has_listeners() const {
+  [[nodiscard]] bool has_subscribers() const {
     return !rows_.subscribed_nodes().empty() && publisher_ != nullptr;
   }
   // No record expires before this time.
@@ -230,8 +230,8 @@ class KeyStore {
   [[nodiscard]] bool locate(KeyHandle& handle) const;
   void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
   void erase_record(KeyHandle& handle);
-  void reset(KeyHandle& handle) const;
-  void make_room(KeyspaceId keyspace, Stamp at);
+  void reset_handle(KeyHandle& handle) const;
+  void purge_expired_keys(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
   void patch_header(KeyHandle& handle, const KeyHeader& header);
   [[nodiscard]] bool try_compress(KeyspaceId keyspace, std::string_view value);
@@ -245,7 +245,7 @@ class KeyStore {
   KeyspaceTable& keyspaces_;
   SecondaryIndexes& indexes_;
   EventPublisher* publisher_ = nullptr;
-  Index entry_;  // log index of the current command
+  Index entry_index_;  // log index of the current command
   uint64_t work_ = 0;
   ChangeCost change_cost_;
   uint64_t steps_ = 0;

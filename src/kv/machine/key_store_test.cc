@@ -52,12 +52,12 @@ TEST_F(KeyStoreTest, expired_keys_make_room_in_a_keyspace_with_a_quota) {
 TEST_F(KeyStoreTest, records_expire_in_the_order_of_their_times) {
   const TableKey bucket(kShop, RecordKind::kBucket, "b");
   set("a", "1", second(300));
-  keys.put_expiring(table.locate(bucket.view()), encode_bucket({second(200), {}}), Stamp::never(),
-                    second(200));
-  keys.expire_first();
+  keys.put_expiring_record(table.locate(bucket.view()), encode_bucket({second(200), {}}),
+                           Stamp::never(), second(200));
+  keys.expire_earliest();
   EXPECT_EQ(value_of("a"), "1");
   EXPECT_EQ(sequencer.revision(), Revision(1)) << "a bucket is no key";
-  keys.expire_first();
+  keys.expire_earliest();
   EXPECT_EQ(table.size(), 0u);
 }
 
@@ -73,7 +73,7 @@ TEST_F(KeyStoreTest, extending_a_ttl_rarely_moves_the_key_in_the_queue_and_needs
   }
   EXPECT_LE(moves, 2);
   EXPECT_EQ(table.bytes(), bytes);
-  EXPECT_FALSE(keys.expire_first());
+  EXPECT_FALSE(keys.expire_earliest());
   EXPECT_EQ(keys.next_expiry(), second(3'800));
   EXPECT_EQ(sequencer.revision(), Revision(101)) << "requeuing is no change of the key";
 }
@@ -92,7 +92,7 @@ TEST_F(KeyStoreTest, keys_with_extended_ttls_expire_on_time_and_in_order) {
     context.at = context.at + Duration::seconds(step % 50 == 0 ? 30 : 0);
     while (keys.next_expiry() <= context.at) {
       const std::string first(parts_of(keys.expiry_queue().first_item()).name);
-      if (!keys.expire_first()) {
+      if (!keys.expire_earliest()) {
         ++requeued;
         continue;
       }
@@ -108,7 +108,7 @@ TEST_F(KeyStoreTest, keys_with_extended_ttls_expire_on_time_and_in_order) {
 TEST_F(KeyStoreTest, the_commands_of_a_log_entry_share_one_work_limit) {
   const std::string value(limits::kValueBytesMax, 'x');
   next();
-  while (keys.begin(context)) {
+  while (keys.begin_command(context)) {
     KeyHandle handle(kShop, "a");
     keys.find(handle, context.at);
     keys.write(handle, value, Stamp::never());

@@ -40,7 +40,7 @@ Answer KeyspaceExecutor::run(const SetCompression& command, const ApplyContext&)
     return AdminResult{};
   }
   record.compress_revision = command.revision;
-  record.compress_above = command.above;
+  record.compress_above = command.threshold_bytes;
   return store_settings(command.keyspace, record, command.revision);
 }
 
@@ -54,9 +54,9 @@ Answer KeyspaceExecutor::store_settings(KeyspaceId keyspace, const KeyspaceRecor
 Answer KeyspaceExecutor::run(const Flush& command, const ApplyContext&) {
   RETURN_IF_ERROR(keyspaces_.check_not_dropped(command.keyspace));
   std::vector<KeyspaceId> databases;
-  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
     const KeyspaceId database = keyspace_of(parent_keyspace(command.keyspace), db);
-    if (!command.has_all_databases && database != command.keyspace) {
+    if (!command.include_all_databases && database != command.keyspace) {
       continue;
     }
     if (!indexes_.indexes_of(database).empty()) {
@@ -83,13 +83,13 @@ Answer KeyspaceExecutor::run(const DropKeyspace& command, const ApplyContext&) {
   keyspaces_.put(command.keyspace, record);
   // Cancel the pending index and cleanup work of the keyspace's Redis databases. The background
   // cleanup of the whole keyspace will erase those databases and their indexes anyway.
-  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
     indexes_.drop_all(keyspace_of(command.keyspace, db));
     needs_cleanup_.erase(keyspace_of(command.keyspace, db));
   }
   needs_cleanup_.insert(command.keyspace);
   rows_.drop_meta_rows(command.keyspace);
-  sequencer_.record_change(command.keyspace, {.kind = Change::Kind::kDrop});
+  sequencer_.record_change(command.keyspace, {.kind = Change::Kind::kKeyspaceDropped});
   return AdminResult{1};
 }
 
@@ -102,10 +102,10 @@ Answer KeyspaceExecutor::run(const CreateIndex& command, const ApplyContext&) {
   if (!*is_new) {
     return AdminResult{};
   }
-  if (indexes_.has_work(command.keyspace)) {
+  if (indexes_.has_background_work(command.keyspace)) {
     needs_cleanup_.insert(command.keyspace);
   }
-  sequencer_.record_change(command.keyspace, {.kind = Change::Kind::kIndex,
+  sequencer_.record_change(command.keyspace, {.kind = Change::Kind::kIndexCreated,
                                               .key = command.index,
                                               .value = command.path,
                                               .version = command.unique ? 1u : 0u});
@@ -118,7 +118,7 @@ Answer KeyspaceExecutor::run(const DropIndex& command, const ApplyContext&) {
   }
   needs_cleanup_.insert(command.keyspace);
   sequencer_.record_change(command.keyspace,
-                           {.kind = Change::Kind::kUnindex, .key = command.index});
+                           {.kind = Change::Kind::kIndexDropped, .key = command.index});
   return AdminResult{1};
 }
 
@@ -136,7 +136,7 @@ Answer KeyspaceExecutor::run(const Cleanup& command, const ApplyContext& context
       break;
     }
     if (is_dropped ? clean_up_dropped(keyspace, context.level, items_left)
-                   : indexes_.maintain(keyspace, context.at, items_left)) {
+                   : indexes_.run_background_work(keyspace, context.at, items_left)) {
       needs_cleanup_.erase(keyspace);
     }
   }
@@ -150,7 +150,7 @@ bool KeyspaceExecutor::clear_database(KeyspaceId keyspace, uint64_t& items_left)
   const TableKey prefixes[] = {{keyspace, RecordKind::kKey, {}},
                                {keyspace, RecordKind::kBucket, {}},
                                {keyspace, RecordKind::kKeyspaceMeta, {&kFenceTag, 1}},
-                               {keyspace, RecordKind::kIndex, {&kEntry, 1}},
+                               {keyspace, RecordKind::kIndex, {&kIndexEntryTag, 1}},
                                {keyspace, RecordKind::kIndex, {}}};
   for (const TableKey& begin : prefixes) {
     for (;; --items_left) {
@@ -174,7 +174,7 @@ bool KeyspaceExecutor::clear_database(KeyspaceId keyspace, uint64_t& items_left)
 // Erases up to `items_left` records of a dropped keyspace. Returns true once the cleanup is
 // complete.
 bool KeyspaceExecutor::clean_up_dropped(KeyspaceId keyspace, uint8_t level, uint64_t& items_left) {
-  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
     if (!clear_database(keyspace_of(keyspace, db), items_left)) {
       return false;
     }
@@ -197,7 +197,7 @@ std::set<KeyspaceId> KeyspaceExecutor::keyspaces_with_work() const {
   const std::vector<KeyspaceId> dropped = keyspaces_.dropping_keyspaces();
   std::set<KeyspaceId> all(dropped.begin(), dropped.end());
   for (const KeyspaceId keyspace : indexes_.keyspaces()) {
-    if (keyspaces_.is_live(keyspace) && indexes_.has_work(keyspace)) {
+    if (keyspaces_.is_live(keyspace) && indexes_.has_background_work(keyspace)) {
       all.insert(keyspace);
     }
   }

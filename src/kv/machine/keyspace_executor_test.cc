@@ -23,7 +23,7 @@ class KeyspaceExecutorTest : public KvComponentTest {
 TEST_F(KeyspaceExecutorTest, quota_and_compression_settings_are_versioned_independently) {
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 5, .keys_max = 9}), 1u);
   EXPECT_EQ(steps_of(SetKeyspace{.keyspace = kShop, .revision = 4, .keys_max = 1}), 0u);
-  EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .above = 64}), 1u);
+  EXPECT_EQ(steps_of(SetCompression{.keyspace = kShop, .revision = 3, .threshold_bytes = 64}), 1u);
   EXPECT_EQ(keyspaces.record(kShop).keys_max, 9u);
   EXPECT_EQ(keyspaces.record(kShop).compress_above, 64u);
 }
@@ -99,7 +99,7 @@ TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspa
   for (const uint32_t number : {0u, 1u, 7u, kRealKeyspaceIdMax}) {
     const Caller owner("owner", {{service, false, number, "", rights::kAll}});
     const Caller other("other", {{service, false, number + 1, "", rights::kAll}});
-    for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
+    for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
       const KeyspaceId id = keyspace_of(KeyspaceId(number), db);
       EXPECT_EQ(parent_keyspace(id), KeyspaceId(number));
       EXPECT_EQ(db_of(id), db);

@@ -15,8 +15,8 @@ namespace {
 constexpr int64_t kEvictionLagKeys = 100'000;
 constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
-constexpr KeyspaceRecord kDefaultSpace;
-constexpr KeyspaceRecord kRemovedSpace{.drop_state = KeyspaceRecord::DropState::kRemoved};
+constexpr KeyspaceRecord kDefaultRecord;
+constexpr KeyspaceRecord kRemovedRecord{.drop_state = KeyspaceRecord::DropState::kRemoved};
 constexpr uint32_t kBitmapBytes = 128;
 constexpr uint32_t kKeyspacesPerBitmap = 8 * kBitmapBytes;
 
@@ -40,13 +40,13 @@ KeyspaceUsage usage_of(const UsageDelta& used) {
   usage.keys = static_cast<uint64_t>(used.keys);
   usage.bytes = static_cast<uint64_t>(used.bytes);
   usage.saved_bytes = static_cast<uint64_t>(used.saved_bytes);
-  usage.expiring = static_cast<uint64_t>(used.expiring);
+  usage.expiring = static_cast<uint64_t>(used.expiring_keys);
   return usage;
 }
 
-constexpr int64_t UsageDelta::*kUsageFields[] = {&UsageDelta::keys, &UsageDelta::bytes,
-                                                 &UsageDelta::saved_bytes, &UsageDelta::expiring,
-                                                 &UsageDelta::expiring_bytes};
+constexpr int64_t UsageDelta::*kUsageFields[] = {
+    &UsageDelta::keys, &UsageDelta::bytes, &UsageDelta::saved_bytes, &UsageDelta::expiring_keys,
+    &UsageDelta::expiring_bytes};
 
 std::string encode_flush(const PendingFlush& flush) {
   std::string record;
@@ -54,7 +54,7 @@ std::string encode_flush(const PendingFlush& flush) {
   writer.id(flush.revision);
   writer.bytes(flush.cursor);
   for (const auto field : kUsageFields) {
-    writer.varint(static_cast<uint64_t>(flush.left.*field));
+    writer.varint(static_cast<uint64_t>(flush.remaining_usage.*field));
   }
   return record;
 }
@@ -69,10 +69,11 @@ bool parse_flush(std::string_view record, const UsageDelta& stored, PendingFlush
     if (value > static_cast<uint64_t>(stored.*field)) {
       return false;
     }
-    flush.left.*field = static_cast<int64_t>(value);
+    flush.remaining_usage.*field = static_cast<int64_t>(value);
   }
-  return reader.done() && flush.cursor.size() <= limits::kKeyBytesMax && flush.left.keys > 0 &&
-         (flush.left.keys < stored.keys || flush.left == stored);
+  return reader.done() && flush.cursor.size() <= limits::kKeyBytesMax &&
+         flush.remaining_usage.keys > 0 &&
+         (flush.remaining_usage.keys < stored.keys || flush.remaining_usage == stored);
 }
 
 }  // namespace
@@ -81,7 +82,7 @@ Status group_full_error() {
   return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
 }
 
-void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
+void KeyspaceTable::add_usage(KeyspaceId keyspace, const UsageDelta& delta) {
   KeyspaceState& state = keyspaces_[keyspace];
   state.used.add(delta);
   total_.add(delta);
@@ -101,9 +102,9 @@ void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& delta) {
 
 void KeyspaceTable::update_over_quota(KeyspaceId parent) {
   if (has_quota(parent) && is_over_quota(parent, quota_usage(parent))) {
-    over_quota_.insert(parent);
+    over_quota_keyspaces_.insert(parent);
   } else {
-    over_quota_.erase(parent);
+    over_quota_keyspaces_.erase(parent);
   }
 }
 
@@ -145,64 +146,66 @@ bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
 PendingFlush KeyspaceTable::plan_flush(KeyspaceId database, Revision revision) const {
   PendingFlush flush{revision};
   if (const auto found = keyspaces_.find(database); found != keyspaces_.end()) {
-    flush.left.add(found->second.used);
+    flush.remaining_usage.add(found->second.used);
   }
   if (const auto found = flushes_.find(database); found != flushes_.end()) {
-    flush.left.add(found->second.left);
+    flush.remaining_usage.add(found->second.remaining_usage);
   }
   return flush;
 }
 
 void KeyspaceTable::put_flush(KeyspaceId database, const PendingFlush& flush) {
   const auto [stored, is_new] = flushes_.try_emplace(database);
-  UsageDelta delta = stored->second.left;
-  delta.add(flush.left.times(-1));
-  count(database, delta);
+  UsageDelta delta = stored->second.remaining_usage;
+  delta.add(flush.remaining_usage.scaled_by(-1));
+  add_usage(database, delta);
   const TableKey key(database, RecordKind::kKeyspaceMeta, kFlushRecordName);
-  if (flush.left.keys > 0) {
+  if (flush.remaining_usage.keys > 0) {
     table_.put(key.view(), encode_flush(flush));
     stored->second = flush;
   } else {
     const bool existed = table_.erase(key.view());
-    ASSERT(existed && !is_new && flush.left == UsageDelta());
+    ASSERT(existed && !is_new && flush.remaining_usage == UsageDelta());
     flushes_.erase(stored);
   }
 }
 
-bool KeyspaceTable::count_flush(KeyspaceId database, std::string_view record, int64_t sign) {
+bool KeyspaceTable::account_flush_record(KeyspaceId database, std::string_view record,
+                                         int64_t sign) {
   if (sign < 0) {
-    count(database, flushes_.at(database).left);
+    add_usage(database, flushes_.at(database).remaining_usage);
     flushes_.erase(database);
     return true;
   }
   PendingFlush flush;
-  if (!parse_flush(record, plan_flush(database, {}).left, flush)) {
+  if (!parse_flush(record, plan_flush(database, {}).remaining_usage, flush)) {
     return false;
   }
-  count(database, flush.left.times(-1));
+  add_usage(database, flush.remaining_usage.scaled_by(-1));
   flushes_.emplace(database, std::move(flush));
   return true;
 }
 
 void KeyspaceTable::mark_removed(KeyspaceId keyspace) {
-  set_record(keyspace, kRemovedSpace);
+  set_record(keyspace, kRemovedRecord);
   keyspaces_.erase(keyspace);
   table_.erase(keyspace_record_key(keyspace).view());
   const uint32_t id = keyspace.value();
   const uint32_t first = id - id % kKeyspacesPerBitmap;
-  removed_.resize(std::max<size_t>(removed_.size(), first / 8 + kBitmapBytes));
-  removed_[id / 8] = static_cast<char>(removed_[id / 8] | 1 << id % 8);
+  removed_bitmap_.resize(std::max<size_t>(removed_bitmap_.size(), first / 8 + kBitmapBytes));
+  removed_bitmap_[id / 8] = static_cast<char>(removed_bitmap_[id / 8] | 1 << id % 8);
   table_.put(TableKey(KeyspaceId(first), RecordKind::kKeyspaceMeta, kRemovedRecordName).view(),
-             std::string_view(removed_).substr(first / 8, kBitmapBytes));
+             std::string_view(removed_bitmap_).substr(first / 8, kBitmapBytes));
 }
 
-bool KeyspaceTable::restore_removed(KeyspaceId first, std::string_view bitmap) {
+bool KeyspaceTable::restore_removed_bitmap(KeyspaceId first, std::string_view bitmap) {
   if (first.value() % kKeyspacesPerBitmap != 0 || db_of(first) != 0 ||
       bitmap.size() != kBitmapBytes) {
     return false;
   }
-  removed_.resize(std::max<size_t>(removed_.size(), first.value() / 8 + kBitmapBytes));
-  removed_.replace(first.value() / 8, kBitmapBytes, bitmap);
+  removed_bitmap_.resize(
+      std::max<size_t>(removed_bitmap_.size(), first.value() / 8 + kBitmapBytes));
+  removed_bitmap_.replace(first.value() / 8, kBitmapBytes, bitmap);
   return true;
 }
 
@@ -212,10 +215,10 @@ void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record
   state.has_record = true;
   state.record = record;
   if (record.is_volatile && record.drop_state == KeyspaceRecord::DropState::kNotDropped) {
-    volatile_.insert(keyspace);
-    ++volatile_changes_;
+    volatile_keyspaces_.insert(keyspace);
+    ++volatile_change_count_;
   } else {
-    volatile_changes_ += volatile_.erase(keyspace);
+    volatile_change_count_ += volatile_keyspaces_.erase(keyspace);
   }
   update_over_quota(keyspace);
 }
@@ -224,10 +227,10 @@ void KeyspaceTable::clear() {
   keyspaces_.clear();
   bucket_bytes_.clear();
   flushes_.clear();
-  removed_.clear();
+  removed_bitmap_.clear();
   quota_count_ = 0;
-  over_quota_.clear();
-  volatile_.clear();
+  over_quota_keyspaces_.clear();
+  volatile_keyspaces_.clear();
   total_ = {};
   fences_ = {};
   evictable_bytes_ = 0;
@@ -238,13 +241,13 @@ const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
   if (found != keyspaces_.end()) {
     return found->second.record;
   }
-  return requires_settings_ || is_removed(parent_keyspace(keyspace)) ? kRemovedSpace
-                                                                     : kDefaultSpace;
+  return requires_settings_ || is_removed(parent_keyspace(keyspace)) ? kRemovedRecord
+                                                                     : kDefaultRecord;
 }
 
 bool KeyspaceTable::is_removed(KeyspaceId parent) const {
   const uint32_t id = parent.value();
-  return id / 8 < removed_.size() && (removed_[id / 8] >> id % 8 & 1) != 0;
+  return id / 8 < removed_bitmap_.size() && (removed_bitmap_[id / 8] >> id % 8 & 1) != 0;
 }
 
 Status KeyspaceTable::check_not_dropped(KeyspaceId keyspace) const {
@@ -267,9 +270,9 @@ std::vector<KeyspaceId> KeyspaceTable::dropping_keyspaces() const {
 bool KeyspaceTable::has_quota(KeyspaceId keyspace) const { return defines_quota(record(keyspace)); }
 
 Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
-                                  bool has_grown) const {
+                                  bool is_after_write) const {
   const uint64_t delta = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
-  if (!has_grown && delta > 0) {
+  if (!is_after_write && delta > 0) {
     if (nominal_bytes(table_) + delta > kNominalBytesMax) {
       return group_full_error();
     }
@@ -289,7 +292,7 @@ Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t by
     return Status(Reason::kKeyspaceDropped);
   }
   UsageDelta used = quota_usage(found->first);
-  if (!has_grown) {
+  if (!is_after_write) {
     used.keys += static_cast<int64_t>(keys);
     used.bytes += static_cast<int64_t>(delta);
   }
@@ -297,7 +300,7 @@ Status KeyspaceTable::check_quota(KeyspaceId keyspace, uint64_t keys, int64_t by
   // some slack. To allow that, subtract the slack from the usage and halve the rest. A write that
   // alone fills the quota gets no such allowance, since eviction cannot make room for it. (Without
   // a byte quota, bytes_max - 1 wraps around, so no write counts as that large.)
-  if (eviction_.may_evict(found->first, used.expiring) && delta <= quota.bytes_max - 1) {
+  if (eviction_.may_evict(found->first, used.expiring_keys) && delta <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;
   }
@@ -335,7 +338,7 @@ uint64_t KeyspaceTable::evictable_part(KeyspaceId parent, const UsageDelta& used
     return 0;
   }
   if (policy->second.starts_with("volatile")) {
-    return nominal_size(used.expiring, used.expiring_bytes);
+    return nominal_size(used.expiring_keys, used.expiring_bytes);
   }
   return nominal_size(used.keys, used.bytes - used.saved_bytes);
 }
@@ -345,8 +348,8 @@ uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
 }
 
 uint64_t KeyspaceTable::evictable_bytes() const {
-  if (evictable_as_of_ != eviction_.policy_changes()) {
-    evictable_as_of_ = eviction_.policy_changes();
+  if (evictable_policy_version_ != eviction_.policy_changes()) {
+    evictable_policy_version_ = eviction_.policy_changes();
     evictable_bytes_ = 0;
     for (const auto& [parent, policy] : eviction_.policies()) {
       evictable_bytes_ += evictable_bytes(parent);
@@ -382,7 +385,7 @@ void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& rec
                                      const std::map<KeyspaceId, UsageDelta>& flushed) const {
   ASSERT(recounted.size() == keyspaces_.size() && flushed.size() == flushes_.size());
   for (const auto& [database, flush] : flushes_) {
-    ASSERT(flush.left == flushed.at(database));
+    ASSERT(flush.remaining_usage == flushed.at(database));
     const TableKey key(database, RecordKind::kKeyspaceMeta, kFlushRecordName);
     ASSERT(table_.find(key.view()) == encode_flush(flush));
   }
@@ -404,7 +407,7 @@ void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& rec
       }
     }
   }
-  ASSERT(quota_count == quota_count_ && over_quota == over_quota_);
+  ASSERT(quota_count == quota_count_ && over_quota == over_quota_keyspaces_);
   ASSERT(total == total_ && evictable == evictable_bytes());
   FenceTotals fences;
   std::map<KeyspaceId, uint64_t> bucket_bytes;

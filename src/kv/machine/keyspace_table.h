@@ -31,17 +31,18 @@ struct UsageDelta {
   int64_t keys = 0;
   int64_t bytes = 0;
   int64_t saved_bytes = 0;
-  int64_t expiring = 0;        // the number of keys with a TTL
+  int64_t expiring_keys = 0;   // the number of keys with a TTL
   int64_t expiring_bytes = 0;  // the size of those keys, after compression
   void add(const UsageDelta& other) {
     keys += other.keys;
     bytes += other.bytes;
     saved_bytes += other.saved_bytes;
-    expiring += other.expiring;
+    expiring_keys += other.expiring_keys;
     expiring_bytes += other.expiring_bytes;
   }
-  [[nodiscard]] UsageDelta times(int64_t sign) const {
-    return {sign * keys, sign * bytes, sign * saved_bytes, sign * expiring, sign * expiring_bytes};
+  [[nodiscard]] UsageDelta scaled_by(int64_t sign) const {
+    return {sign * keys, sign * bytes, sign * saved_bytes, sign * expiring_keys,
+            sign * expiring_bytes};
   }
   bool operator==(const UsageDelta&) const = default;
 };
@@ -50,8 +51,8 @@ struct UsageDelta {
 // change is not newer than `revision` counts as missing, and is erased in the background.
 struct PendingFlush {
   Revision revision = {};
-  std::string cursor = {};  // no flushed key with a smaller name is left
-  UsageDelta left = {};     // the usage of the flushed keys that are still in the table
+  std::string cursor = {};          // no flushed key with a smaller name is left
+  UsageDelta remaining_usage = {};  // the usage of the flushed keys that are still in the table
 };
 
 // The error for a write that would exceed the size limit of one Raft group (kNominalBytesMax).
@@ -61,7 +62,7 @@ class KeyspaceTable {
  public:
   KeyspaceTable(Table& table, const EvictionState& eviction) : table_(table), eviction_(eviction) {}
 
-  void count(KeyspaceId keyspace, const UsageDelta& delta);
+  void add_usage(KeyspaceId keyspace, const UsageDelta& delta);
   // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
   void count_bucket(std::string_view table_key, int64_t sign);
   void count_fence(std::string_view table_key, int64_t sign) {
@@ -72,12 +73,13 @@ class KeyspaceTable {
   void mark_removed(KeyspaceId keyspace);
   // Both load a record from a snapshot, and return false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
-  [[nodiscard]] bool restore_removed(KeyspaceId first, std::string_view bitmap);
+  [[nodiscard]] bool restore_removed_bitmap(KeyspaceId first, std::string_view bitmap);
   // Stores the pending flush of a database, or erases it if it has no keys left.
   void put_flush(KeyspaceId database, const PendingFlush& flush);
   // Updates the usage when the record of a PendingFlush is added (`sign` is 1) or removed (-1).
   // Returns false if the record is malformed. REQUIRES: its flushed keys have been counted.
-  [[nodiscard]] bool count_flush(KeyspaceId database, std::string_view record, int64_t sign);
+  [[nodiscard]] bool account_flush_record(KeyspaceId database, std::string_view record,
+                                          int64_t sign);
   void clear();
   // From now on, a keyspace without settings counts as dropped, until it gets some. A volatile
   // machine has no tombstones of the keyspaces that were dropped before its term.
@@ -105,19 +107,23 @@ class KeyspaceTable {
     return requires_settings_ && !keyspaces_.contains(parent) && !is_removed(parent);
   }
   // The volatile keyspaces that have not been dropped.
-  [[nodiscard]] const std::set<KeyspaceId>& volatile_keyspaces() const { return volatile_; }
+  [[nodiscard]] const std::set<KeyspaceId>& volatile_keyspaces() const {
+    return volatile_keyspaces_;
+  }
   // A counter that grows whenever the record of a volatile keyspace changes.
-  [[nodiscard]] uint64_t volatile_changes() const { return volatile_changes_; }
+  [[nodiscard]] uint64_t volatile_change_count() const { return volatile_change_count_; }
   // The keyspaces that were dropped, and still have records to remove.
   [[nodiscard]] std::vector<KeyspaceId> dropping_keyspaces() const;
   [[nodiscard]] bool has_any_quota() const { return quota_count_ > 0; }
-  [[nodiscard]] const std::set<KeyspaceId>& over_quota() const { return over_quota_; }
+  [[nodiscard]] const std::set<KeyspaceId>& over_quota_keyspaces() const {
+    return over_quota_keyspaces_;
+  }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
   // Checks that the keyspace was not dropped and can grow by `keys` keys and `bytes` bytes. Set
-  // `has_grown` to check after a write, when the usage already includes the growth. The group's
-  // size limit and the progress of eviction are then not checked.
+  // `is_after_write` to check after a write, when the usage already includes the growth. The
+  // group's size limit and the progress of eviction are then not checked.
   [[nodiscard]] Status check_quota(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
-                                   bool has_grown = false) const;
+                                   bool is_after_write = false) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] UsageDelta quota_usage(KeyspaceId keyspace) const;
   // Checks that the keyspace has room for a new rate limit bucket. The byte quota applies
@@ -165,18 +171,19 @@ class KeyspaceTable {
   std::map<KeyspaceId, KeyspaceState> keyspaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
   std::map<KeyspaceId, PendingFlush> flushes_;   // by database
-  std::string removed_;     // the bitmaps of removed keyspaces, one after the other
-  size_t quota_count_ = 0;  // the number of keyspaces with a quota
-  std::set<KeyspaceId> over_quota_;
-  std::set<KeyspaceId> volatile_;
-  uint64_t volatile_changes_ = 0;
+  std::string removed_bitmap_;  // the bitmaps of removed keyspaces, one after the other
+  size_t quota_count_ = 0;      // the number of keyspaces with a quota
+  std::set<KeyspaceId> over_quota_keyspaces_;
+  std::set<KeyspaceId> volatile_keyspaces_;
+  uint64_t volatile_change_count_ = 0;
   bool requires_settings_ = false;
   // The sums over all keyspaces. A node polls them, so they must not need a walk.
   UsageDelta total_;
   FenceTotals fences_;
-  // evictable_bytes_ is valid only while EvictionState::policy_changes() equals evictable_as_of_.
+  // evictable_bytes_ is valid only while EvictionState::policy_changes() equals
+  // evictable_policy_version_.
   mutable uint64_t evictable_bytes_ = 0;
-  mutable uint64_t evictable_as_of_ = 0;
+  mutable uint64_t evictable_policy_version_ = 0;
 };
 
 }  // namespace quorate::kv

@@ -4,25 +4,25 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 
 namespace quorate::kv {
 namespace {
 
 // The margin lets sixteen values of the maximum size fit.
-constexpr size_t kLargeReplyWeightMax =
-    limits::kRedisReadReplyBytesMax + redis::ReplyAllowance::kFramingBytes;
+constexpr size_t kLargeReplyChargedBytesMax =
+    limits::kRedisReadReplyBytesMax + redis::ReplyBudget::kFramingBytes;
 // Beyond this size, the buffer gets its final capacity at once, so that it is never copied again.
 // The pages that stay untouched take no memory.
 constexpr size_t kDoubledBufferBytesMax = 4 * 1024 * 1024;
-constexpr size_t kFinalCapacityBytes = kLargeReplyWeightMax + 1024 * 1024;
+constexpr size_t kFinalCapacityBytes = kLargeReplyChargedBytesMax + 1024 * 1024;
 
 }  // namespace
 
 LargeReplyBuilder::LargeReplyBuilder(LargeReplyStore& store, redis::ReplyWriter& reply,
                                      state::Yielder* yielder)
     : store_(store), reply_(reply), yielder_(yielder), id_(store.new_id()) {
-  reply_.set_limit(kLargeReplyWeightMax, this);
+  reply_.set_limit(kLargeReplyChargedBytesMax, this);
 }
 
 LargeReplyBuilder::~LargeReplyBuilder() {
@@ -32,7 +32,7 @@ LargeReplyBuilder::~LargeReplyBuilder() {
 
 uint64_t LargeReplyBuilder::finish() {
   // A pipeline lowers the limit again before its second command, which may be a write.
-  if (reply_.weight_max() != kLargeReplyWeightMax ||
+  if (reply_.charged_bytes_max() != kLargeReplyChargedBytesMax ||
       reply_.out().size() <= limits::kRedisReplyBytesMax) {
     return 0;
   }

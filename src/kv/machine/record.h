@@ -128,7 +128,8 @@ class TableKey {
 
 // The record name of an index entry consists of a marker byte, the index number, the indexed value
 // and the client's key. This is the maximum size of the first three parts together.
-inline constexpr size_t kEntryOverheadBytesMax = 1 + sizeof(uint16_t) + limits::kKvIndexedBytesMax;
+inline constexpr size_t kIndexEntryOverheadBytesMax =
+    1 + sizeof(uint16_t) + limits::kKvIndexedBytesMax;
 
 struct TableKeyParts {
   KeyspaceId keyspace = {};
@@ -148,11 +149,12 @@ struct TableKeyParts {
   const size_t name_bytes_max =
       parts.kind == RecordKind::kRow
           ? limits::kRedisMemberBytesMax + 127
-          : limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
-  const bool is_known =
+          : limits::kKeyBytesMax +
+                (parts.kind == RecordKind::kIndex ? kIndexEntryOverheadBytesMax : 0);
+  const bool is_known_kind =
       parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kCleanupTask);
-  return reader.ok() && is_known && prefix >> kKindBits <= kDatabaseIdMax && !parts.name.empty() &&
-         parts.name.size() <= name_bytes_max;
+  return reader.ok() && is_known_kind && prefix >> kKindBits <= kDatabaseIdMax &&
+         !parts.name.empty() && parts.name.size() <= name_bytes_max;
 }
 
 // REQUIRES: `key` was made by TableKey.
@@ -179,16 +181,16 @@ struct KeyExpiry {
 
   // The windows of each key have their own offset, which is derived from the revision of its
   // creation. Otherwise millions of keys would have to be requeued at the same moment.
-  [[nodiscard]] Stamp queued_at(Revision created) const {
+  [[nodiscard]] Stamp expiry_queue_time(Revision created) const {
     if (window_bits == 0) {
-      return at;
+      return expires_at;
     }
-    const uint64_t shifted = static_cast<uint64_t>(at.micros()) + mix64(created.value());
+    const uint64_t shifted = static_cast<uint64_t>(expires_at.micros()) + mix64(created.value());
     const uint64_t early_micros = shifted % (uint64_t{1} << window_bits);
-    return Stamp::from_micros(at.micros() - static_cast<int64_t>(early_micros));
+    return Stamp::from_micros(expires_at.micros() - static_cast<int64_t>(early_micros));
   }
 
-  Stamp at = Stamp::never();
+  Stamp expires_at = Stamp::never();
   uint8_t window_bits = 0;  // a window has 2^window_bits microseconds
 };
 
@@ -205,11 +207,11 @@ class KeyHeader {
       append_expiry(expiry);
       return;
     }
-    const bool has_expiry = expiry.at != Stamp::never();
+    const bool has_expiry = expiry.expires_at != Stamp::never();
     bytes_[size_++] = has_expiry ? kHasExpiryTime : 0;
-    append(modified.value());
-    append(modified - created);
-    append(version);
+    append_varint(modified.value());
+    append_varint(modified - created);
+    append_varint(version);
     if (has_expiry) {
       append_expiry(expiry);
     }
@@ -218,7 +220,7 @@ class KeyHeader {
   // Marks the value that follows this header as compressed. `value_bytes` is its original size.
   void set_compressed(uint64_t value_bytes) {
     bytes_[0] = static_cast<char>(bytes_[0] | kIsCompressed);
-    append(value_bytes);
+    append_varint(value_bytes);
   }
 
   // Stores the earliest expiry time of a hash's fields. Does nothing if `earliest` is never().
@@ -242,13 +244,13 @@ class KeyHeader {
   static constexpr int kTypeMask = 7;
   static constexpr char kHasFieldTtls = 32;
   static constexpr char kHasFixedHeader = 64;
-  static constexpr uint8_t kHasWindow = 128;
+  static constexpr uint8_t kHasExpiryWindow = 128;
 
  private:
   void append_expiry(KeyExpiry expiry) {
-    append_stamp(expiry.at);
+    append_stamp(expiry.expires_at);
     if (expiry.window_bits != 0) {
-      bytes_[0] = static_cast<char>(bytes_[0] | kHasWindow);
+      bytes_[0] = static_cast<char>(bytes_[0] | kHasExpiryWindow);
       bytes_[size_ - 1] = static_cast<char>(expiry.window_bits);
     }
   }
@@ -257,7 +259,7 @@ class KeyHeader {
     std::memcpy(bytes_ + size_, &value, sizeof(value));
     size_ += sizeof(value);
   }
-  void append(uint64_t value) {
+  void append_varint(uint64_t value) {
     while (value >= 0x80) {
       bytes_[size_++] = static_cast<char>(value | 0x80);
       value >>= 7;
@@ -275,7 +277,7 @@ struct KeyRecord {
   Item item = {};
   // The value exactly as stored: a plain or compressed string, or the header of a collection
   // (redis::CollectionHeader).
-  std::string_view stored = {};
+  std::string_view stored_value = {};
   // The size by which a change of the key is charged: the length of a string, or of the
   // type-specific fields of a collection's header. The rows of a collection are charged separately.
   uint64_t logical_bytes = 0;
@@ -286,13 +288,13 @@ struct KeyRecord {
   Stamp field_expiry = Stamp::never();  // see redis::KeyEntry
 
   [[nodiscard]] KeyExpiry expiry() const { return {item.expires, window_bits}; }
-  [[nodiscard]] Stamp queued_at() const { return expiry().queued_at(item.created); }
+  [[nodiscard]] Stamp expiry_queue_time() const { return expiry().expiry_queue_time(item.created); }
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved_bytes() const {
     if (!is_compressed) {
       return 0;
     }
-    return static_cast<int64_t>(item.value_bytes - stored.size());
+    return static_cast<int64_t>(item.value_bytes - stored_value.size());
   }
 };
 
@@ -303,14 +305,14 @@ struct KeyRecord {
   Item& item = record.item;
   const uint8_t flags = reader.u8();
   record.has_fixed_header = (flags & KeyHeader::kHasFixedHeader) != 0;
-  const auto number = [&] { return record.has_fixed_header ? reader.u64() : reader.varint(); };
-  item.modified = Revision(number());
-  const uint64_t age = number();
-  item.created = item.modified - age;
-  item.version = number();
+  const auto read_number = [&] { return record.has_fixed_header ? reader.u64() : reader.varint(); };
+  item.modified = Revision(read_number());
+  const uint64_t revisions_since_creation = read_number();
+  item.created = item.modified - revisions_since_creation;
+  item.version = read_number();
   if ((flags & kHasExpiryTime) != 0) {
     uint64_t micros = reader.u64();
-    if ((flags & KeyHeader::kHasWindow) != 0) {
+    if ((flags & KeyHeader::kHasExpiryWindow) != 0) {
       record.window_bits = static_cast<uint8_t>(micros >> KeyExpiry::kTimeBits);
       micros %= uint64_t{1} << KeyExpiry::kTimeBits;
     }
@@ -320,25 +322,25 @@ struct KeyRecord {
   const uint64_t value_bytes = record.is_compressed ? reader.varint() : 0;
   const bool has_field_ttls = (flags & KeyHeader::kHasFieldTtls) != 0;
   record.field_expiry = has_field_ttls ? reader.stamp() : Stamp::never();
-  record.stored = reader.rest();
-  item.value = record.is_compressed ? std::string_view() : record.stored;
-  item.value_bytes = record.is_compressed ? value_bytes : record.stored.size();
+  record.stored_value = reader.rest();
+  item.value = record.is_compressed ? std::string_view() : record.stored_value;
+  item.value_bytes = record.is_compressed ? value_bytes : record.stored_value.size();
   item.type = static_cast<redis::Type>(flags >> KeyHeader::kTypeShift & KeyHeader::kTypeMask);
   item.count = 0;
-  const bool is_valid = reader.ok() && age <= item.modified.value() && item.found() &&
-                        item.value_bytes <= limits::kValueBytesMax &&
+  const bool is_valid = reader.ok() && revisions_since_creation <= item.modified.value() &&
+                        item.found() && item.value_bytes <= limits::kValueBytesMax &&
                         (!record.has_fixed_header || (flags & kHasExpiryTime) != 0) &&
-                        ((flags & KeyHeader::kHasWindow) == 0 || record.window_bits > 0) &&
+                        ((flags & KeyHeader::kHasExpiryWindow) == 0 || record.window_bits > 0) &&
                         record.window_bits < KeyExpiry::kTimeBits &&
                         (!has_field_ttls || item.type == redis::Type::kHash);
   if (!item.is_collection()) {
     record.logical_bytes = item.value_bytes;
-    return is_valid && (!record.is_compressed || record.stored.size() < value_bytes);
+    return is_valid && (!record.is_compressed || record.stored_value.size() < value_bytes);
   }
   redis::CollectionHeader collection_header;
-  const bool is_header = redis::parse_header(record.stored, collection_header) &&
+  const bool is_header = redis::parse_header(record.stored_value, collection_header) &&
                          collection_header.bytes <= kNominalBytesMax * 2;
-  record.logical_bytes = collection_header.fields.size();
+  record.logical_bytes = collection_header.payload.size();
   item.value = {};
   item.count = collection_header.count;
   record.collection_id = collection_header.id;
@@ -375,7 +377,7 @@ struct KeyRecord {
   if (record.is_compressed) {
     decompressed.clear();
     const bool is_valid =
-        unpack(record.stored, static_cast<size_t>(item.value_bytes), decompressed);
+        lz4_decompress(record.stored_value, static_cast<size_t>(item.value_bytes), decompressed);
     ASSERT(is_valid, "cannot decompress a value that the state machine compressed");
     item.value = decompressed;
   }
@@ -388,14 +390,14 @@ struct KeyRecord {
 [[nodiscard]] inline redis::CollectionHeader collection_header_of(const KeyRecord& record) {
   redis::CollectionHeader collection_header;
   const bool is_valid =
-      !record.item.is_collection() || redis::parse_header(record.stored, collection_header);
+      !record.item.is_collection() || redis::parse_header(record.stored_value, collection_header);
   ASSERT(is_valid);
-  collection_header.fields = {};
+  collection_header.payload = {};
   return collection_header;
 }
 
 struct TokenBucket {
-  Stamp end;  // the bucket is full by then, so its record can expire
+  Stamp expires_at;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
   // Computing a refill involves an integer division by the period. Its remainder is carried over to
@@ -406,7 +408,7 @@ struct TokenBucket {
 [[nodiscard]] inline std::string encode_bucket(const TokenBucket& bucket) {
   std::string bytes;
   Writer writer(bytes);
-  writer.stamp(bucket.end);
+  writer.stamp(bucket.expires_at);
   writer.stamp(bucket.filled_at);
   writer.varint(bucket.micro_tokens);
   writer.varint(bucket.remainder);
@@ -415,7 +417,7 @@ struct TokenBucket {
 
 [[nodiscard]] inline bool parse_bucket(std::string_view record, TokenBucket& bucket) {
   Reader reader(record);
-  bucket.end = reader.stamp();
+  bucket.expires_at = reader.stamp();
   bucket.filled_at = reader.stamp();
   bucket.micro_tokens = reader.varint();
   bucket.remainder = reader.varint();
@@ -438,8 +440,8 @@ struct KeyspaceRecord {
   uint64_t revision = 0;
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
-  uint64_t compress_revision = 0;                             // 0 if never configured
-  uint64_t compress_above = limits::kKvCompressAboveDefault;  // 0: never
+  uint64_t compress_revision = 0;                                 // 0 if never configured
+  uint64_t compress_above = limits::kKvCompressThresholdDefault;  // 0: never
   bool is_volatile = false;  // its keys are in the volatile group (volatile_rules.h)
 };
 inline constexpr std::string_view kSettingsRecordName = "quota";
@@ -499,8 +501,8 @@ struct IndexRecord {
   std::string path;
   std::string cursor;
 };
-inline constexpr char kDefinition = 0;
-inline constexpr char kEntry = 1;
+inline constexpr char kIndexDefinitionTag = 0;
+inline constexpr char kIndexEntryTag = 1;
 
 [[nodiscard]] inline std::string encode_index(const IndexRecord& index) {
   std::string bytes;
@@ -528,16 +530,16 @@ inline constexpr char kEntry = 1;
          index.cursor.size() <= limits::kKeyBytesMax;
 }
 
-[[nodiscard]] inline std::string definition_key(KeyspaceId keyspace, std::string_view name) {
+[[nodiscard]] inline std::string index_definition_key(KeyspaceId keyspace, std::string_view name) {
   std::string key(TableKey(keyspace, RecordKind::kIndex, {}).view());
-  key.push_back(kDefinition);
+  key.push_back(kIndexDefinitionTag);
   return key.append(name);
 }
 
 // The prefix of all entries of one index. An encoded value and a key follow it.
-[[nodiscard]] inline std::string entry_prefix(KeyspaceId keyspace, uint16_t number) {
+[[nodiscard]] inline std::string index_entry_prefix(KeyspaceId keyspace, uint16_t number) {
   std::string key(TableKey(keyspace, RecordKind::kIndex, {}).view());
-  key.push_back(kEntry);
+  key.push_back(kIndexEntryTag);
   key.push_back(static_cast<char>(number >> 8));
   key.push_back(static_cast<char>(number & 0xff));
   return key;
@@ -550,14 +552,14 @@ struct IndexEntryKey {
 
 // Parses an entry of a secondary index. `name` is the table key of a kIndex record, without its
 // prefix. Returns false if the record is not an entry, for example if it is an index definition.
-[[nodiscard]] inline bool parse_entry(std::string_view name, IndexEntryKey& entry) {
-  constexpr size_t kBegin = 1 + sizeof(uint16_t);
-  if (name.size() <= kBegin || name.front() != kEntry) {
+[[nodiscard]] inline bool parse_index_entry(std::string_view name, IndexEntryKey& entry) {
+  constexpr size_t kHeaderBytes = 1 + sizeof(uint16_t);
+  if (name.size() <= kHeaderBytes || name.front() != kIndexEntryTag) {
     return false;
   }
   entry.number =
       static_cast<uint16_t>(static_cast<uint8_t>(name[1]) << 8 | static_cast<uint8_t>(name[2]));
-  entry.position = name.substr(kBegin);
+  entry.position = name.substr(kHeaderBytes);
   return true;
 }
 

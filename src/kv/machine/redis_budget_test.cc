@@ -75,7 +75,7 @@ class RedisBudgetTest : public ::testing::Test {
     EXPECT_EQ(leader->digest(), follower->digest());
     const Answer answer = decode_answer(bytes);
     if (const auto* const status = std::get_if<Status>(&answer)) {
-      return "-" + std::string(info_of(status->code()).resp) + " " + status->message();
+      return "-" + std::string(info_of(status->code()).resp_prefix) + " " + status->message();
     }
     return std::string(std::get<RedisBatchResult>(answer).replies);
   }

@@ -16,7 +16,7 @@
 #include "base/shrink.h"
 #include "kv/machine/key_command_executor.h"
 #include "redis/messages.h"
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
 
@@ -39,8 +39,8 @@ constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// An error counts less than its size against the limit of a reply (ReplyWriter::weight()). With
-// more errors than this, the answer to a committed transaction might not fit into a frame.
+// An error counts less than its size against the limit of a reply (ReplyWriter::charged_bytes()).
+// With more errors than this, the answer to a committed transaction might not fit into a frame.
 constexpr size_t kTransactionErrorsMax = 10'000;
 
 void reset_buffer(std::string& buffer) {
@@ -67,15 +67,15 @@ bool can_be_undone(const Command& command) {
 // The first cursor depends on the time, so that a cursor of an earlier leader is rejected. It has
 // at most 14 digits, which is as many as Lua's tostring() keeps.
 std::unique_ptr<redis::ScanCursors> new_script_cursors(Stamp now) {
-  constexpr size_t kOpenBytesMax = 1024 * 1024;
-  auto cursors = std::make_unique<redis::ScanCursors>(kOpenBytesMax);
+  constexpr size_t kOpenCursorBytesMax = 1024 * 1024;
+  auto cursors = std::make_unique<redis::ScanCursors>(kOpenCursorBytesMax);
   cursors->set_next_cursor((mix64(static_cast<uint64_t>(now.micros())) >> 18) + 1);
   return cursors;
 }
 
-Status error_of_undone_batch(const Status& refusal, bool lacks_interpreter) {
-  if (!refusal.ok()) {
-    return refusal.with_message(refusal.message() + "; the transaction was undone");
+Status error_of_undone_batch(const Status& failure, bool lacks_interpreter) {
+  if (!failure.ok()) {
+    return failure.with_message(failure.message() + "; the transaction was undone");
   }
   if (lacks_interpreter) {
     return Status(Code::kInvalidArgument, "this node cannot run scripts");
@@ -112,35 +112,35 @@ class SpeculationYielder final : public Yielder {
 // replica's history of recent changes. If the history does not reach back far enough, it returns
 // true, and the client retries its transaction.
 bool may_have_been_created_and_deleted(const RedisBatch& batch, const ChangeHistory& history) {
-  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
-  Revision first = history.end();
+  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent_since;
+  Revision earliest_watch = history.end();
   for (const RedisBatch::WatchedKey& watched : batch.watched) {
     if (watched.modified.none()) {
       const KeyspaceId keyspace = keyspace_of(batch.keyspace, watched.db);
-      absent.try_emplace({keyspace, watched.key}, watched.since);
-      first = std::min(first, watched.since);
+      absent_since.try_emplace({keyspace, watched.key}, watched.watch_revision);
+      earliest_watch = std::min(earliest_watch, watched.watch_revision);
     }
   }
-  if (first == history.end()) {
+  if (earliest_watch == history.end()) {
     return false;
   }
-  if (first < history.begin()) {
+  if (earliest_watch < history.begin()) {
     return true;
   }
   bool is_found = false;
-  history.visit(first, [&](const ChangeHistory::Entry& entry) {
-    const auto watched = absent.find({entry.keyspace, entry.change.key});
+  history.visit(earliest_watch, [&](const ChangeHistory::Entry& entry) {
+    const auto watched = absent_since.find({entry.keyspace, entry.change.key});
     // Ignore expirations. A key that was past its TTL at the time of WATCH already counted as
     // missing, so its later removal is not a change.
     const Change::Kind kind = entry.change.kind;
     is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
-               watched != absent.end() && entry.change.revision > watched->second;
+               watched != absent_since.end() && entry.change.revision > watched->second;
     return !is_found;
   });
   return is_found;
 }
 
-void configure_session(const RedisBatch& batch, redis::BatchContext& context) {
+void configure_context(const RedisBatch& batch, redis::BatchContext& context) {
   context.db = batch.db;
   context.level = batch.level;
   context.seed = batch.seed;
@@ -156,7 +156,7 @@ bool may_commit(RedisBatchResult::Outcome outcome) {
 
 RedisBatchResult::Outcome to_batch_outcome(redis::Outcome outcome) {
   switch (outcome) {
-    case redis::Outcome::kWrites: return RedisBatchResult::Outcome::kWrites;
+    case redis::Outcome::kNeedsWrite: return RedisBatchResult::Outcome::kNeedsWrite;
     case redis::Outcome::kLargeReply: return RedisBatchResult::Outcome::kLargeReply;
     default: return RedisBatchResult::Outcome::kTooLong;
   }
@@ -167,7 +167,7 @@ RedisBatchResult::Outcome to_batch_outcome(redis::Outcome outcome) {
 bool may_have_large_reply(const RedisBatch& batch, bool conditions_held) {
   std::vector<std::string_view> words;
   std::string error;
-  for (Reader reader(conditions_held ? batch.commands : batch.otherwise);
+  for (Reader reader(conditions_held ? batch.commands : batch.else_commands);
        redis::read_command(reader, words);) {
     const redis::Command* const command = redis::find_command(words, error);
     if (command == nullptr || !command->is_plain_read()) {
@@ -182,7 +182,7 @@ bool may_have_large_reply(const RedisBatch& batch, bool conditions_held) {
 
 }  // namespace
 
-ExecutionMode RedisExecutor::effort_of(std::string_view command) {
+ExecutionMode RedisExecutor::execution_mode_of(std::string_view command) {
   size_t position = 0;
   if (command.size() >= 2) {
     position = static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
@@ -210,7 +210,7 @@ ExecutionMode RedisExecutor::effort_of(std::string_view command) {
 redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                    redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
   if (!keys_.keyspaces().is_live(batch.keyspace)) {
-    return redis::Outcome::kTooLong;  // the caller then sends a query, which gets the error
+    return redis::Outcome::kNeedsSlowPath;  // the caller then sends a query, which gets the error
   }
   const RedisStore view(*this, batch.keyspace, now);
   redis::BatchContext context{.view = view,
@@ -246,8 +246,9 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
 }
 
 Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context) {
-  if (is_entry_full() || (keys_.keyspaces().is_eviction_behind() &&
-                          command.kind != RedisBatch::Kind::kEffects && command.may_grow())) {
+  if (is_entry_budget_spent() ||
+      (keys_.keyspaces().is_eviction_behind() && command.kind != RedisBatch::Kind::kEffects &&
+       command.may_grow())) {
     return Status(Reason::kOverloaded);
   }
   yielder_ = context.yielder;
@@ -273,7 +274,7 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   }
   SpeculationYielder yielder(context.yielder, effects_);
   if (is_speculative) {
-    digest_ = keys_.digest();
+    digest_before_script_ = keys_.digest();
     if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
       interpreter_ = make_interpreter_();
       script_cursors_ = new_script_cursors(context.at);
@@ -292,34 +293,34 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   }
   Result<RedisBatchResult> result = execute_batch(command, batch_context);
   keys_.add_steps(batch_context.steps);
-  Status refusal = result.status();
-  if (result.ok() && may_commit(result->end)) {
+  Status failure = result.status();
+  if (result.ok() && may_commit(result->outcome)) {
     if (is_atomic) {
-      refusal = store.commit();
+      failure = store.commit();
     } else {
       undo_.end();
     }
-    if (refusal.ok()) {
+    if (failure.ok()) {
       // Report the commands that scripts have called, for the audit log and for INFO.
-      result->destructive = std::move(batch_context.destructive_commands);
+      result->destructive_commands = std::move(batch_context.destructive_commands);
       result->script_calls = std::move(batch_context.script_calls);
       return std::move(*result);
     }
   }
   undo_.undo(yielder_);
   effects_.clear();
-  return error_of_undone_batch(refusal, is_speculative && interpreter_ == nullptr);
+  return error_of_undone_batch(failure, is_speculative && interpreter_ == nullptr);
 }
 
-bool RedisExecutor::is_entry_full() const {
+bool RedisExecutor::is_entry_budget_spent() const {
   return keys_.steps() > budget_.steps / kEntryStepsDivisor;
 }
 
-uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& batch, Stamp now) const {
+uint64_t RedisExecutor::bytes_decompressed_by_compares(const RedisBatch& batch, Stamp now) const {
   uint64_t bytes = 0;
   for (const Compare& compare : batch.compares) {
     const KeyRecord record = keys_.read(keyspace_of(batch.keyspace, batch.db), compare.key, now);
-    if (compare.what == Compare::Property::kValue && record.is_compressed) {
+    if (compare.property == Compare::Property::kValue && record.is_compressed) {
       bytes += record.item.value_bytes;
     }
   }
@@ -329,7 +330,7 @@ uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& batch, Stamp 
 bool RedisExecutor::conditions_hold(const RedisBatch& batch, Stamp now) const {
   const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
     const Item item = keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now).item;
-    return item.modified == watched.modified && item.expiry_micros() == watched.ends;
+    return item.modified == watched.modified && item.expiry_micros() == watched.expiry_micros;
   };
   const auto holds = [&](const Compare& compare) {
     return kv::compare_holds(keys_, compare, keyspace_of(batch.keyspace, batch.db), now);
@@ -346,30 +347,33 @@ Result<RedisBatchResult> RedisExecutor::execute_batch(const RedisBatch& batch,
                                                       redis::BatchContext& context) {
   reset_buffer(replies_);
   redis::ReplyWriter reply(replies_, batch.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
-  configure_session(batch, context);
+  configure_context(batch, context);
   has_unacked_pop_ = false;
-  const uint64_t decompressed_bytes = decompressed_by_compares(batch, context.now);
+  const uint64_t decompressed_bytes = bytes_decompressed_by_compares(batch, context.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   context.steps += decompressed_bytes / kWorkPerStep;
-  // `is_local` means that no other replica runs these commands, so WATCH may use the history.
-  const bool is_local = context.store == nullptr || context.effects != nullptr;
+  // `runs_only_on_this_replica` means that no other replica runs these commands, so WATCH may use
+  // the history.
+  const bool runs_only_on_this_replica = context.store == nullptr || context.effects != nullptr;
   RedisBatchResult result{
-      .held = conditions_hold(batch, context.now) &&
-              !(is_local && may_have_been_created_and_deleted(batch, keys_.sequencer().history()))};
+      .conditions_met = conditions_hold(batch, context.now) &&
+                        !(runs_only_on_this_replica &&
+                          may_have_been_created_and_deleted(batch, keys_.sequencer().history()))};
   if (context.store != nullptr) {
     result.first_revision = sequencer_.revision().next();
   }
   if (batch.accepts_large_reply && context.effects != nullptr && large_replies_ != nullptr &&
-      may_have_large_reply(batch, result.held)) {
+      may_have_large_reply(batch, result.conditions_met)) {
     RETURN_IF_ERROR(run_large_read(batch, context, reply, result));
   } else {
     RETURN_IF_ERROR(run_commands(batch, context, reply, result));
   }
-  if (result.end == RedisBatchResult::Outcome::kNoReplyMemory ||
-      (batch.kind == RedisBatch::Kind::kAtomic && result.end != RedisBatchResult::Outcome::kDone)) {
-    return RedisBatchResult{.end = result.end, .db = batch.db};
+  if (result.outcome == RedisBatchResult::Outcome::kNoReplyMemory ||
+      (batch.kind == RedisBatch::Kind::kAtomic &&
+       result.outcome != RedisBatchResult::Outcome::kDone)) {
+    return RedisBatchResult{.outcome = result.outcome, .db = batch.db};
   }
   if (context.blocked.has_value() && !replies_.starts_with('-')) {
     fill_blocked_result(*context.blocked, result);
@@ -389,12 +393,12 @@ Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext&
   uint64_t work = 0;
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
   size_t errors = 0;
-  for (PrefetchingReader reader(result.held ? batch.commands : batch.otherwise, keys_, context,
-                                words_);
+  for (PrefetchingReader reader(result.conditions_met ? batch.commands : batch.else_commands, keys_,
+                                context, words_);
        reader.next();) {
     if (work > work_max) {
       if (is_atomic) {
-        result.end = RedisBatchResult::Outcome::kTooLong;
+        result.outcome = RedisBatchResult::Outcome::kTooLong;
       }
       break;
     }
@@ -405,35 +409,37 @@ Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext&
       }
       // Reset the work limit for each pipelined command, so that batching cannot make it fail.
       context.steps_max = context.steps + budget_.steps;
-      context.changed_bytes = 0;
+      context.write_memory_bytes = 0;
     }
     const size_t begin = replies_.size();
     // A read is deferred unless it is already in the place where it could get the higher limit: at
     // the start of a speculative batch. A transaction that writes never gets that limit.
-    const bool is_last_attempt =
-        is_atomic ? context.store != nullptr : context.effects != nullptr && result.sizes.empty();
-    context.defers_large_reply = batch.accepts_large_reply && !is_last_attempt;
+    const bool cannot_defer_reply = is_atomic
+                                        ? context.store != nullptr
+                                        : context.effects != nullptr && result.reply_sizes.empty();
+    context.defers_large_reply = batch.accepts_large_reply && !cannot_defer_reply;
     const uint64_t work_before = keys_.work();
-    const redis::Outcome outcome = execute_next(reader, context, reply, result.sizes.size());
+    const redis::Outcome outcome = execute_next(reader, context, reply, result.reply_sizes.size());
     if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
       work += added;
     }
-    if (Status limit = std::exchange(context.limit, {}); is_atomic && !limit.ok()) {
-      return limit;
+    if (Status limit_status = std::exchange(context.limit_error, {});
+        is_atomic && !limit_status.ok()) {
+      return limit_status;
     }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
-      result.end = to_batch_outcome(outcome);
+      result.outcome = to_batch_outcome(outcome);
       break;
     }
-    result.sizes.push_back(replies_.size() - begin);
+    result.reply_sizes.push_back(replies_.size() - begin);
     if (is_atomic) {
       if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
         return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
       }
       continue;
     }
-    const size_t bytes = reply.weight() + (context.effects == nullptr ? 0 : effects_.size());
+    const size_t bytes = reply.charged_bytes() + (context.effects == nullptr ? 0 : effects_.size());
     if (is_stopped || reply.is_full() || bytes > kPipelineReplyBytes) {
       break;
     }
@@ -446,13 +452,13 @@ Status RedisExecutor::run_large_read(const RedisBatch& batch, redis::BatchContex
                                      redis::ReplyWriter& reply, RedisBatchResult& result) {
   LargeReplyBuilder builder(*large_replies_, reply, context.yielder);
   const Status status = run_commands(batch, context, reply, result);
-  if (status.ok() && result.end == RedisBatchResult::Outcome::kDone) {
+  if (status.ok() && result.outcome == RedisBatchResult::Outcome::kDone) {
     result.large_reply_id = builder.finish();
   }
   if (!builder.lacks_memory()) {
     return status;
   }
-  result.end = RedisBatchResult::Outcome::kNoReplyMemory;
+  result.outcome = RedisBatchResult::Outcome::kNoReplyMemory;
   return Status::success();
 }
 
@@ -464,9 +470,9 @@ void RedisExecutor::fill_blocked_result(const redis::BlockedResult& blocked,
     redis::append_command(std::vector<std::string_view>(retry_command.begin(), retry_command.end()),
                           retry_command_);
   }
-  result.end = RedisBatchResult::Outcome::kBlocked;
+  result.outcome = RedisBatchResult::Outcome::kBlocked;
   result.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
-  result.again = retry_command_;
+  result.retry_command = retry_command_;
   result.retry_millis = blocked.retry_millis;
 }
 
@@ -475,23 +481,23 @@ void RedisExecutor::fill_blocked_result(const redis::BlockedResult& blocked,
 // known afterwards, so the command is undone if they turn out too large.
 redis::Outcome RedisExecutor::execute_next(const PrefetchingReader& reader,
                                            redis::BatchContext& context, redis::ReplyWriter& reply,
-                                           size_t earlier_replies) {
-  const bool is_large_read = reply.weight_max() > limits::kRedisReplyBytesMax;
+                                           size_t earlier_reply_count) {
+  const bool is_large_read = reply.charged_bytes_max() > limits::kRedisReplyBytesMax;
   if (context.effects == nullptr || is_large_read) {
     return reader.execute(reply);
   }
   const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
-  const size_t effects = effects_.size();
+  const size_t effects_size = effects_.size();
   const redis::DbIndex effects_db = context.effects_db;
   undo_.begin();
   const redis::Outcome outcome = reader.execute(reply);
   // The answer also has the length of each reply, which takes about one byte.
-  if (effects_.size() + replies_.size() + earlier_replies <= kSpeculationBytesMax) {
+  if (effects_.size() + replies_.size() + earlier_reply_count <= kSpeculationBytesMax) {
     undo_.end();
     return outcome;
   }
   undo_.undo(yielder_);
-  effects_.resize(effects);
+  effects_.resize(effects_size);
   context.effects_db = effects_db;
   reply.roll_back_to(savepoint);
   reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
@@ -502,8 +508,8 @@ redis::Outcome RedisExecutor::execute_next(const PrefetchingReader& reader,
 // this function to apply those writes and return that answer. The writes are only valid for the
 // state and the timestamp that the leader used, so they are refused if either differs.
 Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& context) {
-  const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
-  if (!is_same) {
+  const bool is_same_state = effects.digest == keys_.digest() && effects.executed_at == context.at;
+  if (!is_same_state) {
     return Status(Code::kUnavailable,
                   "the data changed after the command was executed speculatively; try again");
   }
@@ -525,7 +531,7 @@ void RedisExecutor::run_without_reply(redis::BatchContext& context, std::string_
     replies_.clear();
     redis::ReplyWriter reply(replies_, 2);
     outcome = reader.execute(reply);
-    context.limit = {};
+    context.limit_error = {};
   }
   keys_.add_steps(context.steps);
 }
@@ -542,7 +548,7 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
                               SpeculationResult& result,
                               const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
-  if (effort_of(bytes) != ExecutionMode::kSpeculative) {
+  if (execution_mode_of(bytes) != ExecutionMode::kSpeculative) {
     // The leader is running a batch ahead of the log, to record the writes of its scripts. This
     // command is logged as it is, but apply it too, so that later scripts see its changes.
     if (command.ok() && can_be_undone(*command)) {
@@ -550,22 +556,22 @@ void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& contex
     }
     return;
   }
-  const uint64_t before = digest_ = keys_.digest();
+  const uint64_t before = digest_before_script_ = keys_.digest();
   reset_buffer(effects_);
   const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
-  result = {.changes = keys_.digest() != before};
+  result = {.has_changes = keys_.digest() != before};
   kv::encode(answer, result.answer);
   reset_buffer(replies_);
   RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
                      .commands = effects_,
-                     .digest = digest_,
-                     .at = context.at,
+                     .digest = digest_before_script_,
+                     .executed_at = context.at,
                      .answer = result.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
     effects.keyspace = redis_batch_of(*command)->keyspace;
     effects.level = redis_batch_of(*command)->level;
-    if (fenced != nullptr && result.changes) {
+    if (fenced != nullptr && result.has_changes) {
       begin_fenced(fenced->fence, result.command);
     }
   }
@@ -603,7 +609,7 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
   redis::KeyEntry key = record.item.as_redis_key();
   key.field_expiry = record.field_expiry;
   if (!record.is_compressed) {
-    key.value = record.stored;
+    key.value = record.stored_value;
   } else {
     key.value = with_value ? item_with_value(record, executor_.decompressed_).value : "";
     key.was_decompressed = with_value;
@@ -692,7 +698,8 @@ void RedisStore::erase_rows(std::span<const Table::Cursor> rows) {
   executor_.rows_.erase_all(rows);
 }
 
-void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+void RedisStore::publish_message(std::string_view channel, std::string_view message,
+                                 bool is_sharded) {
   written_bytes_ += channel.size() + message.size();
   executor_.sequencer_.bump_wake_count();
   executor_.sequencer_.record_change(
@@ -730,7 +737,7 @@ void RedisStore::undo() {
 
 // A fraction of a step is left for the next call, so that the cost of a command does not depend on
 // how often it is collected.
-RedisStore::WriteCost RedisStore::collect_cost() {
+RedisStore::WriteCost RedisStore::take_write_cost() {
   const uint64_t steps = (work() - collected_work_) / kWorkPerStep;
   collected_work_ += steps * kWorkPerStep;
   return {steps, keys_.change_cost().memory_bytes - memory_bytes_before_};
@@ -760,7 +767,7 @@ Status RedisStore::check_growth() const {
     return Status(Code::kQuotaExceeded, error.message(), error.reason());
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
-    RETURN_IF_ERROR(keys_.check_room(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
+    RETURN_IF_ERROR(keys_.check_quota(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
   }
   // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
   // reached its size limit. So they may exceed that limit by 1/16.
@@ -780,7 +787,7 @@ constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // Erasing this many flushed keys takes about as long as one step of RedisRows::sweep().
 constexpr uint64_t kFlushedKeysPerStep = 2;
 // Number of keys that the leader samples for each key that it evicts.
-constexpr uint64_t kSamples = 5;
+constexpr uint64_t kEvictionSamples = 5;
 // How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
 // its memory limit repeats the request well within this time, so eviction stops soon after the last
 // request.
@@ -816,7 +823,7 @@ class VictimSampler {
   // Samples a few keys, and returns the best one to evict. No key is returned twice.
   Victim next(uint64_t& random) {
     Victim best;
-    for (uint64_t sample = 0; sample < kSamples; ++sample) {
+    for (uint64_t sample = 0; sample < kEvictionSamples; ++sample) {
       const Table::Cursor sampled = sample_key(++random);
       if (!sampled.key().starts_with(prefix_)) {
         continue;
@@ -890,22 +897,24 @@ Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
 
 void RedisExecutor::add_unacked_pop(const RedisBatch& batch, redis::DbIndex db,
                                     std::string_view command) {
-  if (redis::setting_of(RedisStore(*this, batch.keyspace, {}), redis::kPopsSetting) == "once") {
+  if (redis::setting_of(RedisStore(*this, batch.keyspace, {}), redis::kPopDeliverySetting) ==
+      "once") {
     return;
   }
-  const Stamp end = Expiration::with_ttl(kUnackedPopTimeout).end(sequencer_.command_time(), {});
-  rows_.add_unacked_pop({end, batch.keyspace, db, batch.pop_id, command});
+  const Stamp expires_at =
+      Expiration::with_ttl(kUnackedPopTimeout).expiry_time(sequencer_.command_time(), {});
+  rows_.add_unacked_pop({expires_at, batch.keyspace, db, batch.pop_id, command});
   has_unacked_pop_ = true;
 }
 
 Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& context) {
   std::string record;
   for (const std::string_view pop_id : command.pop_ids) {
-    if (command.gives_back && is_entry_full()) {
+    if (command.restore_elements && is_entry_budget_spent()) {
       break;  // The remaining pops time out later, and the leader then puts their elements back.
     }
     RedisRows::UnackedPop unacked;
-    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
+    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.restore_elements &&
         !MUTANT(holds_are_not_given_back)) {
       requeue_unacked_pop(unacked, context);
     }
@@ -940,7 +949,8 @@ Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&)
   const uint64_t count = rows_.unsubscribe(command.listener);
   if (count > 0) {
     sequencer_.bump_wake_count();
-    sequencer_.record_change({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
+    sequencer_.record_change(
+        {}, {.kind = Change::Kind::kSubscriptionsDropped, .version = command.listener});
   }
   return AdminResult{count};
 }
@@ -980,41 +990,43 @@ Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
 }
 
 Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
-  std::optional<EvictionState::TargetSize> goal = rows_.eviction().goal();
-  if (goal.has_value() && goal->end <= context.at) {
-    goal.reset();
+  std::optional<EvictionState::TargetSize> eviction_target = rows_.eviction().goal();
+  if (eviction_target.has_value() && eviction_target->deadline <= context.at) {
+    eviction_target.reset();
   }
   if (command.target != SetEvictionTarget::kNoTarget) {
-    const uint64_t target =
-        std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
+    const uint64_t target = std::min(
+        command.target, eviction_target.has_value() ? eviction_target->target : kNominalBytesMax);
     const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kEvictionSlackBytes;
-    goal = EvictionState::TargetSize{
+    eviction_target = EvictionState::TargetSize{
         .target = target,
-        .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
-        .end = Expiration::with_ttl(kEvictionTargetTtl).end(context.at, {})};
+        .ceiling =
+            std::min(ceiling, eviction_target.has_value() ? eviction_target->ceiling : UINT64_MAX),
+        .deadline = Expiration::with_ttl(kEvictionTargetTtl).expiry_time(context.at, {})};
   }
-  rows_.store_goal(goal);
+  rows_.store_eviction_goal(eviction_target);
   return AdminResult{};
 }
 
-uint64_t RedisExecutor::bytes_over_goal() const {
-  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+uint64_t RedisExecutor::bytes_over_eviction_target() const {
+  const std::optional<EvictionState::TargetSize>& eviction_target = rows_.eviction().goal();
   const uint64_t bytes = nominal_bytes(keys_.table());
-  if (!goal.has_value() || bytes <= goal->target || keys_.keyspaces().evictable_bytes() == 0) {
+  if (!eviction_target.has_value() || bytes <= eviction_target->target ||
+      keys_.keyspaces().evictable_bytes() == 0) {
     return 0;
   }
-  return bytes - goal->target;
+  return bytes - eviction_target->target;
 }
 
 bool RedisExecutor::must_evict(KeyspaceId parent) const {
   const UsageDelta used = keys_.keyspaces().quota_usage(parent);
-  return rows_.eviction().may_evict(parent, used.expiring) &&
+  return rows_.eviction().may_evict(parent, used.expiring_keys) &&
          keys_.keyspaces().is_over_quota(parent, used);
 }
 
 bool RedisExecutor::is_eviction_due() const {
-  return bytes_over_goal() > 0 ||
-         std::ranges::any_of(keys_.keyspaces().over_quota(),
+  return bytes_over_eviction_target() > 0 ||
+         std::ranges::any_of(keys_.keyspaces().over_quota_keyspaces(),
                              [this](KeyspaceId parent) { return must_evict(parent); });
 }
 
@@ -1036,7 +1048,7 @@ KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
 KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) const {
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
   const UsageDelta used = keys_.keyspaces().quota_usage(parent);
-  uint64_t position = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  uint64_t position = random % static_cast<uint64_t>(is_volatile ? used.expiring_keys : used.keys);
   for (redis::DbIndex db = 0;; ++db) {
     const KeyspaceUsage usage = keys_.keyspaces().usage(keyspace_of(parent, db));
     const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
@@ -1048,21 +1060,22 @@ KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) co
 }
 
 // Chooses keys to evict, and returns an encoded Evict command, or an empty string if it finds none.
-// It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
-// through the log, because the LRU and LFU statistics differ between replicas.
-std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
+// It tries to free `excess_bytes` bytes and to bring the keyspace within its quota. The chosen keys
+// go through the log, because the LRU and LFU statistics differ between replicas.
+std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess_bytes,
+                                          Stamp now) const {
   uint64_t random = mix64(seed_at(sequencer_.revision(), now));
   Evict evict{choose_database(parent, random)};
   VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
   UsageDelta used = keys_.keyspaces().quota_usage(parent);
   // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
   for (size_t left = limits::kExpireItemsMax;
-       left > 0 && (excess > 0 || keys_.keyspaces().is_over_quota(parent, used)); --left) {
+       left > 0 && (excess_bytes > 0 || keys_.keyspaces().is_over_quota(parent, used)); --left) {
     if (const VictimSampler::Victim victim = sampler.next(random); !victim.name.empty()) {
       evict.keys.push_back(victim.name);
       used.keys -= 1;
       used.bytes -= static_cast<int64_t>(victim.quota_bytes);
-      excess -= std::min(excess, victim.nominal_bytes);
+      excess_bytes -= std::min(excess_bytes, victim.nominal_bytes);
     }
   }
   std::string bytes;
@@ -1104,72 +1117,73 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
 
 // ---- scheduling of background work --------------------------------------------------------------
 
-// Returns the time at which due_step() should be called next. A node's Pub/Sub subscriptions are
-// removed when its heartbeats stop, but only due_step() has access to the times of the heartbeats.
-// So while any node has subscriptions, this returns "immediately", and due_step() computes how long
-// to wait.
+// Returns the time at which next_background_command() should be called next. A node's Pub/Sub
+// subscriptions are removed when its heartbeats stop, but only next_background_command() has access
+// to the times of the heartbeats. So while any node has subscriptions, this returns "immediately",
+// and next_background_command() computes how long to wait.
 Stamp RedisExecutor::next_due() const {
   const bool has_work = has_garbage() || !rows_.subscribed_nodes().empty() || is_eviction_due();
-  const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
+  const std::optional<EvictionState::TargetSize>& eviction_target = rows_.eviction().goal();
   if (has_work) {
     return Stamp();
   }
   return std::min({rows_.next_pop_expiry(), keys_.field_expiry_queue().next(),
-                   goal.has_value() ? goal->end : Stamp::never()});
+                   eviction_target.has_value() ? eviction_target->deadline : Stamp::never()});
 }
 
-ExpiryDecision RedisExecutor::due_step(Stamp now, const HeartbeatView& heartbeats,
-                                       uint64_t sweep_items) const {
-  ExpiryDecision step{.pause =
-                          std::min(rows_.next_pop_expiry(), now + kListenerHeartbeatTimeout) - now};
-  AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
-  if (!release.pop_ids.empty()) {
-    kv::encode(Command(std::move(release)), step.command);
-    return step;
+ExpiryDecision RedisExecutor::next_background_command(Stamp now, const HeartbeatView& heartbeats,
+                                                      uint64_t sweep_items) const {
+  ExpiryDecision decision{
+      .retry_delay = std::min(rows_.next_pop_expiry(), now + kListenerHeartbeatTimeout) - now};
+  AcknowledgePops requeue_command{.pop_ids = rows_.expired_pop_ids(now), .restore_elements = true};
+  if (!requeue_command.pop_ids.empty()) {
+    kv::encode(Command(std::move(requeue_command)), decision.command);
+    return decision;
   }
-  for (const auto& [listener, subscribed_node] : rows_.subscribed_nodes()) {
-    const Duration silence = heartbeats.silence_of(ServiceId::kKv, std::to_string(listener));
-    const Duration left =
-        kListenerHeartbeatTimeout - std::min(silence, now - subscribed_node.subscribed_at);
+  for (const auto& [subscriber_node, subscribed_node] : rows_.subscribed_nodes()) {
+    const Duration time_since_heartbeat =
+        heartbeats.silence_of(ServiceId::kKv, std::to_string(subscriber_node));
+    const Duration left = kListenerHeartbeatTimeout -
+                          std::min(time_since_heartbeat, now - subscribed_node.subscribed_at);
     if (left <= Duration()) {
-      kv::encode(Command(DropSubscriptions{listener}), step.command);
-      return step;
+      kv::encode(Command(DropSubscriptions{subscriber_node}), decision.command);
+      return decision;
     }
-    step.pause = std::min(step.pause, left);
+    decision.retry_delay = std::min(decision.retry_delay, left);
   }
-  if (const std::optional<EvictionState::TargetSize>& goal = rows_.eviction().goal();
-      goal.has_value()) {
-    if (goal->end <= now) {
-      kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), step.command);
-      return step;
+  if (const std::optional<EvictionState::TargetSize>& eviction_target = rows_.eviction().goal();
+      eviction_target.has_value()) {
+    if (eviction_target->deadline <= now) {
+      kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), decision.command);
+      return decision;
     }
-    step.pause = std::min(step.pause, goal->end - now);
+    decision.retry_delay = std::min(decision.retry_delay, eviction_target->deadline - now);
   }
-  for (const KeyspaceId keyspace : keys_.keyspaces().over_quota()) {
-    if (step.command.empty() && must_evict(keyspace)) {
-      step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
+  for (const KeyspaceId keyspace : keys_.keyspaces().over_quota_keyspaces()) {
+    if (decision.command.empty() && must_evict(keyspace)) {
+      decision = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
   }
   // Garbage counts towards the table's size until SweepDeleted has freed it. Do not evict before
   // that, or live keys would be removed needlessly.
-  if (const uint64_t excess = bytes_over_goal();
-      step.command.empty() && excess > 0 && !has_garbage()) {
+  if (const uint64_t excess_bytes = bytes_over_eviction_target();
+      decision.command.empty() && excess_bytes > 0 && !has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(sequencer_.revision(), now));
-    step = {choose_victims(parent, excess, now), kEvictionRetryPause};
+    decision = {choose_victims(parent, excess_bytes, now), kEvictionRetryPause};
   }
   if (const Stamp next = keys_.field_expiry_queue().next(); next > now) {
-    step.pause = std::min(now + step.pause, next) - now;
-  } else if (step.command.empty() || now.micros() % 5 == 1) {
+    decision.retry_delay = std::min(now + decision.retry_delay, next) - now;
+  } else if (decision.command.empty() || now.micros() % 5 == 1) {
     // A full cache evicts all the time, which would starve the removal of expired hash fields. So
     // that removal takes priority in about one call out of five.
     if (std::string command = expire_fields_command(now); !command.empty()) {
-      step.command = std::move(command);
+      decision.command = std::move(command);
     }
   }
-  if (step.command.empty() && has_garbage()) {
-    kv::encode(Command(SweepDeleted{sweep_items}), step.command);
+  if (decision.command.empty() && has_garbage()) {
+    kv::encode(Command(SweepDeleted{sweep_items}), decision.command);
   }
-  return step;
+  return decision;
 }
 
 }  // namespace quorate::kv

@@ -61,7 +61,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
 
   // ---- commands ---------------------------------------------------------------------------------
   // These implement the corresponding methods of State.
-  [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
+  [[nodiscard]] static ExecutionMode execution_mode_of(std::string_view command);
   [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words, Stamp now,
                                     redis::ReplyWriter& reply, redis::LookupCounters& lookups);
   [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
@@ -88,8 +88,8 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   }
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
   // limits the steps of one SweepDeleted command (see RedisRows::sweep()).
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats,
-                                        uint64_t sweep_items) const;
+  [[nodiscard]] ExpiryDecision next_background_command(Stamp now, const HeartbeatView& heartbeats,
+                                                       uint64_t sweep_items) const;
 
   [[nodiscard]] uint64_t evicted_keys() const { return evicted_keys_; }
   [[nodiscard]] size_t memory_bytes() const {
@@ -110,12 +110,12 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] Status run_large_read(const RedisBatch& batch, redis::BatchContext& context,
                                       redis::ReplyWriter& reply, RedisBatchResult& result);
   void fill_blocked_result(const redis::BlockedResult& blocked, RedisBatchResult& result);
-  [[nodiscard]] bool is_entry_full() const;
-  [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& batch, Stamp now) const;
+  [[nodiscard]] bool is_entry_budget_spent() const;
+  [[nodiscard]] uint64_t bytes_decompressed_by_compares(const RedisBatch& batch, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const RedisBatch& batch, Stamp now) const;
   [[nodiscard]] redis::Outcome execute_next(const PrefetchingReader& reader,
                                             redis::BatchContext& context, redis::ReplyWriter& reply,
-                                            size_t earlier_replies);
+                                            size_t earlier_reply_count);
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
   void run_without_reply(redis::BatchContext& context, std::string_view commands);
 
@@ -128,10 +128,11 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   // Returns by how much the table's size (nominal_bytes()) exceeds the target that a
   // SetEvictionTarget command has set. Returns zero if there is no target, or if no key may be
   // evicted.
-  [[nodiscard]] uint64_t bytes_over_goal() const;
+  [[nodiscard]] uint64_t bytes_over_eviction_target() const;
   [[nodiscard]] KeyspaceId choose_keyspace(uint64_t random) const;
   [[nodiscard]] KeyspaceId choose_database(KeyspaceId parent, uint64_t random) const;
-  [[nodiscard]] std::string choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const;
+  [[nodiscard]] std::string choose_victims(KeyspaceId parent, uint64_t excess_bytes,
+                                           Stamp now) const;
 
   KeyStore& keys_;
   ChangeSequencer& sequencer_;
@@ -153,8 +154,8 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   // The write commands that a script has issued while the leader ran it speculatively. The log
   // stores these commands instead of the script.
   std::string effects_;
-  uint64_t digest_ = 0;     // the digest of the state before that script
-  std::string value_copy_;  // copy of a value that may have pointed into the table
+  uint64_t digest_before_script_ = 0;  // the digest of the state before that script
+  std::string value_copy_;             // copy of a value that may have pointed into the table
   std::string decompressed_;
   uint64_t evicted_keys_ = 0;  // not replicated
 };
@@ -177,9 +178,9 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] uint64_t revision() const override {
     return executor_.sequencer_.revision().value();
   }
-  [[nodiscard]] bool has_listeners() const override { return keys_.has_listeners(); }
+  [[nodiscard]] bool has_subscriptions() const override { return keys_.has_subscribers(); }
   [[nodiscard]] uint8_t frequency_of(redis::DbKey key) const override;
-  [[nodiscard]] redis::CardinalityCache& cardinalities() const override {
+  [[nodiscard]] redis::CardinalityCache& cardinality_cache() const override {
     return keys_.cardinalities();
   }
 
@@ -191,7 +192,8 @@ class RedisStore final : public redis::Store {
   void erase_row(const Table::LookupHint& hint) override;
   void insert_rows(std::span<const Table::Entry> rows) override;
   void erase_rows(std::span<const Table::Cursor> rows) override;
-  void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
+  void publish_message(std::string_view channel, std::string_view message,
+                       bool is_sharded) override;
   void wake_followers() override { executor_.sequencer_.bump_wake_count(); }
   void add_unacked_pop(redis::DbIndex db, std::string_view command) override;
   void begin() override;
@@ -200,7 +202,7 @@ class RedisStore final : public redis::Store {
   void note_write(bool is_allowed_when_full) override {
     starts_with_pop_ = starts_with_pop_.value_or(is_allowed_when_full);
   }
-  [[nodiscard]] WriteCost collect_cost() override;
+  [[nodiscard]] WriteCost take_write_cost() override;
 
  private:
   // Both return the same handle for as long as commands name the same key.
@@ -232,7 +234,7 @@ class RedisStore final : public redis::Store {
   uint64_t nominal_bytes_before_ = 0;
   uint64_t memory_bytes_before_ = 0;
   uint64_t written_bytes_ = 0;   // of rows and messages, which KeyStore does not count
-  uint64_t collected_work_ = 0;  // the part of work() that collect_cost() must not report
+  uint64_t collected_work_ = 0;  // the part of work() that take_write_cost() must not report
   mutable std::optional<KeyHandle> handle_;
 };
 

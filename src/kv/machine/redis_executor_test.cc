@@ -32,7 +32,7 @@ class RedisExecutorTest : public KvComponentTest {
       [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
     };
     ASSERT_LE(part.next_due(), context.at);
-    const std::string bytes = part.due_step(context.at, Silent(), 100).command;
+    const std::string bytes = part.next_background_command(context.at, Silent(), 100).command;
     EXPECT_EQ(refusal_of(part.run(std::get<V>(*decode_command(bytes)), next())), Code::kOk);
   }
 
@@ -45,7 +45,7 @@ TEST_F(RedisExecutorTest, a_read_only_pipeline_stops_at_the_first_write) {
   const auto ran = std::get<RedisBatchResult>(
       part.run_query({.keyspace = kShop, .commands = commands}, context.at));
   EXPECT_EQ(ran.replies, "$1\r\n1\r\n");
-  EXPECT_EQ(ran.end, RedisBatchResult::Outcome::kWrites);
+  EXPECT_EQ(ran.outcome, RedisBatchResult::Outcome::kNeedsWrite);
   EXPECT_EQ(value_of("a"), "1");
 }
 
@@ -62,7 +62,7 @@ TEST_F(RedisExecutorTest, a_popped_element_is_put_back_unless_the_pop_is_acknowl
 TEST_F(RedisExecutorTest, the_leader_evicts_down_to_the_quota) {
   const std::string setting = redis::meta_rows_prefix(kShop.value()) +
                               static_cast<char>(redis::MetaRowKind::kSettings) +
-                              std::string(redis::kPolicySetting);
+                              std::string(redis::kEvictionPolicySetting);
   rows.put(table.locate(setting), "allkeys-random");
   keyspaces.put(kShop, {.keys_max = 2});
   for (const std::string_view key : {"a", "b", "c", "d"}) {

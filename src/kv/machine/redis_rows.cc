@@ -12,7 +12,7 @@ namespace quorate::kv {
 namespace {
 
 constexpr char kEvictionTargetKey[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
-constexpr char kGarbage[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
+constexpr char kGarbagePrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'h', 0};
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
@@ -21,7 +21,7 @@ constexpr uint64_t kRowsErasedInlineMax = 16;
 constexpr uint64_t kRowsPerSweepStep = 16;
 // A blocking pop, such as BLPOP, has an id by which it is acknowledged (see UnackedPop). The id is
 // a connection id of this many bytes, followed by the pop's number.
-constexpr size_t kConnectionBytes = 16;
+constexpr size_t kConnectionIdBytes = 16;
 constexpr size_t kAccessTimeSlots = 1 << 20;
 // The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
 // is not evicted before it can be used again. About a million accesses saturate the counter.
@@ -33,17 +33,17 @@ constexpr size_t kMetaKindOffset = 2 + sizeof(uint32_t);
 bool parse_unacked_pop(std::string_view record, RedisRows::UnackedPop& unacked) {
   Reader reader(record);
   unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
-  return reader.ok() && unacked.end != Stamp::never() &&
-         unacked.keyspace.value() <= kRealKeyspaceIdMax && unacked.db < redis::kDatabases;
+  return reader.ok() && unacked.deadline != Stamp::never() &&
+         unacked.keyspace.value() <= kRealKeyspaceIdMax && unacked.db < redis::kDatabaseCount;
 }
 
 std::string unacked_pop_key(std::string_view pop_id) {
-  return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionBytes));
+  return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionIdBytes));
 }
 
-bool is_meta_row(std::string_view key, redis::MetaRowKind meta_rows) {
+bool is_meta_row(std::string_view key, redis::MetaRowKind kind) {
   return key.size() > kMetaKindOffset && key[0] == redis::kRowKeyPrefix && key[1] == 0 &&
-         key[kMetaKindOffset] == static_cast<char>(meta_rows);
+         key[kMetaKindOffset] == static_cast<char>(kind);
 }
 
 // No in-memory data is derived from the elements of collections.
@@ -71,7 +71,7 @@ void RedisRows::put(const Table::LookupHint& hint, std::string_view record) {
 }
 
 void RedisRows::erase(const Table::LookupHint& hint) {
-  note_erased(hint.key(), table_.record(hint));
+  account_for_erase(hint.key(), table_.record(hint));
   table_.erase(hint);
 }
 
@@ -86,19 +86,19 @@ void RedisRows::insert_all(std::span<const Table::Entry> rows) {
 
 void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
   for (const Table::Cursor& row : rows) {
-    note_erased(row.key(), row.record());
+    account_for_erase(row.key(), row.record());
   }
   table_.erase_all(rows);
 }
 
-void RedisRows::note_erased(std::string_view key, std::string_view record) {
+void RedisRows::account_for_erase(std::string_view key, std::string_view record) {
   const bool is_valid = is_element_row(key) || update_derived_state(key, record, -1);
   ASSERT(is_valid);
   change_cost_.charge_erase(key.size(), record.size());
 }
 
 bool RedisRows::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
-  if (key.starts_with(kGarbage)) {
+  if (key.starts_with(kGarbagePrefix)) {
     garbage_count_ += static_cast<uint64_t>(sign);
     return key.size() > 4 && key[2] == redis::kRowKeyPrefix;
   }
@@ -114,15 +114,15 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
       return false;
     }
     if (sign > 0) {
-      unacked_pops_.add(unacked.end, key);
+      unacked_pops_.add(unacked.deadline, key);
     } else {
-      unacked_pops_.remove(unacked.end, key);
+      unacked_pops_.remove(unacked.deadline, key);
     }
   } else if (is_subscription(key)) {
     if (key.size() < kMetaKindOffset + sizeof(uint64_t)) {
       return false;
     }
-    const auto listener = subscribed_nodes_.try_emplace(redis::listener_of(key)).first;
+    const auto listener = subscribed_nodes_.try_emplace(redis::subscriber_process_id_of(key)).first;
     auto& [rows, subscribed_at] = listener->second;
     if (sign > 0) {
       rows.emplace(key);
@@ -135,7 +135,8 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
     }
   } else if (is_meta_row(key, redis::MetaRowKind::kSettings)) {
     ++setting_changes_;
-    if (key.substr(kMetaKindOffset + 1) != redis::kPolicySetting || record == "noeviction") {
+    if (key.substr(kMetaKindOffset + 1) != redis::kEvictionPolicySetting ||
+        record == "noeviction") {
       return true;
     }
     const KeyspaceId keyspace(
@@ -158,7 +159,7 @@ void RedisRows::clear() {
 
 // ---- garbage ------------------------------------------------------------------------------------
 
-void RedisRows::drop(const redis::CollectionHeader& collection_header) {
+void RedisRows::drop_collection_rows(const redis::CollectionHeader& collection_header) {
   if (collection_header.id != 0) {
     drop_prefix(redis::rows_prefix(collection_header.id), kRowsErasedInlineMax);
   }
@@ -170,11 +171,11 @@ void RedisRows::drop_meta_rows(KeyspaceId keyspace) {
 
 void RedisRows::drop_prefix(const std::string& prefix, uint64_t immediate_rows_max) {
   if (!erase_rows(prefix, 1, immediate_rows_max)) {
-    put(kGarbage + prefix, {});
+    put(kGarbagePrefix + prefix, {});
   }
 }
 
-bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left) {
+bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& steps_left) {
   // A batch stays in the CPU cache until it is erased.
   constexpr uint64_t kBatchStepsMax = 16;
   constexpr uint64_t kBytesPerStep = 8'192;
@@ -183,7 +184,7 @@ bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint
     Table::Cursor at = table_.at_or_after(prefix);
     const auto has_more = [&] { return at.valid() && at.key().starts_with(prefix); };
     uint64_t bytes = 0;
-    const uint64_t steps_max = std::min(left, kBatchStepsMax);
+    const uint64_t steps_max = std::min(steps_left, kBatchStepsMax);
     // This avoids a division by `rows_per_step`, which would cost as much as visiting the row.
     const auto has_room = [&] {
       return batch.size() + bytes / kBytesPerStep * rows_per_step < steps_max * rows_per_step;
@@ -194,25 +195,25 @@ bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint
     }
     const bool is_done = !has_more();
     erase_all(batch);
-    left -= std::min(left, batch.size() / rows_per_step + bytes / kBytesPerStep);
-    if (is_done || left == 0) {
+    steps_left -= std::min(steps_left, batch.size() / rows_per_step + bytes / kBytesPerStep);
+    if (is_done || steps_left == 0) {
       return is_done;
     }
   }
 }
 
-uint64_t RedisRows::sweep(uint64_t max) {
-  uint64_t left = max;
-  while (garbage_count_ > 0 && left > 0) {
-    const std::string key(table_.at_or_after(kGarbage).key());
-    if (erase_rows(std::string_view(key).substr(2), kRowsPerSweepStep, left)) {
+uint64_t RedisRows::sweep(uint64_t steps_max) {
+  uint64_t steps_left = steps_max;
+  while (garbage_count_ > 0 && steps_left > 0) {
+    const std::string key(table_.at_or_after(kGarbagePrefix).key());
+    if (erase_rows(std::string_view(key).substr(2), kRowsPerSweepStep, steps_left)) {
       erase(key);
-      if (left > 0) {
-        --left;
+      if (steps_left > 0) {
+        --steps_left;
       }
     }
   }
-  return max - left;
+  return steps_max - steps_left;
 }
 
 // ---- unacknowledged pops and listeners ----------------------------------------------------------
@@ -220,7 +221,7 @@ uint64_t RedisRows::sweep(uint64_t max) {
 void RedisRows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;
   Writer writer(record);
-  writer.stamp(unacked.end);
+  writer.stamp(unacked.deadline);
   writer.id(unacked.keyspace);
   writer.u8(unacked.db);
   writer.bytes(unacked.pop_id);
@@ -277,7 +278,7 @@ uint64_t RedisRows::subscriptions_of(uint64_t listener) const {
 
 uint64_t RedisRows::unsubscribe(uint64_t listener) {
   const uint64_t count = std::min<uint64_t>(subscriptions_of(listener), limits::kExpireItemsMax);
-  for (uint64_t done = 0; done < count; ++done) {
+  for (uint64_t erased = 0; erased < count; ++erased) {
     erase(std::string(*subscribed_nodes_.at(listener).rows.begin()));
   }
   return count;
@@ -285,8 +286,8 @@ uint64_t RedisRows::unsubscribe(uint64_t listener) {
 
 void RedisRows::check_invariants() const {
   unacked_pops_.check_invariants();
-  std::set<std::string> owned;
-  std::set<std::string> with_rows;
+  std::set<std::string> owned_prefixes;
+  std::set<std::string> prefixes_with_rows;
   uint64_t garbage = 0;
   uint64_t unacked_pops = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
@@ -295,19 +296,20 @@ void RedisRows::check_invariants() const {
       const redis::CollectionHeader collection_header =
           collection_header_of(key_record_of(at.record()));
       const bool is_new = collection_header.id == 0 ||
-                          owned.insert(redis::rows_prefix(collection_header.id)).second;
+                          owned_prefixes.insert(redis::rows_prefix(collection_header.id)).second;
       ASSERT(is_new, "a key's collection id is used by another key or marked for deletion");
     } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
-      with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
-    } else if (at.key().starts_with(kGarbage)) {
-      const bool is_new = owned.emplace(at.key().substr(2)).second;
+      prefixes_with_rows.emplace(at.key().substr(0, 2 + static_cast<uint8_t>(at.key()[1])));
+    } else if (at.key().starts_with(kGarbagePrefix)) {
+      const bool is_new = owned_prefixes.emplace(at.key().substr(2)).second;
       ASSERT(is_new, "the elements of a live key are marked for deletion");
       ++garbage;
     } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionTargetKey) {
       ++unacked_pops;
     }
   }
-  ASSERT(std::includes(owned.begin(), owned.end(), with_rows.begin(), with_rows.end()),
+  ASSERT(std::includes(owned_prefixes.begin(), owned_prefixes.end(), prefixes_with_rows.begin(),
+                       prefixes_with_rows.end()),
          "found collection elements that belong to no key");
   ASSERT(garbage == garbage_count_ && unacked_pops == unacked_pops_.size());
   ASSERT(eviction_.goal().has_value() == table_.find(kEvictionTargetKey).has_value());
@@ -315,13 +317,13 @@ void RedisRows::check_invariants() const {
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal) {
+void RedisRows::store_eviction_goal(const std::optional<EvictionState::TargetSize>& goal) {
   if (goal.has_value()) {
     std::string record;
     Writer writer(record);
     writer.varint(goal->target);
     writer.varint(goal->ceiling);
-    writer.stamp(goal->end);
+    writer.stamp(goal->deadline);
     put(kEvictionTargetKey, record);
   } else if (eviction_.goal().has_value()) {
     erase(kEvictionTargetKey);
@@ -331,14 +333,14 @@ void RedisRows::store_goal(const std::optional<EvictionState::TargetSize>& goal)
 void EvictionState::add_policy(KeyspaceId keyspace, std::string_view policy) {
   policies_.emplace(keyspace, policy);
   ++policy_changes_;
-  used_at_.resize(kAccessTimeSlots);
+  access_ticks_.resize(kAccessTimeSlots);
   if (policy.ends_with("lfu")) {
-    counts_.resize(kAccessTimeSlots);
+    lfu_counters_.resize(kAccessTimeSlots);
   }
 }
 
 void EvictionState::update_slot(size_t slot, Stamp now) const {
-  if (!counts_.empty()) {
+  if (!lfu_counters_.empty()) {
     uint8_t count = decayed_count(slot, now);
     if (count < kLfuInitialCount) {
       count = kLfuInitialCount;
@@ -348,30 +350,31 @@ void EvictionState::update_slot(size_t slot, Stamp now) const {
                    0) {
       ++count;
     }
-    counts_[slot] = count;
+    lfu_counters_[slot] = count;
   }
-  used_at_[slot] = tick_of(now);
+  access_ticks_[slot] = tick_of(now);
 }
 
 uint8_t EvictionState::decayed_count(size_t slot, Stamp now) const {
-  if (counts_.empty()) {
+  if (lfu_counters_.empty()) {
     return 0;
   }
   // Clamp the idle time at zero. `now` may be the timestamp of a write, and a read may already have
-  // stored a slightly later access time in used_at_.
-  const auto idle = std::max(static_cast<int32_t>(tick_of(now) - used_at_[slot]), 0);
+  // stored a slightly later access time in access_ticks_.
+  const auto idle_ticks = std::max(static_cast<int32_t>(tick_of(now) - access_ticks_[slot]), 0);
   const uint32_t minutes =
-      (used_at_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle)) / kTicksPerMinute;
-  return static_cast<uint8_t>(counts_[slot] - std::min<uint32_t>(counts_[slot], minutes));
+      (access_ticks_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle_ticks)) / kTicksPerMinute;
+  return static_cast<uint8_t>(lfu_counters_[slot] -
+                              std::min<uint32_t>(lfu_counters_[slot], minutes));
 }
 
-bool EvictionState::may_evict(KeyspaceId keyspace, int64_t expiring) const {
+bool EvictionState::may_evict(KeyspaceId keyspace, int64_t keys_with_ttl) const {
   const auto policy = policies_.find(keyspace);
-  return policy != policies_.end() && (policy->second.starts_with("allkeys") || expiring > 0);
+  return policy != policies_.end() && (policy->second.starts_with("allkeys") || keys_with_ttl > 0);
 }
 
 size_t EvictionState::slot_of(std::string_view table_key) const {
-  return hash64(table_key) % used_at_.size();
+  return hash64(table_key) % access_ticks_.size();
 }
 
 void EvictionState::remove_policy(KeyspaceId keyspace) {

@@ -44,12 +44,12 @@ namespace quorate::kv {
 class EvictionState {
  public:
   // The size to which eviction must shrink the table. A node that exceeds its memory limit requests
-  // this size with a SetEvictionTarget command. The goal expires at `end`. Sizes are counted as in
-  // nominal_bytes() (record.h).
+  // this size with a SetEvictionTarget command. The goal expires at `deadline`. Sizes are counted
+  // as in nominal_bytes() (record.h).
   struct TargetSize {
     uint64_t target = 0;   // the leader evicts keys while the table is larger
     uint64_t ceiling = 0;  // above this size, writers must wait for the eviction
-    Stamp end;
+    Stamp deadline;
   };
 
   void set_goal(const std::optional<TargetSize>& goal) { goal_ = goal; }
@@ -62,7 +62,7 @@ class EvictionState {
   }
   // Records a read or write of a key, for LRU and LFU. These statistics are local to this replica.
   void record_access(std::string_view table_key, Stamp now) const {
-    if (!used_at_.empty()) {
+    if (!access_ticks_.empty()) {
       update_slot(slot_of(table_key), now);
     }
   }
@@ -71,13 +71,13 @@ class EvictionState {
   // A counter that grows whenever policies() changes.
   [[nodiscard]] uint64_t policy_changes() const { return policy_changes_; }
   [[nodiscard]] const std::optional<TargetSize>& goal() const { return goal_; }
-  // True if the eviction policy allows evicting from the keyspace. `expiring` is the number of its
-  // keys that have a TTL.
-  [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
+  // True if the eviction policy allows evicting from the keyspace. `keys_with_ttl` is the number of
+  // its keys that have a TTL.
+  [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t keys_with_ttl) const;
   // Returns the time since the key was last accessed, in units of 4 ms. REQUIRES: some keyspace has
   // an eviction policy.
   [[nodiscard]] uint32_t age_of(std::string_view table_key, Stamp now) const {
-    return tick_of(now) - used_at_[slot_of(table_key)];
+    return tick_of(now) - access_ticks_[slot_of(table_key)];
   }
   // Returns the LFU counter of a key. As in Redis, it grows logarithmically with accesses, and
   // drops by one per idle minute. REQUIRES: some keyspace has an eviction policy.
@@ -85,7 +85,7 @@ class EvictionState {
     return decayed_count(slot_of(table_key), now);
   }
   [[nodiscard]] size_t memory_bytes() const {
-    return used_at_.capacity() * sizeof(uint32_t) + counts_.capacity();
+    return access_ticks_.capacity() * sizeof(uint32_t) + lfu_counters_.capacity();
   }
 
  private:
@@ -100,9 +100,9 @@ class EvictionState {
   uint64_t policy_changes_ = 0;
   // The last access times of keys, indexed by a hash of the key. Keys that collide share one entry.
   // The vector is empty until an eviction policy is set.
-  mutable std::vector<uint32_t> used_at_;
-  // The logarithmic LFU counters, indexed like used_at_. Empty until an LFU policy is set.
-  mutable std::vector<uint8_t> counts_;
+  mutable std::vector<uint32_t> access_ticks_;
+  // The logarithmic LFU counters, indexed like access_ticks_. Empty until an LFU policy is set.
+  mutable std::vector<uint8_t> lfu_counters_;
   mutable uint64_t random_state_ = 0;  // random state for the probabilistic LFU increments
   std::optional<TargetSize> goal_;
 };
@@ -110,9 +110,9 @@ class EvictionState {
 class RedisRows {
  public:
   // Records that a blocking pop has taken an element which the client may not have received yet. If
-  // the pop is not acknowledged by `end`, the group runs `command` to put the element back.
+  // the pop is not acknowledged by `deadline`, the group runs `command` to put the element back.
   struct UnackedPop {
-    Stamp end;
+    Stamp deadline;
     KeyspaceId keyspace;
     redis::DbIndex db = 0;
     std::string_view pop_id;
@@ -132,11 +132,11 @@ class RedisRows {
   void erase_all(std::span<const Table::Cursor> rows);
   // Erases the rows (elements) of a deleted collection. It only erases a few at once, and marks the
   // rest as garbage for sweep().
-  void drop(const redis::CollectionHeader& collection_header);
+  void drop_collection_rows(const redis::CollectionHeader& collection_header);
   void drop_meta_rows(KeyspaceId keyspace);
-  // Erases leftover elements of deleted collections, for at most `max` steps of work: one per
+  // Erases leftover elements of deleted collections, for at most `steps_max` steps of work: one per
   // 16 rows, plus one per 8 KiB. Returns the number of steps taken.
-  [[nodiscard]] uint64_t sweep(uint64_t max);
+  [[nodiscard]] uint64_t sweep(uint64_t steps_max);
   // Records a blocking pop, so that it can be undone if the client never receives the element.
   // Replaces any earlier such record of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
@@ -151,7 +151,7 @@ class RedisRows {
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
   // Stores the size to which key eviction must shrink the table. An empty `goal` erases the stored
   // size.
-  void store_goal(const std::optional<EvictionState::TargetSize>& goal);
+  void store_eviction_goal(const std::optional<EvictionState::TargetSize>& goal);
   // Keeps the in-memory indexes and counters in sync with the table when a record is added (`sign`
   // is 1) or removed (-1). Returns false if the record is malformed.
   [[nodiscard]] bool update_derived_state(std::string_view key, std::string_view record,
@@ -179,11 +179,12 @@ class RedisRows {
  private:
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
-  void note_erased(std::string_view key, std::string_view record);
+  void account_for_erase(std::string_view key, std::string_view record);
   void drop_prefix(const std::string& prefix, uint64_t immediate_rows_max);
-  // Erases rows with the prefix until `left` steps are used up. Every `rows_per_step` rows cost a
-  // step, and so do every 8 KiB. Returns true if no row with the prefix remains.
-  [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t rows_per_step, uint64_t& left);
+  // Erases rows with the prefix until `steps_left` steps are used up. Every `rows_per_step` rows
+  // cost a step, and so do every 8 KiB. Returns true if no row with the prefix remains.
+  [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t rows_per_step,
+                                uint64_t& steps_left);
 
   Table& table_;
   const ChangeSequencer& sequencer_;

@@ -32,9 +32,9 @@ class RedisRowsTest : public ::testing::Test {
 TEST_F(RedisRowsTest, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
   fill(1, 16);
   fill(2, 15 * 16);
-  rows.drop({.id = 1});
+  rows.drop_collection_rows({.id = 1});
   EXPECT_FALSE(rows.has_garbage());
-  rows.drop({.id = 2});
+  rows.drop_collection_rows({.id = 2});
   EXPECT_TRUE(rows.has_garbage());
   rows.check_invariants();
   EXPECT_EQ(rows.sweep(10), 10u);
@@ -47,9 +47,9 @@ TEST_F(RedisRowsTest, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   const std::string first = std::string(16, 'c') + "1";
   const std::string later = std::string(16, 'c') + "2";
   rows.add_unacked_pop(
-      {.end = Stamp::from_micros(10), .keyspace = {}, .pop_id = first, .command = "one"});
+      {.deadline = Stamp::from_micros(10), .keyspace = {}, .pop_id = first, .command = "one"});
   rows.add_unacked_pop(
-      {.end = Stamp::from_micros(20), .keyspace = {}, .pop_id = later, .command = "two"});
+      {.deadline = Stamp::from_micros(20), .keyspace = {}, .pop_id = later, .command = "two"});
   EXPECT_TRUE(rows.expired_pop_ids(Stamp::from_micros(19)).empty());
   EXPECT_EQ(rows.expired_pop_ids(Stamp::from_micros(20)), std::vector<std::string_view>{later});
   std::string record;
@@ -62,7 +62,7 @@ TEST_F(RedisRowsTest, only_the_last_pop_of_a_connection_stays_unacknowledged) {
 
 TEST_F(RedisRowsTest, a_subscriber_is_tracked_until_it_unsubscribes) {
   const std::string key = meta_row_key(redis::MetaRowKind::kSubscriptions, "cnews12345678");
-  const uint64_t listener = redis::listener_of(key);
+  const uint64_t listener = redis::subscriber_process_id_of(key);
   sequencer.begin_command(Stamp::from_micros(5));
   put(key);
   EXPECT_EQ(rows.subscribed_nodes().at(listener).subscribed_at, Stamp::from_micros(5));
@@ -72,7 +72,8 @@ TEST_F(RedisRowsTest, a_subscriber_is_tracked_until_it_unsubscribes) {
 }
 
 TEST_F(RedisRowsTest, eviction_follows_the_stored_policy_setting) {
-  const std::string key = meta_row_key(redis::MetaRowKind::kSettings, redis::kPolicySetting);
+  const std::string key =
+      meta_row_key(redis::MetaRowKind::kSettings, redis::kEvictionPolicySetting);
   const EvictionState& eviction = rows.eviction();
   put(key, "volatile-lru");
   EXPECT_FALSE(eviction.may_evict(KeyspaceId(7), 0));

@@ -87,7 +87,7 @@ TEST_F(KvRedis, a_quota_that_expired_keys_fill_is_not_reported_as_exceeded) {
   for (size_t key = 0; key < 3 * limits::kExpireItemsMax; ++key) {
     harness_.apply(bytes_of(Put{.keyspace = KeyspaceId(7),
                                 .key = std::to_string(key),
-                                .lifetime = Expiration::with_ttl(Duration::seconds(100))}));
+                                .expiration = Expiration::with_ttl(Duration::seconds(100))}));
   }
   harness_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
   harness_("set old v ex 101");
@@ -152,7 +152,7 @@ TEST_F(KvRedis, script_effects_are_rejected_if_the_state_or_the_timestamp_differ
   harness_.leader.speculate(bytes_of(kv::RedisBatch{.is_speculative = true, .commands = script}),
                             context, result);
   harness_.leader.end_speculation(nullptr);
-  EXPECT_TRUE(result.changes);
+  EXPECT_TRUE(result.has_changes);
   EXPECT_EQ(state().digest(), 0u);
   EXPECT_EQ(code_of(harness_.apply(result.command)), Code::kUnavailable);
   harness_.apply(bytes_of(Put{.key = "n", .value = "6"}));
@@ -221,7 +221,7 @@ TEST_F(KvRedis, published_messages_survive_large_writes_but_not_a_rollback) {
   EXPECT_EQ(feed_page.entries[0].change.revision, first);
   EXPECT_EQ(feed_page.entries[1].change.value, "second");
   EXPECT_EQ(feed_page.entries[1].change.revision, second);
-  EXPECT_EQ(feed_page.through, state().revision());
+  EXPECT_EQ(feed_page.resume_after, state().revision());
 }
 
 TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {
@@ -271,12 +271,13 @@ TEST_F(KvRedis, eviction_removes_only_keys_that_the_policy_allows_and_stops_afte
   for (int at = 0; at < 3'000; ++at) {
     harness_("set k" + std::to_string(at) + (at % 100 == 0 ? " " + value + " ex 1000" : " v"));
   }
-  EXPECT_EQ(state().memory().evictable_bytes, 0u);
+  EXPECT_EQ(state().memory_stats().evictable_bytes, 0u);
   harness_("_set maxmemory-policy volatile-lfu");
-  harness_.apply(bytes_of(state().shrink_by(state().memory().evictable_bytes / 2)));
+  harness_.apply(
+      bytes_of(state().eviction_target_to_free(state().memory_stats().evictable_bytes / 2)));
   EXPECT_EQ(restored_digest(), state().digest());
   EXPECT_EQ(tidy(), 1u);
-  const uint64_t evicted = state().memory().evicted_keys;
+  const uint64_t evicted = state().memory_stats().evicted_keys;
   EXPECT_NEAR(static_cast<double>(evicted), 15, 2);
   EXPECT_EQ(state().usage().expiring, 30 - evicted);
 
@@ -309,12 +310,13 @@ TEST_F(KvRedis, the_buckets_of_rate_limits_are_bounded_by_the_quota) {
 }
 
 TEST_F(KvRedis, a_reader_cannot_fill_the_memory_with_cached_scripts) {
-  harness_.access = {.user = "reader", .is_limited = true, .grants = {{"public", rights::kRead}}};
+  harness_.access = {
+      .user = "reader", .is_restricted_to_grants = true, .grants = {{"public", rights::kRead}}};
   for (char letter = 'a'; letter < 'u'; ++letter) {
     EXPECT_EQ(harness_.run({"eval_ro", "return 1 --" + std::string(1 << 20, letter), "0"}),
               ":1\r\n");
   }
-  EXPECT_LT(state().memory().used_bytes, 14u << 20);
+  EXPECT_LT(state().memory_stats().used_bytes, 14u << 20);
 }
 
 TEST_F(KvRedis, garbage_is_collected_before_keys_are_evicted) {

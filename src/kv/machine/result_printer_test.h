@@ -109,7 +109,7 @@ class AnswerPrinter {
     return lines + text(list.indexes.size()) + " indexes";
   }
   std::string show_one(const TxnResult& done) const {
-    std::string lines = done.held ? "held\n" : "did not hold\n";
+    std::string lines = done.conditions_met ? "held\n" : "did not hold\n";
     for (const TxnOpResult& answer : done.answers) {
       lines += "  " + std::visit([&](const auto& it) { return show_one(it); }, answer) + "\n";
     }
@@ -132,7 +132,8 @@ class AnswerPrinter {
       lines += change.had_previous ? ", was " + std::string(change.previous) : "";
       lines += "\n";
     }
-    return lines + "through " + text(list.through.value()) + " of " + text(list.revision.value());
+    return lines + "through " + text(list.resume_after.value()) + " of " +
+           text(list.revision.value());
   }
   std::string show_one(const ChangeFeedPage& feed_page) const {
     static const char* const kKinds[] = {"put",    "delete", "expire", "touch",
@@ -146,7 +147,7 @@ class AnswerPrinter {
       lines += change.version == 0 ? "" : " (version " + text(change.version) + ")";
       lines += "\n";
     }
-    return lines + "through " + text(feed_page.through.value()) + " of " +
+    return lines + "through " + text(feed_page.resume_after.value()) + " of " +
            text(feed_page.revision.value());
   }
   std::string show_one(const KeyspaceUsage& usage) const {

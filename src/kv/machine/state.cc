@@ -14,8 +14,8 @@
 namespace quorate::kv {
 namespace {
 
-constexpr uint8_t kImageVersion = 5;
-constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
+constexpr uint8_t kSnapshotVersion = 5;
+constexpr size_t kSnapshotHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
 // Returns value * part / whole, or zero if `whole` is zero.
 uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
@@ -33,9 +33,9 @@ State::State(const Options& options)
       redis_(std::make_unique<RedisExecutor>(
           keys_, sequencer_, rows_, undo_,
           RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
-      cleanup_items_(options.cleanup_items) {
-  if (!options.volatile_since.none()) {
-    sequencer_.reset(options.volatile_since);
+      cleanup_batch_size_(options.cleanup_batch_size) {
+  if (!options.volatile_first_revision.none()) {
+    sequencer_.reset(options.volatile_first_revision);
     sequencer_.omit_values();
     table_.disable_digest();
     keyspaces_.require_settings();
@@ -56,11 +56,11 @@ Result<Command> State::decode_command(std::string_view bytes) {
 
 // Returns false if the log entry has used up its work limit. The command is then rejected, but may
 // be retried at once, because the retry is part of a new entry with a fresh limit.
-bool State::begin(const ApplyContext& context) {
-  if (!keys_.begin(context)) {
+bool State::try_begin_command(const ApplyContext& context) {
+  if (!keys_.begin_command(context)) {
     return false;
   }
-  key_commands_.begin();
+  key_commands_.begin_command();
   return true;
 }
 
@@ -76,10 +76,10 @@ Answer State::run(const V& command, const ApplyContext& context) {
     return take_tokens(keys_, command, context.at);
   } else if constexpr (std::is_same_v<V, RedisBatch> || std::is_same_v<V, AcknowledgePops>) {
     // work() must count only work that blocks the event loop. These commands can yield to the loop,
-    // so their work is added to paused_work_, which work() leaves out.
+    // so their work is added to yieldable_work_, which work() leaves out.
     const uint64_t work = table_.work();
     Answer answer = redis_->run(command, context);
-    paused_work_ += table_.work() - work;
+    yieldable_work_ += table_.work() - work;
     return answer;
   } else if constexpr (requires { redis_->run(command, context); }) {
     return redis_->run(command, context);
@@ -91,7 +91,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
 }
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
-  if (!begin(context)) {
+  if (!try_begin_command(context)) {
     return Status(Reason::kOverloaded);
   }
   return std::visit([&](const auto& fields) { return run(fields, context); }, command);
@@ -106,20 +106,20 @@ bool State::try_fast_apply(std::string_view bytes, const ApplyContext& context,
     return false;
   }
   PutResult put_result;
-  const Status refusal =
-      begin(context) ? key_commands_.put(put, context, put_result) : Status(Reason::kOverloaded);
+  const Status status = try_begin_command(context) ? key_commands_.put(put, context, put_result)
+                                                   : Status(Reason::kOverloaded);
   if (answer != nullptr) {
-    if (refusal.ok()) {
+    if (status.ok()) {
       kv::encode(put_result, *answer);
     } else {
-      encode_status(refusal, *answer);
+      encode_status(status, *answer);
     }
   }
   return true;
 }
 
 Answer State::query(const Query& query, Stamp now) const {
-  queries_.begin();
+  queries_.begin_query();
   const auto answer = [&]<class V>(const V& fields) -> Answer {
     if constexpr (std::is_same_v<V, RedisBatch>) {
       return redis_->run_query(fields, now);
@@ -143,8 +143,8 @@ std::string_view State::redis_setting(KeyspaceId keyspace, std::string_view name
   return redis::setting_of(RedisStore(*redis_, keyspace, {}), name);
 }
 
-ExecutionMode State::effort_of(std::string_view command) {
-  return RedisExecutor::effort_of(command);
+ExecutionMode State::execution_mode_of(std::string_view command) {
+  return RedisExecutor::execution_mode_of(command);
 }
 
 void State::begin_speculation() { redis_->begin_speculation(); }
@@ -157,7 +157,7 @@ void State::speculate(std::string_view command, const ApplyContext& context,
 
 void State::end_speculation(Yielder* yielder) { redis_->end_speculation(yielder); }
 
-void State::subjects(const Query& query, std::vector<std::string>& out) const {
+void State::append_renewed_leases(const Query& query, std::vector<std::string>& out) const {
   if (const auto* const renewal = std::get_if<RenewSubscriptions>(&query)) {
     if (rows_.subscriptions_of(renewal->listener) > 0) {
       out.push_back(std::to_string(renewal->listener));
@@ -165,7 +165,7 @@ void State::subjects(const Query& query, std::vector<std::string>& out) const {
   }
 }
 
-bool State::has_subject(std::string_view subject) const {
+bool State::has_lease(std::string_view subject) const {
   uint64_t listener = 0;
   return parse_whole_number(subject, listener) && rows_.subscriptions_of(listener) > 0;
 }
@@ -190,18 +190,18 @@ Stamp State::next_due() const {
 //
 //   - Eviction may delay expiry by up to kExpiryDelayMax.
 //   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
+ExpiryDecision State::expiry_decision(Stamp now, const HeartbeatView& heartbeats) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
   ExpiryDecision step;
-  const int64_t turn = now.micros() % 8;
-  if (turn == 7 && redis_->has_garbage()) {
-    kv::encode(kv::Command(SweepDeleted{cleanup_items_}), step.command);
-  } else if (turn == 6 && keyspace_commands_.has_work()) {
-    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
-  } else if (turn >= 4 || expiry > now ||
+  const int64_t lottery_slot = now.micros() % 8;
+  if (lottery_slot == 7 && redis_->has_garbage()) {
+    kv::encode(kv::Command(SweepDeleted{cleanup_batch_size_}), step.command);
+  } else if (lottery_slot == 6 && keyspace_commands_.has_work()) {
+    kv::encode(kv::Command(Cleanup{cleanup_batch_size_}), step.command);
+  } else if (lottery_slot >= 4 || expiry > now ||
              (expiry > now - kExpiryDelayMax && redis_->is_eviction_due())) {
-    step = redis_->due_step(now, heartbeats, cleanup_items_);
+    step = redis_->next_background_command(now, heartbeats, cleanup_batch_size_);
   }
   if (step.command.empty() && expiry <= now) {
     step = {};
@@ -209,9 +209,9 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
     return step;
   }
   if (step.command.empty() && keyspace_commands_.has_work()) {
-    kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
+    kv::encode(kv::Command(Cleanup{cleanup_batch_size_}), step.command);
   }
-  step.pause = std::min(now + step.pause, std::max(expiry, now)) - now;
+  step.retry_delay = std::min(now + step.retry_delay, std::max(expiry, now)) - now;
   return step;
 }
 
@@ -221,7 +221,7 @@ std::string State::due_command(Stamp now) const {
       return kListenerHeartbeatTimeout;
     }
   };
-  std::string bytes = due_step(now, NoHeartbeats()).command;
+  std::string bytes = expiry_decision(now, NoHeartbeats()).command;
   if (bytes.empty()) {
     kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), bytes);
   }
@@ -238,7 +238,7 @@ void State::prefetch_self(int step) const {
     history().prefetch_block();
     keyspaces_.prefetch();
   } else {
-    table_.prefetch_ends();
+    table_.prefetch_insert_targets();
     history().prefetch_end();
   }
 }
@@ -257,14 +257,14 @@ uint64_t State::prefetch(std::string_view bytes) const {
 std::unique_ptr<SnapshotSource> State::freeze() {
   std::string header;
   Writer writer(header);
-  writer.u8(kImageVersion);
+  writer.u8(kSnapshotVersion);
   writer.u64(revision().value());
   return table_.freeze(std::move(header));
 }
 
 void State::restore_begin() {
   ASSERT(undo_.is_idle(), "cannot restore during a command or a speculative execution");
-  table_.restore_begin(kImageHeaderBytes);
+  table_.restore_begin(kSnapshotHeaderBytes);
   sequencer_.reset({});
   keys_.clear();
   keyspace_commands_.recompute_pending_work();
@@ -274,7 +274,7 @@ bool State::on_header(std::string_view header) {
   Reader reader(header);
   const uint8_t version = reader.u8();
   sequencer_.reset(Revision(reader.u64()));
-  return version == kImageVersion;
+  return version == kSnapshotVersion;
 }
 
 Status State::restore_end() {
@@ -290,7 +290,7 @@ void State::check_invariants() const {
 }
 
 size_t State::memory_bytes() const {
-  return table_.memory_bytes() + history().memory_bytes() + messages().memory_bytes() +
+  return table_.memory_bytes() + history().memory_bytes() + pubsub_history().memory_bytes() +
          rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
          redis_->memory_bytes();
 }
@@ -298,24 +298,24 @@ size_t State::memory_bytes() const {
 // Returns the memory usage. The change history and the Pub/Sub history each count as at most
 // kKvHistoryBytesMax. Each evicted key is recorded as a change, so a large eviction can briefly
 // push a history above that size, and counting the excess would trigger further evictions.
-State::MemoryStats State::memory() const {
+State::MemoryStats State::memory_stats() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = keyspaces_.evictable_bytes();
   uint64_t flushed_keys = 0;
   for (const auto& [database, flush] : keyspaces_.flushes()) {
-    flushed_keys += static_cast<uint64_t>(flush.left.keys);
+    flushed_keys += static_cast<uint64_t>(flush.remaining_usage.keys);
   }
   return {
       .used_bytes = records + rows_.memory_bytes() +
                     std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
-                    std::min(messages().memory_bytes(), limits::kKvHistoryBytesMax),
+                    std::min(pubsub_history().memory_bytes(), limits::kKvHistoryBytesMax),
       .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),
       .evicted_keys = redis_->evicted_keys(),
       .expired_keys = keys_.expired_keys(),
       .flushed_keys = flushed_keys};
 }
 
-SetEvictionTarget State::shrink_by(uint64_t bytes) const {
+SetEvictionTarget State::eviction_target_to_free(uint64_t bytes) const {
   const uint64_t nominal = nominal_bytes(table_);
   return {nominal - std::min(nominal, scaled(bytes, nominal, record_memory_bytes()))};
 }

@@ -54,14 +54,14 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
     // Building an index, clearing an index and erasing dropped data are split into many small
     // commands. This is the maximum number of items that one such command processes.
-    uint64_t cleanup_items = limits::kExpireItemsMax;
+    uint64_t cleanup_batch_size = limits::kExpireItemsMax;
     // The factory for the Lua interpreter. It is called when this replica first runs a script as
     // the leader. Without a factory, scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::WorkBudget budget = {};             // must be the same on all replicas
     LargeReplyStore* large_replies = nullptr;  // if null, reads have the reply limit of writes
     // If set, this is the machine of a volatile group (volatile_rules.h), and its first revision.
-    Revision volatile_since = {};
+    Revision volatile_first_revision = {};
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
@@ -79,7 +79,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
                                     std::string* answer);
   // The hooks for speculative execution and prefetching. They are documented in the interface
   // AnyMachine (state/machine.h).
-  [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
+  [[nodiscard]] static ExecutionMode execution_mode_of(std::string_view command);
   void begin_speculation();
   void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
@@ -103,7 +103,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // together. The items stay valid until the next get() or query(). An item includes the key's
   // value only if `query.with_value` is set.
   [[nodiscard]] Item get_additional(const Get& query, Stamp now) const {
-    return queries_.get_additional(query, now);
+    return queries_.get_keeping_earlier_values(query, now);
   }
   // Runs one Redis command as a read, using the keyspace and rights in `batch`. If the outcome is
   // kDone, the command's keyspace hits and misses are added to `lookups`.
@@ -114,7 +114,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Revision revision() const { return sequencer_.revision(); }
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const ChangeHistory& history() const { return sequencer_.history(); }
-  [[nodiscard]] const ChangeHistory& messages() const { return sequencer_.messages(); }
+  [[nodiscard]] const ChangeHistory& pubsub_history() const { return sequencer_.pubsub_history(); }
   // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
   [[nodiscard]] KeyspaceUsage usage(KeyspaceId keyspace) const {
     return keyspaces_.usage(keyspace);
@@ -127,7 +127,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] std::string_view redis_setting(KeyspaceId keyspace, std::string_view name) const;
   // Changes whenever a setting of a volatile keyspace may have changed.
   [[nodiscard]] uint64_t settings_version() const {
-    return keyspaces_.volatile_changes() + rows_.setting_changes();
+    return keyspaces_.volatile_change_count() + rows_.setting_changes();
   }
   // True if the keyspace was dropped and its last key is gone.
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const { return queries_.is_dropped(keyspace); }
@@ -137,13 +137,13 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Returns the time at which background work is next due. It is capped at the year 2262, so that
   // the time until then fits into a Duration.
   [[nodiscard]] Stamp next_due() const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now, const HeartbeatView& heartbeats) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
   // A node process keeps its Pub/Sub subscriptions alive with heartbeats, like a lease. If `query`
   // is such a heartbeat, appends the name of that lease (its "subject": the id of the process) to
   // `out`, so that the leader renews the lease.
-  void subjects(const Query& query, std::vector<std::string>& out) const;
-  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  void append_renewed_leases(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_lease(std::string_view subject) const;
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
   // command such as BLPOP.
   [[nodiscard]] uint64_t wake_count() const { return sequencer_.wake_count(); }
@@ -160,7 +160,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool is_in_use() const { return usage().keys > 0; }
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
   void check_invariants() const;
-  [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
+  [[nodiscard]] uint64_t work() const { return table_.work() - yieldable_work_; }
   [[nodiscard]] uint64_t steps() const { return keys_.total_steps(); }
   [[nodiscard]] bool has_indexes(KeyspaceId keyspace) const {
     return !indexes_.indexes_of(keyspace).empty();
@@ -175,15 +175,15 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     uint64_t expired_keys = 0;     // counted in the same way as evicted_keys
     uint64_t flushed_keys = 0;     // deleted by a flush, but not freed yet
   };
-  [[nodiscard]] MemoryStats memory() const;
+  [[nodiscard]] MemoryStats memory_stats() const;
   // Returns a command that makes the group evict enough keys to free about `bytes` of memory on
   // this replica.
-  [[nodiscard]] SetEvictionTarget shrink_by(uint64_t bytes) const;
+  [[nodiscard]] SetEvictionTarget eviction_target_to_free(uint64_t bytes) const;
   [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
   void compact() { keys_.compact(); }
 
  private:
-  [[nodiscard]] bool begin(const ApplyContext& context);
+  [[nodiscard]] bool try_begin_command(const ApplyContext& context);
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
   // The memory that the table's records and expiry queues occupy on this replica. It is roughly
@@ -210,8 +210,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   std::unique_ptr<RedisExecutor> redis_;
   // work() counts the table lookups and cursor steps that block the event loop. This is the number
   // that it leaves out, because they were made by commands that can yield to the loop.
-  uint64_t paused_work_ = 0;
-  uint64_t cleanup_items_;  // not replicated: each command carries its own limit
+  uint64_t yieldable_work_ = 0;
+  uint64_t cleanup_batch_size_;  // not replicated: each command carries its own limit
 };
 
 static_assert(Machine<State>);

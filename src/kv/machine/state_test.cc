@@ -59,7 +59,7 @@ class KvScript final : public testing::TranscriptInterpreter {
 
   Answer apply(const Line& line, const Command& command) {
     std::string bytes;
-    encode(line.has("fence") ? under(make_fence(line), command) : command, bytes);
+    encode(line.has_option("fence") ? under(make_fence(line), command) : command, bytes);
     answer_.clear();
     machine_->apply(bytes, {now_, ++index_}, &answer_);
     machine_->check_invariants();
@@ -106,22 +106,22 @@ class KvScript final : public testing::TranscriptInterpreter {
     return std::find(line.args.begin(), line.args.end(), word) != line.args.end();
   }
   static Expiration lifetime_of(const Line& line, Expiration otherwise) {
-    if (line.has("ttl")) {
+    if (line.has_option("ttl")) {
       return {Expiration::Kind::kRelativeTtl, testing::parse_duration_micros(line.option("ttl"))};
     }
-    if (line.has("until")) {
+    if (line.has_option("until")) {
       return {Expiration::Kind::kUntil, testing::parse_duration_micros(line.option("until"))};
     }
     return has_word(line, "keep") ? Expiration::keep_ttl() : otherwise;
   }
   static WriteCondition condition_of(const Line& line) {
-    if (line.has("version")) {
+    if (line.has_option("version")) {
       return {WriteCondition::Kind::kVersion, line.option_number("version"), {}};
     }
-    if (line.has("modified")) {
-      return {WriteCondition::Kind::kModified, line.option_number("modified"), {}};
+    if (line.has_option("modified")) {
+      return {WriteCondition::Kind::kModRevision, line.option_number("modified"), {}};
     }
-    if (line.has("value")) {
+    if (line.has_option("value")) {
       return {WriteCondition::Kind::kValue, 0, line.option("value")};
     }
     const std::string state = line.option("if", "");
@@ -132,13 +132,13 @@ class KvScript final : public testing::TranscriptInterpreter {
             {}};
   }
   static int64_t signed_option(const Line& line, std::string_view name, int64_t otherwise) {
-    return line.has(name) ? std::stoll(line.option(name)) : otherwise;
+    return line.has_option(name) ? std::stoll(line.option(name)) : otherwise;
   }
   static std::vector<std::string_view> keys_of(const Line& line) {
     return {line.args.begin(), line.args.end()};
   }
   Range range_of(const Line& line) {
-    if (line.has("prefix")) {
+    if (line.has_option("prefix")) {
       return {line.option("prefix"), end_ = prefix_end(line.option("prefix"))};
     }
     return {begin_ = line.option("begin", ""), end_ = line.option("end", "")};
@@ -190,7 +190,7 @@ class KvScript final : public testing::TranscriptInterpreter {
       return make_txn(line);
     }
     const auto as_request = []<class V>(const V& verb) -> std::optional<TranslatedRequest> {
-      if constexpr (kIsRequest<V>) {
+      if constexpr (kIsTranslatedRequest<V>) {
         return verb;
       } else {
         return std::nullopt;
@@ -303,7 +303,7 @@ class KvScript final : public testing::TranscriptInterpreter {
         {"<", Compare::Relation::kLess},
         {">", Compare::Relation::kGreater}};
     Compare compare{line.arg(0), kWhats.at(line.verb), kRelations.at(line.arg(1))};
-    if (compare.what == Compare::Property::kValue) {
+    if (compare.property == Compare::Property::kValue) {
       compare.value = line.arg(2);
     } else {
       compare.number = line.arg_number(2);

@@ -84,7 +84,7 @@ class StringPatchTest : public ::testing::Test {
 TEST_F(StringPatchTest, random_changes_agree_with_a_model_across_rollbacks_and_snapshots) {
   std::string model;
   for (uint64_t round = 1; round <= 1'000; ++round) {
-    apply(SetCompression{.revision = round, .above = prng_.below(2) * 1'000});
+    apply(SetCompression{.revision = round, .threshold_bytes = prng_.below(2) * 1'000});
     const std::string before = image();
     std::unique_ptr<SnapshotSource> snapshot = harness_.leader.freeze();
     std::string changed = model;
@@ -180,7 +180,7 @@ TEST_F(StringPatchTest, a_cached_cardinality_survives_neither_a_rollback_nor_a_r
 }
 
 TEST_F(StringPatchTest, a_script_reads_parts_of_several_compressed_values) {
-  apply(SetCompression{.revision = 1, .above = 1'000});
+  apply(SetCompression{.revision = 1, .threshold_bytes = 1'000});
   harness_.run({"mset", "a", std::string(5'000, 'a'), "b", std::string(5'000, 'b')});
   EXPECT_GT(state().usage().saved_bytes, 0u);
   const std::string script =

@@ -30,7 +30,7 @@ void UndoLog::end() {
 void UndoLog::undo(Yielder* yielder) {
   const Savepoint savepoint = savepoints_.back();
   table_.set_journal(nullptr);  // the rollback itself must not be journaled
-  for (size_t steps = 0; journal_.size() > savepoint.journal; journal_.remove_last()) {
+  for (size_t steps = 0; journal_.size() > savepoint.journal_size; journal_.remove_last()) {
     steps += 1 + restore(journal_.last()) / kUndoBytesPerStep;
     if (yielder != nullptr && steps >= kUndoStepsPerYield) {
       steps = 0;
@@ -46,8 +46,8 @@ void UndoLog::undo(Yielder* yielder) {
 // Undoes one change. Returns the number of bytes that it has removed and written.
 size_t UndoLog::restore(const UndoJournal::UndoRecord& undo_record) {
   const auto update_derived_state = [&](std::string_view record, int64_t sign) {
-    const bool is_derived = keys_.update_derived_state(undo_record.key, record, sign);
-    ASSERT(is_derived, "the rollback found an invalid record");
+    const bool is_valid = keys_.update_derived_state(undo_record.key, record, sign);
+    ASSERT(is_valid, "the rollback found an invalid record");
   };
   Table::LookupHint hint = table_.locate(undo_record.key);
   size_t bytes = 0;

@@ -35,7 +35,7 @@ class UndoLog {
 
  private:
   struct Savepoint {
-    size_t journal;
+    size_t journal_size;
     ChangeSequencer::Savepoint sequencer;
   };
 

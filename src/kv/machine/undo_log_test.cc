@@ -25,7 +25,7 @@ TEST_F(UndoLogTest, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key
   EXPECT_EQ(keys.digest(), digest);
   EXPECT_EQ(keyspaces.usage(kShop), usage);
   EXPECT_EQ(keys.next_expiry(), second(200));
-  EXPECT_EQ(indexes.indexes_of(kShop)[0].entries, 1u);
+  EXPECT_EQ(indexes.indexes_of(kShop)[0].entry_count, 1u);
   EXPECT_TRUE(undo.is_idle());
 }
 

@@ -25,10 +25,10 @@ void add_to_batch(const Command& command, state::BatchWriter& batch) {
 void copy_redis_settings(const State& durable, const State& target, KeyspaceId keyspace,
                          state::BatchWriter& batch) {
   std::string commands;
-  for (const std::string_view name : {redis::kPolicySetting, redis::kNotifySetting,
-                                      redis::kPopsSetting, redis::kFenceLifetimeSetting}) {
+  for (const std::string_view name : {redis::kEvictionPolicySetting, redis::kNotifySetting,
+                                      redis::kPopDeliverySetting, redis::kFenceTtlSetting}) {
     std::string_view value = durable.redis_setting(keyspace, name);
-    if (value.empty() && name == redis::kPolicySetting) {
+    if (value.empty() && name == redis::kEvictionPolicySetting) {
       value = kDefaultVolatilePolicy;
     }
     if (value != target.redis_setting(keyspace, name)) {
@@ -74,7 +74,7 @@ state::VolatileRules volatile_rules(const State::Options& options) {
           .make_machine =
               [options](uint64_t first_revision) {
                 State::Options volatile_options = options;
-                volatile_options.volatile_since = Revision(first_revision);
+                volatile_options.volatile_first_revision = Revision(first_revision);
                 return make_machine_adapter<State>(volatile_options);
               },
           .count_partitions =

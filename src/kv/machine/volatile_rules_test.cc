@@ -97,16 +97,16 @@ TEST_F(VolatileRulesTest, only_volatile_keyspaces_with_copied_settings_accept_wr
 
 TEST_F(VolatileRulesTest, a_changed_setting_changes_the_version_and_is_copied) {
   copy_settings();
-  EXPECT_EQ(volatile_keys().redis_setting(kPages, redis::kPolicySetting), "allkeys-lru");
+  EXPECT_EQ(volatile_keys().redis_setting(kPages, redis::kEvictionPolicySetting), "allkeys-lru");
   uint64_t before = version();
-  run(*durable_, {"_set", redis::kPolicySetting, "noeviction"});
+  run(*durable_, {"_set", redis::kEvictionPolicySetting, "noeviction"});
   EXPECT_NE(std::exchange(before, version()), version());
   apply(*durable_, SetKeyspace{kPages, 2, 10, 1'000, true});
   EXPECT_NE(std::exchange(before, version()), version());
   apply(*durable_, Put{kOrders, "key", "value"});
   EXPECT_EQ(before, version());
   EXPECT_TRUE(copy_settings());
-  EXPECT_EQ(volatile_keys().redis_setting(kPages, redis::kPolicySetting), "noeviction");
+  EXPECT_EQ(volatile_keys().redis_setting(kPages, redis::kEvictionPolicySetting), "noeviction");
   EXPECT_EQ(volatile_keys().keyspaces().record(kPages).keys_max, 10u);
 }
 

@@ -85,7 +85,7 @@ TEST_F(WorkLimitTest, a_touch_of_many_large_values_does_not_copy_them) {
     put(key, 8 * kMebibyte);
   }
   const Expiration minute = Expiration::with_ttl(Duration::seconds(60));
-  EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kOk);
+  EXPECT_EQ(request(TouchMany{.expiration = minute, .keys = keys}), Code::kOk);
   EXPECT_EQ(state_.usage().expiring, keys.size());
 }
 

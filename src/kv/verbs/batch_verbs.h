@@ -20,7 +20,7 @@ inline constexpr Rule kPutItems = {
     .max = limits::kBatchItemsMax,
     .example = R"([{"key":"a","value":"1"},{"key":"b","value":"2","ttl":"30s"}])",
     .resource = ResourceRole::kName};
-inline constexpr Rule kTxnPart = {.max = limits::kBatchItemsMax};
+inline constexpr Rule kTxnList = {.max = limits::kBatchItemsMax};
 
 struct PutMany {
   using Answer = PutManyResult;
@@ -40,11 +40,11 @@ struct PutMany {
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
-    Expiration lifetime = {};
+    Expiration expiration = {};
     static void fields(auto& self, auto& io) {
       io("key", self.key, kKeyName);
       io("value", self.value, kNewValue);
-      io("lifetime", self.lifetime, kTtlOrTime);
+      io("lifetime", self.expiration, kTtlOrTime);
     }
     bool operator==(const Item&) const = default;
   };
@@ -86,11 +86,11 @@ struct TouchMany {
                                  .cli_text = "{count} touched",
                                  .details = "Give either 'ttl' or 'persist'."};
   KeyspaceId keyspace = {};
-  Expiration lifetime = {};
+  Expiration expiration = {};
   std::vector<std::string_view> keys = {};
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("lifetime", self.lifetime, kTtlOrPersist);
+    io("lifetime", self.expiration, kTtlOrPersist);
     io("keys", self.keys, kKeyNames);
   }
   bool operator==(const TouchMany&) const = default;
@@ -133,11 +133,11 @@ struct Flush {
   static constexpr Verb kInternal = {
       .name = {}, .text = {}, .levels = {kLevel}, .hooks = {.need = true}};
   KeyspaceId keyspace = {};
-  bool has_all_databases = false;  // also flush the other Redis databases of the keyspace
+  bool include_all_databases = false;  // also flush the other Redis databases of the keyspace
   void need(auto& needs) const { needs.range(DeleteRange::kVerb.rights, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("has_all_databases", self.has_all_databases);
+    io("has_all_databases", self.include_all_databases);
   }
   bool operator==(const Flush&) const = default;
 };
@@ -154,15 +154,15 @@ struct Compare {
   enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
   std::string_view key = {};
   // For a missing key, all numeric properties are 0, and the value is unequal to any value.
-  Property what = Property::kVersion;
+  Property property = Property::kVersion;
   Relation relation = Relation::kEqual;
   uint64_t number = 0;
   std::string_view value = {};
   static void fields(auto& self, auto& io) {
     io("key", self.key, kKeyName);
-    io("what", self.what);
+    io("what", self.property);
     io("relation", self.relation);
-    if (self.what == Property::kValue) {
+    if (self.property == Property::kValue) {
       io("value", self.value);
     } else {
       io("number", self.number);
@@ -198,15 +198,15 @@ struct Txn {
   }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("compares", self.compares, kTxnPart);
-    io("then", self.then, kTxnPart);
-    io("else", self.otherwise, kTxnPart);
+    io("compares", self.compares, kTxnList);
+    io("then", self.then, kTxnList);
+    io("else", self.otherwise, kTxnList);
   }
   bool operator==(const Txn&) const = default;
 };
 
-inline constexpr Rule kSinceVolatile = {.since = 1};
-inline constexpr Rule kNotDefault = {.min = 1, .max = kRealKeyspaceIdMax};
+inline constexpr Rule kAddedInVersion1 = {.since = 1};
+inline constexpr Rule kNonDefaultKeyspace = {.min = 1, .max = kRealKeyspaceIdMax};
 inline constexpr Rule kSettingsRevision = {.min = 1};
 
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.
@@ -226,7 +226,7 @@ struct SetKeyspace {
     io("revision", self.revision);
     io("keys_max", self.keys_max);
     io("bytes_max", self.bytes_max);
-    io("volatile", self.is_volatile, kSinceVolatile);
+    io("volatile", self.is_volatile, kAddedInVersion1);
   }
   bool operator==(const SetKeyspace&) const = default;
 };
@@ -239,11 +239,11 @@ struct SetCompression {
   // The version of the settings, starting at 1. A group ignores the command if it has already
   // applied a SetCompression with this version or a newer one.
   uint64_t revision = 0;
-  uint64_t above = 0;  // the threshold in bytes; 0 turns compression off
+  uint64_t threshold_bytes = 0;  // the threshold in bytes; 0 turns compression off
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kParentKeyspace);
     io("revision", self.revision, kSettingsRevision);
-    io("above", self.above);
+    io("above", self.threshold_bytes);
   }
   bool operator==(const SetCompression&) const = default;
 };
@@ -253,7 +253,7 @@ struct SetCompression {
 struct DropKeyspace {
   using Answer = AdminResult;
   KeyspaceId keyspace = {};
-  static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kNotDefault); }
+  static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kNonDefaultKeyspace); }
   bool operator==(const DropKeyspace&) const = default;
 };
 
@@ -320,7 +320,7 @@ struct ResetFence {
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/kv:reset_fence",
                                  .cli_text = "{changed?ok:the keyspace had no token of this lock}",
-                                 .details = verb::kResetDetails,
+                                 .details = verb::kResetFenceDetails,
                                  .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   std::string_view lock = {};
@@ -328,8 +328,8 @@ struct ResetFence {
   void need(auto& needs) const { needs.range(rights::kAdmin, keyspace, "", ""); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
-    io("lock", self.lock, verb::kResetLock);
-    io("domain", self.domain, verb::kResetDomain);
+    io("lock", self.lock, verb::kResetFenceLock);
+    io("domain", self.domain, verb::kResetFenceDomain);
   }
   bool operator==(const ResetFence&) const = default;
 };
@@ -343,13 +343,14 @@ struct Cleanup {
   bool operator==(const Cleanup&) const = default;
 };
 
-// Removes the records that have expired by the time `through`. The leader proposes this command.
+// Removes the records that have expired by the time `cutoff_time`. The leader proposes this
+// command.
 struct ExpireDue {
   using Answer = ExpireResult;
-  Stamp through = {};
+  Stamp cutoff_time = {};
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) {
-    io("through", self.through);
+    io("through", self.cutoff_time);
     io("limit", self.limit);
   }
   bool operator==(const ExpireDue&) const = default;

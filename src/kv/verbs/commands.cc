@@ -22,7 +22,7 @@ constexpr FieldError too_large(std::string_view text) { return {Code::kTooLarge,
 // True if `commands` is a valid sequence of encoded Redis commands, and `accepts` returns true for
 // the arguments of each command.
 template <class Accepts>
-bool all_commands(std::string_view commands, Accepts&& accepts) {
+bool all_commands_satisfy(std::string_view commands, Accepts&& accepts) {
   Reader reader(commands);
   std::vector<std::string_view> words;
   while (redis::read_command(reader, words)) {
@@ -138,7 +138,7 @@ FieldError SetRange::error() const {
 // Only the total size is checked here. The arguments of each Redis command are checked when it
 // runs.
 FieldError RedisBatch::error() const {
-  if (commands.size() + otherwise.size() + answer.size() > limits::kRequestBytesMax) {
+  if (commands.size() + else_commands.size() + answer.size() > limits::kRequestBytesMax) {
     return too_large("the commands exceed the size limit of a request");
   }
   return FieldError();
@@ -148,7 +148,7 @@ Status RedisBatch::check_supported() const {
   if (level > state::kFormatLevel) {
     return Status(Code::kCorrupted, "Redis commands of format level " + std::to_string(level));
   }
-  for (const std::string_view list : {commands, otherwise}) {
+  for (const std::string_view list : {commands, else_commands}) {
     if (const std::optional<std::string> name = redis::first_unknown_command(list, level)) {
       return Status(Code::kCorrupted, "there is no Redis command " + *name + " at format level " +
                                           std::to_string(level));
@@ -158,22 +158,24 @@ Status RedisBatch::check_supported() const {
 }
 
 bool RedisBatch::may_grow() const {
-  const auto is_harmless = [](redis::Arguments words) {
+  const auto cannot_grow = [](redis::Arguments words) {
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);
-    return command == nullptr || !redis::may_grow(*command);
+    return command == nullptr || !redis::may_grow_state(*command);
   };
   return !(is_speculative && growth != GrowthPolicy::kAny) &&
-         (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
+         (!all_commands_satisfy(commands, cannot_grow) ||
+          !all_commands_satisfy(else_commands, cannot_grow));
 }
 
 bool RedisBatch::uses_reserve() const {
-  const auto needs_none = [](redis::Arguments words) {
+  const auto needs_no_reserve = [](redis::Arguments words) {
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);
-    return command == nullptr || !command->keys.uses_reserve;
+    return command == nullptr || !command->keys.uses_memory_reserve;
   };
-  return !all_commands(commands, needs_none) || !all_commands(otherwise, needs_none);
+  return !all_commands_satisfy(commands, needs_no_reserve) ||
+         !all_commands_satisfy(else_commands, needs_no_reserve);
 }
 
 FieldError Txn::error() const {
@@ -212,7 +214,7 @@ FieldError CreateIndex::error() const {
   return FieldError();
 }
 
-Stamp Expiration::end(Stamp at, Stamp current) const {
+Stamp Expiration::expiry_time(Stamp at, Stamp current) const {
   switch (kind_) {
     case Kind::kForever: return Stamp::never();
     case Kind::kKeep: return current;

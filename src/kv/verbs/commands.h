@@ -65,10 +65,11 @@ using TranslatedRequest =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
 template <class Verb>
-inline constexpr bool kIsRequest = std::is_constructible_v<TranslatedRequest, const Verb&>;
+inline constexpr bool kIsTranslatedRequest =
+    std::is_constructible_v<TranslatedRequest, const Verb&>;
 template <class Verb>
 inline constexpr bool kMayBeFenced =
-    std::is_constructible_v<Fenced::Op, const Verb&> || kIsRequest<Verb>;
+    std::is_constructible_v<Fenced::Op, const Verb&> || kIsTranslatedRequest<Verb>;
 
 // Appends the command. Returns the oldest format version (level) that a replica must support to
 // decode it (machine.h).

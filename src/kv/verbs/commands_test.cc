@@ -51,11 +51,11 @@ std::vector<Command> commands() {
               {{"k", Compare::Property::kValue, Compare::Relation::kLess, 0, "v"},
                {"k", Compare::Property::kModified, Compare::Relation::kGreater, 5, {}},
                {"k", Compare::Property::kExpiryTime, Compare::Relation::kLess, 1u << 30, {}}},
-          .otherwise = "\1\4ping"},
+          .else_commands = "\1\4ping"},
       kv::RedisBatch{.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = "h"},
       kv::RedisBatch{.kind = kv::RedisBatch::Kind::kEffects,
                      .digest = 7,
-                     .at = Stamp::from_micros(8),
+                     .executed_at = Stamp::from_micros(8),
                      .answer = "a"},
       AcknowledgePops{{"a", "b"}, true},
       SweepDeleted{12},
@@ -133,7 +133,7 @@ std::vector<Answer> answers() {
       IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
       ChangeFeedPage{
           {{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
-           {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
+           {KeyspaceId(2), {Change::Kind::kIndexDropped, Revision(3), "ages", "", 0, "", false}}},
           Revision(3),
           Revision(4)}};
 }
@@ -160,7 +160,7 @@ std::string bytes_of(const T& value) {
 }
 
 TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
-  const Put put{.key = "k", .value = "v", .lifetime = Expiration::keep_ttl()};
+  const Put put{.key = "k", .value = "v", .expiration = Expiration::keep_ttl()};
   const Get get{.key = "k"};
   EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
   EXPECT_EQ(bytes_of(get), bytes_of(Query(get)));
@@ -278,7 +278,7 @@ TEST(kv_codec, a_field_over_its_limit_is_refused) {
       {"the greatest batch", batch, Code::kOk},
       {"a batch too long", long_batch, Code::kTooLarge},
       {"an empty batch", PutMany{}, Code::kInvalidArgument},
-      {"a time to live of nothing", Put{.key = "k", .lifetime = Expiration::with_ttl(Duration())},
+      {"a time to live of nothing", Put{.key = "k", .expiration = Expiration::with_ttl(Duration())},
        Code::kInvalidArgument},
       {"a keyspace too great", Put{.keyspace = KeyspaceId(kDatabaseIdMax + 1), .key = "k"},
        Code::kInvalidArgument},

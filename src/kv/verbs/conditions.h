@@ -34,7 +34,7 @@ class Expiration {
   [[nodiscard]] constexpr int64_t micros() const { return micros_; }
   // Returns the key's new expiry time. `at` is the timestamp of the command, and `current` is the
   // key's expiry time before it.
-  [[nodiscard]] Stamp end(Stamp at, Stamp current) const;
+  [[nodiscard]] Stamp expiry_time(Stamp at, Stamp current) const;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind_);
     if (self.kind_ >= Kind::kRelativeTtl) {
@@ -66,7 +66,7 @@ inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in millisecon
 using WriteCondition = redis::WriteCondition;
 
 // A WriteCondition field with this rule also accepts the parameter "if_absent".
-inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."};
+inline constexpr Rule kIfAbsent = {.text = "Only if the key does not exist."};
 
 }  // namespace quorate::kv
 

@@ -16,7 +16,7 @@
 
 namespace quorate::kv {
 
-inline constexpr Rule kUnlessEmpty = {.omit_default = true};
+inline constexpr Rule kOmitIfEmpty = {.omit_default = true};
 
 // The request's parameters that are needed to turn the state machine's result into a response.
 struct ResponseOptions {
@@ -42,8 +42,8 @@ struct ResponseItem {
   [[nodiscard]] static ResponseItem of(std::string_view key, const Item& item, bool with_value);
   static void fields(auto& self, auto& io) {
     io("key", self.key, kKey);
-    io("type", self.type, kUnlessEmpty);
-    io("count", self.count, self.type.empty() ? kUnlessEmpty : kAnyValue);
+    io("type", self.type, kOmitIfEmpty);
+    io("count", self.count, self.type.empty() ? kOmitIfEmpty : kAnyValue);
     if (self.has_value) {
       io("value", self.value, kValue);
     }
@@ -64,7 +64,7 @@ struct PutResponse {
   static void fields(auto& self, auto& io) {
     io("version", self.version);
     io("revision", self.revision);
-    io("previous", self.previous, kUnlessEmpty);
+    io("previous", self.previous, kOmitIfEmpty);
   }
 };
 
@@ -90,7 +90,7 @@ struct DeleteResponse {
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("revision", self.revision);
-    io("previous", self.previous, kUnlessEmpty);
+    io("previous", self.previous, kOmitIfEmpty);
   }
 };
 
@@ -151,14 +151,14 @@ struct IndexesResponse {
     bool unique = false;
     IndexStage stage = IndexStage::kReady;
     uint64_t entries = 0;
-    std::string_view conflict = {};  // the key whose value made the build of the index fail
+    std::string_view conflicting_key = {};  // the key whose value made the build of the index fail
     static void fields(auto& self, auto& io) {
       io("index", self.name, kName);
       io("field", self.path, kPath);
       io("unique", self.unique);
       io("state", self.stage);
       io("entries", self.entries);
-      io("conflict", self.conflict, kUnlessEmpty);
+      io("conflict", self.conflicting_key, kOmitIfEmpty);
     }
     bool operator==(const Index&) const = default;
   };

@@ -104,10 +104,11 @@ bool append_string(std::string_view text, std::string& out) {
   return true;
 }
 
-size_t number_size(std::string_view bytes, char end) {
-  constexpr size_t kBegin = 1 + sizeof(uint16_t);
-  const size_t at = bytes.size() < kBegin ? std::string_view::npos : bytes.find(end, kBegin);
-  if (at == std::string_view::npos || at == kBegin) {
+size_t number_size(std::string_view bytes, char terminator) {
+  constexpr size_t kDigitsOffset = 1 + sizeof(uint16_t);
+  const size_t at =
+      bytes.size() < kDigitsOffset ? std::string_view::npos : bytes.find(terminator, kDigitsOffset);
+  if (at == std::string_view::npos || at == kDigitsOffset) {
     return 0;
   }
   return at + 1;
@@ -161,13 +162,14 @@ size_t ordered_size(std::string_view bytes) {
   }
 }
 
-std::string type_lower_bound(std::string_view ordered) {
-  ASSERT(!ordered.empty());
-  return std::string(1, static_cast<char>(static_cast<unsigned>(ordered.front()) & kKindMask));
+std::string type_lower_bound(std::string_view encoded_value) {
+  ASSERT(!encoded_value.empty());
+  return std::string(1,
+                     static_cast<char>(static_cast<unsigned>(encoded_value.front()) & kKindMask));
 }
 
-std::string type_upper_bound(std::string_view ordered) {
-  std::string end = type_lower_bound(ordered);
+std::string type_upper_bound(std::string_view encoded_value) {
+  std::string end = type_lower_bound(encoded_value);
   end.front() = static_cast<char>(end.front() + 0x10);
   return end;
 }

@@ -30,10 +30,10 @@ namespace quorate::kv {
 // The length of the encoded value at the start of `bytes`, or 0 if there is none.
 [[nodiscard]] size_t ordered_size(std::string_view bytes);
 
-// The exclusive upper bound of all encoded values that have the same JSON type as `ordered`. The
-// types are null, boolean, number and string. REQUIRES: `ordered` is an encoded value.
-[[nodiscard]] std::string type_upper_bound(std::string_view ordered);
-// The inclusive lower bound of all encoded values that have the same type as `ordered`.
-[[nodiscard]] std::string type_lower_bound(std::string_view ordered);
+// The exclusive upper bound of all encoded values that have the same JSON type as `encoded_value`.
+// The types are null, boolean, number and string. REQUIRES: `encoded_value` is an encoded value.
+[[nodiscard]] std::string type_upper_bound(std::string_view encoded_value);
+// The inclusive lower bound of all encoded values that have the same type as `encoded_value`.
+[[nodiscard]] std::string type_lower_bound(std::string_view encoded_value);
 
 }  // namespace quorate::kv

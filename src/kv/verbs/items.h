@@ -77,16 +77,16 @@ struct Change {
     kExpire = 2,
     kTouch = 3,            // the expiry time changed
     kSettingsChanged = 4,  // keyspace settings changed; `version` is their revision
-    kDrop = 5,
+    kKeyspaceDropped = 5,
     // An index was created. `key` is its name, `value` its path, and `version` is 1 if it is
     // unique.
-    kIndex = 6,
-    kUnindex = 7,
+    kIndexCreated = 6,
+    kIndexDropped = 7,
     kMessage = 8,  // a Pub/Sub message; `key` is its channel
     kShardMessage = 9,
     // A node process has stopped or timed out, and its Pub/Sub subscriptions were removed.
     // `version` holds the id of that process.
-    kForgotten = 10,
+    kSubscriptionsDropped = 10,
     kFlush = 11,  // all keys of the database were deleted; `key` is empty
   };
   Kind kind = Kind::kPut;
@@ -122,12 +122,12 @@ struct Change {
 
 struct ChangeList {
   std::vector<Change> changes = {};
-  Revision through = {};    // last revision examined; continue after it
-  Revision revision = {};   // the group's current revision
-  bool is_dropped = false;  // the keyspace is gone, and nothing will follow
+  Revision resume_after = {};  // last revision examined; continue after it
+  Revision revision = {};      // the group's current revision
+  bool is_dropped = false;     // the keyspace is gone, and nothing will follow
   static void fields(auto& self, auto& io) {
     io("changes", self.changes);
-    io("through", self.through);
+    io("through", self.resume_after);
     io("revision", self.revision);
     io("is_dropped", self.is_dropped);
   }
@@ -203,14 +203,14 @@ struct IndexList {  // the answer to indexes
   bool operator==(const IndexList&) const = default;
 };
 
-// A key that was found through an index. `place` is its sort key in that index: the encoded value
-// of the indexed field, followed by the key.
+// A key that was found through an index. `sort_key` is its sort key in that index: the encoded
+// value of the indexed field, followed by the key.
 struct IndexHit {
-  std::string_view place = {};
+  std::string_view sort_key = {};
   Item item = {};  // without its key
-  [[nodiscard]] std::string_view key() const { return place.substr(ordered_size(place)); }
+  [[nodiscard]] std::string_view key() const { return sort_key.substr(ordered_size(sort_key)); }
   static void fields(auto& self, auto& io) {
-    io("place", self.place);
+    io("place", self.sort_key);
     io("item", self.item);
   }
   bool operator==(const IndexHit&) const = default;
@@ -218,7 +218,7 @@ struct IndexHit {
 
 struct FindResult {
   std::vector<IndexHit> hits = {};
-  std::string_view resume = {};  // the `place` to continue after; empty on the last page
+  std::string_view resume = {};  // the `sort_key` to continue after; empty on the last page
   Revision revision = {};
   static void fields(auto& self, auto& io) {
     io("hits", self.hits);
@@ -239,11 +239,11 @@ struct ChangeFeedPage {  // the answer to trail: one page of a group's changes
     bool operator==(const Entry&) const = default;
   };
   std::vector<Entry> entries = {};
-  Revision through = {};   // revision to continue after
-  Revision revision = {};  // the group's current revision
+  Revision resume_after = {};  // revision to continue after
+  Revision revision = {};      // the group's current revision
   static void fields(auto& self, auto& io) {
     io("entries", self.entries);
-    io("through", self.through);
+    io("through", self.resume_after);
     io("revision", self.revision);
   }
   bool operator==(const ChangeFeedPage&) const = default;

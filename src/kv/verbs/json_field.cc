@@ -73,8 +73,8 @@ class JsonFieldParser {
  private:
   // The wanted fields whose paths begin with the names that lead to the current value.
   struct PathMatch {
-    uint32_t fields = 0;  // a bit for each element of fields_
-    size_t bytes = 0;     // the length of those names, with a dot after each
+    uint32_t fields = 0;       // a bit for each element of fields_
+    size_t prefix_length = 0;  // the length of those names, with a dot after each
   };
 
   bool value(PathMatch match, size_t depth) {
@@ -94,7 +94,7 @@ class JsonFieldParser {
     }
     for (uint32_t bits = match.fields; bits != 0; bits &= bits - 1) {
       JsonField& field = fields_[static_cast<size_t>(std::countr_zero(bits))];
-      if (field.path.size() + 1 == match.bytes) {
+      if (field.path.size() + 1 == match.prefix_length) {
         field.value = found;
       }
     }
@@ -136,14 +136,14 @@ class JsonFieldParser {
     if (name.empty() || std::ranges::find(name, '.') != name.end()) {
       return {};
     }
-    const size_t end = outer.bytes + name.size();
+    const size_t end = outer.prefix_length + name.size();
     PathMatch inner{0, end + 1};
     for (uint32_t bits = outer.fields & candidates_[bucket_of(name)]; bits != 0; bits &= bits - 1) {
       const auto at = static_cast<size_t>(std::countr_zero(bits));
       const std::string_view path = fields_[at].path;
       const bool segment_ends = path.size() == end || (path.size() > end && path[end] == '.');
-      if (segment_ends &&
-          std::ranges::equal(name, path.substr(outer.bytes, name.size()), std::equal_to())) {
+      if (segment_ends && std::ranges::equal(name, path.substr(outer.prefix_length, name.size()),
+                                             std::equal_to())) {
         inner.fields |= uint32_t{1} << at;
         fields_[at].value = {};
       }
@@ -167,20 +167,20 @@ class JsonFieldParser {
     return consume(']');
   }
 
-  bool scalar(JsonScalar& it) {
+  bool scalar(JsonScalar& out) {
     switch (rest_.front()) {
-      case '"': it.kind = JsonScalar::Kind::kString; break;
-      case 't': it.kind = JsonScalar::Kind::kTrue; break;
-      case 'f': it.kind = JsonScalar::Kind::kFalse; break;
-      case 'n': it.kind = JsonScalar::Kind::kNull; break;
-      default: it.kind = JsonScalar::Kind::kNumber; break;
+      case '"': out.kind = JsonScalar::Kind::kString; break;
+      case 't': out.kind = JsonScalar::Kind::kTrue; break;
+      case 'f': out.kind = JsonScalar::Kind::kFalse; break;
+      case 'n': out.kind = JsonScalar::Kind::kNull; break;
+      default: out.kind = JsonScalar::Kind::kNumber; break;
     }
-    switch (it.kind) {
-      case JsonScalar::Kind::kString: return string(it.text);
-      case JsonScalar::Kind::kTrue: return word("true");
-      case JsonScalar::Kind::kFalse: return word("false");
-      case JsonScalar::Kind::kNull: return word("null");
-      default: return number(it.text);
+    switch (out.kind) {
+      case JsonScalar::Kind::kString: return string(out.text);
+      case JsonScalar::Kind::kTrue: return consume_literal("true");
+      case JsonScalar::Kind::kFalse: return consume_literal("false");
+      case JsonScalar::Kind::kNull: return consume_literal("null");
+      default: return number(out.text);
     }
   }
 
@@ -193,7 +193,7 @@ class JsonFieldParser {
       if (static_cast<unsigned char>(rest_[at]) < 0x20) {
         return false;
       }
-      const size_t length = rest_[at] == '\\' ? escape(at) : 1;
+      const size_t length = rest_[at] == '\\' ? escape_length(at) : 1;
       if (length == 0) {
         return false;
       }
@@ -208,7 +208,7 @@ class JsonFieldParser {
   }
 
   // The length of the escape sequence at `at`, or 0 if it is invalid.
-  [[nodiscard]] size_t escape(size_t at) const {
+  [[nodiscard]] size_t escape_length(size_t at) const {
     const char c = at + 1 < rest_.size() ? rest_[at + 1] : '\0';
     if (c != 'u') {
       if (std::string_view("\"\\/bfnrt").find(c) == std::string_view::npos) {
@@ -230,15 +230,15 @@ class JsonFieldParser {
   bool number(std::string_view& text) {
     const char* const begin = rest_.data();
     (void)consume('-');
-    if (!consume('0') && !digits()) {
+    if (!consume('0') && !consume_digits()) {
       return false;
     }
-    if (consume('.') && !digits()) {
+    if (consume('.') && !consume_digits()) {
       return false;
     }
     if (consume('e') || consume('E')) {
       (void)(consume('+') || consume('-'));
-      if (!digits()) {
+      if (!consume_digits()) {
         return false;
       }
     }
@@ -246,7 +246,7 @@ class JsonFieldParser {
     return true;
   }
 
-  bool digits() {
+  bool consume_digits() {
     size_t count = 0;
     while (count < rest_.size() && is_digit(rest_[count])) {
       ++count;
@@ -255,7 +255,7 @@ class JsonFieldParser {
     return count > 0;
   }
 
-  bool word(std::string_view expected) {
+  bool consume_literal(std::string_view expected) {
     const bool matches = rest_.starts_with(expected);
     rest_.remove_prefix(matches ? expected.size() : 0);
     return matches;
@@ -293,23 +293,23 @@ class JsonFieldParser {
 };
 
 void append_utf8(uint32_t code_point, std::string& out) {
-  const auto tail = [&](unsigned shift) {
+  const auto append_continuation_byte = [&](unsigned shift) {
     out.push_back(static_cast<char>(0x80 | (code_point >> shift & 0x3f)));
   };
   if (code_point < 0x80) {
     out.push_back(static_cast<char>(code_point));
   } else if (code_point < 0x800) {
     out.push_back(static_cast<char>(0xc0 | code_point >> 6));
-    tail(0);
+    append_continuation_byte(0);
   } else if (code_point < 0x10000) {
     out.push_back(static_cast<char>(0xe0 | code_point >> 12));
-    tail(6);
-    tail(0);
+    append_continuation_byte(6);
+    append_continuation_byte(0);
   } else {
     out.push_back(static_cast<char>(0xf0 | code_point >> 18));
-    tail(12);
-    tail(6);
-    tail(0);
+    append_continuation_byte(12);
+    append_continuation_byte(6);
+    append_continuation_byte(0);
   }
 }
 

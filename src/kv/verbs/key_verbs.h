@@ -33,7 +33,7 @@ struct Put {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
-  Expiration lifetime = {};
+  Expiration expiration = {};
   WriteCondition condition = {};
   bool with_previous = false;
   [[nodiscard]] uint8_t rights() const {
@@ -44,8 +44,8 @@ struct Put {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("value", self.value, kNewValue);
-    io("lifetime", self.lifetime, kTtlOrKeep);
-    io("condition", self.condition, kMayBeAbsent);
+    io("lifetime", self.expiration, kTtlOrKeep);
+    io("condition", self.condition, kIfAbsent);
     io("return_previous", self.with_previous, kWithPrevious);
   }
   bool operator==(const Put&) const = default;
@@ -99,12 +99,12 @@ struct Touch {
           "to shorten it)."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
-  Expiration lifetime = {};  // the default removes the TTL, like PERSIST
+  Expiration expiration = {};  // the default removes the TTL, like PERSIST
   TtlCondition when = TtlCondition::kAlways;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
-    io("lifetime", self.lifetime, kTtlOrPersist);
+    io("lifetime", self.expiration, kTtlOrPersist);
     io("when", self.when, kWhen);
   }
   bool operator==(const Touch&) const = default;
@@ -124,12 +124,12 @@ struct Increment {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   int64_t delta = 1;
-  Expiration lifetime = Expiration::keep_ttl();
+  Expiration expiration = Expiration::keep_ttl();
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
     io("by", self.delta, kDelta);
-    io("lifetime", self.lifetime);
+    io("lifetime", self.expiration);
   }
   bool operator==(const Increment&) const = default;
 };

@@ -27,7 +27,7 @@ namespace quorate::kv {
 // are stored like separate keyspaces, with consecutive ids above kRealKeyspaceIdMax (the largest id
 // of a real keyspace). They live in the same Raft groups as their parent keyspace, and share its
 // rights, settings, scripts and channels. base/caller.cc has a copy of this numbering.
-inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
+inline constexpr uint32_t kExtraDatabases = redis::kDatabaseCount - 1;
 inline constexpr uint32_t kRealKeyspaceIdMax = limits::kKeyspacesMax - kExtraDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::DbIndex db) {
   if (db == 0) {
@@ -147,7 +147,7 @@ struct Scan {
   uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the largest page
   // If nonzero, the scan returns a single key of the range, chosen uniformly at random with this
   // seed. Such a scan has no next page.
-  uint64_t random = 0;
+  uint64_t random_key_seed = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -156,7 +156,7 @@ struct Scan {
     io("with_values", self.with_values, kUnlessKeysOnly);
     io("limit", self.limit, kPageLimit);
     io("bytes_max", self.bytes_max, kPageBytes);
-    io("chance", self.random, kNotForClients);
+    io("chance", self.random_key_seed, kNotForClients);
   }
   bool operator==(const Scan&) const = default;
 };
@@ -238,9 +238,10 @@ struct Find {
           "nothing for the whole index. A range only matches values of the same type as its "
           "bounds: numbers, strings or booleans.",
       .hooks = {.need = true}};
-  static constexpr Rule kPlace = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax + 1};
+  static constexpr Rule kIndexPosition = {.max = limits::kKvIndexedBytesMax + limits::kKeyBytesMax +
+                                                 1};
   // Clients do not give `begin` and `end` directly; they are computed from an IndexValueRange.
-  static constexpr Rule kBound = {.max = kPlace.max, .internal = true};
+  static constexpr Rule kBound = {.max = kIndexPosition.max, .internal = true};
   KeyspaceId keyspace = {};
   std::string_view index = {};
   std::string_view begin = {};
@@ -256,7 +257,7 @@ struct Find {
     io("index", self.index, kIndexName);
     io("begin", self.begin, kBound);
     io("end", self.end, kBound);
-    io("resume", self.after, kPlace);
+    io("resume", self.after, kIndexPosition);
     io("reverse", self.backwards, kReverse);
     io("with_values", self.with_values, kUnlessKeysOnly);
     io("limit", self.limit, kPageLimit);

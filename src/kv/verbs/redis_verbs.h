@@ -16,7 +16,7 @@
 
 namespace quorate::kv {
 
-inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
+inline constexpr Rule kDbNumber = {.max = redis::kDatabaseCount - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .item_rule = &kPopId};
 // The size limit of a transaction keeps the number of its watched keys below this.
@@ -48,15 +48,15 @@ struct RedisBatch {
   struct WatchedKey {
     redis::DbIndex db = 0;
     std::string_view key = {};
-    Revision modified = {};  // the revision of the key's last change; 0 if it was missing
-    uint64_t ends = 0;       // the key's expiry time, as in Item::ends()
-    Revision since = {};     // for a missing key: the group's revision at the WATCH
+    Revision modified = {};        // the revision of the key's last change; 0 if it was missing
+    uint64_t expiry_micros = 0;    // the key's expiry time, as in Item::expiry_micros()
+    Revision watch_revision = {};  // for a missing key: the group's revision at the WATCH
     static void fields(auto& self, auto& io) {
       io("db", self.db, kDbNumber);
       io("key", self.key, kKeyName);
       io("modified", self.modified);
-      io("ends", self.ends);
-      io("since", self.since);
+      io("ends", self.expiry_micros);
+      io("since", self.watch_revision);
     }
     bool operator==(const WatchedKey&) const = default;
   };
@@ -77,27 +77,28 @@ struct RedisBatch {
   std::string_view client = {};
   std::string_view user = {};
   // The conditions of an atomic RedisBatch. If a watched key has changed or a compare is false, the
-  // group executes `otherwise` instead of `commands`.
+  // group executes `else_commands` instead of `commands`.
   std::vector<WatchedKey> watched = {};
   std::vector<Compare> compares = {};
-  std::string_view otherwise = {};
+  std::string_view else_commands = {};
   // For a blocking pop: identifies the connection and this pop. The group remembers how to put the
   // popped element back, in case the reply is lost. It keeps that record until it applies an
   // AcknowledgePops with this id, or the connection's next pop.
   std::string_view pop_id = {};
   // The next three fields are only used with kEffects, which replicates the writes of a script that
-  // the leader has run. `digest` and `at` are the state digest and the timestamp that the script
-  // ran with. A replica applies the writes only if both still match, because the writes may depend
-  // on the data and the time that the script has read. `answer` is the encoded response for the
-  // client.
+  // the leader has run. `digest` and `executed_at` are the state digest and the timestamp that the
+  // script ran with. A replica applies the writes only if both still match, because the writes may
+  // depend on the data and the time that the script has read. `answer` is the encoded response for
+  // the client.
   uint64_t digest = 0;
-  Stamp at = {};
+  Stamp executed_at = {};
   std::string_view answer = {};
   // The format level (the version of the command set) at which all replicas must run the commands;
   // see redis::BatchContext::level. For a client's commands, the node uses the cluster's active
   // level.
-  uint8_t level = state::kFirstLevel;
-  bool is_clock_skewed = false;  // set by Api::run(); see redis::BatchContext::is_clock_skewed
+  uint8_t level = state::kBaselineLevel;
+  bool is_clock_skewed =
+      false;  // set by Api::propose_redis_batch(); see redis::BatchContext::is_clock_skewed
   // True if the sender can fetch a reply that does not fit into the answer (large_reply.h).
   bool accepts_large_reply = false;
 
@@ -119,7 +120,7 @@ struct RedisBatch {
     io("level", self.level);
     if (self.kind == Kind::kEffects) {
       io("digest", self.digest);
-      io("at", self.at);
+      io("at", self.executed_at);
       io("answer", self.answer);
       return;
     }
@@ -135,8 +136,8 @@ struct RedisBatch {
     }
     if (self.kind == Kind::kAtomic) {
       io("watched", self.watched, kWatchedKeys);
-      io("compares", self.compares, kTxnPart);
-      io("otherwise", self.otherwise);
+      io("compares", self.compares, kTxnList);
+      io("otherwise", self.else_commands);
     } else if (self.kind == Kind::kBlocking) {
       io("holder", self.pop_id, kPopId);
     }
@@ -145,15 +146,16 @@ struct RedisBatch {
 };
 
 // Tells the group whether the replies of blocking pops have reached their clients (see
-// RedisBatch::pop_id). If `gives_back` is true, they have not, and the group pushes the popped
-// elements back. Otherwise the pops are acknowledged, and the group deletes its records of them.
+// RedisBatch::pop_id). If `restore_elements` is true, they have not, and the group pushes the
+// popped elements back. Otherwise the pops are acknowledged, and the group deletes its records of
+// them.
 struct AcknowledgePops {
   using Answer = AdminResult;
   std::vector<std::string_view> pop_ids = {};
-  bool gives_back = false;
+  bool restore_elements = false;
   static void fields(auto& self, auto& io) {
     io("holders", self.pop_ids, kPopIds);
-    io("gives_back", self.gives_back);
+    io("gives_back", self.restore_elements);
   }
   bool operator==(const AcknowledgePops&) const = default;
 };
@@ -214,7 +216,7 @@ struct SetEvictionTarget {
 };
 
 // When a RedisBatch is sent as a query, it cannot write. Execution stops before the first Redis
-// command that needs to write, and the answer reports that in RedisBatchResult::end.
+// command that needs to write, and the answer reports that in RedisBatchResult::outcome.
 using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, RedisBatch,
                            ReadChangeFeed, RenewSubscriptions>;
 

@@ -90,21 +90,21 @@ void RequestBuilder::read_field(Field field, std::vector<std::string_view>& keys
 void RequestBuilder::read_field(Field field, std::vector<PutMany::Item>& items) {
   field.is_required = true;
   source_.list(field, [this, &items](FieldSource& item) {
-    items.push_back(RequestBuilder(item, keyspace_, texts_).read<PutMany::Item>());
+    items.push_back(RequestBuilder(item, keyspace_, arena_).read<PutMany::Item>());
   });
 }
 
 // ---- parts that have another form for clients ---------------------------------------------------
 
-void RequestBuilder::read_field(const Field& field, Expiration& lifetime) {
+void RequestBuilder::read_field(const Field& field, Expiration& expiration) {
   const std::optional<Duration> ttl = source_.duration({"ttl", kTtl});
   if (ttl) {
-    lifetime = Expiration::with_ttl(*ttl);
+    expiration = Expiration::with_ttl(*ttl);
   }
   if (&field.rule == &kTtlOrKeep) {
     if (source_.flag({"keep_ttl", field.rule}).value_or(false)) {
       refuse_if(ttl.has_value(), "give either 'ttl' or 'keep_ttl', not both");
-      lifetime = Expiration::keep_ttl();
+      expiration = Expiration::keep_ttl();
     }
   } else if (&field.rule == &kTtlOrPersist) {
     const bool persists = source_.flag({"persist", field.rule}).value_or(false);
@@ -114,7 +114,7 @@ void RequestBuilder::read_field(const Field& field, Expiration& lifetime) {
       const bool is_valid_time = *end > 0 && *end <= Expiration::kUntilMicrosMax / 1'000;
       refuse_if(ttl.has_value() || !is_valid_time,
                 "'expires_at_ms' must be a time from 1970 to 9999, and cannot be used with 'ttl'");
-      lifetime =
+      expiration =
           Expiration::until(Stamp::from_millis(is_valid_time ? static_cast<int64_t>(*end) : 0));
     }
   }
@@ -126,7 +126,7 @@ void RequestBuilder::read_field(const Field& field, WriteCondition& condition) {
     refuse_if(condition.kind != Kind::kNone, "give one condition only");
     condition = given;
   };
-  if (&field.rule == &kMayBeAbsent && source_.flag({"if_absent", field.rule}).value_or(false)) {
+  if (&field.rule == &kIfAbsent && source_.flag({"if_absent", field.rule}).value_or(false)) {
     set({Kind::kAbsent});
   }
   if (source_.flag({"if_present", kIfPresent}).value_or(false)) {
@@ -136,7 +136,7 @@ void RequestBuilder::read_field(const Field& field, WriteCondition& condition) {
     set({Kind::kVersion, *version});
   }
   if (const auto modified = source_.number({"if_modified", kIfModified})) {
-    set({Kind::kModified, *modified});
+    set({Kind::kModRevision, *modified});
   }
   if (const auto value = source_.text({"if_value", kIfValue})) {
     set({.kind = Kind::kValue, .value = *value});
@@ -150,36 +150,36 @@ void RequestBuilder::read_field(const Field&, Range& range) {
   refuse_if(prefix && (start || end), "give 'prefix', or 'start' and 'end', not both");
   has_empty_end_ = end == "";
   if (prefix) {
-    range = Range{*prefix, texts_.emplace_front(prefix_end(*prefix))};
+    range = Range{*prefix, arena_.emplace_front(prefix_end(*prefix))};
   } else {
     range = Range{start.value_or(""), end.value_or("")};
   }
 }
 
 // Deleting every key requires the flag `all`, so that a forgotten or empty prefix cannot do it.
-void RequestBuilder::complete(DeleteRange& command) {
+void RequestBuilder::read_extra_fields(DeleteRange& command) {
   const bool all = source_.flag({"all", kAllKeys}).value_or(false);
   refuse_if((command.range == Range()) != all,
             "give either a range ('prefix', 'start', 'end') or 'all' to delete every key");
   refuse_if(has_empty_end_, "'end' must not be empty; leave it out to delete up to the last key");
 }
 
-void RequestBuilder::complete(Scan& query) {
+void RequestBuilder::read_extra_fields(Scan& query) {
   const std::string_view resume = source_.text({"resume"}).value_or("");
   if (!resume.empty()) {
-    query.range = remaining_range(query.range, resume, query.backwards, texts_.emplace_front());
+    query.range = remaining_range(query.range, resume, query.backwards, arena_.emplace_front());
   }
 }
 
-void RequestBuilder::complete(Find& query) {
+void RequestBuilder::read_extra_fields(Find& query) {
   IndexValueRange values;
   RequestFieldReader input(source_);
   IndexValueRange::fields(values, input);
   const Result<IndexScanRange> bounds = bounds_of(values);
   source_.record_error(bounds.status());
   if (bounds.ok()) {
-    query.begin = texts_.emplace_front(bounds->begin);
-    query.end = texts_.emplace_front(bounds->end);
+    query.begin = arena_.emplace_front(bounds->begin);
+    query.end = arena_.emplace_front(bounds->end);
   }
 }
 

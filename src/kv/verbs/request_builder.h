@@ -32,16 +32,16 @@ using StringArena = std::forward_list<std::string>;
 
 class RequestBuilder {
  public:
-  // `source` provides the parameters and collects the errors. `source` and `texts` must outlive the
+  // `source` provides the parameters and collects the errors. `source` and `arena` must outlive the
   // structs that read() returns.
-  RequestBuilder(FieldSource& source, KeyspaceId keyspace, StringArena& texts)
-      : source_(source), keyspace_(keyspace), texts_(texts) {}
+  RequestBuilder(FieldSource& source, KeyspaceId keyspace, StringArena& arena)
+      : source_(source), keyspace_(keyspace), arena_(arena) {}
 
   template <class V>
   [[nodiscard]] V read() {
     V verb;
     V::fields(verb, *this);
-    complete(verb);
+    read_extra_fields(verb);
     return verb;
   }
 
@@ -58,7 +58,7 @@ class RequestBuilder {
   void read_field(const Field& field, bool& flag);
   void read_field(const Field& field, Duration& duration);
   void read_field(const Field& field, Touch::TtlCondition& when);
-  void read_field(const Field& field, Expiration& lifetime);
+  void read_field(const Field& field, Expiration& expiration);
   void read_field(const Field& field, WriteCondition& condition);
   void read_field(const Field& field, Range& range);
   void read_field(Field field, std::vector<std::string_view>& keys);
@@ -66,16 +66,16 @@ class RequestBuilder {
 
   // These run after the declared fields were read. They read the additional parameters of a
   // request, such as "all" for DeleteRange and "resume" for Scan.
-  static void complete(const auto&) {}
-  void complete(DeleteRange& command);
-  void complete(Scan& query);
-  void complete(Find& query);
+  static void read_extra_fields(const auto&) {}
+  void read_extra_fields(DeleteRange& command);
+  void read_extra_fields(Scan& query);
+  void read_extra_fields(Find& query);
 
   void refuse_if(bool is_invalid, const char* text);
 
   FieldSource& source_;
   const KeyspaceId keyspace_;
-  StringArena& texts_;
+  StringArena& arena_;
   // True if the client gave an empty "end". A Range treats that as "no upper bound", so DeleteRange
   // rejects it rather than delete too much by accident.
   bool has_empty_end_ = false;
@@ -102,8 +102,8 @@ inline constexpr VerbInfo kInfoOf = {
     .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
     .read_fields =
         [](FieldSource& source) {
-          StringArena texts;
-          (void)RequestBuilder(source, {}, texts).read<V>();
+          StringArena arena;
+          (void)RequestBuilder(source, {}, arena).read<V>();
         },
     .write_example = [](FieldSink& sink) { AnyAnswerRef(ResponseOf<V>()).print(sink); }};
 

@@ -117,32 +117,32 @@ struct RedisBatchResult {
     kBlocked = 1,
 
     // A batch that is sent as a query bypasses the log, so it must neither write nor take long.
-    // kWrites and kTooLong mean that such a batch has stopped early. The sender must resend the
+    // kNeedsWrite and kTooLong mean that such a batch has stopped early. The sender must resend the
     // remaining commands as a write.
-    kWrites = 2,   // the next command needs to change the state
-    kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
+    kNeedsWrite = 2,  // the next command needs to change the state
+    kTooLong = 3,     // the next command needs more time, so the leader must run it speculatively
 
     // These two only occur with RedisBatch::accepts_large_reply. The next command is a read with a
     // large reply, and the sender must resend it at the start of a speculative batch.
     kLargeReply = 4,
     kNoReplyMemory = 5,  // the leader has no memory for that reply now
   };
-  Outcome end = Outcome::kDone;
-  bool held = true;                  // false if a WATCHed key has changed or a compare has failed
-  redis::DbIndex db = 0;             // database selected after the RedisBatch
-  Revision revision = {};            // the group's revision after the RedisBatch
-  std::string_view replies = {};     // all replies, concatenated, in RESP
-  std::vector<uint64_t> sizes = {};  // the length of each reply in `replies`
+  Outcome outcome = Outcome::kDone;
+  bool conditions_met = true;     // false if a WATCHed key has changed or a compare has failed
+  redis::DbIndex db = 0;          // database selected after the RedisBatch
+  Revision revision = {};         // the group's revision after the RedisBatch
+  std::string_view replies = {};  // all replies, concatenated, in RESP
+  std::vector<uint64_t> reply_sizes = {};  // the length of each reply in `replies`
   // True if a blocking pop such as BLPOP has removed an element. The client's node must then
   // acknowledge the pop, or the group puts the element back (see RedisBatch::pop_id).
   bool has_unacked_pop = false;
-  uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
-  std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
+  uint64_t timeout_millis = 0;          // for kBlocked; 0 means no timeout
+  std::string_view retry_command = {};  // for kBlocked: the command to retry; empty if unchanged
   // The keyspace hits and misses, for INFO.
   redis::LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called. They go into
   // the audit log.
-  std::vector<std::string_view> destructive = {};
+  std::vector<std::string_view> destructive_commands = {};
   // The changes of this batch of commands have the revisions `first_revision` to `revision`. CLIENT
   // TRACKING with NOLOOP uses this range to recognize a client's own writes. `first_revision` is 0
   // in a query.
@@ -153,22 +153,22 @@ struct RedisBatchResult {
   uint64_t large_reply_id = 0;
   uint64_t retry_millis = 0;  // for kBlocked; see redis::BlockedResult
   static void fields(auto& self, auto& io) {
-    io("end", self.end);
-    io("held", self.held);
+    io("end", self.outcome);
+    io("held", self.conditions_met);
     io("db", self.db);
     io("revision", self.revision);
     io("replies", self.replies);
-    io("sizes", self.sizes);
+    io("sizes", self.reply_sizes);
     io("is_holding", self.has_unacked_pop);
     io("hits", self.lookups.hits);
     io("misses", self.lookups.misses);
-    io("destructive", self.destructive);
+    io("destructive", self.destructive_commands);
     io("first_revision", self.first_revision);
     io("script_calls", self.script_calls);
     io("large_reply_id", self.large_reply_id);
-    if (self.end == Outcome::kBlocked) {
+    if (self.outcome == Outcome::kBlocked) {
       io("timeout_millis", self.timeout_millis);
-      io("again", self.again);
+      io("again", self.retry_command);
       io("retry_millis", self.retry_millis, kSinceVersion1);
     }
   }
@@ -179,7 +179,7 @@ using TxnOpResult =
     std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult, IncrementResult>;
 
 struct TxnResult {
-  bool held = false;  // all compares were true, so `then` ran
+  bool conditions_met = false;  // all compares were true, so `then` ran
   Revision revision = {};
   std::vector<TxnOpResult> answers = {};
 };

@@ -20,7 +20,7 @@ CacheProtocol::CacheProtocol(CacheProtocolHost& host, state::Proposer& proposer,
       holder_(settings.self),
       home_({.lease = settings.lease,
              .ack_timeout = settings.heartbeat_interval,
-             .first_number = mix64(settings.incarnation)}),
+             .first_sequence = mix64(settings.incarnation)}),
       home_calls_(host, home_, settings.self,
                   [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
                     if (!may_cache(reader)) {
@@ -93,7 +93,7 @@ void CacheProtocol::refresh(const WaitingRefresh& waiting) {
     auto reader_entry = readers_.extract(waiting.reader);
     reader_entry.mapped().done(Status(), response->answer,
                                state::AnswerOrigin{group, {}, {}, settings_.self});
-  } else if (step == Step::kFetch || now >= waiting.fetch_at) {
+  } else if (step == Step::kFetch || now >= waiting.fetch_fallback_at) {
     on_miss(waiting.reader);
   } else {
     refreshes_[group].push_back(waiting);
@@ -130,7 +130,7 @@ bool CacheProtocol::try_read_cached(const coherence::CacheableRead& read, std::s
 // The read bypasses this node's own cache.
 void CacheProtocol::read_unlogged(const state::Query& query, state::Done done) {
   if (!settings_.is_enabled) {
-    return refuse(query.group, std::move(done));
+    return reject_as_disabled(query.group, std::move(done));
   }
   host_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
                                               const state::AnswerOrigin& origin) mutable {
@@ -140,7 +140,7 @@ void CacheProtocol::read_unlogged(const state::Query& query, state::Done done) {
   });
 }
 
-void CacheProtocol::refuse(GroupId group, state::Done done) {
+void CacheProtocol::reject_as_disabled(GroupId group, state::Done done) {
   done(Status(Code::kPreconditionFailed,
               "memory-only, write_back and Redis-backed caches need consensus.lease_reads, which "
               "is off"),
@@ -151,7 +151,7 @@ void CacheProtocol::write_unlogged(const state::Query& request, state::Done done
   if (settings_.is_enabled) {
     host_.forward_write(request, std::move(done));
   } else {
-    refuse(request.group, std::move(done));
+    reject_as_disabled(request.group, std::move(done));
   }
 }
 
@@ -201,10 +201,10 @@ void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const 
       fill_result = holder_.on_fill_failed(request);
     }
   }
-  const auto respond = [&](coherence::CacheHolder::ReaderId id, const Status& response,
-                           std::string_view found) {
+  const auto respond = [&](coherence::CacheHolder::ReaderId id, const Status& reply_status,
+                           std::string_view payload) {
     auto reader = readers_.extract(id);
-    reader.mapped().done(response, found, origin);
+    reader.mapped().done(reply_status, payload, origin);
   };
   const Instant now = host_.now();
   // Concurrent misses share one request to the leader. Its response may be too old for readers that
@@ -271,7 +271,7 @@ state::Done CacheProtocol::mark_uncacheable(state::Done done) {
 
 // ---- values in the memory of this node ----------------------------------------------------------
 
-void CacheProtocol::handle_call(HomeCall call) {
+void CacheProtocol::serve_unlogged(HomeCall call) {
   home_calls_.submit(std::move(call));
   send_invalidations();
   notify_dirty();
@@ -312,7 +312,7 @@ void CacheProtocol::retry_waiting() {
     }
   }
   if (!home_calls_.empty()) {
-    home_calls_.advance_all();
+    home_calls_.retry_all_groups();
     send_invalidations();
     notify_dirty();
   }
@@ -344,7 +344,7 @@ void CacheProtocol::handle_message(NodeId from, const coherence::Message& messag
       const coherence::CacheLockGuard lock(settings_.mutex);
       acknowledgement = holder_.invalidate(from, *invalidation);
     }
-    ++acknowledgements_;
+    ++invalidation_ack_count_;
     send(from, std::move(acknowledgement));
   } else if (const auto* const notification =
                  std::get_if<coherence::AppliedNotification>(&message)) {
@@ -353,10 +353,10 @@ void CacheProtocol::handle_message(NodeId from, const coherence::Message& messag
       holder_.on_notification(from, *notification);
     }
     resume_refreshes(notification->group);
-  } else if (const auto* const answer = std::get_if<coherence::InvalidationAck>(&message)) {
-    home_.on_invalidation_ack(from, *answer);
-    host_.retry_blocked_writes(answer->group);
-    home_calls_.advance(answer->group);
+  } else if (const auto* const ack = std::get_if<coherence::InvalidationAck>(&message)) {
+    home_.on_invalidation_ack(from, *ack);
+    host_.retry_blocked_writes(ack->group);
+    home_calls_.retry_group(ack->group);
     notify_dirty();
   }
 }
@@ -376,7 +376,7 @@ void CacheProtocol::renew_leases() {
   std::vector<NodeId> homes;
   {
     const coherence::CacheLockGuard lock(settings_.mutex);
-    homes = holder_.take_renewals(now);
+    homes = holder_.start_due_renewals(now);
   }
   for (const NodeId home : homes) {
     send(home, coherence::LeaseRequest{now});
@@ -405,7 +405,7 @@ coherence::NodeCacheStats CacheProtocol::stats() const {
   }
   home_calls_.store().add_stats(stats.regions);
   stats.home = home_.stats();
-  stats.acknowledgements = acknowledgements_;
+  stats.acknowledgements = invalidation_ack_count_;
   stats.refreshes = refresh_count_;
   stats.lost_writes = home_calls_.store().lost_writes();
   return stats;

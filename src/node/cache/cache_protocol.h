@@ -36,7 +36,7 @@
 
 namespace quorate::node {
 
-class CacheProtocol final : public coherence::CacheFront {
+class CacheProtocol final : public coherence::NodeCacheApi {
  public:
   struct Settings {
     NodeId self;
@@ -56,7 +56,7 @@ class CacheProtocol final : public coherence::CacheFront {
   CacheProtocol(const CacheProtocol&) = delete;
   CacheProtocol& operator=(const CacheProtocol&) = delete;
 
-  // ---- coherence::CacheFront --------------------------------------------------------------------
+  // ---- coherence::NodeCacheApi --------------------------------------------------------------------
   void read(const coherence::CacheableRead& read, state::Done done) override;
   [[nodiscard]] bool try_read_cached(const coherence::CacheableRead& read,
                                      std::string& answer) override;
@@ -104,11 +104,11 @@ class CacheProtocol final : public coherence::CacheFront {
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
   // Serves a request for a cache value that is not replicated and exists only in this node's
   // memory. REQUIRES: this node leads the group.
-  void handle_call(HomeCall call);
+  void serve_unlogged(HomeCall call);
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void on_leadership_changed(GroupId group, Term term, Instant now);
-  // Retries the requests that handle_call() could not finish yet, and the reads of stale lines.
+  // Retries the requests that serve_unlogged() could not finish yet, and the reads of stale lines.
   // Called on every tick, because their waits also end with time.
   void retry_waiting();
   [[nodiscard]] bool has_waiting() const { return !home_calls_.empty() || !refreshes_.empty(); }
@@ -135,7 +135,7 @@ class CacheProtocol final : public coherence::CacheFront {
   struct WaitingRefresh {
     coherence::CacheHolder::ReaderId reader = 0;
     coherence::CacheHolder::RefreshPoint point;
-    Instant fetch_at;  // when the reader stops waiting, and asks the leader
+    Instant fetch_fallback_at;  // when the reader stops waiting, and asks the leader
   };
 
   // True if reads bypass the cache: caching is off, this node leads the group and can read its
@@ -149,7 +149,7 @@ class CacheProtocol final : public coherence::CacheFront {
   void notify_dirty();
   void forward_to_leader(HomeCall call);
   void read_unlogged(const state::Query& query, state::Done done);
-  void refuse(GroupId group, state::Done done);
+  void reject_as_disabled(GroupId group, state::Done done);
   // Serves the reader from this node's replica, queues it in refreshes_, or asks the leader.
   void refresh(const WaitingRefresh& waiting);
   void on_miss(coherence::CacheHolder::ReaderId id);
@@ -167,7 +167,7 @@ class CacheProtocol final : public coherence::CacheFront {
   std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
   std::map<GroupId, std::vector<WaitingRefresh>> refreshes_;  // no vector is empty
   coherence::CacheHolder::ReaderId next_reader_ = 1;
-  uint64_t acknowledgements_ = 0;
+  uint64_t invalidation_ack_count_ = 0;
   uint64_t refresh_count_ = 0;
   ObjectLifetime lifetime_;
 };

@@ -49,7 +49,9 @@ class NoProposer final : public state::Proposer {
  public:
   void propose(const state::Command&, state::Done) override {}
   void query(const state::Query&, state::Done) override {}
-  state::LocalReadView read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
+  state::LocalReadView read_local(GroupId, state::ServiceId, state::ReadMode) override {
+    return {};
+  }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
 };
@@ -64,7 +66,7 @@ class CacheProtocolTest : public ::testing::Test {
                   .caching_node = kOther,
                   .done = [](const Status&, std::string_view, const state::AnswerOrigin&) {}};
     coherence::encode(request, call.body);
-    caching.handle_call(std::move(call));
+    caching.serve_unlogged(std::move(call));
   }
   void read(Duration timeout) {
     coherence::CacheableRead read;
@@ -90,7 +92,7 @@ class CacheProtocolTest : public ::testing::Test {
     respond({.is_cacheable = true,
              .session = 4,
              .lease = Duration::seconds(1),
-             .number = 7,
+             .sequence = 7,
              .is_stale = true},
             "first");
   }
@@ -125,7 +127,7 @@ TEST_F(CacheProtocolTest, a_write_that_waited_for_an_invalidation_still_triggers
   const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
   std::string bytes;
   coherence::encode(
-      coherence::Message(coherence::InvalidationAck{invalidation.number, kCachedGroup}), bytes);
+      coherence::Message(coherence::InvalidationAck{invalidation.sequence, kCachedGroup}), bytes);
   EXPECT_TRUE(caching.on_message(kOther, bytes));
   EXPECT_EQ(announced, 1);
 }

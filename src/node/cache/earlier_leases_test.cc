@@ -25,8 +25,10 @@ class EarlierCacheLeaseTest : public OneNode {
     const coherence::CachingRule rule = {
         .add_touched = [](std::string_view,
                           coherence::TouchedLines& lines) { lines.all_lines = true; },
-        .cacheable = [](const state::AnyMachine&, std::string_view,
-                        Stamp) { return std::optional<coherence::CacheableResponse>(); }};
+        .cacheable_response_of =
+            [](const state::AnyMachine&, std::string_view, Stamp) {
+              return std::optional<coherence::CacheableResponse>();
+            }};
     options_.cache.rules.add(ServiceId::kKv, rule);
     options_.cache.rules.add(ServiceId::kLock, rule);
   }

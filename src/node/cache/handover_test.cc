@@ -56,7 +56,7 @@ TEST_F(PreTransferFlushTest, leadership_is_not_transferred_while_dirty_values_ca
   EXPECT_EQ(tick(), NodeId());
   EXPECT_FALSE(handover.is_saving());
   EXPECT_EQ(begin(), FlushState::kRefused);
-  now = now + PreTransferFlush::kPause;
+  now = now + PreTransferFlush::kRetryDelay;
   EXPECT_EQ(begin(), FlushState::kSaving);
 }
 

@@ -21,7 +21,7 @@ using coherence::HomeStore;
 void HomeCallQueue::submit(HomeCall call) {
   const GroupId id = call.group;
   const state::AnswerOrigin origin{id, {}, {}, self_};
-  if (count_ >= limits::kPendingRequestsMax) {
+  if (waiting_count_ >= limits::kPendingRequestsMax) {
     call.done(Status(Code::kResourceExhausted, "too many requests are waiting for this cache"), {},
               origin);
     return;
@@ -36,11 +36,11 @@ void HomeCallQueue::submit(HomeCall call) {
   waiting.request = *request;
   Group& group = groups_[id];
   group.queue.splice(group.queue.end(), single_call);
-  ++count_;
+  ++waiting_count_;
   Queue finished;
   // A long queue is left to the next tick, or a batch of writes would scan it once for each write.
   constexpr size_t kInlineScanLengthMax = 16;
-  if (begin(id, group, finished) && group.queue.size() <= kInlineScanLengthMax) {
+  if (try_serve_newest(id, group, finished) && group.queue.size() <= kInlineScanLengthMax) {
     while (serve_ready_calls(id, group, finished)) {
     }
   }
@@ -50,21 +50,21 @@ void HomeCallQueue::submit(HomeCall call) {
 // Tries to serve the request that was just queued. Returns true if the caller must scan the whole
 // queue, because other requests may now be able to proceed. Scanning on every submit would take
 // quadratic time, and thousands of requests may be queued, for example during a slow write-back.
-bool HomeCallQueue::begin(GroupId id, Group& group, Queue& finished) {
+bool HomeCallQueue::try_serve_newest(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
   if (request.is_write() && ++group.queued_writes[std::string(request.key)] > 1) {
     // An earlier write of this key is still queued, so the new write normally just waits behind it.
     // But the earlier write may be waiting for a lock on the key. The holder releases that lock
-    // with a write that carries its fencing number (Condition::kNumber). Such a write must be able
+    // with a write that carries its fencing number (Condition::kVersion). Such a write must be able
     // to overtake, so tell the caller to scan the whole queue.
-    return request.condition == HomeRequest::Condition::kNumber;
+    return request.condition == HomeRequest::Condition::kVersion;
   }
   return may_serve(id, group, host_.now()) &&
          serve(id, group, newest, false, finished) == ServeResult::kChanged;
 }
 
-void HomeCallQueue::advance_all() {
+void HomeCallQueue::retry_all_groups() {
   std::vector<GroupId> ids;
   for (const auto& [id, group] : groups_) {
     if (!group.queue.empty()) {
@@ -72,11 +72,11 @@ void HomeCallQueue::advance_all() {
     }
   }
   for (const GroupId id : ids) {
-    advance(id);
+    retry_group(id);
   }
 }
 
-void HomeCallQueue::advance(GroupId id) {
+void HomeCallQueue::retry_group(GroupId id) {
   const auto found = groups_.find(id);
   if (found == groups_.end()) {
     return;
@@ -88,7 +88,7 @@ void HomeCallQueue::advance(GroupId id) {
 }
 
 void HomeCallQueue::respond_all(GroupId id, Queue finished) {
-  count_ -= finished.size();
+  waiting_count_ -= finished.size();
   for (WaitingCall& waiting : finished) {
     // The callback may re-enter submit().
     waiting.call.done(waiting.status, waiting.answer, state::AnswerOrigin{id, {}, {}, self_});
@@ -100,7 +100,7 @@ std::vector<HomeCall> HomeCallQueue::on_leadership_changed(GroupId id, Term term
   Group& group = groups_[id];
   group.term = term;
   group.is_serving = false;
-  count_ -= group.queue.size();
+  waiting_count_ -= group.queue.size();
   group.queued_writes.clear();
   std::vector<HomeCall> calls;
   for (WaitingCall& waiting : std::exchange(group.queue, {})) {
@@ -121,7 +121,7 @@ bool HomeCallQueue::may_serve(GroupId id, Group& group, Instant now) {
     return false;
   }
   if (!std::exchange(group.is_serving, true)) {
-    store_.begin_leadership(id, coherence::first_number_of(group.term), host_.wall());
+    store_.begin_leadership(id, coherence::first_version_of(group.term), host_.wall());
   }
   return true;
 }
@@ -129,7 +129,7 @@ bool HomeCallQueue::may_serve(GroupId id, Group& group, Instant now) {
 bool HomeCallQueue::serve_ready_calls(GroupId id, Group& group, Queue& finished) {
   const Instant now = host_.now();
   const bool can_serve = !group.queue.empty() && may_serve(id, group, now);
-  std::set<std::string_view> blocked;  // keys with an earlier change that waits
+  std::set<std::string_view> blocked_keys;  // keys with an earlier change that waits
   bool has_changed = false;
   for (auto at = group.queue.begin(); at != group.queue.end();) {
     const auto next = std::next(at);
@@ -137,13 +137,14 @@ bool HomeCallQueue::serve_ready_calls(GroupId id, Group& group, Queue& finished)
       at = next;
       continue;
     }
-    const ServeResult step = serve(id, group, at, blocked.contains(at->request.key), finished);
-    has_changed = has_changed || step == ServeResult::kChanged;
-    if (step == ServeResult::kWaits && at->is_invalidating) {
+    const ServeResult result =
+        serve(id, group, at, blocked_keys.contains(at->request.key), finished);
+    has_changed = has_changed || result == ServeResult::kChanged;
+    if (result == ServeResult::kMustWait && at->is_invalidating) {
       // This write has begun to invalidate cached copies, so later writes of the key must wait. A
       // write that is only waiting for a client to unlock the key must not block later writes,
       // because one of them may release that lock (the "claim").
-      blocked.insert(at->request.key);
+      blocked_keys.insert(at->request.key);
     }
     at = next;
   }
@@ -154,19 +155,19 @@ HomeCallQueue::ServeResult HomeCallQueue::serve(GroupId id, Group& group, Queue:
                                                 bool is_blocked, Queue& finished) {
   const Instant now = host_.now();
   const HomeRequest& request = at->request;
-  ServeResult step = ServeResult::kServed;
+  ServeResult result = ServeResult::kServed;
   if (at->call.deadline <= now) {
     at->status = Status(Code::kTimeout, "timed out waiting for the node that owns this cache key");
   } else if (at->status = store_.check_request(id, request, host_.region_epoch(id, request.region),
                                                host_.wall());
              !at->status.ok()) {
-    step = ServeResult::kChanged;  // may unblock later requests
+    result = ServeResult::kChanged;  // may unblock later requests
   } else if (!request.is_write()) {
     serve_read(id, *at);
   } else if (!is_blocked && try_write(id, *at, now)) {
-    step = ServeResult::kChanged;
+    result = ServeResult::kChanged;
   } else {
-    return ServeResult::kWaits;
+    return ServeResult::kMustWait;
   }
   if (at->is_invalidating && home_.is_tracking(id)) {
     home_.cancel_write(id, at->ticket);
@@ -178,7 +179,7 @@ HomeCallQueue::ServeResult HomeCallQueue::serve(GroupId id, Group& group, Queue:
     }
   }
   finished.splice(finished.end(), group.queue, at);
-  return step;
+  return result;
 }
 
 void HomeCallQueue::serve_read(GroupId id, WaitingCall& waiting) {
@@ -192,8 +193,9 @@ void HomeCallQueue::serve_read(GroupId id, WaitingCall& waiting) {
     const Duration remaining_ttl = found.expires_at == Stamp::never()
                                        ? coherence::CacheableResponse::kForever
                                        : found.expires_at - wall;
-    fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), remaining_ttl},
-                      waiting.call.caching_node);
+    fill =
+        make_fill_header_(id, {coherence::line_of_key(request.region, request.key), remaining_ttl},
+                          waiting.call.caching_node);
   }
   if (fill.is_cacheable) {
     store_.mark_shared(id, request);
@@ -216,7 +218,7 @@ bool HomeCallQueue::try_write(GroupId id, WaitingCall& waiting, Instant now) {
   if (readiness == HomeStore::WriteReadiness::kReady && home_.is_tracking(id)) {
     if (!waiting.is_invalidating) {
       waiting.is_invalidating = true;
-      if (request.is_sweep()) {
+      if (request.is_prefix_removal()) {
         waiting.ticket = home_.begin_write(id, {.all_lines = true}, now);
       } else {
         waiting.ticket = home_.begin_write(

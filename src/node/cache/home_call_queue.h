@@ -9,7 +9,8 @@
 //
 //   submit() --> leading? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
-//                 +------------+-------------+---- advance(): time has passed, or a message came
+//                 +------------+-------------+---- retry_group(): time has passed, or a message
+//                 came
 //
 // Changes of one key keep their order. If this node stops leading a group, it drops the group's
 // unreplicated values and forwards the waiting requests to the new leader.
@@ -77,22 +78,22 @@ class CacheProtocolHost : public coherence::LeadershipCheck {
 class HomeCallQueue {
  public:
   // Decides for how long `reader` may cache the response that it is about to receive.
-  using MakeFill = UniqueFunction<coherence::FillHeader(
+  using MakeFillHeader = UniqueFunction<coherence::FillHeader(
       GroupId, const coherence::CacheableResponse&, NodeId reader)>;
 
   HomeCallQueue(CacheProtocolHost& host, coherence::CacheHome& home, NodeId self,
-                MakeFill make_fill)
-      : host_(host), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
+                MakeFillHeader make_fill_header)
+      : host_(host), home_(home), self_(self), make_fill_header_(std::move(make_fill_header)) {}
 
   // REQUIRES: this node leads the group.
   void submit(HomeCall call);
-  void advance(GroupId group);
-  void advance_all();
+  void retry_group(GroupId group);
+  void retry_all_groups();
   // Called after a change of leadership. Drops the group's unreplicated cache values, which only a
   // leader holds, and returns the waiting requests for resubmission. `term` is the term in which
   // this node now leads, or zero if it does not lead.
   [[nodiscard]] std::vector<HomeCall> on_leadership_changed(GroupId group, Term term);
-  [[nodiscard]] bool empty() const { return count_ == 0; }
+  [[nodiscard]] bool empty() const { return waiting_count_ == 0; }
   [[nodiscard]] coherence::HomeStore& store() { return store_; }
   [[nodiscard]] const coherence::HomeStore& store() const { return store_; }
 
@@ -112,14 +113,14 @@ class HomeCallQueue {
     Queue queue = {};
     std::map<std::string, size_t, std::less<>> queued_writes = {};  // queued writes per key
   };
-  enum class ServeResult : uint8_t { kWaits, kServed, kChanged };
+  enum class ServeResult : uint8_t { kMustWait, kServed, kChanged };
 
   [[nodiscard]] bool may_serve(GroupId id, Group& group, Instant now);
   // Scans the group's waiting requests once, serves those that are ready, and moves them to
   // `finished`. Returns true if a request has changed a cache value, which may unblock the
   // remaining requests.
   [[nodiscard]] bool serve_ready_calls(GroupId id, Group& group, Queue& finished);
-  [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
+  [[nodiscard]] bool try_serve_newest(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier
   // write of its key still waits.
   [[nodiscard]] ServeResult serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
@@ -131,10 +132,10 @@ class HomeCallQueue {
   CacheProtocolHost& host_;
   coherence::CacheHome& home_;
   const NodeId self_;
-  MakeFill make_fill_;
+  MakeFillHeader make_fill_header_;
   coherence::HomeStore store_;
   std::map<GroupId, Group> groups_;
-  size_t count_ = 0;
+  size_t waiting_count_ = 0;
 };
 
 }  // namespace quorate::node

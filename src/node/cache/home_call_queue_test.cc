@@ -69,7 +69,7 @@ class HomeCallQueueTest : public ::testing::Test {
       }
       const bool is_kept = reads && coherence::consume_fill_header(answer)->is_cacheable;
       const HomeAnswer found = *coherence::decode_home_answer(answer);
-      number = found.number;
+      number = found.version;
       printed += reads ? std::string(found.value) + (is_kept ? "+ " : "- ")
                        : (found.succeeded ? "done " : "refused ");
     };
@@ -82,9 +82,9 @@ class HomeCallQueueTest : public ::testing::Test {
   void acknowledge() {
     for (const coherence::CacheHome::OutgoingInvalidation& sending : home.take_invalidations()) {
       home.on_invalidation_ack(sending.to,
-                               {sending.invalidation.number, sending.invalidation.group});
+                               {sending.invalidation.sequence, sending.invalidation.group});
     }
-    calls.advance(kLed);
+    calls.retry_group(kLed);
   }
   std::string heard() { return std::exchange(printed, {}); }
 
@@ -121,10 +121,10 @@ TEST_F(HomeCallQueueTest, a_write_waits_for_an_unresponsive_holder_until_its_lea
   put("2");
   EXPECT_EQ(heard(), "done 1+ ");
   ports.clock = ports.clock + Duration::millis(149);
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard(), "");
   ports.clock = ports.clock + Duration::millis(2);
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard(), "done ");
 }
 
@@ -159,7 +159,7 @@ TEST_F(HomeCallQueueTest, a_new_request_costs_the_same_however_many_wait) {
   EXPECT_EQ(heard().size(), kWaiting * std::string("done ").size()) << "this key has room";
   EXPECT_LE(ports.clock_reads, 7 * kWaiting);
   ports.clock = ports.clock + Duration::seconds(1);
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard().size(), 2 * kWaiting * std::string("timeout ").size());
   EXPECT_TRUE(calls.empty());
 }
@@ -182,12 +182,12 @@ TEST_F(HomeCallQueueTest, cache_requests_wait_until_leadership_is_confirmed) {
   get();
   EXPECT_EQ(heard(), "");
   ports.certain = true;
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard(), "done 1+ ");
   ports.certain = false;
   get();
   ports.clock = ports.clock + Duration::seconds(1);
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard(), "timeout ");
 }
 
@@ -199,7 +199,7 @@ TEST_F(HomeCallQueueTest, a_new_leader_waits_for_the_cache_leases_of_its_predece
   put("1");
   EXPECT_EQ(heard(), "") << "reads wait, too: another node may still have a value";
   ports.clock = ports.clock + Duration::millis(150);
-  calls.advance_all();
+  calls.retry_all_groups();
   EXPECT_EQ(heard(), "- done ");
 }
 
@@ -229,8 +229,8 @@ TEST_F(HomeCallQueueTest, a_claim_on_a_key_waits_for_the_previous_claim) {
   say({.verb = Verb::kRemove,
        .region = 1,
        .key = "k",
-       .condition = HomeRequest::Condition::kNumber,
-       .number = first});
+       .condition = HomeRequest::Condition::kVersion,
+       .expected_version = first});
   EXPECT_EQ(heard(), "done done ");
   EXPECT_GT(number, first);
 }

@@ -48,14 +48,14 @@ coherence::FillHeader fill_header_for(const WaitingRead& read, const GroupState&
     return {};
   }
   const std::optional<coherence::CacheableResponse> cacheable =
-      host.context.options.cache.rules.cacheable(read.service, *machine, query, time);
+      host.context.options.cache.rules.cacheable_response_of(read.service, *machine, query, time);
   if (!cacheable.has_value() || !may_cache()) {
     return {};
   }
   const GroupId id = state.origin().group;
   coherence::FillHeader fill = host.protocol.make_fill_header(
       id, *cacheable, read.caching_node, state::is_volatile(id) ? kUnlogged : kLogged);
-  fill.time = time;
+  fill.group_time = time;
   return fill;
 }
 
@@ -64,15 +64,15 @@ class GroupCacheGate final : public CacheGate {
   GroupCacheGate(Context& context, CacheProtocol& protocol, Group& group)
       : context_(context), protocol_(protocol), group_(group) {}
 
-  bool is_guarded() const override;
+  bool must_check_proposals() const override;
   bool may_propose(EntrySource source, std::string_view payload, Instant now) override;
   void on_proposed(EntrySource source, const Result<Index>& index) override;
   void on_applied() override;
-  bool take_blocked() override { return std::exchange(term_.has_blocked_entry, false); }
+  bool take_blocked_flag() override { return std::exchange(term_state_.has_blocked_entry, false); }
   void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
   void forbid_caching(WaitingRead& read) override;
   bool is_caching_enabled() const override { return protocol_.is_enabled(); }
-  void serve_unlogged(HomeCall call) override { protocol_.handle_call(std::move(call)); }
+  void serve_unlogged(HomeCall call) override { protocol_.serve_unlogged(std::move(call)); }
   std::unique_ptr<VolatileCacheGate> make_volatile_gate(const GroupState& state) override;
   void on_leadership_changed(Instant now) override;
   void close(Instant now) override { protocol_.on_leadership_changed(group_.id(), Term(), now); }
@@ -81,7 +81,7 @@ class GroupCacheGate final : public CacheGate {
   void tick(Instant now) override;
   bool wants_ticks() const override { return protocol_.store().is_transferring(group_.id()); }
   bool is_blocking() const override {
-    return term_.has_blocked_entry || transfer_flush_.is_saving();
+    return term_state_.has_blocked_entry || transfer_flush_.is_saving();
   }
 
   // Other nodes may still serve cached values under leases from earlier leaders. Returns true once
@@ -91,10 +91,10 @@ class GroupCacheGate final : public CacheGate {
   // this replica is the leader and holds a valid Raft leader lease.
   [[nodiscard]] bool is_cacheable(Instant now);
   // The first half of is_cacheable(): true once the log has the length of the cache lease.
-  [[nodiscard]] bool log_lease_duration(Instant now);
-  [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
-  // Makes the next take_blocked() return true.
-  void note_blocked() { term_.has_blocked_entry = true; }
+  [[nodiscard]] bool ensure_lease_duration_logged(Instant now);
+  [[nodiscard]] coherence::TouchedLines lines_touched_by(std::string_view payload) const;
+  // Makes the next take_blocked_flag() return true.
+  void mark_blocked() { term_state_.has_blocked_entry = true; }
 
  private:
   struct PendingInvalidation {
@@ -107,7 +107,7 @@ class GroupCacheGate final : public CacheGate {
   struct TermState {
     bool knows_prior_leases =
         false;  // true once the expiry of earlier leaders' cache leases is known
-    bool has_blocked_entry = false;  // may_propose() has blocked an entry; see take_blocked()
+    bool has_blocked_entry = false;  // may_propose() has blocked an entry; see take_blocked_flag()
     Instant leader_since;
     Instant lease_proposed_at;  // when the length of the cache lease was last proposed to the log
     Index
@@ -120,43 +120,43 @@ class GroupCacheGate final : public CacheGate {
   Context& context_;
   CacheProtocol& protocol_;
   Group& group_;
-  TermState term_;
+  TermState term_state_;
   PreTransferFlush transfer_flush_;
 };
 
 void GroupCacheGate::on_leadership_changed(Instant now) {
-  transfer_flush_.end();
+  transfer_flush_.cancel();
   protocol_.on_leadership_changed(group_.id(), group_.is_leader() ? group_.raft().term() : Term(),
                                   now);
-  term_ = TermState();
+  term_state_ = TermState();
   // Record when this node became the leader. An earlier leader may have granted cache leases until
   // the election ended, but not later. So all old cache leases expire within one lease duration
   // from now.
-  term_.leader_since = group_.is_leader() ? context_.clock.now() : Instant();
+  term_state_.leader_since = group_.is_leader() ? context_.clock.now() : Instant();
 }
 
 // Returns true if entries must be checked with may_propose() before they are proposed. A new leader
 // checks all entries until it knows whether earlier leaders granted cache leases. Such leases may
 // exist even if caching is off on this node.
-bool GroupCacheGate::is_guarded() const {
-  return !term_.knows_prior_leases || protocol_.home().is_tracking(group_.id());
+bool GroupCacheGate::must_check_proposals() const {
+  return !term_state_.knows_prior_leases || protocol_.home().is_tracking(group_.id());
 }
 
 bool GroupCacheGate::may_propose(EntrySource source, std::string_view payload, Instant now) {
   coherence::CacheHome& home = protocol_.home();
   bool may_proceed = learn_prior_leases();
   if (may_proceed && home.is_tracking(group_.id())) {
-    PendingInvalidation& invalidation = term_.invalidations[static_cast<size_t>(source)];
+    PendingInvalidation& invalidation = term_state_.invalidations[static_cast<size_t>(source)];
     if (!invalidation.is_invalidating) {
-      invalidation = {true, home.begin_write(group_.id(), touched_by(payload), now, kLogged)};
+      invalidation = {true, home.begin_write(group_.id(), lines_touched_by(payload), now, kLogged)};
     }
     may_proceed = home.may_propose(group_.id(), invalidation.ticket, now);
   }
-  term_.has_blocked_entry = term_.has_blocked_entry || !may_proceed;
+  term_state_.has_blocked_entry = term_state_.has_blocked_entry || !may_proceed;
   return may_proceed;
 }
 
-coherence::TouchedLines GroupCacheGate::touched_by(std::string_view payload) const {
+coherence::TouchedLines GroupCacheGate::lines_touched_by(std::string_view payload) const {
   coherence::TouchedLines touched;
   state::BatchReader reader(payload);
   for (state::BatchCommand command; reader.next(command);) {
@@ -169,7 +169,7 @@ coherence::TouchedLines GroupCacheGate::touched_by(std::string_view payload) con
 
 void GroupCacheGate::on_proposed(EntrySource source, const Result<Index>& index) {
   const PendingInvalidation invalidation =
-      std::exchange(term_.invalidations[static_cast<size_t>(source)], {});
+      std::exchange(term_state_.invalidations[static_cast<size_t>(source)], {});
   if (invalidation.is_invalidating) {
     coherence::CacheHome& home = protocol_.home();
     if (index.ok()) {
@@ -193,22 +193,22 @@ void GroupCacheGate::on_applied() {
 // The group's log records the longest duration of any cache lease granted so far. A new leader's
 // copy of this value is up to date once the leader has applied an entry of its own term.
 bool GroupCacheGate::learn_prior_leases() {
-  if (term_.knows_prior_leases) {
+  if (term_state_.knows_prior_leases) {
     return true;
   }
   if (group_.raft().term_at(group_.applied()) != group_.raft().term()) {
     return false;
   }
-  term_.knows_prior_leases = true;
+  term_state_.knows_prior_leases = true;
   const coherence::State* const cache_state = cache_state_of(group_.machine());
   if (cache_state != nullptr && cache_state->lease() > Duration()) {
-    protocol_.home().begin_leadership(group_.id(), term_.leader_since + cache_state->lease());
-    term_.untracked_through = group_.applied();
+    protocol_.home().begin_leadership(group_.id(), term_state_.leader_since + cache_state->lease());
+    term_state_.untracked_through = group_.applied();
   }
   return true;
 }
 
-bool GroupCacheGate::log_lease_duration(Instant now) {
+bool GroupCacheGate::ensure_lease_duration_logged(Instant now) {
   const coherence::State* const cache_state = cache_state_of(group_.machine());
   if (!learn_prior_leases() || cache_state == nullptr) {
     return false;
@@ -223,24 +223,24 @@ bool GroupCacheGate::log_lease_duration(Instant now) {
 }
 
 bool GroupCacheGate::is_cacheable(Instant now) {
-  if (!log_lease_duration(now)) {
+  if (!ensure_lease_duration_logged(now)) {
     return false;
   }
   if (!protocol_.home().is_tracking(group_.id())) {
     protocol_.home().begin_leadership(group_.id(), Instant());
     // Only from now on do the group's writes invalidate caches. Entries that are already in the log
     // will not, so nothing may be cached until they are applied.
-    term_.untracked_through = group_.raft().last_index();
+    term_state_.untracked_through = group_.raft().last_index();
   }
-  return group_.applied() >= term_.untracked_through;
+  return group_.applied() >= term_state_.untracked_through;
 }
 
 void GroupCacheGate::propose_lease_duration(Instant now) {
-  if (now - term_.lease_proposed_at < kLeaseProposalTimeout &&
-      term_.lease_proposed_at != Instant()) {
+  if (now - term_state_.lease_proposed_at < kLeaseProposalTimeout &&
+      term_state_.lease_proposed_at != Instant()) {
     return;
   }
-  term_.lease_proposed_at = now;
+  term_state_.lease_proposed_at = now;
   const std::string lease_command = coherence::State::encode_command({protocol_.lease()});
   state::Command command;
   command.group = group_.id();
@@ -264,16 +264,16 @@ void GroupCacheGate::forbid_caching(WaitingRead& read) {
 }
 
 Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
-  const PreTransferFlush::FlushState step =
+  const PreTransferFlush::FlushState flush_state =
       transfer_flush_.begin(protocol_.store(), group_.id(), target, now);
-  if (step == PreTransferFlush::FlushState::kRefused) {
+  if (flush_state == PreTransferFlush::FlushState::kRefused) {
     return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
   }
-  return step == PreTransferFlush::FlushState::kReady;
+  return flush_state == PreTransferFlush::FlushState::kReady;
 }
 
 void GroupCacheGate::on_transfer() {
-  transfer_flush_.end();
+  transfer_flush_.cancel();
   protocol_.store().set_transferring(group_.id(), true);
 }
 
@@ -330,19 +330,19 @@ bool VolatileGroupGate::may_apply(std::string_view payload, Instant now) {
     return true;
   }
   if (!ticket_.has_value()) {
-    ticket_ = home().begin_write(id_, durable_gate_.touched_by(payload), now);
+    ticket_ = home().begin_write(id_, durable_gate_.lines_touched_by(payload), now);
   }
   if (home().may_propose(id_, *ticket_, now)) {
     return true;
   }
-  durable_gate_.note_blocked();
+  durable_gate_.mark_blocked();
   return false;
 }
 
 void VolatileGroupGate::write_fill_header(const WaitingRead& read, Stamp time,
                                           std::string& answer) {
   const auto may_cache = [this] {
-    if (!durable_gate_.log_lease_duration(host_.context.clock.now())) {
+    if (!durable_gate_.ensure_lease_duration_logged(host_.context.clock.now())) {
       return false;
     }
     if (!home().is_tracking(id_)) {
@@ -401,12 +401,12 @@ void NodeCache::send(NodeId peer, const coherence::Message& message) {
 
 void NodeCache::fetch(const state::Query& query, state::Done done) {
   const bool is_unlogged = query.service == coherence::State::kService;
-  deps_.requests.read(is_unlogged ? ForwardKind::kHomeRead : ForwardKind::kFetch, query,
+  deps_.requests.read(is_unlogged ? ForwardKind::kUnloggedRead : ForwardKind::kCacheFetch, query,
                       std::move(done));
 }
 
 void NodeCache::forward_write(const state::Query& request, state::Done done) {
-  deps_.requests.read(ForwardKind::kChange, request, std::move(done));
+  deps_.requests.read(ForwardKind::kUnloggedWrite, request, std::move(done));
 }
 
 void NodeCache::retry_blocked_writes(GroupId id) {
@@ -445,7 +445,7 @@ std::optional<coherence::CacheHolder::ReplicaResponse> NodeCache::read_replica(
   // Use the time of the log: by this node's clock, a key could expire earlier than on the leader.
   const Stamp time = group.state().stamp();
   const std::optional<coherence::CacheableResponse> cacheable =
-      context_.options.cache.rules.cacheable(query.service, *machine, body, time);
+      context_.options.cache.rules.cacheable_response_of(query.service, *machine, body, time);
   if (!cacheable.has_value()) {
     return std::nullopt;
   }

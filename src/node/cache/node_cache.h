@@ -26,13 +26,13 @@ namespace quorate::node {
 //      \-----> all write-backs are due at once --> tick(): all is saved ----^
 //                                              \--> timeout: this node remains the leader
 //
-// After a timeout, further transfers of the group are rejected for kPause.
+// After a timeout, further transfers of the group are rejected for kRetryDelay.
 class PreTransferFlush {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
   // How long to wait after a failed handover before the next attempt. The wait is long because each
   // attempt may block writes to the cache.
-  static constexpr Duration kPause = Duration::seconds(30);
+  static constexpr Duration kRetryDelay = Duration::seconds(30);
 
   enum class FlushState : uint8_t { kReady, kSaving, kRefused };
 
@@ -63,14 +63,14 @@ class PreTransferFlush {
     }
     if (is_saving() && now >= deadline_) {
       transferee_ = NodeId();
-      retry_at_ = now + kPause;
+      retry_at_ = now + kRetryDelay;
     }
     return {};
   }
 
   [[nodiscard]] bool is_saving() const { return !transferee_.none(); }
   // Called when this node loses the leadership.
-  void end() { transferee_ = NodeId(); }
+  void cancel() { transferee_ = NodeId(); }
 
  private:
   NodeId transferee_;

@@ -19,15 +19,15 @@ enum class BootstrapStage : uint8_t {
 
 }  // namespace
 
-Status Bootstrapper::begin(bool groups_unknown, Instant now) {
+Status Bootstrapper::begin(bool groups_may_be_lost, Instant now) {
   if (options_.initial_members.empty()) {
     return Status::success();  // joins an existing cluster: placement will ask for replicas
   }
   const bool is_only_member = options_.initial_members.size() == 1;
-  const bool is_empty = !groups_unknown && !host_.has_replicas();
-  const bool must_wait_for_peers = is_only_member
-                                       ? is_empty && options_.lone_bootstrap_delay > Duration()
-                                       : !MUTANT(founds_without_asking);
+  const bool is_empty = !groups_may_be_lost && !host_.has_replicas();
+  const bool must_wait_for_peers =
+      is_only_member ? is_empty && options_.single_node_bootstrap_delay > Duration()
+                     : !MUTANT(founds_without_asking);
   if (must_wait_for_peers) {
     // Remove any replicas on this disk. They come from an interrupted first start, and never
     // acknowledged anything. If they voted or led now, the other initial nodes would wrongly
@@ -36,13 +36,13 @@ Status Bootstrapper::begin(bool groups_unknown, Instant now) {
     has_seen_election_ = false;
     is_pending_ = true;
     if (is_only_member) {
-      lone_bootstrap_at_ = now + options_.lone_bootstrap_delay;
+      single_node_bootstrap_at_ = now + options_.single_node_bootstrap_delay;
     }
     return Status::success();
   }
   // A damaged log may have lost a whole group. This node is the cluster's only initial node, so it
   // cannot ask a peer whether a group is missing, and refuses to start.
-  if (groups_unknown) {
+  if (groups_may_be_lost) {
     return Status(
         Code::kCorrupted,
         "the data directory has no record of a completed first start, and its damaged log may have "
@@ -53,7 +53,7 @@ Status Bootstrapper::begin(bool groups_unknown, Instant now) {
 }
 
 void Bootstrapper::tick(Instant now) {
-  if (is_pending_ && lone_bootstrap_at_.has_value() && now >= *lone_bootstrap_at_) {
+  if (is_pending_ && single_node_bootstrap_at_.has_value() && now >= *single_node_bootstrap_at_) {
     create_initial_replicas();
   }
 }
@@ -77,21 +77,21 @@ std::string Bootstrapper::encode_stage() const {
 // its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
 // node without replicas has nothing to make durable.
 bool Bootstrapper::has_bootstrapped() const {
-  return !is_pending_ && (storage_.identity().established || !host_.has_replicas());
+  return !is_pending_ && (storage_.identity().is_established || !host_.has_replicas());
 }
 
 // Peers repeat their bootstrap stage with each heartbeat. So if a disk write fails here, the next
 // heartbeat simply causes a retry.
-void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
+void Bootstrapper::on_peer_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
   const auto stage = static_cast<BootstrapStage>(reader.u8());
   const bool peer_saw_election = stage == BootstrapStage::kSeenElection;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
-  const bool initial_member =
+  const bool is_initial_member =
       std::any_of(options_.initial_members.begin(), options_.initial_members.end(),
                   [from](const PeerAddresses& peer) { return peer.id == from; });
-  if ((!is_pending_ && !awaits_initial_members()) || (!peer_saw_election && !initial_member) ||
+  if ((!is_pending_ && !awaits_initial_members()) || (!peer_saw_election && !is_initial_member) ||
       stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
       partitions > groups || groups > kSlots) {
     return;
@@ -106,10 +106,10 @@ void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
     return;
   }
   if (peer_saw_election) {
-    lone_bootstrap_at_.reset();
+    single_node_bootstrap_at_.reset();
   }
-  if (!agree_on_size(stage != BootstrapStage::kNew, static_cast<uint32_t>(groups),
-                     static_cast<uint32_t>(partitions))) {
+  if (!agree_on_group_counts(stage != BootstrapStage::kNew, static_cast<uint32_t>(groups),
+                             static_cast<uint32_t>(partitions))) {
     return;
   }
   // The peer reports that the cluster is already in use, so this node must have lost its data and
@@ -143,8 +143,8 @@ bool Bootstrapper::record_ready_member(NodeId initial_member) {
 // look for the same key in different groups. If the peer has already created its groups, this node
 // adopts the peer's counts. Until then, the largest configured counts among the initial nodes win.
 // Returns false if the counts cannot be written to disk.
-bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
-  if (!has_groups && size_is_final_) {
+bool Bootstrapper::agree_on_group_counts(bool has_groups, uint32_t groups, uint32_t partitions) {
+  if (!has_groups && group_counts_are_final_) {
     return true;
   }
   const Identity& identity = storage_.identity();
@@ -156,9 +156,9 @@ bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t part
   if (!storage_.set_group_counts(groups, partitions).ok()) {
     return false;
   }
-  size_is_final_ = has_groups;
+  group_counts_are_final_ = has_groups;
   if (is_changed) {
-    on_resized_();
+    on_group_counts_changed_();
   }
   return true;
 }
@@ -180,7 +180,7 @@ std::optional<meta::Bootstrap> Bootstrapper::bootstrap_command() const {
   }
   meta::Bootstrap bootstrap;
   bootstrap.settings.cluster_id = storage_.identity().cluster_id;
-  bootstrap.settings.identity = mix64(options_.seed) | 1;
+  bootstrap.settings.cluster_nonce = mix64(options_.seed) | 1;
   bootstrap.settings.replication = options_.replication_factor;
   bootstrap.groups = storage_.identity().groups;
   for (const PeerAddresses& peer : options_.initial_members) {

@@ -59,20 +59,23 @@ class Bootstrapper {
     ~ReplicaHost() = default;
   };
 
-  // All nodes must use the same numbers of groups and partitions. `on_resized` is called when this
-  // node has changed its own numbers to match those of the others.
+  // All nodes must use the same numbers of groups and partitions. `on_group_counts_changed` is
+  // called when this node has changed its own numbers to match those of the others.
   Bootstrapper(const Options& options, Storage& storage, ReplicaHost& host,
-               UniqueFunction<void()> on_resized)
-      : options_(options), storage_(storage), host_(host), on_resized_(std::move(on_resized)) {}
+               UniqueFunction<void()> on_group_counts_changed)
+      : options_(options),
+        storage_(storage),
+        host_(host),
+        on_group_counts_changed_(std::move(on_group_counts_changed)) {}
 
   // Starts the bootstrap. Called at startup if the data directory does not yet belong to a running
-  // cluster (see Identity::established). `groups_unknown` means that log damage may have erased
-  // whole groups. The call then fails if this is the cluster's only initial node, because no peer
-  // can tell it what is missing.
-  [[nodiscard]] Status begin(bool groups_unknown, Instant now);
+  // cluster (see Identity::is_established). `groups_may_be_lost` means that log damage may have
+  // erased whole groups. The call then fails if this is the cluster's only initial node, because no
+  // peer can tell it what is missing.
+  [[nodiscard]] Status begin(bool groups_may_be_lost, Instant now);
   // Handles the bootstrap progress that the node `from` has reported, as encoded by its
   // encode_stage().
-  void on_stage(NodeId from, std::string_view bytes);
+  void on_peer_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
   // Called when a local replica has seen an election, which shows that the cluster is in use.
   void on_election() { has_seen_election_ = true; }
@@ -99,7 +102,7 @@ class Bootstrapper {
   // Records that `initial_member` has reached this node's bootstrap stage, and returns true if all
   // founders have.
   [[nodiscard]] bool record_ready_member(NodeId initial_member);
-  [[nodiscard]] bool agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions);
+  [[nodiscard]] bool agree_on_group_counts(bool has_groups, uint32_t groups, uint32_t partitions);
   void create_initial_replicas() {
     host_.create_initial_replicas(std::exchange(is_pending_, false));
   }
@@ -107,15 +110,16 @@ class Bootstrapper {
   const Options& options_;
   Storage& storage_;
   ReplicaHost& host_;
-  UniqueFunction<void()> on_resized_;
+  UniqueFunction<void()> on_group_counts_changed_;
   std::vector<NodeId> ready_members_;  // founders that have reached this node's stage
-  bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
-  bool size_is_final_ = false;  // a node that already has groups has reported how many there are
+  bool is_pending_ = false;  // this node waits for the other founders and has no groups yet
+  bool group_counts_are_final_ =
+      false;  // a node that already has groups has reported how many there are
   bool has_seen_election_ = false;  // the replicas here may have taken part in elections
   // If this is a cluster's only initial node (founder), an empty directory may mean a new cluster
   // or lost data. So the node creates a cluster only at this time, and only if no node of an
   // existing cluster has contacted it by then.
-  std::optional<Instant> lone_bootstrap_at_;
+  std::optional<Instant> single_node_bootstrap_at_;
 };
 
 }  // namespace quorate::node

@@ -144,16 +144,16 @@ class LoneBootstrapTest : public ComponentTest, public Bootstrapper::ReplicaHost
 };
 
 TEST_F(LoneBootstrapTest, replicas_start_once_all_initial_members_have_persisted_them) {
-  bootstrapper_.on_stage(NodeId(2), bootstrapper_.encode_stage());
+  bootstrapper_.on_peer_stage(NodeId(2), bootstrapper_.encode_stage());
   EXPECT_EQ(done_, "found ");
   ASSERT_TRUE(storage_.mark_established().ok());
   EXPECT_TRUE(bootstrapper_.awaits_initial_members());
-  bootstrapper_.on_stage(NodeId(2), bootstrapper_.encode_stage());
+  bootstrapper_.on_peer_stage(NodeId(2), bootstrapper_.encode_stage());
   EXPECT_FALSE(bootstrapper_.awaits_initial_members());
 }
 
 TEST_F(LoneBootstrapTest, an_empty_node_in_an_established_cluster_does_not_bootstrap) {
-  bootstrapper_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
+  bootstrapper_.on_peer_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
   EXPECT_EQ(done_, "resized join ");
   EXPECT_EQ(storage_.identity().groups, 5u);
 }

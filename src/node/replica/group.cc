@@ -22,7 +22,7 @@ constexpr Duration kTickIntervalMax = Duration::millis(50);
 
 // A fixed cost in bytes that is added to each entry's size when it is counted against
 // Options::apply_step_bytes. It limits how many tiny entries are applied at once.
-constexpr size_t kEntryCost = 512;
+constexpr size_t kEntryOverheadBytes = 512;
 
 // Only this much of a payload is prefetched. For a longer payload, the cache miss matters little
 // compared with the work of applying it.
@@ -51,22 +51,22 @@ Group::Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
       rerouter_(dependencies.rerouter),
       log_(id, replica_serial, options, std::move(state.log), dependencies.log),
       state_(id, context_, std::move(state.machine), {log_.raft().applied(), state.stamp}),
-      guard_(id, context_, log_.raft().last_index()),
-      gate_(dependencies.make_gate(*this)),
+      crash_guard_(id, context_, log_.raft().last_index()),
+      cache_gate_(dependencies.make_gate(*this)),
       expiry_(state_),
-      read_path_(context_, rerouter_, {*this, log_, state_, *gate_}),
+      read_path_(context_, rerouter_, {*this, log_, state_, *cache_gate_}),
       write_path_(context_, dependencies.peers, rerouter_,
-                  {*this, log_, state_, *gate_, read_path_}),
+                  {*this, log_, state_, *cache_gate_, read_path_}),
       divergence_check_(log_.commit()),
-      taker_({context_, storage_, *this, log_, state_}, sender_),
-      sender_({context_, storage_, *this, log_, state_}, taker_),
-      installer_({context_, storage_, *this, log_, state_}, taker_, *this) {
-  state_.time_slicer().set_watermark(guard_.watermark());
+      snapshot_taker_({context_, storage_, *this, log_, state_}, snapshot_sender_),
+      snapshot_sender_({context_, storage_, *this, log_, state_}, snapshot_taker_),
+      snapshot_installer_({context_, storage_, *this, log_, state_}, snapshot_taker_, *this) {
+  state_.time_slicer().set_watermark(crash_guard_.watermark());
 }
 
 // A long command may be paused halfway. Abort it first, because it holds references to its log
 // entry and to the SpeculativeExecutor, which are destroyed with the group's members.
-Group::~Group() { state_.stop(); }
+Group::~Group() { state_.abort_paused_command(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
   if (!log_.try_accept_single(append, from, now)) {
     return step_from(from, raft::to_message(append), now);
   }
-  if (applied() < log_.commit() || !is_active()) {
+  if (applied() < log_.commit() || !is_receiving_ticks()) {
     mark_dirty();
   }
 }
@@ -112,7 +112,7 @@ void Group::on_persisted(const raft::PersistPoint& point,
 // process (a Ready). If the group was idle and gets no ticks, process_pending() is scheduled even
 // without output, because the message may have made the group active.
 void Group::after_step() {
-  if (raft().has_ready() || !is_active()) {
+  if (raft().has_ready() || !is_receiving_ticks()) {
     mark_dirty();
   }
 }
@@ -127,13 +127,13 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
     Reader reader(std::string_view(read.body).substr(state::kReplicationQuery.size()));
     std::string answer;
     state::encode_status(Status(), answer);
-    Writer(answer).varint(followers_with(reader.id<Index>()));
+    Writer(answer).varint(count_followers_with_entry(reader.id<Index>()));
     return read.done(Status(), answer, state_.origin());
   }
   if (const std::optional<TimedOutRequest> timed_out =
           decode_timeout_query(read.body, context_.now)) {
     std::string answer;
-    state::encode_status(counts_timeout(*timed_out)
+    state::encode_status(timeout_affects_readiness(*timed_out)
                              ? Status()
                              : Status(Code::kNotFound, "the timeout does not count"),
                          answer);
@@ -143,7 +143,7 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
 }
 
 // A deposed leader may have another entry at this index, but cannot have committed it.
-size_t Group::followers_with(Index index) const {
+size_t Group::count_followers_with_entry(Index index) const {
   if (!is_leader() || log_.commit() < index) {
     return 0;
   }
@@ -152,7 +152,7 @@ size_t Group::followers_with(Index index) const {
 }
 
 // A change of leader explains a failure, and the new leader may well be serving.
-bool Group::counts_timeout(const TimedOutRequest& request) const {
+bool Group::timeout_affects_readiness(const TimedOutRequest& request) const {
   if (raft().leader().none() || role_changed_at_ > request.started_at) {
     return false;
   }
@@ -174,13 +174,14 @@ void Group::heartbeat(WaitingRead heartbeat) {
 
 Status Group::propose_config(const raft::ConfigChange& change) {
   const Instant now = context_.clock.now();
-  const Result<Index> proposed = log_.raft().propose_config(change, state_.leader_time(now), now);
+  const Result<Index> proposed =
+      log_.raft().propose_config(change, state_.timestamp_for_new_entry(now), now);
   mark_dirty();
   return proposed;
 }
 
 Status Group::transfer_leadership(NodeId target) {
-  const Result<bool> is_ready = gate_->prepare_transfer(target, context_.clock.now());
+  const Result<bool> is_ready = cache_gate_->prepare_transfer(target, context_.clock.now());
   if (is_ready.ok() && *is_ready) {
     return transfer_without_flush(target);
   }
@@ -189,7 +190,7 @@ Status Group::transfer_leadership(NodeId target) {
 }
 
 Status Group::transfer_without_flush(NodeId target) {
-  gate_->on_transfer();
+  cache_gate_->on_transfer();
   const Status status = log_.raft().transfer_leadership(target, context_.clock.now());
   mark_dirty();
   return status;
@@ -201,19 +202,19 @@ void Group::wake(Instant now) {
 }
 
 void Group::request_snapshot() {
-  taker_.request();
+  snapshot_taker_.request();
   mark_dirty();
 }
 
 bool Group::start_snapshot() {
   if (state_.is_usable()) {
-    taker_.start();
+    snapshot_taker_.start();
   }
-  return taker_.is_busy();
+  return snapshot_taker_.is_busy();
 }
 
 void Group::retry_blocked_writes() {
-  if (gate_->take_blocked()) {
+  if (cache_gate_->take_blocked_flag()) {
     mark_dirty();
   }
 }
@@ -221,7 +222,7 @@ void Group::retry_blocked_writes() {
 void Group::on_link(NodeId peer, bool up, Instant now) {
   log_.raft().on_link(peer, up, now);
   if (!up) {
-    sender_.drop(peer);
+    snapshot_sender_.drop(peer);
   }
   if (raft().has_ready()) {
     mark_dirty();
@@ -229,8 +230,8 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
 }
 
 void Group::fail_pending_requests() {
-  if (volatile_ != nullptr) {
-    volatile_->fail_requests();
+  if (volatile_replica_ != nullptr) {
+    volatile_replica_->fail_requests();
   }
   write_path_.proposals().fail_all();
   expiry_.refuse_heartbeats();
@@ -257,7 +258,7 @@ void Group::tick(Instant now) {
     mark_dirty();
   }
   retry_blocked_writes();  // a cache lease may have expired
-  gate_->tick(now);
+  cache_gate_->tick(now);
   if (!expiry_.heartbeats().empty() && expiry_.heartbeats().front().deadline <= now) {
     expiry_.refuse_heartbeats();
   }
@@ -265,24 +266,24 @@ void Group::tick(Instant now) {
   if (is_leader() && expiry_.is_due(now)) {
     mark_dirty();
   }
-  if (volatile_ != nullptr) {
-    volatile_->tick(now);
+  if (volatile_replica_ != nullptr) {
+    volatile_replica_->tick(now);
   }
-  taker_.tick(now);
+  snapshot_taker_.tick(now);
   if (state_.is_between_entries() && wants_compaction()) {
     state_.machine().compact();
   }
 }
 
 Instant Group::next_tick(Instant now) const {
-  if (read_path_.pending() != 0 || gate_->is_blocking() || wants_compaction()) {
+  if (read_path_.pending() != 0 || cache_gate_->is_blocking() || wants_compaction()) {
     return now;
   }
   // The interval is counted from the last tick and not from now. This function is called after each
   // piece of work, so steady traffic would otherwise postpone the tick for ever.
   Instant next = std::min(raft().deadline(), ticked_at_ + kTickIntervalMax);
-  if (volatile_ != nullptr) {
-    next = std::min(next, volatile_->next_tick(now));
+  if (volatile_replica_ != nullptr) {
+    next = std::min(next, volatile_replica_->next_tick(now));
   }
   if (is_leader()) {
     return std::min(next, expiry_.next_check(now, kTickIntervalMax));
@@ -294,10 +295,13 @@ Instant Group::next_tick(Instant now) const {
 // example, if a WAL entry is unreadable (bytes_of() returns UINT64_MAX), a tick starts a snapshot,
 // which makes that entry unnecessary.
 bool Group::wants_ticks() const {
-  return !raft().is_quiet() || pending() != 0 || (is_leader() && expiry_.has_next_expiry()) ||
-         gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
-         taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX || wants_compaction() ||
-         (volatile_ != nullptr && volatile_->next_tick(context_.now) != Instant::never());
+  return !raft().is_quiet() || pending_requests() != 0 ||
+         (is_leader() && expiry_.has_next_expiry()) || cache_gate_->wants_ticks() ||
+         snapshot_taker_.is_requested() || snapshot_taker_.is_behind() ||
+         snapshot_taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX ||
+         wants_compaction() ||
+         (volatile_replica_ != nullptr &&
+          volatile_replica_->next_tick(context_.now) != Instant::never());
 }
 
 bool Group::wants_compaction() const {
@@ -313,7 +317,7 @@ void Group::process_pending(Instant now) {
   }
   write_path_.propose_batches(expiry_, now);
   read_path_.request_read_index(now);
-  if (volatile_ != nullptr) {
+  if (volatile_replica_ != nullptr) {
     process_volatile(now);
   }
   handle_readys(now);
@@ -334,11 +338,11 @@ void Group::handle_ready(raft::Ready& ready, Instant now) {
   log_.handle_ready(ready);
   for (const raft::ReadIndexResult& read : ready.reads) {
     if (read.ok) {
-      guard_.watermark().initialize(std::max(read.index, log_.commit()));
+      crash_guard_.watermark().initialize(std::max(read.index, log_.commit()));
     }
     read_path_.on_read_index(read);
-    if (volatile_ != nullptr) {
-      volatile_->on_read_index(read);
+    if (volatile_replica_ != nullptr) {
+      volatile_replica_->on_read_index(read);
     }
   }
   if (!ready.log_reads.empty()) {
@@ -346,16 +350,16 @@ void Group::handle_ready(raft::Ready& ready, Instant now) {
     mark_dirty();
   }
   for (const raft::SnapshotReadRequest& read : ready.snapshot_reads) {
-    sender_.serve(read, now);
+    snapshot_sender_.serve(read, now);
   }
   for (raft::SnapshotWriteRequest& write : ready.snapshot_writes) {
-    installer_.store(std::move(write));
+    snapshot_installer_.store(std::move(write));
   }
   if (ready.role_changed) {
     role_changed_at_ = now;
     expiry_.drop_command();
-    gate_->on_leadership_changed(now);
-    write_path_.leave_round();
+    cache_gate_->on_leadership_changed(now);
+    write_path_.leave_batching_round();
     if (is_leader()) {
       // Followers report in their responses to heartbeats, which are four intervals apart under
       // load. The rest is a margin.
@@ -379,8 +383,8 @@ void Group::handle_ready(raft::Ready& ready, Instant now) {
 void Group::init_completion_watermark(Instant now) {
   constexpr Duration kTimeout = Duration::seconds(1);
   if (is_leader()) {
-    guard_.watermark().initialize(raft().last_index());
-  } else if (guard_.watermark().needs_initialization() && !raft().leader().none()) {
+    crash_guard_.watermark().initialize(raft().last_index());
+  } else if (crash_guard_.watermark().needs_initialization() && !raft().leader().none()) {
     const auto ignore = [](const Status&, std::string_view, const state::AnswerOrigin&) {};
     read_path_.add({state::ServiceId::kNode, {}, ignore, now, now + kTimeout},
                    {state::Consistency::kFollower, {}});
@@ -388,8 +392,8 @@ void Group::init_completion_watermark(Instant now) {
 }
 
 bool Group::has_apply_work(Instant now) const {
-  return applied() < log_.commit() || write_path_.is_round_over() || read_path_.has_granted() ||
-         !expiry_.heartbeats().empty() || raft().has_ready() ||
+  return applied() < log_.commit() || write_path_.is_batching_round_over() ||
+         read_path_.has_granted() || !expiry_.heartbeats().empty() || raft().has_ready() ||
          (is_leader() && write_path_.speculation() == nullptr && expiry_.needs_check(now));
 }
 
@@ -397,7 +401,7 @@ bool Group::apply_committed(Instant now) {
   ASSERT(storage_.failure().ok(), "a node must apply nothing after a disk error");
   apply_deferrals_ = 0;
   const bool has_entries = apply(now);
-  write_path_.end_slice(has_entries, now);
+  write_path_.end_apply_slice(has_entries, now);
   const bool has_reads = read_path_.serve_granted();
   // Process the waiting client heartbeats first, so that the next expiry command does not expire
   // the leases that they renew.
@@ -427,13 +431,13 @@ GroupView Group::view() const {
   view.leader = raft().leader();
   view.commit = log_.commit();
   view.applied = applied();
-  view.last = raft().last_index();
-  view.first = raft().first_index();
+  view.last_index = raft().last_index();
+  view.first_index = raft().first_index();
   view.digest = state_.is_between_entries() ? machine().digest() : 0;
   view.quiet = raft().is_quiet();
-  view.has_holes = raft().has_holes();
+  view.has_log_holes = raft().has_holes();
   view.halted = state_.is_halted();
-  view.pending = pending();
+  view.pending_requests = pending_requests();
   view.machine_bytes = machine().memory_bytes();
   view.config = raft().config();
   view.config_index = raft().config_index();
@@ -463,7 +467,7 @@ std::optional<PausedCommand> Group::paused_command() const {
 void Group::prefetch(int step) {
   if (step == 0) {
     const auto* const begin = static_cast<const char*>(static_cast<const void*>(this));
-    const auto* const end = static_cast<const char*>(static_cast<const void*>(&taker_));
+    const auto* const end = static_cast<const char*>(static_cast<const void*>(&snapshot_taker_));
     return state::prefetch_address(begin, static_cast<size_t>(end - begin));
   }
   if (step == 1) {
@@ -501,16 +505,16 @@ bool Group::apply(Instant now) {
   const Instant started_at = context_.clock.now();
   state_.time_slicer().begin(started_at);
   size_t bytes = 0;
-  bool has_read = false;
+  bool has_read_from_disk = false;
   bool has_more = false;
   while (applied() < log_.commit() && !has_more) {
-    if (guard_.is_guarded(applied().next()) && guard_.must_wait(applied().next())) {
+    if (crash_guard_.is_guarded(applied().next()) && crash_guard_.must_wait(applied().next())) {
       has_more = true;
       break;
     }
     const raft::Entry* entry = log_.find(applied().next());
     if (entry == nullptr) {
-      has_more = std::exchange(has_read, true);  // at most one disk read per call
+      has_more = std::exchange(has_read_from_disk, true);  // at most one disk read per call
       entry = has_more ? nullptr : log_.read_for_apply(applied().next(), now);
       if (entry == nullptr) {
         break;
@@ -526,25 +530,25 @@ bool Group::apply(Instant now) {
       has_more = !state_.is_between_entries();
       if (has_more) {
         // Keep the entry in memory, because a paused command points into its payload.
-        log_.put_back(std::move(current_entry));
+        log_.retain_paused_entry(std::move(current_entry));
       }
       break;
     }
-    bytes += current_entry.payload.size() + kEntryCost;
+    bytes += current_entry.payload.size() + kEntryOverheadBytes;
     has_more =
         applied() < log_.commit() && (is_resuming || bytes >= context_.options.apply_step_bytes ||
-                                      !state_.time_slicer().may_go_on());
+                                      !state_.time_slicer().may_continue());
   }
   if (applied() != applied_before || !state_.is_between_entries()) {
     const Instant ended_at = context_.clock.now();
     state_.add_replay_time(ended_at - started_at);
-    write_path_.flow_control().on_slice(started_at, ended_at, has_more);
+    write_path_.flow_control().on_apply_slice(started_at, ended_at, has_more);
   }
   if (applied() != applied_before) {
     on_entries_applied(now);
   }
-  if (write_path_.is_round_over()) {
-    write_path_.leave_round();
+  if (write_path_.is_batching_round_over()) {
+    write_path_.leave_batching_round();
   }
   if (applied() == log_.commit()) {
     log_.clear_replay_buffer();
@@ -556,9 +560,9 @@ void Group::on_entries_applied(Instant now) {
   expiry_.on_applied();
   state_.advance_clock(now);
   log_.raft().on_applied(applied());
-  gate_->on_applied();
-  if (volatile_ != nullptr) {
-    volatile_->on_durable_applied();
+  cache_gate_->on_applied();
+  if (volatile_replica_ != nullptr) {
+    volatile_replica_->on_durable_applied();
   }
   retry_blocked_writes();
   // A client in a blocking call on a follower's node wakes up only when that follower applies the
@@ -574,11 +578,12 @@ void Group::on_entries_applied(Instant now) {
 bool Group::apply_entry(const raft::Entry& entry) {
   ASSERT(entry.index <= log_.commit(), "only committed entries may be applied");
   ASSERT(state_.is_usable());
-  const bool is_guarded = guard_.is_guarded(entry.index) && entry.kind == raft::EntryKind::kCommand;
+  const bool is_guarded =
+      crash_guard_.is_guarded(entry.index) && entry.kind == raft::EntryKind::kCommand;
   if (is_guarded && state_.is_between_entries() && halt_if_unsafe(entry)) {
     return false;
   }
-  const CrashLoopGuard::ApplyScope scope(guard_, entry.index);
+  const CrashLoopGuard::ApplyScope scope(crash_guard_, entry.index);
   state_.begin_entry(entry);
   state::AnswerSink* const answer_sink = write_path_.begin_entry(entry);
   const Status status =
@@ -588,15 +593,15 @@ bool Group::apply_entry(const raft::Entry& entry) {
     return false;
   }
   if (applied() != entry.index) {
-    guard_.on_pause(entry.index, context_.now);
+    crash_guard_.on_pause(entry.index, context_.now);
     return false;
   }
-  guard_.on_applied(entry.index);
+  crash_guard_.on_applied(entry.index);
   ++context_.counters.entries_applied;
   if (entry.kind == raft::EntryKind::kNoop && entry.term == raft().term() && is_leader()) {
-    count_emptied_partitions();
+    record_emptied_partitions();
   }
-  expiry_.on_entry();
+  expiry_.on_entry_applied();
   check_divergence();
   if (answer_sink != nullptr) {
     write_path_.end_entry();
@@ -609,13 +614,14 @@ bool Group::apply_entry(const raft::Entry& entry) {
 // The entry's other commands must still be applied, because clients may already have been told that
 // they succeeded.
 Status Group::apply_guarded(const raft::Entry& entry, state::AnswerSink* answer_sink) {
-  while (!state_.has_paused_command() && guard_.should_skip(entry.index, state_.next_command())) {
+  while (!state_.has_paused_command() &&
+         crash_guard_.should_skip(entry.index, state_.next_command())) {
     RETURN_IF_ERROR(skip_command(entry));
   }
-  guard_.record_applying(entry.index, state_.next_command());
-  state_.time_slicer().set_stepping(guard_.must_single_step(entry.index));
+  crash_guard_.record_applying(entry.index, state_.next_command());
+  state_.time_slicer().set_single_stepping(crash_guard_.must_single_step(entry.index));
   const Status status = state_.apply(entry, answer_sink);
-  state_.time_slicer().set_stepping(false);
+  state_.time_slicer().set_single_stepping(false);
   return status;
 }
 
@@ -628,7 +634,7 @@ Status Group::skip_command(const raft::Entry& entry) {
                                             saved_file.status().message());
   }
   state_.skip_command();
-  taker_.request();  // a replica that lacks this entry can only get a snapshot
+  snapshot_taker_.request();  // a replica that lacks this entry can only get a snapshot
   return Status::success();
 }
 
@@ -636,13 +642,13 @@ Status Group::check_never_completed(const CommandId& command) const {
   const auto make_error = [](const char* reason) {
     return Status(Code::kPreconditionFailed, reason);
   };
-  if (!guard_.watermark().is_known()) {
+  if (!crash_guard_.watermark().is_known()) {
     return make_error(
         "may have completed the command before it was killed or lost power, or before its data "
         "was deleted or copied");
   }
   if (applied() >= command.index ||
-      guard_.watermark().may_have_completed({command.index.value(), command.position})) {
+      crash_guard_.watermark().may_have_completed({command.index.value(), command.position})) {
     return make_error("may have completed the command earlier");
   }
   if (raft().config_index() > command.index) {
@@ -654,21 +660,21 @@ Status Group::check_never_completed(const CommandId& command) const {
 
 bool Group::halt_if_unsafe(const raft::Entry& entry) {
   ASSERT(state_.is_between_entries(), "a retry needs a state without part of the entry");
-  const std::optional<CommandId> skip = guard_.unconfirmed_skip(entry.index);
+  const std::optional<CommandId> skip = crash_guard_.unconfirmed_skip(entry.index);
   if (skip.has_value()) {
     halt("command " + skip->text() + " is not skipped until all replicas have agreed");
-  } else if (guard_.must_halt(entry.index)) {
+  } else if (crash_guard_.must_halt(entry.index)) {
     halt_after_crashes(entry);
   } else {
     return false;
   }
-  guard_.on_halt(context_.now, skip);
+  crash_guard_.on_halt(context_.now, skip);
   return true;
 }
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
-  const CrashFile::CrashRecord& record = guard_.crash_record();
-  const CommandId suspect = guard_.suspect_command().value();
+  const CrashFile::CrashRecord& record = crash_guard_.crash_record();
+  const CommandId suspect = crash_guard_.suspect_command().value();
   const state::BatchCommand command = command_at(entry, record.command);
   std::string reason = "the node crashed " + std::to_string(record.crashes) +
                        " times while it applied command " + suspect.text();
@@ -692,7 +698,7 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
 // Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the
 // replica halted before it began to apply that entry, so its state is intact.
 bool Group::retry_after_crashes(Instant now) {
-  if (!guard_.begin_retry(now)) {
+  if (!crash_guard_.begin_retry(now)) {
     return false;
   }
   state_.set_halted(false);
@@ -706,7 +712,7 @@ bool Group::retry_after_crashes(Instant now) {
 void Group::halt(const std::string& reason) {
   abort_long_command();
   state_.set_halted(true);
-  guard_.cancel_retry();
+  crash_guard_.cancel_retry();
   ++context_.counters.halts;
   write_path_.proposals().end_apply();
   log_.raft().disable_campaigning(context_.clock.now());
@@ -722,18 +728,18 @@ VolatileReplica* Group::volatile_replica() {
   if (!is_leader() || !state_.is_usable() || !context_.options.volatile_rules.has_value()) {
     return nullptr;
   }
-  if (volatile_ == nullptr) {
-    volatile_ = std::make_unique<VolatileReplica>(
-        context_, rerouter_, VolatileReplica::Dependencies{*this, log_, state_, *gate_});
+  if (volatile_replica_ == nullptr) {
+    volatile_replica_ = std::make_unique<VolatileReplica>(
+        context_, rerouter_, VolatileReplica::Dependencies{*this, log_, state_, *cache_gate_});
   }
-  return volatile_->is_current() ? volatile_.get() : nullptr;
+  return volatile_replica_->is_current() ? volatile_replica_.get() : nullptr;
 }
 
 void Group::process_volatile(Instant now) {
-  if (!volatile_->is_current()) {
-    std::exchange(volatile_, nullptr)->reroute_requests();
+  if (!volatile_replica_->is_current()) {
+    std::exchange(volatile_replica_, nullptr)->reroute_requests();
     scheduler_.note_volatile_changed(*this);
-  } else if (volatile_->process_pending(now)) {
+  } else if (volatile_replica_->process_pending(now)) {
     scheduler_.note_volatile_changed(*this);
   }
 }
@@ -744,7 +750,7 @@ size_t Group::count_volatile_partitions() const {
   return durable == nullptr ? 0 : rules->count_partitions(*durable);
 }
 
-void Group::count_emptied_partitions() {
+void Group::record_emptied_partitions() {
   if (const size_t count = count_volatile_partitions(); count > 0) {
     context_.counters.volatile_partitions_emptied += count;
     context_.emptied_groups.insert(id());
@@ -754,8 +760,8 @@ void Group::count_emptied_partitions() {
 // ---- a snapshot replaces the machine ------------------------------------------------------------
 
 void Group::abort_long_command() {
-  state_.stop();
-  guard_.stop_recording();
+  state_.abort_paused_command();
+  crash_guard_.stop_recording();
   write_path_.reset_speculation();
   log_.clear_replay_buffer();
 }
@@ -763,7 +769,7 @@ void Group::abort_long_command() {
 void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restore_status) {
   const Instant now = context_.clock.now();
   state_.set_applied_position({meta.index, stamp}, now);
-  guard_.on_applied(meta.index);
+  crash_guard_.on_applied(meta.index);
   state_.reset_replay_time();
   expiry_.on_restored();
   log_.raise_commit(meta.index);
@@ -818,7 +824,7 @@ std::string encode(const StateDigest& digest) {
   std::string bytes;
   Writer writer(bytes);
   writer.id(digest.term);
-  writer.id(digest.last);
+  writer.id(digest.last_index);
   writer.id(digest.applied);
   writer.u64(digest.digest);
   return bytes;
@@ -827,26 +833,26 @@ std::string encode(const StateDigest& digest) {
 bool decode(std::string_view bytes, StateDigest& digest) {
   Reader reader(bytes);
   digest.term = reader.id<Term>();
-  digest.last = reader.id<Index>();
+  digest.last_index = reader.id<Index>();
   digest.applied = reader.id<Index>();
   digest.digest = reader.u64();
   return reader.done() && !digest.applied.none();
 }
 
 bool DivergenceCheck::is_due(Index applied) {
-  if (applied.none() || (applied == notified_index_ && resends_left_ == 0)) {
+  if (applied.none() || (applied == last_digest_index_ && resends_left_ == 0)) {
     return false;
   }
-  if (applied == notified_index_) {
+  if (applied == last_digest_index_) {
     --resends_left_;
   }
-  notified_index_ = applied;
+  last_digest_index_ = applied;
   return true;
 }
 
 bool DivergenceCheck::expect(const StateDigest& digest) {
   expected_ = digest;
-  return digest.last >= recovered_commit_;
+  return digest.last_index >= recovered_commit_;
 }
 
 DivergenceCheck::Verdict DivergenceCheck::compare(uint64_t digest) {

@@ -50,13 +50,13 @@ struct GroupView {
   NodeId leader;
   Index commit;
   Index applied;
-  Index last;
-  Index first;
+  Index last_index;
+  Index first_index;
   uint64_t digest = 0;  // zero while an entry is partly applied or a command is paused
   bool quiet = false;
-  bool has_holes = false;
+  bool has_log_holes = false;
   bool halted = false;  // the replica has stopped applying its log because of an error
-  size_t pending = 0;
+  size_t pending_requests = 0;
   size_t machine_bytes = 0;
   raft::Config config;
   Index config_index;
@@ -83,10 +83,10 @@ struct PausedCommand {
 //
 //   mark = term varint, last index varint, applied index varint, digest u64
 
-// The digest of the leader's state at index `applied`. The leader's log ends at `last`.
+// The digest of the leader's state at index `applied`. The leader's log ends at `last_index`.
 struct StateDigest {
   Term term;
-  Index last;
+  Index last_index;
   Index applied;
   uint64_t digest = 0;
 };
@@ -124,7 +124,7 @@ class DivergenceCheck {
   static constexpr int kDigestResends = 5;
 
   const Index recovered_commit_;
-  Index notified_index_;
+  Index last_digest_index_;
   int resends_left_ = kDigestResends;
   StateDigest expected_;  // `applied` is zero if no mark is pending
   bool has_matched_ = false;
@@ -204,7 +204,7 @@ class Group final : public Tickable,
   void request_snapshot();
   // Starts a snapshot now, if that is possible. Returns true if the group is writing one.
   [[nodiscard]] bool start_snapshot();
-  [[nodiscard]] bool is_snapshotting() const { return taker_.is_busy(); }
+  [[nodiscard]] bool is_snapshotting() const { return snapshot_taker_.is_busy(); }
   // Fails all waiting requests. Called before the replica is destroyed.
   void fail_pending_requests();
 
@@ -237,31 +237,32 @@ class Group final : public Tickable,
   static constexpr int kFirstApplyPrefetchStep =
       2;  // the first step that prefetches for apply_committed()
   void prefetch(int step);
-  bool is_held = false;  // set by TurnScheduler while the group's proposals are held back
+  bool are_proposals_held =
+      false;  // set by TurnScheduler while the group's proposals are held back
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
   [[nodiscard]] WritePath& write_path() { return write_path_; }
   [[nodiscard]] ReadPath& read_path() { return read_path_; }
-  [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
+  [[nodiscard]] CacheGate& cache_gate() { return *cache_gate_; }
   // Returns the replica of this group's volatile group, and creates it if necessary. Returns null
   // unless this node is the leader.
   [[nodiscard]] VolatileReplica* volatile_replica();
   // Returns null if there is no such replica now.
   [[nodiscard]] const GroupState* volatile_state() const {
-    return volatile_ == nullptr ? nullptr : &volatile_->state();
+    return volatile_replica_ == nullptr ? nullptr : &volatile_replica_->state();
   }
   // The number of partitions that a change of the leader would empty.
   [[nodiscard]] size_t count_volatile_partitions() const;
   [[nodiscard]] const GroupState& state() const { return state_; }
-  [[nodiscard]] const CrashLoopGuard& crash_guard() const { return guard_; }
+  [[nodiscard]] const CrashLoopGuard& crash_guard() const { return crash_guard_; }
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
   // Returns false if this replica knows that the request must not make its node unready
   // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
-  [[nodiscard]] bool counts_timeout(const TimedOutRequest& request) const;
-  [[nodiscard]] size_t followers_with(Index index) const;
+  [[nodiscard]] bool timeout_affects_readiness(const TimedOutRequest& request) const;
+  [[nodiscard]] size_t count_followers_with_entry(Index index) const;
   [[nodiscard]] bool is_leader() const { return log_.is_leader(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
@@ -289,11 +290,11 @@ class Group final : public Tickable,
   void halt_after_crashes(const raft::Entry& entry);
   void check_divergence();
   void process_volatile(Instant now);
-  void count_emptied_partitions();
+  void record_emptied_partitions();
   void abort_long_command() override;
   void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
                    const Status& restore_status) override;
-  [[nodiscard]] size_t pending() const {
+  [[nodiscard]] size_t pending_requests() const {
     return write_path_.pending() + read_path_.pending() + expiry_.heartbeats().size();
   }
 
@@ -304,13 +305,14 @@ class Group final : public Tickable,
   RequestRerouter& rerouter_;
   GroupLog log_;
   GroupState state_;
-  CrashLoopGuard guard_;
-  const std::unique_ptr<CacheGate> gate_;
+  CrashLoopGuard crash_guard_;
+  const std::unique_ptr<CacheGate> cache_gate_;
   ExpiryDriver expiry_;
   ReadPath read_path_;
   WritePath write_path_;
   DivergenceCheck divergence_check_;
-  std::unique_ptr<VolatileReplica> volatile_;  // only on a leader, from its first volatile request
+  std::unique_ptr<VolatileReplica>
+      volatile_replica_;  // only on a leader, from its first volatile request
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.
@@ -319,9 +321,9 @@ class Group final : public Tickable,
   int apply_deferrals_ = 0;     // how many times in a row apply_committed() has been postponed
 
   // The members from here on are rarely used, so fetch_ahead() does not prefetch them.
-  SnapshotTaker taker_;
-  SnapshotSender sender_;
-  SnapshotInstaller installer_;
+  SnapshotTaker snapshot_taker_;
+  SnapshotSender snapshot_sender_;
+  SnapshotInstaller snapshot_installer_;
   Instant role_changed_at_;  // when the role, the leader or the term last changed
 };
 
@@ -331,19 +333,21 @@ class Group final : public Tickable,
 inline constexpr size_t kPrefetchGroupsMin = 32;
 
 // Called while group `i` of `count` is processed, to prefetch the groups a few positions ahead.
-// `at(n)` must return the n-th group, or null.
-template <class At>
-void prefetch_for_work(size_t count, size_t i, const At& at) {
+// `group_at(n)` must return the n-th group, or null.
+template <class GroupAt>
+void prefetch_for_work(size_t count, size_t i, const GroupAt& group_at) {
   constexpr size_t kNearPrefetchGap = 3;
   constexpr size_t kFarPrefetchGap = 6;
   if (count < kPrefetchGroupsMin) {
     return;
   }
-  if (Group* const far_group = i + kFarPrefetchGap < count ? at(i + kFarPrefetchGap) : nullptr;
+  if (Group* const far_group =
+          i + kFarPrefetchGap < count ? group_at(i + kFarPrefetchGap) : nullptr;
       far_group != nullptr) {
     far_group->prefetch(0);
   }
-  if (Group* const near_group = i + kNearPrefetchGap < count ? at(i + kNearPrefetchGap) : nullptr;
+  if (Group* const near_group =
+          i + kNearPrefetchGap < count ? group_at(i + kNearPrefetchGap) : nullptr;
       near_group != nullptr) {
     near_group->prefetch(1);
   }

@@ -17,10 +17,10 @@ TEST(listeners, notifications_are_deferred_while_the_group_is_busy_or_no_observe
   listeners.add(listener);
   listeners.note_applied(GroupId(1));
   listeners.note_applied(GroupId(2));
-  listeners.note_changed(GroupId(3));
+  listeners.note_role_changed(GroupId(3));
   listeners.notify([](GroupId id) { return id == GroupId(1); });
   EXPECT_EQ(listener.seen, "2");
-  listeners.set_observer([&listener](GroupId id) { listener.on_applied(id); });
+  listeners.set_role_observer([&listener](GroupId id) { listener.on_applied(id); });
   for (int turn = 0; turn < 3; ++turn) {
     listeners.notify([](GroupId) { return false; });
   }
@@ -31,9 +31,9 @@ TEST(listeners, the_size_is_reported_in_the_order_of_registration) {
   ApplyListeners listeners;
   const int owners[2] = {};
   std::vector<int> called;
-  listeners.add_size_listener(&owners[1], [&] { called.push_back(1); });
-  listeners.add_size_listener(&owners[0], [&] { called.push_back(0); });
-  listeners.notify_size_changed();
+  listeners.add_group_count_listener(&owners[1], [&] { called.push_back(1); });
+  listeners.add_group_count_listener(&owners[0], [&] { called.push_back(0); });
+  listeners.notify_group_count_changed();
   EXPECT_EQ(called, (std::vector<int>{1, 0}));
 }
 

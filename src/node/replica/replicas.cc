@@ -17,11 +17,12 @@
 namespace quorate::node {
 namespace {
 
-// kLinkBytesMax limits the unacknowledged bytes sent to one peer. The limit is divided among all
-// groups, but each group gets at least kGroupBytesMin. A gigabit link sends kLinkBytesMax in 0.1 s,
-// so large values cannot delay heartbeats long enough to depose a leader.
-constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
-constexpr size_t kGroupBytesMin = 256 * 1024;
+// kLinkInflightBytesMax limits the unacknowledged bytes sent to one peer. The limit is divided
+// among all groups, but each group gets at least kGroupInflightBytesMin. A gigabit link sends
+// kLinkInflightBytesMax in 0.1 s, so large values cannot delay heartbeats long enough to depose a
+// leader.
+constexpr size_t kLinkInflightBytesMax = 12 * 1024 * 1024;
+constexpr size_t kGroupInflightBytesMin = 256 * 1024;
 
 // The head start of a new group's intended leader, in points of election priority. It makes the
 // other replicas wait longer before they campaign. The intended leader then has time for a second
@@ -83,12 +84,13 @@ void Replicas::destroy(GroupId id) {
   removed_group->fail_pending_requests();
   removed_group->cache_gate().close(context_.now);
   deps_.scheduler.remove_group(*removed_group);
-  ASSERT(!removed_group->is_active(), "Ticks must not keep a pointer to a destroyed group");
+  ASSERT(!removed_group->is_receiving_ticks(),
+         "Ticks must not keep a pointer to a destroyed group");
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);
   replaying_.erase(id);
-  deps_.host.on_destroyed(id, std::move(reads));
+  deps_.delegate.on_destroyed(id, std::move(reads));
   deps_.storage.wal().remove_group(id);
   deps_.storage.retention().forget(id);
   deps_.storage.snapshots().remove_group(id);
@@ -108,7 +110,7 @@ Group& Replicas::add(GroupId id, InitialReplicaState state) {
   ReplicaSlot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "this node already has a replica of the group");
   slot.serial = ++last_serial_;
-  slot.group = deps_.host.make_group(id, slot.serial, raft_options(id), std::move(state));
+  slot.group = deps_.delegate.make_group(id, slot.serial, raft_options(id), std::move(state));
   for (const NodeId peer : deps_.peers.all()) {
     if (!deps_.peers.is_connected(peer)) {
       slot.group->on_link(peer, false, context_.now);
@@ -129,7 +131,8 @@ raft::Options Replicas::raft_options(GroupId id) const {
   // Limit each group's data in flight: all groups share one link, and heartbeats queue behind it.
   result.inflight_bytes_max =
       std::min(result.inflight_bytes_max,
-               std::max(kLinkBytesMax / (deps_.storage.identity().groups + 1), kGroupBytesMin));
+               std::max(kLinkInflightBytesMax / (deps_.storage.identity().groups + 1),
+                        kGroupInflightBytesMin));
   result.seed =
       mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
   // A new or rebuilt replica has no skip file, so it would apply the command.
@@ -184,7 +187,7 @@ void Replicas::create_initial_replicas(bool is_late) {
   }
   if (is_late) {
     for (const GroupId id : ids()) {
-      deps_.host.on_bootstrapped_late(id);
+      deps_.delegate.on_bootstrapped_late(id);
     }
   }
 }
@@ -283,7 +286,7 @@ void Replicas::replace_diverged() {
       continue;
     }
     ++context_.counters.replicas_diverged;
-    replaced_[id] = context_.now;
+    replaced_at_[id] = context_.now;
     const std::optional<raft::Message> log_reset_message = find(id)->raft().log_reset_message();
     destroy(id);
     create(id);
@@ -321,9 +324,9 @@ Status Replicas::check_not_halted(GroupId id) const {
                     "act: see 'quorate cluster status'");
 }
 
-std::vector<GroupId> Replicas::replaced() const {
+std::vector<GroupId> Replicas::recently_replaced() const {
   std::vector<GroupId> recent;
-  for (const auto& [id, when] : replaced_) {
+  for (const auto& [id, when] : replaced_at_) {
     const Group* const group = find(id);
     if (group == nullptr || group->raft().is_suspect() ||
         context_.now - when < kReplacementReportTime) {
@@ -365,19 +368,19 @@ void Replicas::send_state_digests() {
     if (peers.empty()) {
       continue;
     }
-    const raft::PeerView& next = peers[round % peers.size()];
+    const raft::PeerView& checked_peer = peers[round % peers.size()];
     size_t voters = 1;        // including the leader
-    size_t other_voters = 1;  // usable voters other than `next`, including the leader
+    size_t other_voters = 1;  // usable voters other than `checked_peer`, including the leader
     for (const raft::PeerView& peer : peers) {
       if (!peer.learner) {
         ++voters;
       }
-      if (!peer.learner && peer.active && !peer.vote_unreliable && peer.node != next.node) {
+      if (!peer.learner && peer.active && !peer.vote_unreliable && peer.node != checked_peer.node) {
         ++other_voters;
       }
     }
-    if (next.learner || other_voters > voters / 2) {
-      deps_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
+    if (checked_peer.learner || other_voters > voters / 2) {
+      deps_.outboxes.ordered().add(checked_peer.node, slot.group->id(), rpc::ItemKind::kStateDigest,
                                    encode(*digest), {});
     } else {
       slot.group->resend_state_digest();
@@ -424,7 +427,7 @@ void Replicas::on_group_changed(Group& group) {
     }
   }
   update_timeouts(group);
-  deps_.host.on_role_changed(group.id());
+  deps_.delegate.on_role_changed(group.id());
   if (group.raft().leader().none()) {
     leaderless_.try_emplace(group.id(), context_.now);
   } else {
@@ -487,12 +490,12 @@ void Replicas::transfer_to_better_leaders() {
   const HeartbeatReport own_report = deps_.peers.report_of(context_.options.id);
   const auto is_faster = [&](NodeId peer) {
     const HeartbeatReport other = deps_.peers.report_of(peer);
-    return own_report.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
-           !other.reaches_fewer_than(own_report) && deps_.peers.is_alive(peer);
+    return own_report.has_slower_disk_than(other, kSlowDiskFactor) && !other.is_behind &&
+           !other.has_fewer_live_peers_than(own_report) && deps_.peers.is_alive(peer);
   };
   const auto is_better = [&](NodeId peer) {
     const HeartbeatReport other = deps_.peers.report_of(peer);
-    return is_faster(peer) || (own_report.reaches_fewer_than(other) &&
+    return is_faster(peer) || (own_report.has_fewer_live_peers_than(other) &&
                                other.can_take_over_from(own_report) && deps_.peers.is_alive(peer));
   };
   if (std::ranges::none_of(deps_.peers.all(), is_better)) {
@@ -698,18 +701,18 @@ raft::HardState hard_state_of(const wal::StoredHardState& state) {
 // Adds advice for the operator to an error from loading a snapshot. The file's checksums were
 // correct, so if the state machine rejects it, another version of the program must have written it.
 Status with_version_advice(const Status& error, GroupId id, env::Disk& disk,
-                           const std::string& program) {
+                           const std::string& current_version) {
   if (error.ok() || error.code() == Code::kPreconditionFailed) {
     return error;
   }
-  const std::string last = load_program_version(disk);
+  const std::string last_version = load_program_version(disk);
   std::string writer_version;
-  if (last.empty()) {
+  if (last_version.empty()) {
     writer_version = "another version";
-  } else if (last == program) {
-    writer_version = "another build of version " + last;
+  } else if (last_version == current_version) {
+    writer_version = "another build of version " + last_version;
   } else {
-    writer_version = "version " + last;
+    writer_version = "version " + last_version;
   }
   return error.with_message(
       "the data of group " + std::to_string(id.value()) + " was written by " + writer_version +
@@ -721,13 +724,13 @@ Status with_version_advice(const Status& error, GroupId id, env::Disk& disk,
 // Creates replicas from the recovered logs and snapshots.
 class ReplicaLoader {
  public:
-  ReplicaLoader(env::Disk& disk, const RecoveryDependencies& parts)
+  ReplicaLoader(env::Disk& disk, const RecoveryDependencies& deps)
       : disk_(disk),
-        options_(parts.context.options),
-        storage_(parts.storage),
-        replicas_(parts.replicas),
-        bootstrapper_(parts.bootstrapper),
-        scheduler_(parts.scheduler) {}
+        options_(deps.context.options),
+        storage_(deps.storage),
+        replicas_(deps.replicas),
+        bootstrapper_(deps.bootstrapper),
+        scheduler_(deps.scheduler) {}
 
   [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
 
@@ -776,8 +779,8 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
                                  " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
-  // Raft may have found that a replica lacks entries (see raft::made_consistent()). Such a replica
-  // is "suspect" and must not vote. Record that in the identity file, so that it survives a
+  // Raft may have found that a replica lacks entries (see raft::reconcile_restored_state()). Such a
+  // replica is "suspect" and must not vote. Record that in the identity file, so that it survives a
   // restart.
   std::vector<GroupId> suspects;
   std::string damaged_group_list;
@@ -921,73 +924,75 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
 
 }  // namespace
 
-Status recover(const Environment& environment, const RecoveryDependencies& parts) {
-  Storage& storage = parts.storage;
+Status recover(const Environment& environment, const RecoveryDependencies& deps) {
+  Storage& storage = deps.storage;
   RETURN_IF_ERROR(storage.open_identity());
-  parts.context.active_level = storage.identity().level;
-  if (parts.context.active_level > environment.registry.level()) {
+  deps.context.active_level = storage.identity().level;
+  if (deps.context.active_level > environment.registry.level()) {
     return Status(Code::kCorrupted,
                   "the cluster has been upgraded to format level " +
-                      std::to_string(parts.context.active_level) +
+                      std::to_string(deps.context.active_level) +
                       ", and this release knows level " +
                       std::to_string(environment.registry.level()) +
                       "; the data is unchanged: start the release that the other nodes run");
   }
-  wal::Options wal_options = parts.context.options.wal;
+  wal::Options wal_options = deps.context.options.wal;
   wal_options.preloaded_kinds = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
   // After a read error, at any time, the WAL asks whether this node has the only copy of the log.
-  wal_options.is_sole_replica = [parts](GroupId id, const wal::RecoveredGroup* found) {
-    if (found != nullptr) {
-      return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
+  wal_options.is_sole_replica = [deps](GroupId id, const wal::RecoveredGroup* recovered_log) {
+    if (recovered_log != nullptr) {
+      return is_only_voter(*recovered_log, deps.storage.snapshots(), deps.context.options);
     }
-    Group* const replica = parts.replicas.find(id);
+    Group* const replica = deps.replicas.find(id);
     const bool is_sole_replica =
-        replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
+        replica != nullptr && is_only_voter(replica->raft().config(), deps.context.options);
     if (is_sole_replica) {
       // No peer can supply the unreadable entry, so take a snapshot, after which the entry is no
       // longer needed. The group's next tick starts that snapshot.
-      parts.ticker.activate(*replica);
+      deps.ticker.activate(*replica);
     }
     return is_sole_replica;
   };
   wal_options.on_postponed = [&storage](const Status& status) {
     storage.on_flush_postponed(status);
   };
-  const Options::Progress& on_progress = parts.context.options.on_progress;
+  const Options::Progress& on_progress = deps.context.options.on_progress;
   wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
     on_progress("reading the log", done, segments);
   };
-  if (storage.identity().established) {
+  if (storage.identity().is_established) {
     on_progress("checking snapshots", 0, 1);
   }
   Result<wal::Wal::OpenResult> opened = storage.open_log(environment.clock, wal_options);
   RETURN_IF_ERROR(opened);
-  parts.replicas.reserve_slots(storage.identity().groups);
+  deps.replicas.reserve_slots(storage.identity().groups);
   if (environment.disk.open(kAcceptLossFileName, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> accepted_groups =
-        accept_data_loss(opened->groups, storage, parts.context.options);
+        accept_data_loss(opened->groups, storage, deps.context.options);
     // A replica with a damaged log must not vote. The operator has accepted the loss, so lift that
     // bar.
     RETURN_IF_ERROR(storage.set_suspects(accepted_groups, false));
     RETURN_IF_ERROR(environment.disk.remove(kAcceptLossFileName));
   }
-  RETURN_IF_ERROR(ReplicaLoader(environment.disk, parts).load_groups(std::move(opened->groups)));
-  if (!storage.identity().established) {
-    return parts.bootstrapper.begin(opened->groups_unknown, parts.context.clock.now());
+  RETURN_IF_ERROR(ReplicaLoader(environment.disk, deps).load_groups(std::move(opened->groups)));
+  if (!storage.identity().is_established) {
+    return deps.bootstrapper.begin(opened->may_have_lost_groups, deps.context.clock.now());
   }
   // The identity file may list a replica as suspect (barred from voting) although the replica no
   // longer exists. Normally the process crashed between removing the replica and updating the list,
   // so finish that update now. But if log damage may have erased whole groups, keep the list as it
   // is, because it may be the only record of that loss.
   for (const GroupId id : storage.identity().suspect_groups) {
-    if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
-      parts.replicas.on_removal_durable(id);
+    if (deps.replicas.find(id) == nullptr && !opened->may_have_lost_groups) {
+      deps.replicas.on_removal_durable(id);
     }
   }
   return Status::success();
 }
 
-void Replicas::reserve_slots(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
+void Replicas::reserve_slots(size_t max_group_id) {
+  slots_.resize(std::max(slots_.size(), max_group_id + 1));
+}
 
 void Replicas::on_removal_durable(GroupId id) {
   removed_replicas_.emplace_back(id, slots_[id.value()].serial);

@@ -47,7 +47,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
     ~Delegate() = default;
   };
   struct Dependencies {
-    Delegate& host;
+    Delegate& delegate;
     const state::Registry& registry;
     Storage& storage;
     Bootstrapper& bootstrapper;
@@ -72,8 +72,8 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   void transfer_all_leaderships();
 
   // ---- for recovery -----------------------------------------------------------------------------
-  // Makes find() and add() accept the group ids from 0 to `last`.
-  void reserve_slots(size_t last);
+  // Makes find() and add() accept the group ids from 0 to `max_group_id`.
+  void reserve_slots(size_t max_group_id);
   Group& add(GroupId id, InitialReplicaState state);
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const;
   // Records that the removal of this group's replica is durable. If the node's identity file bars
@@ -91,7 +91,8 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
   // start of an iteration of the event loop, when no group's code is on the stack.
   void replace_diverged();
-  // Lets the replica skip a command of Options::skips. REQUIRES: all replicas have agreed to that.
+  // Lets the replica skip a command of Options::skipped_commands. REQUIRES: all replicas have
+  // agreed to that.
   void confirm_skip(const CommandId& command);
   // Replaces the message of a halted replica.
   void set_halt_reason(GroupId id, const std::string& reason) { halted_.at(id) = reason; }
@@ -141,7 +142,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   }
   // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
-  [[nodiscard]] const std::vector<SkippedCommand>& skips() const {
+  [[nodiscard]] const std::vector<SkippedCommand>& skipped_commands() const {
     return context_.skipped_commands;
   }
   // Returns an error for the group's clients if the local replica is halted because a log entry
@@ -152,7 +153,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   [[nodiscard]] const std::map<GroupId, Instant>& leaderless() const { return leaderless_; }
   // The groups whose local replica was replaced because it had diverged. They are listed until the
   // new replica has caught up, and for at least ten seconds.
-  [[nodiscard]] std::vector<GroupId> replaced() const;
+  [[nodiscard]] std::vector<GroupId> recently_replaced() const;
   // For tests and simulation: aborts if an invariant of any replica does not hold.
   void check_invariants() const;
 
@@ -189,7 +190,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   std::vector<std::pair<GroupId, uint64_t>> removed_replicas_;
   std::vector<GroupId> diverged_;  // waiting for replace_diverged()
   std::map<GroupId, Instant> leaderless_;
-  std::map<GroupId, Instant> replaced_;  // the time of the last replacement
+  std::map<GroupId, Instant> replaced_at_;  // the time of the last replacement
   std::map<GroupId, std::string> halted_;
   Instant next_digest_at_;  // when the leaders next send their state digests
   // The replicas that are still replaying their logs, each with its last log index at startup.
@@ -224,6 +225,6 @@ struct RecoveryDependencies {
 
 // Opens the storage, and adds a replica for each stored group. Blocks until all their state
 // machines are rebuilt.
-[[nodiscard]] Status recover(const Environment& environment, const RecoveryDependencies& parts);
+[[nodiscard]] Status recover(const Environment& environment, const RecoveryDependencies& deps);
 
 }  // namespace quorate::node

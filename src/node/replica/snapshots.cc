@@ -93,17 +93,18 @@ void SnapshotTaker::tick(Instant now) {
     return;  // the common case; returning here avoids touching the state machine's memory
   }
   const uint64_t machine_bytes = state_bytes();
-  const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
-                       bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
+  const bool is_log_large = bytes >= context_.options.snapshot_log_bytes &&
+                            bytes >= machine_bytes / 100 * context_.options.snapshot_log_percent;
   const bool has_many_entries = entries >= std::max(context_.options.snapshot_log_entries,
                                                     machine_bytes / kStateBytesPerEntry);
   const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoreBytesPerMilli);
   const Duration excess = replay_time - kExcessReplayTimeMin - Duration::millis(restore_millis);
   set_excess_replay_time(std::max(excess, Duration()));
-  const bool is_slow = excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
+  const bool is_replay_slow =
+      excess >= Duration() && context_.excess_replay_time >= kSharedReplayTime;
   // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
   // previous snapshot: a new snapshot would free nothing.
-  if (!pending_compaction_.has_value() && (is_long || has_many_entries || is_slow)) {
+  if (!pending_compaction_.has_value() && (is_log_large || has_many_entries || is_replay_slow)) {
     is_queued_ = storage_.is_snapshotting();
     start();
   }
@@ -120,7 +121,7 @@ void SnapshotTaker::set_excess_replay_time(Duration excess) {
 void SnapshotTaker::check_backlog() {
   const Options& options = context_.options;
   const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
-  const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
+  const uint64_t percent = std::max<uint64_t>(options.snapshot_log_percent, 100);
   if (bytes == UINT64_MAX && !pending_compaction_.has_value() && state_.is_usable()) {
     return;  // the WAL reports no size while an entry is unreadable, so keep the last result
   }
@@ -167,11 +168,11 @@ void SnapshotTaker::start() {
       state_.machine().is_staging() || !storage_.begin_snapshot()) {
     return;
   }
-  Index last = state_.applied();
-  if (MUTANT(apply_twice_after_snapshot) && last > log_.raft().first_index()) {
-    last = last.previous();
+  Index last_index = state_.applied();
+  if (MUTANT(apply_twice_after_snapshot) && last_index > log_.raft().first_index()) {
+    last_index = last_index.previous();
   }
-  meta_ = {last, log_.raft().term_at(last), log_.raft().config_at(last)};
+  meta_ = {last_index, log_.raft().term_at(last_index), log_.raft().config_at(last_index)};
   Result<std::unique_ptr<wal::SnapshotWriter>> writer =
       storage_.snapshots().create(to_snapshot_info(log_.id(), meta_));
   if (!writer.ok()) {
@@ -278,7 +279,7 @@ void SnapshotTaker::compact_log() {
   if (!pending_compaction_.has_value()) {
     return;
   }
-  if (log_.is_leader() && is_log_needed()) {
+  if (log_.is_leader() && is_log_needed_by_follower()) {
     return;
   }
   if (pending_compaction_->index >= log_.raft().first_index()) {
@@ -296,7 +297,7 @@ void SnapshotTaker::compact_log() {
 // size of the state. One third is for the log that exists when a snapshot transfer starts, one for
 // writes during the transfer, and one for writes while the follower catches up. That is enough if
 // the link is faster than the clients write.
-bool SnapshotTaker::is_log_needed() const {
+bool SnapshotTaker::is_log_needed_by_follower() const {
   constexpr uint64_t kLogRetentionFactor = 3;
   const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
     return peer.active && peer.match < pending_compaction_->index;
@@ -314,13 +315,14 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
       reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || is_other_snapshot || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
-    const bool needs_new = newest.ok() ? precedes_skip((*newest)->info().index)
-                                       : newest.status().reason() != Reason::kOutOfDescriptors;
-    const bool usable =
-        newest.ok() && !needs_new && (read.index.none() || (*newest)->info().index == read.index);
+    const bool needs_new_snapshot = newest.ok()
+                                        ? precedes_skipped_command((*newest)->info().index)
+                                        : newest.status().reason() != Reason::kOutOfDescriptors;
+    const bool usable = newest.ok() && !needs_new_snapshot &&
+                        (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
-      if (needs_new) {
+      if (needs_new_snapshot) {
         taker_.start();
         storage_.expedite_snapshot();
       }
@@ -340,18 +342,19 @@ void SnapshotSender::serve(const raft::SnapshotReadRequest& read, Instant now) {
     return;
   }
   const uint64_t end = read.offset + piece->size();
-  const bool last = end >= reader->info().bytes;
-  const uint32_t checksum = last ? reader->info().crc : 0;
+  const bool is_last_piece = end >= reader->info().bytes;
+  const uint32_t checksum = is_last_piece ? reader->info().crc : 0;
   log_.raft().on_snapshot_read(
-      read.peer, {*meta, read.offset, Buffer::adopt(std::move(*piece)), last, checksum}, now);
-  if (last) {
+      read.peer, {*meta, read.offset, Buffer::adopt(std::move(*piece)), is_last_piece, checksum},
+      now);
+  if (is_last_piece) {
     readers_.erase(read.peer);
   }
 }
 
 // Returns true if this replica has skipped a command since the snapshot. Raft withholds that entry
 // from followers, so the snapshot is of no use to them.
-bool SnapshotSender::precedes_skip(Index snapshot) const {
+bool SnapshotSender::precedes_skipped_command(Index snapshot) const {
   return std::ranges::any_of(context_.skipped_commands, [&](const SkippedCommand& skip) {
     const Index index = skip.command.index;
     return skip.command.group == log_.id() && snapshot < index && index <= state_.applied();
@@ -378,8 +381,8 @@ void SnapshotInstaller::store(raft::SnapshotWriteRequest&& write) {
   if (try_resume_transfer(write)) {
     return;
   }
-  set_finishing(write.last);
-  storing_ = true;
+  set_storing_last_piece(write.last);
+  is_storing_piece_ = true;
   const wal::SnapshotInfo info = to_snapshot_info(log_.id(), write.snapshot);
   const Buffer data = write.data;
   storage_.snapshots().receive(
@@ -388,21 +391,21 @@ void SnapshotInstaller::store(raft::SnapshotWriteRequest&& write) {
           [this, write = std::move(write)](const Status& status) { on_stored(write, status); }));
 }
 
-void SnapshotInstaller::set_finishing(bool finishing) {
-  finishing_ = finishing;
+void SnapshotInstaller::set_storing_last_piece(bool is_storing) {
+  is_storing_last_piece_ = is_storing;
   state_.set_rebuilding(is_busy());
 }
 
 // Resumes an interrupted transfer: if part of this snapshot is already on disk, tells the leader to
 // continue after it, and returns true.
-bool SnapshotInstaller::try_resume_transfer(const raft::SnapshotWriteRequest& first) {
-  const raft::SnapshotMeta& meta = first.snapshot;
-  if (first.offset != 0 || first.last || storing_) {
+bool SnapshotInstaller::try_resume_transfer(const raft::SnapshotWriteRequest& first_piece) {
+  const raft::SnapshotMeta& meta = first_piece.snapshot;
+  if (first_piece.offset != 0 || first_piece.last || is_storing_piece_) {
     return false;
   }
   const uint64_t received_bytes =
       storage_.snapshots().received_bytes(log_.id(), meta.index, meta.term);
-  if (received_bytes <= first.data.size()) {
+  if (received_bytes <= first_piece.data.size()) {
     return false;
   }
   log_.raft().on_snapshot_written(meta, received_bytes, context_.clock.now());
@@ -410,36 +413,37 @@ bool SnapshotInstaller::try_resume_transfer(const raft::SnapshotWriteRequest& fi
 }
 
 void SnapshotInstaller::on_stored(const raft::SnapshotWriteRequest& write, const Status& status) {
-  storing_ = false;
+  is_storing_piece_ = false;
   const raft::SnapshotMeta& meta = write.snapshot;
   if (!status.ok()) {
     storage_.wal().remove_excess_spares();
   }
-  const uint64_t next = storage_.snapshots().received_bytes(log_.id(), meta.index, meta.term);
+  const uint64_t next_offset =
+      storage_.snapshots().received_bytes(log_.id(), meta.index, meta.term);
   const bool is_complete = write.last && status.ok();
   if (is_complete) {
     finish_store(write);
     return;
   }
-  set_finishing(false);
+  set_storing_last_piece(false);
   const Instant now = context_.clock.now();
-  if (write.last || (!status.ok() && next == 0)) {
+  if (write.last || (!status.ok() && next_offset == 0)) {
     log_.raft().on_snapshot_failed(meta, now);
   } else {
-    log_.raft().on_snapshot_written(meta, next, now);
+    log_.raft().on_snapshot_written(meta, next_offset, now);
   }
   scheduler_.mark_dirty();
 }
 
-void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
-  wal::SnapshotInfo info = to_snapshot_info(log_.id(), last.snapshot);
-  info.crc = last.checksum;
+void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last_piece) {
+  wal::SnapshotInfo info = to_snapshot_info(log_.id(), last_piece.snapshot);
+  info.crc = last_piece.checksum;
   storage_.snapshots().receive_finish(
-      info, lifetime_.guard([this, meta = last.snapshot](const Status& status) {
+      info, lifetime_.guard([this, meta = last_piece.snapshot](const Status& status) {
         if (status.ok()) {
           install(meta);
         } else {
-          set_finishing(false);
+          set_storing_last_piece(false);
           log_.raft().on_snapshot_failed(meta, context_.clock.now());
           scheduler_.mark_dirty();
         }
@@ -449,10 +453,10 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWriteRequest& last) {
 // Starts to restore a snapshot that is complete on disk. If no descriptor is free, it waits for one
 // instead of having the leader send the whole snapshot again.
 void SnapshotInstaller::install(const raft::SnapshotMeta& meta) {
-  set_finishing(false);
+  set_storing_last_piece(false);
   const Status begin_status = begin_restore(meta);
   if (begin_status.reason() == Reason::kOutOfDescriptors) {
-    set_finishing(true);
+    set_storing_last_piece(true);
     context_.background_failures.record("snapshot_read", begin_status);
     context_.timer.start(context_.clock.now() + env::kOpenRetryPause,
                          lifetime_.guard([this, meta] { install(meta); }));
@@ -493,13 +497,13 @@ void SnapshotInstaller::step() {
   if (!piece.ok()) {
     // If the same snapshot was received again, the new copy has replaced the file that is being
     // read. So reopen the file and start over.
-    if (++attempts_ < kRestoreAttempts) {
+    if (++restore_attempts_ < kRestoreAttempts) {
       const Status begin_status = begin_restore(meta_);
       if (begin_status.ok()) {
         return;
       }
       if (begin_status.reason() == Reason::kOutOfDescriptors) {
-        --attempts_;  // the file has not been reopened
+        --restore_attempts_;  // the file has not been reopened
         context_.background_failures.record("snapshot_read", begin_status);
         context_.timer.start(context_.clock.now() + env::kOpenRetryPause, std::move(next_step));
         return;
@@ -539,7 +543,7 @@ void SnapshotInstaller::finish(const Status& restore_status) {
   reader_.reset();
   state_.set_rebuilding(is_busy());
   storage_.snapshots().prune(log_.id());
-  attempts_ = 0;
+  restore_attempts_ = 0;
   delegate_.on_restored(meta_, stamp, restore_status);
 }
 

@@ -77,7 +77,7 @@ class SnapshotTaker : private SnapshotJob {
   void check_backlog();
   void set_behind(bool is_behind);
   void set_excess_replay_time(Duration excess);
-  [[nodiscard]] bool is_log_needed() const;
+  [[nodiscard]] bool is_log_needed_by_follower() const;
   // Drops the log before the newest snapshot, unless a follower still needs some of it.
   void compact_log();
   [[nodiscard]] bool is_hole_overdue(Instant now);
@@ -111,7 +111,7 @@ class SnapshotSender : private SnapshotJob {
   void drop_idle();
 
  private:
-  [[nodiscard]] bool precedes_skip(Index snapshot) const;
+  [[nodiscard]] bool precedes_skipped_command(Index snapshot) const;
 
   SnapshotTaker& taker_;
   // One reader per follower that is receiving a snapshot.
@@ -143,11 +143,11 @@ class SnapshotInstaller : private SnapshotJob {
   // Returns true while the snapshot's last piece is being written or the state machine is being
   // restored. GroupState::is_rebuilding() has the same value. If the snapshot cannot be read, the
   // value stays true and the node stops.
-  [[nodiscard]] bool is_busy() const { return finishing_ || reader_ != nullptr; }
-  void set_finishing(bool finishing);
-  [[nodiscard]] bool try_resume_transfer(const raft::SnapshotWriteRequest& first);
+  [[nodiscard]] bool is_busy() const { return is_storing_last_piece_ || reader_ != nullptr; }
+  void set_storing_last_piece(bool is_storing);
+  [[nodiscard]] bool try_resume_transfer(const raft::SnapshotWriteRequest& first_piece);
   void on_stored(const raft::SnapshotWriteRequest& write, const Status& status);
-  void finish_store(const raft::SnapshotWriteRequest& last);
+  void finish_store(const raft::SnapshotWriteRequest& last_piece);
   void install(const raft::SnapshotMeta& meta);
   // Fails, and changes nothing, if the snapshot cannot be opened or is not the newest one.
   [[nodiscard]] Status begin_restore(const raft::SnapshotMeta& meta);
@@ -159,9 +159,9 @@ class SnapshotInstaller : private SnapshotJob {
   SnapshotTaker& taker_;
   Delegate& delegate_;
   std::unique_ptr<wal::SnapshotReader> reader_;
-  bool storing_ = false;    // a piece is being written
-  bool finishing_ = false;  // the last piece is being written
-  int attempts_ = 0;
+  bool is_storing_piece_ = false;       // a piece is being written
+  bool is_storing_last_piece_ = false;  // the last piece is being written
+  int restore_attempts_ = 0;
   uint64_t offset_ = 0;
   raft::SnapshotMeta meta_;
   std::string stamp_bytes_;

@@ -28,7 +28,7 @@ class LoadedNode : public OneNode {
 };
 
 TEST_F(LoadedNode, a_group_with_steady_writes_takes_snapshots) {
-  options_.snapshot_machine_percent = 0;
+  options_.snapshot_log_percent = 0;
   start_and_lead();
   const std::string value(500, 'v');
   for (int count = 0; count < 200; ++count) {
@@ -93,7 +93,7 @@ TEST_F(LoadedNode, the_groups_of_a_node_share_one_limit_on_replay_time) {
 }
 
 TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
-  options_.snapshot_machine_percent = 0;
+  options_.snapshot_log_percent = 0;
   start_and_lead();
   LogRetention& retention = node_->storage().retention();
   wal::Wal& wal = node_->storage().wal();

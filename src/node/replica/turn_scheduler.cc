@@ -47,7 +47,7 @@ void TurnScheduler::schedule() {
 }
 
 void TurnScheduler::mark_dirty(Group& group) {
-  if (!group.is_active()) {
+  if (!group.is_receiving_ticks()) {
     deps_.ticker.activate(group);
   }
   if (!group.dirty) {
@@ -66,59 +66,61 @@ void TurnScheduler::note_volatile_changed(const Group& group) {
   deps_.listeners.note_applied(state::volatile_group_of(group.id()));
 }
 
-// A loop may be iterating over working_, applying_ or redirtied_. So the group is replaced by null
-// in these lists instead of being erased.
+// A loop may be iterating over processing_groups_, applying_groups_ or redirtied_. So the group is
+// replaced by null in these lists instead of being erased.
 void TurnScheduler::remove_group(Group& group) {
   std::erase(dirty_, &group);
   deps_.ticker.deactivate(group);
-  std::erase(held_, &group);
-  for (std::vector<Group*>* const list : {&working_, &applying_, &redirtied_}) {
+  std::erase(groups_holding_proposals_, &group);
+  for (std::vector<Group*>* const list : {&processing_groups_, &applying_groups_, &redirtied_}) {
     std::replace(list->begin(), list->end(), &group, static_cast<Group*>(nullptr));
   }
 }
 
-// `is_crowded` means that the busy groups do not all fit into the CPU caches. They are then
-// processed a few at a time (a block), and each block is finished while it is still cached.
+// `has_many_dirty_groups` means that the busy groups do not all fit into the CPU caches. They are
+// then processed a few at a time (a block), and each block is finished while it is still cached.
 // Otherwise all groups first do their replication work, which peers are waiting for, and only then
 // apply entries.
-void TurnScheduler::run_dirty_groups(bool is_crowded) {
-  ASSERT(working_.empty() && applying_.empty() && redirtied_.empty(), "turns must not nest");
-  crowded_ = is_crowded;
-  working_.swap(dirty_);
-  for (size_t begin = 0; begin < working_.size() && deps_.failure.ok();) {
-    const size_t end = is_crowded
-                           ? std::min(begin + context_.options.groups_per_block, working_.size())
-                           : working_.size();
+void TurnScheduler::run_dirty_groups(bool has_many_dirty_groups) {
+  ASSERT(processing_groups_.empty() && applying_groups_.empty() && redirtied_.empty(),
+         "turns must not nest");
+  is_processing_in_blocks_ = has_many_dirty_groups;
+  processing_groups_.swap(dirty_);
+  for (size_t begin = 0; begin < processing_groups_.size() && deps_.failure.ok();) {
+    const size_t end = has_many_dirty_groups ? std::min(begin + context_.options.groups_per_block,
+                                                        processing_groups_.size())
+                                             : processing_groups_.size();
     process_groups(begin, end);
     apply_committed();
-    if (is_crowded) {
+    if (has_many_dirty_groups) {
       process_redirtied();
     }
     begin = end;
   }
-  working_.clear();
-  crowded_ = false;
+  processing_groups_.clear();
+  is_processing_in_blocks_ = false;
 }
 
 void TurnScheduler::process_groups(size_t begin, size_t end) {
   for (size_t i = begin; i < end && deps_.failure.ok(); ++i) {
-    prefetch_for_work(working_.size(), i, [this](size_t n) { return working_[n]; });
-    Group* const group = working_[i];
+    prefetch_for_work(processing_groups_.size(), i,
+                      [this](size_t n) { return processing_groups_[n]; });
+    Group* const group = processing_groups_[i];
     if (group == nullptr) {
       continue;  // destroyed by another group's callback
     }
     ASSERT(group->dirty, "a group must be scheduled only once");
     group->dirty = false;
     group->process_pending(context_.now);
-    if (working_[i] != nullptr && std::exchange(group->tick_due, false)) {
+    if (processing_groups_[i] != nullptr && std::exchange(group->tick_due, false)) {
       group->tick(context_.now);
     }
-    if (working_[i] == nullptr) {
+    if (processing_groups_[i] == nullptr) {
       continue;
     }
     if (group->has_apply_work(context_.now)) {
-      applying_.push_back(group);
-      if (working_.size() >= kPrefetchGroupsMin) {
+      applying_groups_.push_back(group);
+      if (processing_groups_.size() >= kPrefetchGroupsMin) {
         group->prefetch(Group::kFirstApplyPrefetchStep);
       }
     } else {
@@ -130,15 +132,16 @@ void TurnScheduler::process_groups(size_t begin, size_t end) {
 void TurnScheduler::apply_committed() {
   // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
   // local callers wait for entries to be applied.
-  const bool has_sent = !crowded_ && deps_.delegate.send_and_flush();
+  const bool has_sent = !is_processing_in_blocks_ && deps_.delegate.send_and_flush();
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
   // of the event loop, and the loop polls the sockets and the disk in between. `follower_budget`
   // counts how many more followers may apply in this iteration.
-  size_t follower_budget =
-      crowded_ ? applying_.size() : 1 + applying_.size() / kFollowerApplyDivisor;
-  for (size_t i = 0; i < applying_.size() && deps_.failure.ok(); ++i) {
-    Group* const group = applying_[i];
-    prefetch_for_apply(applying_, i);
+  size_t follower_budget = is_processing_in_blocks_
+                               ? applying_groups_.size()
+                               : 1 + applying_groups_.size() / kFollowerApplyDivisor;
+  for (size_t i = 0; i < applying_groups_.size() && deps_.failure.ok(); ++i) {
+    Group* const group = applying_groups_[i];
+    prefetch_for_apply(applying_groups_, i);
     if (group == nullptr) {
       continue;  // destroyed by another group's callback
     }
@@ -152,17 +155,17 @@ void TurnScheduler::apply_committed() {
     const Index applied = group->applied();
     if (group->apply_committed(context_.now)) {
       mark_dirty(*group);
-    } else if (applying_[i] != nullptr) {
+    } else if (applying_groups_[i] != nullptr) {
       deps_.ticker.schedule_tick(*group);
     }
-    if (applying_[i] != nullptr && group->applied() != applied) {
+    if (applying_groups_[i] != nullptr && group->applied() != applied) {
       deps_.listeners.note_applied(group->id());
     }
   }
-  if (follower_budget == 0 && !applying_.empty()) {
+  if (follower_budget == 0 && !applying_groups_.empty()) {
     context_.timer.request_yield();
   }
-  applying_.clear();
+  applying_groups_.clear();
 }
 
 // When many groups are busy, they are processed a few at a time. Called after such a block has
@@ -190,39 +193,39 @@ void TurnScheduler::process_redirtied() {
 }
 
 bool TurnScheduler::try_hold_proposals(Group& group) {
-  if (crowded_ ||
+  if (is_processing_in_blocks_ ||
       (!deps_.flushes.is_worth_waiting_for(context_.now) && !batching_policy_.should_hold())) {
     return false;
   }
-  if (!std::exchange(group.is_held, true)) {
-    held_.push_back(&group);
+  if (!std::exchange(group.are_proposals_held, true)) {
+    groups_holding_proposals_.push_back(&group);
   }
   return true;
 }
 
-void TurnScheduler::release_held() {
-  if (held_.empty()) {
+void TurnScheduler::release_held_proposals() {
+  if (groups_holding_proposals_.empty()) {
     return;
   }
   const Instant now = context_.clock.now();
   if (const Duration left = deps_.flushes.batching_delay_left(now); left > Duration()) {
-    return release_held_at(now + left);
+    return arm_hold_timer(now + left);
   }
   // The groups wait until those that proposed earlier have applied their entries. A group without a
   // quorum never does, so a timer limits the wait.
-  if (batching_policy_.will_hold(now)) {
-    return release_held_at(now + BatchingPolicy::kBatchingDelayMax);
+  if (batching_policy_.will_hold_next_turn(now)) {
+    return arm_hold_timer(now + BatchingPolicy::kBatchingDelayMax);
   }
-  for (Group* const group : held_) {
-    ASSERT(group->is_held);
-    group->is_held = false;
+  for (Group* const group : groups_holding_proposals_) {
+    ASSERT(group->are_proposals_held);
+    group->are_proposals_held = false;
     mark_dirty(*group);
   }
-  held_.clear();
+  groups_holding_proposals_.clear();
 }
 
 // The timer is not cancelled when a wait ends, so that short waits share one.
-void TurnScheduler::release_held_at(Instant when) {
+void TurnScheduler::arm_hold_timer(Instant when) {
   if (when >= hold_timer_at_) {
     return;
   }
@@ -231,16 +234,16 @@ void TurnScheduler::release_held_at(Instant when) {
   hold_timer_ = context_.timer.start(when, [this] {
     hold_timer_ = env::TimerId::kNone;
     hold_timer_at_ = Instant::never();
-    release_held();
+    release_held_proposals();
   });
 }
 
-void ApplyListeners::add_size_listener(const void* owner, UniqueFunction<void()> callback) {
-  size_listeners_.emplace_back(owner, std::move(callback));
+void ApplyListeners::add_group_count_listener(const void* owner, UniqueFunction<void()> callback) {
+  group_count_listeners_.emplace_back(owner, std::move(callback));
 }
 
-void ApplyListeners::remove_size_listener(const void* owner) {
-  std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
+void ApplyListeners::remove_group_count_listener(const void* owner) {
+  std::erase_if(group_count_listeners_, [owner](const auto& each) { return each.first == owner; });
 }
 
 void ApplyListeners::add(state::AppliedListener& listener) { listeners_.push_back(&listener); }

@@ -49,31 +49,33 @@ class ApplyListeners {
   void remove(state::AppliedListener& listener);
   // Sets the function that is called, at the end of an iteration of the event loop, for each group
   // whose role, leader or configuration has changed. Changes are queued until an observer is set.
-  void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
+  void set_role_observer(UniqueFunction<void(GroupId)> observer) {
+    role_observer_ = std::move(observer);
+  }
   // A node that starts with an empty data directory learns from its peers how many groups and
   // partitions the cluster has. This registers a function to be called then. The functions are
   // called in the order of registration. To unregister, pass the same `owner` to
-  // remove_size_listener().
-  void add_size_listener(const void* owner, UniqueFunction<void()> callback);
-  void remove_size_listener(const void* owner);
+  // remove_group_count_listener().
+  void add_group_count_listener(const void* owner, UniqueFunction<void()> callback);
+  void remove_group_count_listener(const void* owner);
 
   void note_applied(GroupId id) {
     if (!listeners_.empty()) {
-      applied_.push_back(id);
+      applied_groups_.push_back(id);
     }
   }
-  void note_changed(GroupId id) { changed_.push_back(id); }
+  void note_role_changed(GroupId id) { role_changed_groups_.push_back(id); }
 
-  // Notifies the listeners of the collected events. `is_occupied(id)` tells whether a group is in
-  // the middle of applying a long command. Listeners cannot read the state of such a group, so its
-  // notification is postponed to a later call.
-  template <class IsOccupied>
-  void notify(const IsOccupied& is_occupied) {
-    reported_.clear();
-    reported_.swap(applied_);
-    for (const GroupId id : reported_) {
-      if (is_occupied(id)) {
-        applied_.push_back(id);
+  // Notifies the listeners of the collected events. `has_paused_command(id)` tells whether a group
+  // is in the middle of applying a long command. Listeners cannot read the state of such a group,
+  // so its notification is postponed to a later call.
+  template <class HasPausedCommand>
+  void notify(const HasPausedCommand& has_paused_command) {
+    notify_batch_.clear();
+    notify_batch_.swap(applied_groups_);
+    for (const GroupId id : notify_batch_) {
+      if (has_paused_command(id)) {
+        applied_groups_.push_back(id);
         continue;
       }
       // Iterate by index, because a listener may add or remove listeners.
@@ -81,25 +83,25 @@ class ApplyListeners {
         listeners_[at]->on_applied(id);
       }
     }
-    if (!changed_.empty() && observer_) {
-      for (const GroupId id : std::exchange(changed_, {})) {
-        observer_(id);
+    if (!role_changed_groups_.empty() && role_observer_) {
+      for (const GroupId id : std::exchange(role_changed_groups_, {})) {
+        role_observer_(id);
       }
     }
   }
-  void notify_size_changed() {
-    for (auto& [owner, callback] : size_listeners_) {
+  void notify_group_count_changed() {
+    for (auto& [owner, callback] : group_count_listeners_) {
       callback();
     }
   }
 
  private:
   std::vector<state::AppliedListener*> listeners_;
-  std::vector<GroupId> applied_;
-  std::vector<GroupId> reported_;  // swapped with applied_, to avoid allocations
-  UniqueFunction<void(GroupId)> observer_;
-  std::vector<GroupId> changed_;
-  std::vector<std::pair<const void*, UniqueFunction<void()>>> size_listeners_;
+  std::vector<GroupId> applied_groups_;
+  std::vector<GroupId> notify_batch_;  // swapped with applied_groups_, to avoid allocations
+  UniqueFunction<void(GroupId)> role_observer_;
+  std::vector<GroupId> role_changed_groups_;
+  std::vector<std::pair<const void*, UniqueFunction<void()>>> group_count_listeners_;
 };
 
 class Group;
@@ -142,8 +144,8 @@ class TurnScheduler {
   // Drops all pointers to the group. Must be called when a group is destroyed.
   void remove_group(Group& group);
   // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are
-  // many (`is_crowded`), they are processed in blocks that fit into the CPU caches.
-  void run_dirty_groups(bool is_crowded);
+  // many (`has_many_dirty_groups`), they are processed in blocks that fit into the CPU caches.
+  void run_dirty_groups(bool has_many_dirty_groups);
 
   // Returns true if the group should hold back its proposals until the current WAL flush or
   // replication round ends, to collect a larger batch. The group is then marked dirty again when
@@ -151,33 +153,34 @@ class TurnScheduler {
   [[nodiscard]] bool try_hold_proposals(Group& group);
   // Reschedules the groups that try_hold_proposals() has delayed, if the flush or replication round
   // no longer holds them back. Called after each event loop iteration and flush.
-  void release_held();
+  void release_held_proposals();
   [[nodiscard]] BatchingPolicy& batching_policy() { return batching_policy_; }
 
   // True if the groups with pending work, plus `extra_groups` additional groups, are too many to
   // fit into the CPU caches.
-  [[nodiscard]] bool is_crowded(size_t extra_groups = 0) const {
-    return dirty_.size() + extra_groups >= context_.options.crowded_group_count;
+  [[nodiscard]] bool has_many_dirty_groups(size_t extra_groups = 0) const {
+    return dirty_.size() + extra_groups >= context_.options.block_processing_threshold;
   }
 
  private:
   void process_groups(size_t begin, size_t end);
   void apply_committed();
   void process_redirtied();
-  void release_held_at(Instant when);
+  void arm_hold_timer(Instant when);
 
   Context& context_;
   const Dependencies deps_;
   std::vector<Group*> dirty_;  // the groups whose work() the next run_dirty_groups() calls
   // The groups that run_dirty_groups(), apply_committed() and process_redirtied() are iterating
   // over. An element becomes null if its group is destroyed meanwhile.
-  std::vector<Group*> working_;
-  std::vector<Group*> applying_;
+  std::vector<Group*> processing_groups_;
+  std::vector<Group*> applying_groups_;
   std::vector<Group*> redirtied_;
-  std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
+  std::vector<Group*>
+      groups_holding_proposals_;  // groups whose proposals wait for a flush or replication round
   BatchingPolicy batching_policy_;
   bool is_scheduled_ = false;
-  bool crowded_ = false;  // run_dirty_groups() is working in blocks
+  bool is_processing_in_blocks_ = false;  // run_dirty_groups() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
   Instant hold_timer_at_ = Instant::never();
   ObjectLifetime lifetime_;

@@ -20,7 +20,7 @@ constexpr Duration kExpiryHorizon = Duration::millis(50);
 
 std::unique_ptr<state::GroupMachine> make_empty_machine(const state::VolatileRules& rules,
                                                         GroupId id, Term term) {
-  const uint64_t first_revision = coherence::first_number_of(term);
+  const uint64_t first_revision = coherence::first_version_of(term);
   state::Registry registry;
   registry.add(rules.service,
                [&rules, first_revision] { return rules.make_machine(first_revision); });
@@ -38,18 +38,18 @@ VolatileReplica::VolatileReplica(Context& context, RequestRerouter& rerouter,
       rerouter_(rerouter),
       scheduler_(deps.scheduler),
       log_(deps.log),
-      durable_(deps.durable),
+      durable_state_(deps.durable_state),
       id_(state::volatile_group_of(deps.log.id())),
       term_(deps.log.raft().term()),
       created_at_(context.clock.now()),
       state_(id_, context, make_empty_machine(rules_, id_, term_),
-             {log_.raft().last_index() + coherence::first_number_of(term_),
-              durable_.time_at(created_at_)}),
+             {log_.raft().last_index() + coherence::first_version_of(term_),
+              durable_state_.time_at(created_at_)}),
       gate_(deps.gate.make_volatile_gate(state_)),
       expiry_(state_),
       read_path_(context, rerouter,
                  {scheduler_, log_, state_, *gate_,
-                  ++context.counters.volatile_replicas << coherence::kNumberBits}),
+                  ++context.counters.volatile_replicas_created << coherence::kVersionCounterBits}),
       proposals_(id_, context.options.id) {
   state_.set_rebuilding(true);
   expiry_.leases().begin(created_at_);
@@ -79,7 +79,7 @@ void VolatileReplica::propose(state::Command command, state::Done done, Instant 
       state_.machine().sessions().would_run(
           {.service = command.service, .key = command.key, .body = command.body},
           {state_.time_at(now), state_.applied().next()})) {
-    return done(Status(Reason::kForgotten), {}, state_.origin());
+    return done(Status(Reason::kOutsideDedupWindow), {}, state_.origin());
   }
   // No node sends a command twice, so its session has nothing to deduplicate.
   if (command.session != state::kOwnSession) {
@@ -87,7 +87,7 @@ void VolatileReplica::propose(state::Command command, state::Done done, Instant 
     command.sequence = 0;
   }
   std::optional<FairnessKey> sender;
-  if (state_.machine().effort_of(command.service, command.body) ==
+  if (state_.machine().execution_mode_of(command.service, command.body) ==
       state::ExecutionMode::kSpeculative) {
     sender.emplace();
   }
@@ -99,7 +99,7 @@ void VolatileReplica::query(WaitingRead read) {
   if (read.body == state::kStopSpeculationQuery && read.caching_node.none()) {
     return read.done(Status(), stop_speculation(speculation_.get()), state_.origin());
   }
-  check_settings();
+  block_reads_if_settings_stale();
   read_path_.add(std::move(read), {});
 }
 
@@ -109,7 +109,7 @@ void VolatileReplica::heartbeat(WaitingRead heartbeat) {
 }
 
 state::LocalReadView VolatileReplica::local_read_view(state::ServiceId service) {
-  check_settings();
+  block_reads_if_settings_stale();
   return read_path_.local_read_view(service, {});
 }
 
@@ -122,7 +122,7 @@ void VolatileReplica::on_read_index(const raft::ReadIndexResult& result) {
 
 void VolatileReplica::reroute_requests() {
   confirmation_lifetime_.reset();
-  state_.stop();
+  state_.abort_paused_command();
   gate_->close(context_.clock.now());
   proposals_.reroute(
       [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
@@ -145,14 +145,14 @@ void VolatileReplica::fail_requests() {
 
 // ---- settings -----------------------------------------------------------------------------------
 
-void VolatileReplica::check_settings() {
+void VolatileReplica::block_reads_if_settings_stale() {
   if (settings_version_ != rules_.settings_version(durable_machine())) {
     state_.set_rebuilding(true);
   }
 }
 
 void VolatileReplica::on_durable_applied() {
-  check_settings();
+  block_reads_if_settings_stale();
   if (state_.is_rebuilding()) {
     scheduler_.mark_dirty();
   }
@@ -164,7 +164,7 @@ void VolatileReplica::copy_settings(Instant now) {
   state::BatchWriter batch;
   rules_.copy_settings(*settings_source_, *state_.machine().service(rules_.service), batch);
   if (!batch.empty()) {
-    set_entry(Buffer::adopt(batch.build()), state_.leader_time(now));
+    set_entry(Buffer::adopt(batch.build()), state_.timestamp_for_new_entry(now));
   }
 }
 
@@ -176,8 +176,8 @@ bool VolatileReplica::process_pending(Instant now) {
   state_.time_slicer().begin(context_.clock.now());
   for (bool has_applied = true; is_serving_ && has_applied;) {
     has_applied = apply_next_entry(now);
-    check_settings();
-    if (read_path_.serve_granted() || (has_applied && !state_.time_slicer().may_go_on())) {
+    block_reads_if_settings_stale();
+    if (read_path_.serve_granted() || (has_applied && !state_.time_slicer().may_continue())) {
       scheduler_.mark_dirty();
       break;
     }
@@ -232,14 +232,14 @@ bool VolatileReplica::choose_entry(Instant now) {
     return true;
   }
   state_.set_rebuilding(false);
-  if (was_expiry_last_) {
+  if (last_entry_was_expiry_) {
     return choose_batch() || choose_expiry(now);
   }
   return choose_expiry(now) || choose_batch();
 }
 
 bool VolatileReplica::choose_expiry(Instant now) {
-  const Stamp time = state_.leader_time(now);
+  const Stamp time = state_.timestamp_for_new_entry(now);
   if (!expiry_.may_check(now) || !expiry_.check_expired(time, now)) {
     return false;
   }
@@ -248,7 +248,7 @@ bool VolatileReplica::choose_expiry(Instant now) {
     return false;
   }
   set_entry(expiry_.take_command(), time);
-  was_expiry_last_ = true;
+  last_entry_was_expiry_ = true;
   return true;
 }
 
@@ -257,8 +257,8 @@ bool VolatileReplica::choose_batch() {
     return false;
   }
   reset_confirmation();
-  was_expiry_last_ = false;
-  const Stamp time = state_.leader_time(context_.clock.now());
+  last_entry_was_expiry_ = false;
+  const Stamp time = state_.timestamp_for_new_entry(context_.clock.now());
   if (!proposals_.next_is_speculative()) {
     set_batch_entry(proposals_.next_batch(), time);
     return true;
@@ -272,13 +272,13 @@ bool VolatileReplica::choose_batch() {
 
 // A script is run speculatively here too, because the gate needs to know its keys in advance.
 bool VolatileReplica::finish_speculation() {
-  if (!state_.time_slicer().carry_out(*speculation_)) {
+  if (!state_.time_slicer().run_or_resume(*speculation_)) {
     scheduler_.mark_dirty();
     return false;
   }
   const std::unique_ptr<SpeculativeExecutor> speculation = std::move(speculation_);
   const std::vector<std::string> answers = speculation->take_answers();
-  proposals_.split_next_batch(answers.size() + speculation->entry_commands());
+  proposals_.split_next_batch(answers.size() + speculation->entry_command_count());
   if (!answers.empty()) {
     proposals_.split_next_batch(answers.size());
     auto answer = answers.begin();
@@ -315,13 +315,14 @@ bool VolatileReplica::confirm_leadership() {
   }
   if (std::exchange(confirmation_, Confirmation::kRequested) == Confirmation::kNone) {
     confirmation_lifetime_ = std::make_unique<ObjectLifetime>();
-    auto on_round = confirmation_lifetime_->guard(
+    auto on_read_index_round = confirmation_lifetime_->guard(
         [this](const Status& status, std::string_view, const state::AnswerOrigin&) {
           confirmation_ = status.ok() ? Confirmation::kGranted : Confirmation::kNone;
           scheduler_.mark_dirty();
         });
-    read_path_.add_to_round({rules_.service, state::encode_ready_query({}), std::move(on_round),
-                             now, now + kConfirmationTimeout});
+    read_path_.queue_for_read_index({rules_.service, state::encode_ready_query({}),
+                                     std::move(on_read_index_round), now,
+                                     now + kConfirmationTimeout});
   }
   return false;
 }
@@ -337,9 +338,9 @@ void VolatileReplica::tick(Instant now) {
   if (read_path_.pending() != 0) {
     read_path_.tick(now);
   }
-  const uint64_t batches_taken = proposals_.batches_taken();
+  const uint64_t batch_version_before = proposals_.next_batch_version();
   (void)proposals_.fail_expired(now, speculation_ != nullptr);
-  if (proposals_.batches_taken() != batches_taken) {
+  if (proposals_.next_batch_version() != batch_version_before) {
     reset_confirmation();
   }
   expiry_.leases().tick(now);

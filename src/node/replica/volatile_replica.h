@@ -42,13 +42,13 @@ class VolatileReplica final : private state::AnswerSink {
   struct Dependencies {
     GroupSchedulerHandle& scheduler;
     GroupLog& log;
-    const GroupState& durable;
+    const GroupState& durable_state;
     CacheGate& gate;
   };
 
   // REQUIRES: this node leads the group, and Options::volatile_rules is set.
   VolatileReplica(Context& context, RequestRerouter& rerouter, const Dependencies& deps);
-  ~VolatileReplica() override { state_.stop(); }
+  ~VolatileReplica() override { state_.abort_paused_command(); }
 
   void propose(state::Command command, state::Done done, Instant deadline);
   void query(WaitingRead read);
@@ -78,7 +78,7 @@ class VolatileReplica final : private state::AnswerSink {
 
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   // Stops serving reads until the settings have been copied, if they have changed.
-  void check_settings();
+  void block_reads_if_settings_stale();
   // These return false if there is nothing to do now.
   [[nodiscard]] bool apply_next_entry(Instant now);
   [[nodiscard]] bool choose_entry(Instant now);
@@ -91,7 +91,7 @@ class VolatileReplica final : private state::AnswerSink {
   void set_entry(Buffer payload, Stamp timestamp);
   void set_batch_entry(Buffer payload, Stamp timestamp);
   [[nodiscard]] const state::AnyMachine& durable_machine() const {
-    return *durable_.machine().service(rules_.service);
+    return *durable_state_.machine().service(rules_.service);
   }
 
   Context& context_;
@@ -99,7 +99,7 @@ class VolatileReplica final : private state::AnswerSink {
   RequestRerouter& rerouter_;
   GroupSchedulerHandle& scheduler_;
   GroupLog& log_;
-  const GroupState& durable_;
+  const GroupState& durable_state_;
   const GroupId id_;
   const Term term_;
   const Instant created_at_;
@@ -114,7 +114,7 @@ class VolatileReplica final : private state::AnswerSink {
   const state::AnyMachine* settings_source_ = nullptr;
   uint64_t settings_version_ = 0;
   bool is_serving_ = false;  // see invariant 2
-  bool was_expiry_last_ = false;
+  bool last_entry_was_expiry_ = false;
   Confirmation confirmation_ = Confirmation::kNone;  // of the oldest batch; see invariant 1
   std::unique_ptr<ObjectLifetime> confirmation_lifetime_;
 };

@@ -20,7 +20,7 @@ namespace {
 constexpr uint8_t kForwardVersion = 2;
 // Timeouts and staleness bounds are capped at one day on the wire. Capping is safe, because it only
 // makes the request stricter.
-constexpr int64_t kMicrosMax = int64_t{24} * 3600 * 1'000'000;
+constexpr int64_t kWireDurationMicrosMax = int64_t{24} * 3600 * 1'000'000;
 // The value of the `kind` byte that marks a request addressed to a node and not to a Raft group
 // (see encode_node_query()). ForwardKind does not use this value.
 constexpr uint8_t kNodeQueryKind = 4;
@@ -32,8 +32,9 @@ constexpr uint32_t kImmediateRetries = 3;
 // once, so silence means that a message was lost.
 constexpr Duration kLeaderProbeTimeout = Duration::millis(50);
 
-const Status kPassed(Code::kUnavailable,
-                     "not applied: the leader changed, and later commands have overtaken this one");
+const Status kOvertakenError(
+    Code::kUnavailable,
+    "not applied: the leader changed, and later commands have overtaken this one");
 
 // To find a group's leader, the first queued command is sent alone, as a probe. Returns how long to
 // wait for its response before trying the next command: enough for an election and a commit.
@@ -45,7 +46,7 @@ Duration probe_timeout(const ForwarderDelegate& delegate) {
 bool is_retryable(Code code) { return code == Code::kNotLeader || code == Code::kUnavailable; }
 
 bool is_write(const ForwardedRequest& request) {
-  return request.kind == ForwardKind::kCommand || request.kind == ForwardKind::kChange;
+  return request.kind == ForwardKind::kCommand || request.kind == ForwardKind::kUnloggedWrite;
 }
 
 // True if the group recognises a retry of the request by its idempotency key.
@@ -111,7 +112,7 @@ std::unique_ptr<ForwardedRequest> make_forwarded(ForwardKind kind, const state::
   request->group = query.group;
   request->service = query.service;
   request->mode = query.mode;
-  request->user = query.user;
+  request->user = query.user_hash;
   request->is_internal = query.is_internal;
   request->body = std::string(query.body);
   request->deadline = deadline;
@@ -133,8 +134,10 @@ std::string encode_request(const ForwardedRequest& request, Duration remaining) 
   writer.u8(request.level);
   writer.u8(static_cast<uint8_t>(request.mode.consistency) |
             (request.mode.wants_notification ? kWantsNotification : 0));
-  writer.varint(static_cast<uint64_t>(std::min(request.mode.staleness_bound.micros(), kMicrosMax)));
-  writer.varint(static_cast<uint64_t>(std::clamp<int64_t>(remaining.micros(), 1, kMicrosMax)));
+  writer.varint(static_cast<uint64_t>(
+      std::min(request.mode.staleness_bound.micros(), kWireDurationMicrosMax)));
+  writer.varint(
+      static_cast<uint64_t>(std::clamp<int64_t>(remaining.micros(), 1, kWireDurationMicrosMax)));
   writer.bytes(request.body);
   return bytes;
 }
@@ -160,18 +163,19 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   const uint8_t consistency = mode & ~kWantsNotification;
   request.mode.wants_notification = mode != consistency;
   request.mode.consistency = static_cast<state::Consistency>(consistency);
-  const uint64_t bound = reader.varint();
-  const uint64_t left = reader.varint();
+  const uint64_t staleness_micros = reader.varint();
+  const uint64_t remaining_micros = reader.varint();
   request.body = std::string(reader.bytes());
   const bool is_valid = version_known && kind >= 1 && kind <= 8 && service < state::kServicesMax &&
                         consistency <= static_cast<uint8_t>(state::Consistency::kEventual) &&
-                        bound <= uint64_t{kMicrosMax} && left <= uint64_t{kMicrosMax};
+                        staleness_micros <= uint64_t{kWireDurationMicrosMax} &&
+                        remaining_micros <= uint64_t{kWireDurationMicrosMax};
   if (!reader.done() || !is_valid) {
     return Status(Code::kCorrupted, "cannot decode a forwarded request");
   }
   request.key = state::IdempotencyKey::from_bytes(key);
-  request.mode.staleness_bound = Duration::micros(static_cast<int64_t>(bound));
-  request.deadline = now + Duration::micros(static_cast<int64_t>(left));
+  request.mode.staleness_bound = Duration::micros(static_cast<int64_t>(staleness_micros));
+  request.deadline = now + Duration::micros(static_cast<int64_t>(remaining_micros));
   return request;
 }
 
@@ -269,8 +273,8 @@ void TargetSelector::record_leader_hint(GroupId group, NodeId target, NodeId lea
 
 void Forwarder::start(std::unique_ptr<ForwardedRequest> request) {
   if (waiting_count() >= limits::kPendingRequestsMax && !request->is_internal) {
-    finish(*request,
-           Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
+    fail_request(*request,
+                 Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
   } else if (request->kind == ForwardKind::kCommand &&
              (has_retry_queue(request->group) ||
               delegate_.has_unresolved_proposals(request->group))) {
@@ -280,10 +284,10 @@ void Forwarder::start(std::unique_ptr<ForwardedRequest> request) {
   }
 }
 
-void Forwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool first) {
+void Forwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool to_front) {
   const GroupId group = request->group;
-  enqueue_for_retry(std::move(request), first);
-  if (!first) {
+  enqueue_for_retry(std::move(request), to_front);
+  if (!to_front) {
     send_probe(group);
   }
 }
@@ -314,9 +318,9 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
   }
   // The request moves into the callback, so that it lives exactly as long as the call.
   delegate_.call(target, std::move(bytes), remaining,
-                 lifetime_.guard([this, held = std::move(request), target](
+                 lifetime_.guard([this, owned_request = std::move(request), target](
                                      const Status& status, std::string_view answer) mutable {
-                   on_answer(std::move(held), target, status, answer);
+                   on_answer(std::move(owned_request), target, status, answer);
                  }));
   return AttemptResult::kSent;
 }
@@ -342,7 +346,7 @@ void Forwarder::on_answer(std::unique_ptr<ForwardedRequest> request, NodeId targ
     // been applied.
     const bool in_doubt = is_write(*request) && status.code() != Code::kUnavailable;
     if (was_overtaken && !in_doubt) {
-      finish(*request, kPassed);
+      fail_request(*request, kOvertakenError);
       return;
     }
     const bool is_repeatable = !in_doubt || (is_deduplicated(*request) && !was_overtaken);
@@ -352,19 +356,19 @@ void Forwarder::on_answer(std::unique_ptr<ForwardedRequest> request, NodeId targ
     if (is_repeatable) {
       park(std::move(request));
     } else {
-      finish(*request, status);
+      fail_request(*request, status);
     }
     return;
   }
   const Result<ForwardAnswer> answer = decode_answer(bytes);
   if (!answer.ok()) {
-    finish(*request, Status(Code::kUnknownOutcome, answer.status().message()));
+    fail_request(*request, Status(Code::kUnknownOutcome, answer.status().message()));
     return;
   }
   if (is_retryable(answer->status.code())) {
     targets_.record_leader_hint(request->group, target, answer->leader);
     if (was_overtaken) {
-      finish(*request, kPassed);
+      fail_request(*request, kOvertakenError);
       return;
     }
     const bool retry_now = !answer->leader.none() && request->attempts < kImmediateRetries;
@@ -387,18 +391,18 @@ void Forwarder::park(std::unique_ptr<ForwardedRequest> request) {
   if (request->kind != ForwardKind::kCommand) {
     parked_.push_back(std::move(request));
   } else {
-    const bool first = end_probe(*request);
+    const bool was_probe = end_probe(*request);
     request->probe_id = 0;
-    enqueue_for_retry(std::move(request), first);
+    enqueue_for_retry(std::move(request), was_probe);
   }
 }
 
-// Adds the request to its group's retry queue: at the head if `first` is set, else at the tail.
-void Forwarder::enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool first) {
+// Adds the request to its group's retry queue: at the head if `to_front` is set, else at the tail.
+void Forwarder::enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool to_front) {
   ASSERT(request->kind == ForwardKind::kCommand);
   RetryQueue& retry_queue = retry_queues_[request->group];
   ++queued_count_;
-  if (first) {
+  if (to_front) {
     retry_queue.waiting.push_front(std::move(request));
   } else {
     retry_queue.waiting.push_back(std::move(request));
@@ -418,13 +422,13 @@ void Forwarder::send_probe(GroupId group) {
   if (should_pause(group, retry_queue)) {
     return;
   }
-  std::unique_ptr<ForwardedRequest> first = std::move(retry_queue.waiting.front());
+  std::unique_ptr<ForwardedRequest> probe = std::move(retry_queue.waiting.front());
   retry_queue.waiting.pop_front();
   ASSERT(queued_count_ > 0);
   --queued_count_;
-  retry_queue.probe_id = first->probe_id = ++last_probe_id_;
+  retry_queue.probe_id = probe->probe_id = ++last_probe_id_;
   retry_queue.probed_at = delegate_.now();
-  attempt(std::move(first));
+  attempt(std::move(probe));
 }
 
 bool Forwarder::should_pause(GroupId group, RetryQueue& retry_queue) {
@@ -459,10 +463,10 @@ void Forwarder::drain_retry_queue(GroupId group) {
 void Forwarder::fail_all(const Status& status) {
   Requests all = std::move(parked_);
   parked_.clear();
-  for (auto& [group, line] : retry_queues_) {
-    queued_count_ -= line.waiting.size();
-    std::move(line.waiting.begin(), line.waiting.end(), std::back_inserter(all));
-    line.waiting.clear();
+  for (auto& [group, retry_queue] : retry_queues_) {
+    queued_count_ -= retry_queue.waiting.size();
+    std::move(retry_queue.waiting.begin(), retry_queue.waiting.end(), std::back_inserter(all));
+    retry_queue.waiting.clear();
   }
   ASSERT(waiting_count() == 0);
   for (const std::unique_ptr<ForwardedRequest>& request : all) {
@@ -482,7 +486,7 @@ void Forwarder::tick(Instant now) {
     attempt(std::move(request));
   }
   std::vector<GroupId> groups;
-  for (auto& [group, line] : retry_queues_) {
+  for (auto& [group, retry_queue] : retry_queues_) {
     groups.push_back(group);
   }
   for (const GroupId group : groups) {
@@ -556,7 +560,7 @@ void Forwarder::fail_expired(Requests& requests, Instant now) {
 // Fails the request. A group's retry queue sends one command ahead (the probe) to test whether the
 // group has a leader. If the failed request was the probe, the next queued command becomes the
 // probe, and the other commands keep waiting.
-void Forwarder::finish(ForwardedRequest& request, const Status& status) {
+void Forwarder::fail_request(ForwardedRequest& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::AnswerOrigin{group, {}, {}, self_});
   if (end_probe(request)) {
@@ -581,42 +585,43 @@ void Retrier::start(std::unique_ptr<ForwardedRequest> request) {
     free_slots_.push_back(static_cast<uint32_t>(slots_.size()));
     slots_.emplace_back();
   }
-  const uint32_t number = free_slots_.back();
+  const uint32_t slot_index = free_slots_.back();
   free_slots_.pop_back();
-  RetrySlot& slot = slots_[number];
+  RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.request == nullptr, "two commands must not share a deduplication slot");
   request->session = self_.session;
   slot.done = std::move(request->done);
   slot.request = std::move(request);
   slot.leaders_lost = 0;
   ++slot.generation;
-  send(number);
+  send(slot_index);
 }
 
-void Retrier::send(uint32_t number) {
-  RetrySlot& slot = slots_[number];
+void Retrier::send(uint32_t slot_index) {
+  RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.request != nullptr);
   ASSERT(slot.attempt_id == 0, "only one attempt of a command may count at a time");
   ForwardedRequest& request = *slot.request;
   if (const Status status = delegate_.check_attempt(request); !status.ok()) {
-    return on_refused(number, status);
+    return fail_command(slot_index, status);
   }
   ++request.attempts;
-  request.sequence = state::SessionSlot{number, slot.generation, request.in_doubt}.sequence();
+  request.sequence = state::SessionSlot{slot_index, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = delegate_.leader_of(request.group);
   const uint64_t attempt = slot.attempt_id = ++last_attempt_id_;
   // Ignore a late response to an abandoned attempt: slots_[number] may hold another command by now.
-  auto is_current_attempt = [this, alive = lifetime_.observe(), number, attempt] {
-    return alive && slots_[number].attempt_id == attempt;
+  auto is_current_attempt = [this, alive = lifetime_.observe(), slot_index, attempt] {
+    return alive && slots_[slot_index].attempt_id == attempt;
   };
   // Try the local replica first, even if no leader is known. A halted replica may reject the
   // command at once, which saves the caller from waiting for a timeout.
   if (leader == self_.node || leader.none()) {
     slot.target = leader;
-    request.done = [this, number, is_current_attempt](const Status& status, std::string_view answer,
-                                                      const state::AnswerOrigin& origin) {
+    request.done = [this, slot_index, is_current_attempt](const Status& status,
+                                                          std::string_view answer,
+                                                          const state::AnswerOrigin& origin) {
       if (is_current_attempt()) {
-        on_answer(number, {status, {}, origin, answer});
+        on_answer(slot_index, {status, {}, origin, answer});
       }
     };
     if (delegate_.try_serve_locally(request)) {
@@ -631,31 +636,32 @@ void Retrier::send(uint32_t number) {
   }
   const Duration remaining = request.deadline - delegate_.now();
   delegate_.call(slot.target, encode_request(request, remaining), remaining,
-                 [this, number, is_current_attempt = std::move(is_current_attempt)](
+                 [this, slot_index, is_current_attempt = std::move(is_current_attempt)](
                      const Status& status, std::string_view bytes) {
                    if (is_current_attempt()) {
-                     on_reply(number, status, bytes);
+                     on_rpc_reply(slot_index, status, bytes);
                    }
                  });
 }
 
-void Retrier::on_reply(uint32_t number, const Status& status, std::string_view bytes) {
+void Retrier::on_rpc_reply(uint32_t slot_index, const Status& status, std::string_view bytes) {
   if (status.code() == Code::kUnknownOutcome) {
-    return abandon_attempt(number, true);
+    return abandon_attempt(slot_index, true);
   }
   if (!status.ok()) {
-    return on_answer(number, {status, {}, {slots_[number].request->group, {}, {}, self_.node}, {}});
+    return on_answer(slot_index,
+                     {status, {}, {slots_[slot_index].request->group, {}, {}, self_.node}, {}});
   }
   const Result<ForwardAnswer> answer = decode_answer(bytes);
   if (answer.ok()) {
-    on_answer(number, *answer);
+    on_answer(slot_index, *answer);
   } else {
-    abandon_attempt(number, false);
+    abandon_attempt(slot_index, false);
   }
 }
 
-void Retrier::on_answer(uint32_t number, const ForwardAnswer& answer) {
-  RetrySlot& slot = slots_[number];
+void Retrier::on_answer(uint32_t slot_index, const ForwardAnswer& answer) {
+  RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.attempt_id != 0);
   const ForwardedRequest& request = *slot.request;
   const Code code = answer.status.code();
@@ -663,33 +669,34 @@ void Retrier::on_answer(uint32_t number, const ForwardAnswer& answer) {
   // group recognised the command as already applied but no longer has its result, so another retry
   // would get the same error.
   if (code == Code::kUnknownOutcome && answer.origin.index.none()) {
-    return abandon_attempt(number, false);
+    return abandon_attempt(slot_index, false);
   }
   // These errors only say that this attempt was rejected. If an earlier attempt may have been
   // applied, reporting them would wrongly tell the caller that nothing was done, so the command is
   // retried instead.
-  const bool is_of_attempt = code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
+  const bool rejects_only_this_attempt =
+      code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
   if (code != Code::kNotLeader && code != Code::kUnavailable && code != Code::kTimeout &&
-      !(is_of_attempt && request.in_doubt)) {
-    return finish(number, answer);
+      !(rejects_only_this_attempt && request.in_doubt)) {
+    return finish(slot_index, answer);
   }
   targets_.record_leader_hint(request.group, slot.target, answer.leader);
   slot.attempt_id = 0;
   if (!answer.leader.none() && request.attempts < kImmediateAttemptsMax) {
-    send(number);
+    send(slot_index);
   }
 }
 
-void Retrier::abandon_attempt(uint32_t number, bool is_target_lost) {
-  RetrySlot& slot = slots_[number];
+void Retrier::abandon_attempt(uint32_t slot_index, bool is_target_lost) {
+  RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.attempt_id != 0);
   ForwardedRequest& request = *slot.request;
   targets_.clear_leader_hint(request.group);
   request.in_doubt = true;
   slot.attempt_id = 0;
   if (state::is_volatile(request.group) && !MUTANT(volatile_commands_are_resent)) {
-    return on_refused(number, Status(Code::kUnknownOutcome,
-                                     "the leader of a volatile partition has not responded"));
+    return fail_command(slot_index, Status(Code::kUnknownOutcome,
+                                           "the leader of a volatile partition has not responded"));
   }
   if (MUTANT(repeats_are_new_commands)) {
     ++slot.generation;
@@ -699,10 +706,10 @@ void Retrier::abandon_attempt(uint32_t number, bool is_target_lost) {
   }
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
       registry_.empty_machine(request.service)
-              .effort_of(state::without_substitute_prefix(state::without_routing(request.body))) ==
-          state::ExecutionMode::kSpeculative) {
-    return on_refused(
-        number, Status(Code::kUnknownOutcome, "two leaders failed while the command was running"));
+              .execution_mode_of(state::without_substitute_prefix(
+                  state::without_routing(request.body))) == state::ExecutionMode::kSpeculative) {
+    return fail_command(slot_index, Status(Code::kUnknownOutcome,
+                                           "two leaders failed while the command was running"));
   }
   ++counters_.commands_resent;
 }
@@ -713,46 +720,46 @@ void Retrier::tick(Instant now) {
   }
   next_check_at_ = now + kRetryCheckInterval;
   // Always access slots_ by index: callbacks may add slots, which would invalidate a reference.
-  for (uint32_t number = 0; number < slots_.size(); ++number) {
-    if (slots_[number].attempt_id != 0) {
-      const NodeId target = slots_[number].target;
-      const NodeId leader = delegate_.leader_of(slots_[number].request->group);
+  for (uint32_t slot_index = 0; slot_index < slots_.size(); ++slot_index) {
+    if (slots_[slot_index].attempt_id != 0) {
+      const NodeId target = slots_[slot_index].target;
+      const NodeId leader = delegate_.leader_of(slots_[slot_index].request->group);
       if (leader.none() ? !delegate_.peer_alive(target) : leader != target) {
-        abandon_attempt(number, !delegate_.peer_alive(target));
+        abandon_attempt(slot_index, !delegate_.peer_alive(target));
       }
     }
-    if (slots_[number].request != nullptr && slots_[number].attempt_id == 0) {
-      if (slots_[number].request->deadline > now) {
-        send(number);
+    if (slots_[slot_index].request != nullptr && slots_[slot_index].attempt_id == 0) {
+      if (slots_[slot_index].request->deadline > now) {
+        send(slot_index);
       } else {
-        on_refused(number, Status(Code::kUnavailable, "timed out waiting for a Raft leader"));
+        fail_command(slot_index, Status(Code::kUnavailable, "timed out waiting for a Raft leader"));
       }
     }
   }
 }
 
 void Retrier::fail_waiting(const Status& status) {
-  for (uint32_t number = 0; number < slots_.size(); ++number) {
-    if (slots_[number].request != nullptr && slots_[number].attempt_id == 0) {
-      on_refused(number, status);
+  for (uint32_t slot_index = 0; slot_index < slots_.size(); ++slot_index) {
+    if (slots_[slot_index].request != nullptr && slots_[slot_index].attempt_id == 0) {
+      fail_command(slot_index, status);
     }
   }
 }
 
-void Retrier::on_refused(uint32_t number, const Status& status) {
-  const ForwardedRequest& request = *slots_[number].request;
+void Retrier::fail_command(uint32_t slot_index, const Status& status) {
+  const ForwardedRequest& request = *slots_[slot_index].request;
   const Status outcome =
       request.in_doubt ? state::with_code(status, Code::kUnknownOutcome) : status;
-  finish(number, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
+  finish(slot_index, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 
-void Retrier::finish(uint32_t number, const ForwardAnswer& answer) {
-  RetrySlot& slot = slots_[number];
+void Retrier::finish(uint32_t slot_index, const ForwardAnswer& answer) {
+  RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.request != nullptr, "a command must complete only once");
   state::Done done = std::move(slot.done);
   slot.request.reset();
   slot.attempt_id = 0;
-  free_slots_.push_back(number);
+  free_slots_.push_back(slot_index);
   done(answer.status, answer.answer, answer.origin);
 }
 

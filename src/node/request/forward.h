@@ -59,10 +59,10 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
-  kHomeRead = 6,      // a cacheable read of an unreplicated cache entry (home_call_queue.h)
-  kChange = 7,        // a write of an unreplicated cache entry, which bypasses the log
-  kNotification = 8,  // tells a node that the group applied an entry; never retried
+  kCacheFetch = 5,     // a linearizable query with a cacheable response (cache_gate.h)
+  kUnloggedRead = 6,   // a cacheable read of an unreplicated cache entry (home_call_queue.h)
+  kUnloggedWrite = 7,  // a write of an unreplicated cache entry, which bypasses the log
+  kNotification = 8,   // tells a node that the group applied an entry; never retried
 };
 
 // A request that is being forwarded. It owns its bytes, because it may have to be sent again.
@@ -75,7 +75,7 @@ struct ForwardedRequest {
   state::IdempotencyKey key;
   uint8_t level = 0;  // the format level that a replica needs to apply the command
   state::ReadMode mode;
-  uint32_t user = 0;  // see Query::user
+  uint32_t user = 0;  // see Query::user_hash
   std::string body;
   // A message to another node carries the deadline as the remaining time, because nodes do not
   // share a monotonic clock.
@@ -180,9 +180,9 @@ class Forwarder {
   void start(std::unique_ptr<ForwardedRequest> request);
   // Queues a command that this node accepted as the leader but can no longer commit. The command is
   // in no Raft log, so a retry is safe. It will be sent before the group's later commands. With
-  // `first`, it is put at the head of the queue, and sending waits for resume() or the next tick.
-  // Without `first`, it is appended, and sending may start at once.
-  void requeue(std::unique_ptr<ForwardedRequest> request, bool first);
+  // `to_front`, it is put at the head of the queue, and sending waits for resume() or the next
+  // tick. Without `to_front`, it is appended, and sending may start at once.
+  void requeue(std::unique_ptr<ForwardedRequest> request, bool to_front);
   // Resumes sending the group's queued commands. A former leader calls this once it knows whether
   // its last proposals were committed.
   void resume(GroupId group) { send_probe(group); }
@@ -220,7 +220,7 @@ class Forwarder {
   void on_answer(std::unique_ptr<ForwardedRequest> request, NodeId target, const Status& status,
                  std::string_view bytes);
   void park(std::unique_ptr<ForwardedRequest> request);
-  void enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool first);
+  void enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool to_front);
   void send_probe(GroupId group);
   [[nodiscard]] bool should_pause(GroupId group, RetryQueue& retry_queue);
   void drain_retry_queue(GroupId group);
@@ -233,7 +233,7 @@ class Forwarder {
   // Returns true if `request` is its group's probe, the command that was sent alone to find the
   // leader. In that case, also records that no probe is in flight any more.
   [[nodiscard]] bool end_probe(const ForwardedRequest& request);
-  void finish(ForwardedRequest& request, const Status& status);
+  void fail_request(ForwardedRequest& request, const Status& status);
 
   ForwarderDelegate& delegate_;
   const NodeId self_;
@@ -305,14 +305,14 @@ class Retrier {
     uint32_t leaders_lost = 0;
   };
 
-  void send(uint32_t number);
-  void on_reply(uint32_t number, const Status& status, std::string_view bytes);
-  void on_answer(uint32_t number, const ForwardAnswer& answer);
+  void send(uint32_t slot_index);
+  void on_rpc_reply(uint32_t slot_index, const Status& status, std::string_view bytes);
+  void on_answer(uint32_t slot_index, const ForwardAnswer& answer);
   // Stops waiting for a response to the command in slots_[number], and records that the command may
   // have been applied.
-  void abandon_attempt(uint32_t number, bool is_target_lost);
-  void on_refused(uint32_t number, const Status& status);
-  void finish(uint32_t number, const ForwardAnswer& answer);
+  void abandon_attempt(uint32_t slot_index, bool is_target_lost);
+  void fail_command(uint32_t slot_index, const Status& status);
+  void finish(uint32_t slot_index, const ForwardAnswer& answer);
 
   ForwarderDelegate& delegate_;
   const state::Registry& registry_;

@@ -14,7 +14,7 @@ class HeavyCommandQueueTest : public ::testing::Test {
  protected:
   void add(const std::string& name, uint64_t work, uint64_t key, uint64_t size = 10) {
     commands_.add({.group = GroupId(1),
-                   .touched = {.lines = {coherence::LineId(key)}},
+                   .touched_keys = {.lines = {coherence::LineId(key)}},
                    .cost_bytes = work,
                    .size = size,
                    .user = user_,
@@ -43,7 +43,8 @@ TEST_F(HeavyCommandQueueTest, a_command_is_assumed_to_conflict_if_it_has_too_man
     return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
   };
   for (int count = 0; count < 10; ++count) {
-    commands_.add({.group = GroupId(1), .touched = keys(10'000, 1), .cost_bytes = 8 * kMebibyte});
+    commands_.add(
+        {.group = GroupId(1), .touched_keys = keys(10'000, 1), .cost_bytes = 8 * kMebibyte});
   }
   EXPECT_FALSE(commands_.has_conflict(GroupId(1), keys(10, 2)));
   EXPECT_TRUE(commands_.has_conflict(GroupId(1), keys(100, 2)));
@@ -123,7 +124,7 @@ TEST_F(HeavyCommandQueueTest, a_large_command_can_delay_the_next_one_by_half_of_
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   now_ = now_ + Duration::millis(40);
-  commands_.on_finished(last_, now_, HeavyCommandQueue::PauseLength::kHalf);
+  commands_.on_finished(last_, now_, HeavyCommandQueue::PauseLength::kHalfPause);
   EXPECT_EQ(after(Duration::millis(19)), "");
   EXPECT_EQ(after(Duration::millis(1)), "b ");
 }
@@ -148,7 +149,7 @@ TEST_F(HeavyCommandQueueTest, a_group_without_a_majority_does_not_delay_others_f
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
-  EXPECT_EQ(after(HeavyCommandQueue::kTimeout), "b ");
+  EXPECT_EQ(after(HeavyCommandQueue::kInflightTimeout), "b ");
 }
 
 TEST_F(HeavyCommandQueueTest,
@@ -158,7 +159,7 @@ TEST_F(HeavyCommandQueueTest,
   EXPECT_EQ(after({}), "a ");
   EXPECT_EQ(commands_.next_wakeup(now_), Instant::never()) << "nothing waits";
   add("b", 8 * kMebibyte, 2);
-  const Instant expires_at = now_ + HeavyCommandQueue::kTimeout;
+  const Instant expires_at = now_ + HeavyCommandQueue::kInflightTimeout;
   EXPECT_EQ(after(commands_.next_wakeup(now_) - now_), "") << "a has no outcome";
   EXPECT_EQ(commands_.next_wakeup(now_), expires_at);
   commands_.on_finished(last_, now_);

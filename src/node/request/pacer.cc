@@ -23,8 +23,8 @@ std::string_view without_prefixes(const state::Command& command) {
 // deadline. Otherwise it is rejected, because a timeout in flight would leave its outcome unknown.
 // The required time is never more than half of the request's timeout.
 //
-// kCommitTimeReserve applies to the leader's queue (kLog). kCompletionTimeReserve applies to the
-// other queues, and is longer because a command may have to wait again at the leader.
+// kCommitTimeReserve applies to the leader's queue (kLeaderLog). kCompletionTimeReserve applies to
+// the other queues, and is longer because a command may have to wait again at the leader.
 constexpr Duration kCompletionTimeReserve = Duration::seconds(3);
 constexpr Duration kCommitTimeReserve = Duration::seconds(2);
 
@@ -34,10 +34,12 @@ bool is_heavy(uint64_t cost_bytes) { return cost_bytes >= HeavyCommandQueue::kHe
 // proportional to those bytes, counted in units of this size.
 constexpr uint64_t kCostUnitBytes = 64 * 1024;
 
-const Status kFull(Code::kResourceExhausted, "too many large commands are queued on this node",
-                   Reason::kOverloaded);
-const Status kLate(Code::kTimeout, "waited too long behind other large commands; nothing changed",
-                   Reason::kOverloaded);
+const Status kQueueFullError(Code::kResourceExhausted,
+                             "too many large commands are queued on this node",
+                             Reason::kOverloaded);
+const Status kQueueTimeoutError(Code::kTimeout,
+                                "waited too long behind other large commands; nothing changed",
+                                Reason::kOverloaded);
 
 bool keys_overlap(const TouchedKeys& keys, const TouchedKeys& other) {
   if (keys.all_lines || other.all_lines) {
@@ -62,13 +64,13 @@ LargeRequestPacer::~LargeRequestPacer() {
 
 bool LargeRequestPacer::try_defer(const state::Command& command, state::Done& done) {
   const uint64_t cost_bytes = cost_of(command);
-  const bool waits = is_heavy(cost_bytes) || has_conflict(kClients, command);
-  if (!waits && !has_conflict(kLog, command)) {
+  const bool must_wait = is_heavy(cost_bytes) || has_conflict(kClientWrites, command);
+  if (!must_wait && !has_conflict(kLeaderLog, command)) {
     return false;
   }
   auto request = make_forwarded(command, context_.clock.now() + command.timeout, std::move(done));
-  if (waits) {
-    enqueue(kClients, std::move(request), cost_bytes);
+  if (must_wait) {
+    enqueue(kClientWrites, std::move(request), cost_bytes);
   } else {
     submit_to_log(std::move(request));
   }
@@ -95,7 +97,7 @@ bool LargeRequestPacer::try_defer(ForwardedRequest& command) {
 }
 
 uint64_t LargeRequestPacer::cost_of(const state::Command& command) {
-  const std::optional<CostEstimators>& costs = context_.options.costs;
+  const std::optional<CostEstimators>& costs = context_.options.cost_estimators;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
       !costs->may_copy(without_prefixes(command))) {
@@ -110,8 +112,8 @@ uint64_t LargeRequestPacer::cost_of(const state::Command& command) {
 }
 
 uint64_t LargeRequestPacer::cost_of(const state::Query& query, state::Done& done) {
-  const std::optional<CostEstimators>& costs = context_.options.costs;
-  if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
+  const std::optional<CostEstimators>& costs = context_.options.cost_estimators;
+  if (!costs || query.service != costs->service || !costs->may_be_large_read(query.body)) {
     return 0;
   }
   // Estimating the result size of a range scan is itself expensive. A single scan needs no
@@ -121,12 +123,12 @@ uint64_t LargeRequestPacer::cost_of(const state::Query& query, state::Done& done
     uint32_t& scans = inflight_scans_[query.group.value() % inflight_scans_.size()];
     done = [&scans, alive = lifetime_.observe(), original_done = std::move(done)](
                const Status& status, std::string_view answer,
-               const state::AnswerOrigin& from) mutable {
+               const state::AnswerOrigin& origin) mutable {
       if (alive) {
         ASSERT(scans > 0);
         --scans;
       }
-      original_done(status, answer, from);
+      original_done(status, answer, origin);
     };
     if (scans++ == 0) {
       return 0;
@@ -142,26 +144,27 @@ uint64_t LargeRequestPacer::cost_of(const state::Query& query, state::Done& done
 // Returns the keys that the command touches, so that it does not overtake a throttled command on
 // the same keys. This reuses the cache's invalidation rules (`options.cache`). Without such rules,
 // every command counts as touching all keys.
-TouchedKeys LargeRequestPacer::touched_by(const state::Command& command) const {
-  return context_.options.cache.touched_by(command.service, without_prefixes(command));
+TouchedKeys LargeRequestPacer::keys_touched_by(const state::Command& command) const {
+  return context_.options.cache.keys_touched_by(command.service, without_prefixes(command));
 }
 
 bool LargeRequestPacer::has_conflict(QueueKind queue, const state::Command& command) const {
   return !queues_[queue].is_idle() &&
-         queues_[queue].has_conflict(command.group, touched_by(command));
+         queues_[queue].has_conflict(command.group, keys_touched_by(command));
 }
 
-// Returns true if the command must wait in kLog, the queue with which a leader throttles large log
-// writes. Only the command's encoded size counts. The cost of applying the command is ignored.
+// Returns true if the command must wait in kLeaderLog, the queue with which a leader throttles
+// large log writes. Only the command's encoded size counts. The cost of applying the command is
+// ignored.
 bool LargeRequestPacer::needs_log_pacing(const state::Command& command) const {
   return (is_heavy(command.body.size()) && delegate_.is_leader(command.group)) ||
-         has_conflict(kLog, command);
+         has_conflict(kLeaderLog, command);
 }
 
 void LargeRequestPacer::submit_to_log(std::unique_ptr<ForwardedRequest> command) {
   const uint64_t size = command->body.size();
   if (needs_log_pacing(command_of(*command, context_.now))) {
-    enqueue(kLog, std::move(command), size);
+    enqueue(kLeaderLog, std::move(command), size);
   } else {
     delegate_.resume_request(std::move(command));
   }
@@ -172,19 +175,20 @@ void LargeRequestPacer::enqueue(QueueKind queue, std::unique_ptr<ForwardedReques
   const Instant now = context_.clock.now();
   const state::Command view = command_of(*request, now);
   const Duration time_reserve =
-      std::min(view.timeout / 2, queue == kLog ? kCommitTimeReserve : kCompletionTimeReserve);
-  HeavyCommandQueue::Command waiting{.group = view.group,
-                                     .touched = queue == kReads ? TouchedKeys() : touched_by(view),
-                                     .cost_bytes = cost_bytes,
-                                     .size = view.body.size(),
-                                     .user = request->user,
-                                     .deadline = request->deadline - time_reserve};
-  waiting.on_release = [this, queue, held = std::move(request)](const Status& status,
-                                                                uint64_t number) mutable {
+      std::min(view.timeout / 2, queue == kLeaderLog ? kCommitTimeReserve : kCompletionTimeReserve);
+  HeavyCommandQueue::Command waiting{
+      .group = view.group,
+      .touched_keys = queue == kReads ? TouchedKeys() : keys_touched_by(view),
+      .cost_bytes = cost_bytes,
+      .size = view.body.size(),
+      .user = request->user,
+      .deadline = request->deadline - time_reserve};
+  waiting.on_release = [this, queue, owned_request = std::move(request)](
+                           const Status& status, uint64_t command_id) mutable {
     if (status.ok()) {
-      release(queue, std::move(held), number);
+      release(queue, std::move(owned_request), command_id);
     } else {
-      held->done(status, {}, state::AnswerOrigin{held->group, {}, {}, {}});
+      owned_request->done(status, {}, state::AnswerOrigin{owned_request->group, {}, {}, {}});
     }
   };
   queues_[queue].add(std::move(waiting));
@@ -193,22 +197,23 @@ void LargeRequestPacer::enqueue(QueueKind queue, std::unique_ptr<ForwardedReques
 }
 
 void LargeRequestPacer::release(QueueKind queue, std::unique_ptr<ForwardedRequest> request,
-                                uint64_t number) {
+                                uint64_t command_id) {
   // When this request completes, the next throttled request may start. But this callback may run
   // while an entry is being applied. So it does not release the next request directly, but sets the
   // timer to do so.
-  request->done = [this, alive = lifetime_.observe(), queue, number,
+  request->done = [this, alive = lifetime_.observe(), queue, command_id,
                    done = std::move(request->done)](const Status& status, std::string_view answer,
                                                     const state::AnswerOrigin& origin) mutable {
     if (alive) {
       using PauseLength = HeavyCommandQueue::PauseLength;
-      queues_[queue].on_finished(number, context_.clock.now(),
-                                 queue == kLog ? PauseLength::kHalf : PauseLength::kWhole);
+      queues_[queue].on_finished(
+          command_id, context_.clock.now(),
+          queue == kLeaderLog ? PauseLength::kHalfPause : PauseLength::kFullPause);
       arm_timer();
     }
     done(status, answer, origin);
   };
-  if (queue == kClients) {
+  if (queue == kClientWrites) {
     submit_to_log(std::move(request));
   } else {
     delegate_.resume_request(std::move(request));
@@ -239,7 +244,7 @@ void LargeRequestPacer::arm_timer() {
 
 // ---- HeavyCommandQueue --------------------------------------------------------------------------
 
-bool HeavyCommandQueue::has_conflict(GroupId group, const TouchedKeys& touched) const {
+bool HeavyCommandQueue::has_conflict(GroupId group, const TouchedKeys& touched_keys) const {
   // Comparing two commands with many keys takes quadratic time. Waiting is always safe, so the
   // search gives up after about a millisecond.
   constexpr uint64_t kComparisonsMax = 4'000'000;
@@ -248,23 +253,23 @@ bool HeavyCommandQueue::has_conflict(GroupId group, const TouchedKeys& touched) 
     if (command.group != group) {
       return false;
     }
-    comparisons += command.touched.lines.size() * touched.lines.size();
-    return comparisons > kComparisonsMax || keys_overlap(command.touched, touched);
+    comparisons += command.touched_keys.lines.size() * touched_keys.lines.size();
+    return comparisons > kComparisonsMax || keys_overlap(command.touched_keys, touched_keys);
   });
 }
 
 void HeavyCommandQueue::add(Command command) {
   if (waiting_bytes_ + command.size > kWaitingBytesMax && !waiting_.empty()) {
-    command.on_release(kFull, 0);
+    command.on_release(kQueueFullError, 0);
     return;
   }
   waiting_bytes_ += command.size;
   const auto last_of_user =
       std::ranges::find(waiting_.rbegin(), waiting_.rend(), command.user, &Command::user);
   // Commands that have timed out leave empty rounds, so the first round need not follow round_.
-  const uint64_t first = waiting_.empty() ? 0 : waiting_.front().round;
+  const uint64_t first_round = waiting_.empty() ? 0 : waiting_.front().round;
   const uint64_t round =
-      last_of_user == waiting_.rend() ? std::max(round_ + 1, first) : last_of_user->round + 1;
+      last_of_user == waiting_.rend() ? std::max(round_ + 1, first_round) : last_of_user->round + 1;
   waiting_.insert(std::ranges::upper_bound(waiting_, round, {}, &WaitingCommand::round),
                   {std::move(command), round});
 }
@@ -281,14 +286,14 @@ bool HeavyCommandQueue::can_release(uint64_t cost_bytes, Instant now) const {
 }
 
 uint64_t HeavyCommandQueue::mark_sent(uint64_t cost_bytes, Instant now) {
-  ++last_number_;
+  ++last_command_id_;
   if (cost_bytes >= kHeavyBytes) {
-    inflight_.push_back({last_number_, cost_bytes, now});
+    inflight_.push_back({last_command_id_, cost_bytes, now});
     // Delay the next heavy command in proportion to `cost_bytes`. At most kKvWorkBytesMax bytes
     // count, because the state machine rejects a larger command without doing its work.
     next_release_at_ = now + duration_at_rate(std::min(cost_bytes, limits::kKvWorkBytesMax));
   }
-  return last_number_;
+  return last_command_id_;
 }
 
 Instant HeavyCommandQueue::next_wakeup(Instant now) const {
@@ -301,9 +306,10 @@ Instant HeavyCommandQueue::next_wakeup(Instant now) const {
   ASSERT(now < next_release_at_ || !inflight_.empty());
   // The first waiting command is blocked either by the delay after the previous heavy command
   // (until next_release_at_), or because too much work is in flight. In the second case, check
-  // again when the oldest command in flight reaches kTimeout and no longer counts towards the
-  // limit.
-  Instant at = now < next_release_at_ ? next_release_at_ : inflight_.front().sent_at + kTimeout;
+  // again when the oldest command in flight reaches kInflightTimeout and no longer counts towards
+  // the limit.
+  Instant at =
+      now < next_release_at_ ? next_release_at_ : inflight_.front().sent_at + kInflightTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.deadline);
   }
@@ -326,7 +332,7 @@ void HeavyCommandQueue::advance(Instant now) {
 
 void HeavyCommandQueue::expire_inflight(Instant now) {
   std::erase_if(inflight_,
-                [now](const SentCommand& sent) { return now - sent.sent_at >= kTimeout; });
+                [now](const SentCommand& sent) { return now - sent.sent_at >= kInflightTimeout; });
 }
 
 void HeavyCommandQueue::fail_expired(Instant now) {
@@ -342,20 +348,21 @@ void HeavyCommandQueue::fail_expired(Instant now) {
     at = waiting_.erase(at);
   }
   for (Command& command : expired) {
-    command.on_release(kLate, 0);
+    command.on_release(kQueueTimeoutError, 0);
   }
 }
 
-void HeavyCommandQueue::on_finished(uint64_t number, Instant now, PauseLength length) {
+void HeavyCommandQueue::on_finished(uint64_t command_id, Instant now, PauseLength length) {
   const auto sent =
       std::find_if(inflight_.begin(), inflight_.end(),
-                   [number](const SentCommand& each) { return each.number == number; });
+                   [command_id](const SentCommand& each) { return each.command_id == command_id; });
   if (sent == inflight_.end()) {
     return;
   }
-  const auto parts =
+  const auto cost_units =
       static_cast<int64_t>(std::min(sent->cost_bytes, kHeavyInflightBytesMax) / kCostUnitBytes);
-  const Duration pause = (now - sent->sent_at) * parts / (kHeavyInflightBytesMax / kCostUnitBytes);
+  const Duration pause =
+      (now - sent->sent_at) * cost_units / (kHeavyInflightBytesMax / kCostUnitBytes);
   next_release_at_ =
       std::max(next_release_at_, now + std::min(pause, kPauseMax) / static_cast<int64_t>(length));
   inflight_.erase(sent);

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // LargeRequestPacer: throttles requests that make a node write, copy or send megabytes, to protect
 // the latency of other clients. Small requests pass at once, unless a command on the same keys is
-// waiting. A node has three queues (HeavyCommandQueue), named kClients, kLog and kReads. Requests
-// pass through them as follows:
+// waiting. A node has three queues (HeavyCommandQueue), named kClientWrites, kLeaderLog and kReads.
+// Requests pass through them as follows:
 //
-//   command of a client --> kClients --+--> this node leads --> kLog --> its group
-//                                       \--> the link to the leader --> kLog there
+//   command of a client --> kClientWrites --+--> this node leads --> kLeaderLog --> its group
+//                                       \--> the link to the leader --> kLeaderLog there
 //   query of a client ----> kReads
 //
-// The queue kClients keeps a node's clients from exhausting that node's network links and memory.
-// The queue kLog protects a leader, which may get a large command from every node at once. With a
-// single queue for both purposes, two nodes that forward to each other would deadlock: each would
-// hold back the other node's command until its own command had finished.
+// The queue kClientWrites keeps a node's clients from exhausting that node's network links and
+// memory. The queue kLeaderLog protects a leader, which may get a large command from every node at
+// once. With a single queue for both purposes, two nodes that forward to each other would deadlock:
+// each would hold back the other node's command until its own command had finished.
 //
 // A command that waits here has not been proposed yet. If its deadline passes, it fails with
-// kTimeout and has no effect.
+// kInflightTimeout and has no effect.
 #pragma once
 
 #include <array>
@@ -70,30 +70,30 @@ class HeavyCommandQueue {
   // kHeavyInflightBytesMax bytes, the pause is as long as the command took, and after a smaller
   // command it is proportionally shorter. This is the upper limit.
   static constexpr Duration kPauseMax = Duration::millis(250);
-  // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
-  // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
-  // received them from clients.
-  enum class PauseLength : uint8_t { kWhole = 1, kHalf = 2 };
+  // kFullPause selects the normal pause between heavy commands (see kPauseMax), and kHalfPause
+  // halves it. The leader's queue uses kHalfPause, because its commands were already throttled on
+  // the nodes that received them from clients.
+  enum class PauseLength : uint8_t { kFullPause = 1, kHalfPause = 2 };
   // The bytes in flight are limited for all groups together (kHeavyInflightBytesMax). A command
   // without a result stops counting after this time, so that a group without a majority cannot
   // block others.
-  static constexpr Duration kTimeout = Duration::seconds(1);
+  static constexpr Duration kInflightTimeout = Duration::seconds(1);
 
   struct Command {
     GroupId group = {};
-    TouchedKeys touched = {};  // the keys that it may change
-    uint64_t cost_bytes = 0;   // the bytes that each replica writes and copies
-    uint64_t size = 0;         // the memory that it needs while it waits
-    uint32_t user = 0;         // see Query::user; zero for all writes, which must stay in order
-    Instant deadline = {};     // it is rejected if it cannot be sent before this time
+    TouchedKeys touched_keys = {};  // the keys that it may change
+    uint64_t cost_bytes = 0;        // the bytes that each replica writes and copies
+    uint64_t size = 0;              // the memory that it needs while it waits
+    uint32_t user = 0;      // see Query::user_hash; zero for all writes, which must stay in order
+    Instant deadline = {};  // it is rejected if it cannot be sent before this time
     // Called exactly once: with success when the command may be sent, or with an error if it is
-    // rejected. After a success, pass `number` to on_finished() when the command has finished.
-    UniqueFunction<void(const Status&, uint64_t number)> on_release = {};
+    // rejected. After a success, pass `command_id` to on_finished() when the command has finished.
+    UniqueFunction<void(const Status&, uint64_t command_id)> on_release = {};
   };
 
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a waiting command may change one of these keys, or if there are too many to compare.
-  [[nodiscard]] bool has_conflict(GroupId group, const TouchedKeys& touched) const;
+  [[nodiscard]] bool has_conflict(GroupId group, const TouchedKeys& touched_keys) const;
   // Queues the command until advance() releases it, or rejects it if the queue is full. Users take
   // turns, and the commands of one user keep their order.
   void add(Command command);
@@ -102,14 +102,14 @@ class HeavyCommandQueue {
   // Returns when advance() should be called next. add() and on_finished() may change that time.
   [[nodiscard]] Instant next_wakeup(Instant now) const;
   // Reports that the command with this number has finished.
-  void on_finished(uint64_t number, Instant now, PauseLength length = PauseLength::kWhole);
+  void on_finished(uint64_t command_id, Instant now, PauseLength length = PauseLength::kFullPause);
 
  private:
   struct WaitingCommand : Command {
     uint64_t round;  // a user has at most one command in each round
   };
   struct SentCommand {
-    uint64_t number;
+    uint64_t command_id;
     uint64_t cost_bytes;
     Instant sent_at;
   };
@@ -123,7 +123,7 @@ class HeavyCommandQueue {
   uint64_t round_ = 0;                  // the round of the command that was released last
   uint64_t waiting_bytes_ = 0;
   std::vector<SentCommand> inflight_;
-  uint64_t last_number_ = 0;
+  uint64_t last_command_id_ = 0;
   Instant next_release_at_;  // the earliest time for the next heavy command
 };
 
@@ -160,24 +160,24 @@ class LargeRequestPacer {
   [[nodiscard]] bool try_defer(ForwardedRequest& command);
 
  private:
-  enum QueueKind : uint8_t { kClients, kLog, kReads, kQueues };
+  enum QueueKind : uint8_t { kClientWrites, kLeaderLog, kReads, kQueueCount };
 
   [[nodiscard]] uint64_t cost_of(const state::Command& command);
   [[nodiscard]] uint64_t cost_of(const state::Query& query, state::Done& done);
-  [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
+  [[nodiscard]] TouchedKeys keys_touched_by(const state::Command& command) const;
   // True if `command` must not overtake `queue`, because a command there may change one of its
   // keys.
   [[nodiscard]] bool has_conflict(QueueKind queue, const state::Command& command) const;
   [[nodiscard]] bool needs_log_pacing(const state::Command& command) const;
   void submit_to_log(std::unique_ptr<ForwardedRequest> command);
   void enqueue(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t cost_bytes);
-  void release(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t number);
+  void release(QueueKind queue, std::unique_ptr<ForwardedRequest> request, uint64_t command_id);
   // Sets the timer for the next time at which a request can be released or times out.
   void arm_timer();
 
   Context& context_;
   Delegate& delegate_;
-  std::array<HeavyCommandQueue, kQueues> queues_;
+  std::array<HeavyCommandQueue, kQueueCount> queues_;
   // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
   // another one is in flight.
   std::array<uint32_t, 64> inflight_scans_ = {};

@@ -55,7 +55,7 @@ class PacerTest : public OneNode {
   // Returns the first letter of each key's value, or "." if the key does not exist.
   std::string values(const std::string& keys) {
     const state::LocalReadView view =
-        node_->read_here(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
+        node_->read_local(kGroup, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
     const auto* const state = state::machine_cast<kv::State>(view.machine);
     std::string all;
     for (const char key : keys) {
@@ -101,8 +101,9 @@ TEST_F(PacerTest, a_command_with_an_idempotency_key_does_not_overtake_a_large_co
   set("b", "2" + large_);
   std::string commands;
   redis::append_command(std::vector<std::string_view>{"set", "b", "3"}, commands);
-  kv_->run(kGroup, {.commands = commands, .is_clock_skewed = true},
-           {.key = state::scoped_key({"", "set", "b"}, "id")}, [](const auto&, const auto&) {});
+  kv_->propose_redis_batch(kGroup, {.commands = commands, .is_clock_skewed = true},
+                           {.key = state::scoped_key({"", "set", "b"}, "id")},
+                           [](const auto&, const auto&) {});
   run_for(Duration::seconds(1));
   EXPECT_EQ(values("ab"), "13");
 }

@@ -58,7 +58,7 @@ void RequestDispatcher::query(const state::Query& query, state::Done done) {
   if (query.mode.wants_notification) {
     apply_notifier_.expect_notification(query.group);
   }
-  recheck_on_completion(query, done);
+  recheck_rights_on_completion(query, done);
   if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
     forwarder_.start(
         make_forwarded(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
@@ -77,9 +77,10 @@ bool RequestDispatcher::refuses_read(GroupId id, state::ReadMode mode) const {
       !group->state().is_usable()) {
     return true;
   }
-  const auto since = replicas_.leaderless().find(id);
-  const bool is_cut_off = group->raft().leader().none() && since != replicas_.leaderless().end() &&
-                          since->second <= serves_clients_until_;
+  const auto leaderless_entry = replicas_.leaderless().find(id);
+  const bool is_cut_off = group->raft().leader().none() &&
+                          leaderless_entry != replicas_.leaderless().end() &&
+                          leaderless_entry->second <= serves_clients_until_;
   return !is_cut_off && id != meta::kMetaGroup;
 }
 
@@ -154,8 +155,9 @@ void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
 void RequestDispatcher::watch_for_timeout(ForwardedRequest& command) {
   const std::string_view body =
       state::without_substitute_prefix(state::without_routing(command.body));
-  if (registry_.has(command.service) && registry_.empty_machine(command.service).effort_of(body) ==
-                                            state::ExecutionMode::kSpeculative) {
+  if (registry_.has(command.service) &&
+      registry_.empty_machine(command.service).execution_mode_of(body) ==
+          state::ExecutionMode::kSpeculative) {
     return;
   }
   command.done = [this, group = command.group, started_at = now(), done = std::move(command.done)](
@@ -173,7 +175,7 @@ void RequestDispatcher::report_timeout(GroupId id, const TimedOutRequest& reques
   id = state::raft_group_of(id);
   const Group* const group = replicas_.find(id);
   if (now() - request.started_at < LastTimedOutRequest::kWaitMin ||
-      (group != nullptr && !group->counts_timeout(request))) {
+      (group != nullptr && !group->timeout_affects_readiness(request))) {
     return;
   }
   if (group != nullptr && !request.may_be_self_inflicted) {
@@ -197,14 +199,15 @@ Term RequestDispatcher::leader_term(GroupId id) const { return replicas_.leader_
 bool RequestDispatcher::is_leader(GroupId id) const { return !leader_term(id).none(); }
 
 void RequestDispatcher::read(ForwardKind kind, const state::Query& query, state::Done done) {
-  if (kind != ForwardKind::kChange) {
-    recheck_on_completion(query, done);
+  if (kind != ForwardKind::kUnloggedWrite) {
+    recheck_rights_on_completion(query, done);
   }
   forwarder_.start(make_forwarded(kind, query, now() + query.timeout, std::move(done)));
 }
 
 // A read can wait in the local replica until the node has reconnected, and then return new data.
-void RequestDispatcher::recheck_on_completion(const state::Query& query, state::Done& done) const {
+void RequestDispatcher::recheck_rights_on_completion(const state::Query& query,
+                                                     state::Done& done) const {
   if (query.is_internal || serves_clients_until_ == Instant::never()) {
     return;
   }
@@ -219,7 +222,7 @@ void RequestDispatcher::recheck_on_completion(const state::Query& query, state::
 }
 
 void RequestDispatcher::reroute_command(GroupId id, const state::BatchCommand& command,
-                                        state::Done done, ReroutedCommand options) {
+                                        state::Done done, RerouteOptions options) {
   const bool is_own_session = command.session == state::kOwnSession;
   // This node accepted the command but is no longer the leader. A session deduplicates the retries
   // of the node that sent the command, and only that node may retry (Retrier in forward.h). So a
@@ -247,7 +250,7 @@ void RequestDispatcher::reroute_command(GroupId id, const state::BatchCommand& c
 }
 
 // The read counts as internal, because the callback of a client's read already includes
-// recheck_on_completion().
+// recheck_rights_on_completion().
 void RequestDispatcher::forward_read(GroupId id, WaitingRead waiting) {
   const Duration remaining = waiting.deadline - context_.clock.now();
   read(ForwardKind::kQuery,
@@ -255,8 +258,8 @@ void RequestDispatcher::forward_read(GroupId id, WaitingRead waiting) {
        std::move(waiting.done));
 }
 
-state::LocalReadView RequestDispatcher::read_here(GroupId id, state::ServiceId service,
-                                                  state::ReadMode mode) {
+state::LocalReadView RequestDispatcher::read_local(GroupId id, state::ServiceId service,
+                                                   state::ReadMode mode) {
   Group* const group = replicas_.find(id);
   if (group == nullptr) {
     VolatileReplica* const replica = local_volatile_replica(id);
@@ -293,9 +296,10 @@ state::ReadMode RequestDispatcher::effective_read_mode(GroupId id, state::Servic
   if (context_.options.minority_read_service != service || !requested_mode.allows_minority) {
     return requested_mode;
   }
-  const auto since = replicas_.leaderless().find(id);
-  const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
-                          context_.now - since->second >= kElectionGracePeriod + round_trip() * 8;
+  const auto leaderless_entry = replicas_.leaderless().find(id);
+  const bool is_cut_off =
+      leaderless_entry != replicas_.leaderless().end() && leaderless_entry->second != Instant() &&
+      context_.now - leaderless_entry->second >= kElectionGracePeriod + round_trip() * 8;
   if (is_cut_off) {
     return state::ReadMode{state::Consistency::kEventual, {}};
   }
@@ -320,7 +324,7 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
     }
     return !status.ok();
   }
-  if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
+  if (request.kind == ForwardKind::kUnloggedRead || request.kind == ForwardKind::kUnloggedWrite) {
     return group->is_leader() && serve_unlogged(group->cache_gate(), request);
   }
   if (request.kind == ForwardKind::kCommand) {
@@ -341,7 +345,7 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
       !group->is_leader()) {
     return false;
   }
-  WaitingRead read = accept_read(request);
+  WaitingRead read = take_as_waiting_read(request);
   if (is_heartbeat) {
     group->heartbeat(std::move(read));
   } else {
@@ -358,14 +362,14 @@ bool RequestDispatcher::try_serve_volatile(ForwardedRequest& request) {
   if (request.kind == ForwardKind::kCommand) {
     replica->propose(command_of(request, context_.now), std::move(request.done), request.deadline);
   } else if (request.kind == ForwardKind::kHeartbeat) {
-    replica->heartbeat(accept_read(request));
+    replica->heartbeat(take_as_waiting_read(request));
   } else {
-    replica->query(accept_read(request));
+    replica->query(take_as_waiting_read(request));
   }
   return true;
 }
 
-WaitingRead RequestDispatcher::accept_read(ForwardedRequest& request) {
+WaitingRead RequestDispatcher::take_as_waiting_read(ForwardedRequest& request) {
   if (request.mode.wants_notification && !request.origin_node.none()) {
     apply_notifier_.add_subscriber(request.group, request.origin_node);
   }
@@ -376,7 +380,7 @@ WaitingRead RequestDispatcher::accept_read(ForwardedRequest& request) {
   read.deadline = request.deadline;
   read.user = request.user;
   read.origin_node = request.origin_node;
-  if (request.kind == ForwardKind::kFetch) {
+  if (request.kind == ForwardKind::kCacheFetch) {
     read.caching_node = request.origin_node.none() ? context_.options.id : request.origin_node;
   }
   return read;
@@ -386,8 +390,8 @@ bool RequestDispatcher::serve_unlogged(CacheGate& gate, ForwardedRequest& reques
   if (!gate.is_caching_enabled()) {
     return false;
   }
-  gate.serve_unlogged({request.group, std::move(request.body), request.kind == ForwardKind::kChange,
-                       request.deadline,
+  gate.serve_unlogged({request.group, std::move(request.body),
+                       request.kind == ForwardKind::kUnloggedWrite, request.deadline,
                        request.origin_node.none() ? context_.options.id : request.origin_node,
                        std::move(request.done)});
   return true;
@@ -523,9 +527,9 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
   // Either request.done or the kNotLeader response below uses `reply`, never both.
   auto reply = std::make_shared<rpc::RpcEndpoint::ResponseHandle>(std::move(answer));
   const GroupId id = request.group;
-  request.done = [reply](const Status& status, std::string_view bytes_out,
+  request.done = [reply](const Status& status, std::string_view response_bytes,
                          const state::AnswerOrigin& origin) {
-    (*reply)(encode_answer({status, {}, origin, bytes_out}));
+    (*reply)(encode_answer({status, {}, origin, response_bytes}));
   };
   if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
     return;

@@ -118,8 +118,8 @@ class RequestDispatcher final : public RequestRerouter,
   // Routes a request that is not written to the log, such as a query or a client's heartbeat.
   // Unlike query(), this function does not throttle large requests.
   void read(ForwardKind kind, const state::Query& query, state::Done done);
-  [[nodiscard]] state::LocalReadView read_here(GroupId id, state::ServiceId service,
-                                               state::ReadMode mode);
+  [[nodiscard]] state::LocalReadView read_local(GroupId id, state::ServiceId service,
+                                                state::ReadMode mode);
   static constexpr char kRightsUnconfirmed[] =
       "this node cannot confirm that its list of users and tokens is current; try another node";
   // With access control, a node that has not heard from the meta group for a while may have
@@ -136,14 +136,14 @@ class RequestDispatcher final : public RequestRerouter,
 
   // ---- from its groups; see RequestRerouter -----------------------------------------------------
   void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
-                       ReroutedCommand options) override;
+                       RerouteOptions options) override;
   void forward_read(GroupId id, WaitingRead waiting) override;
   void on_proposals_resolved(GroupId id) override { forwarder_.resume(id); }
   [[nodiscard]] Term leader_term(GroupId id) const override;
-  [[nodiscard]] ResponseWindows::Link link_to(NodeId peer) override {
-    return outbox_.progress(peer);
+  [[nodiscard]] ResponseWindows::LinkProgress link_progress(NodeId peer) override {
+    return outbox_.send_progress(peer);
   }
-  [[nodiscard]] ResponseWindows& windows() override { return windows_; }
+  [[nodiscard]] ResponseWindows& response_windows() override { return response_windows_; }
 
   // ---- questions about a node -------------------------------------------------------------------
   // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
@@ -207,7 +207,7 @@ class RequestDispatcher final : public RequestRerouter,
   [[nodiscard]] Group* find_raft_group(GroupId id) const;
   [[nodiscard]] bool try_serve_volatile(ForwardedRequest& request);
   // Moves the body and the callback of a request that this node will serve into a read.
-  [[nodiscard]] WaitingRead accept_read(ForwardedRequest& request);
+  [[nodiscard]] WaitingRead take_as_waiting_read(ForwardedRequest& request);
   // Like try_serve_locally(), for a cache value that exists only in the leader's memory.
   [[nodiscard]] bool serve_unlogged(CacheGate& gate, ForwardedRequest& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::RpcEndpoint::ResponseHandle answer);
@@ -216,7 +216,7 @@ class RequestDispatcher final : public RequestRerouter,
   // node had when it last heard of the users' rights.
   [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
   [[nodiscard]] Status check_attempt(const ForwardedRequest& request) const override;
-  void recheck_on_completion(const state::Query& query, state::Done& done) const;
+  void recheck_rights_on_completion(const state::Query& query, state::Done& done) const;
   void refuse_client(GroupId id, state::Done& done) const;
   void watch_for_timeout(ForwardedRequest& command);
   void send_notification(NodeId peer, GroupId id);
@@ -233,7 +233,7 @@ class RequestDispatcher final : public RequestRerouter,
   const Status& failure_;
   const Bootstrapper& bootstrapper_;
   rpc::Outbox& outbox_;
-  ResponseWindows windows_{ResponseWindows::kNodeBytes};
+  ResponseWindows response_windows_{ResponseWindows::kNodeWindowBytes};
   rpc::RpcEndpoint rpc_;
   Forwarder forwarder_;
   Retrier retrier_;

@@ -36,7 +36,7 @@ TEST_F(OneLeader, client_requests_are_refused_while_permissions_may_be_outdated)
 // The cache computes TTLs from this time.
 TEST_F(OneLeader, a_replica_that_cannot_be_read_still_reports_the_time_of_its_group) {
   node_->dispatcher().serve_clients_until(Instant());
-  const state::LocalReadView read = node_->read_here(kGroup, state::ServiceId::kKv, {});
+  const state::LocalReadView read = node_->read_local(kGroup, state::ServiceId::kKv, {});
   EXPECT_EQ(read.machine, nullptr);
   EXPECT_GT(read.now, Stamp());
 }

@@ -28,18 +28,19 @@ constexpr Duration kSlewLeadMax = Duration::millis(30);
 constexpr Duration kSlewPauseDuration = Duration::millis(250);
 
 // Returns true if this node is more than kSlewLeadMax ahead of a peer in correcting its clock.
-// `own_remaining` is the correction that this node still has to make, and `peer_remaining` is the
-// peer's.
-bool is_ahead_of_peer(Duration own_remaining, Duration peer_remaining) {
-  return exceeds_tolerance(own_remaining) &&
-         (own_remaining > Duration() ? peer_remaining > own_remaining + kSlewLeadMax
-                                     : peer_remaining < own_remaining - kSlewLeadMax);
+// `own_remaining_slew` is the correction that this node still has to make, and
+// `peer_remaining_slew` is the peer's.
+bool is_ahead_of_peer(Duration own_remaining_slew, Duration peer_remaining_slew) {
+  return exceeds_tolerance(own_remaining_slew) &&
+         (own_remaining_slew > Duration()
+              ? peer_remaining_slew > own_remaining_slew + kSlewLeadMax
+              : peer_remaining_slew < own_remaining_slew - kSlewLeadMax);
 }
 
 }  // namespace
 
 bool ClusterClock::is_skewed() const {
-  const Duration skew = system_clock_lead() + correction();
+  const Duration skew = system_clock_lead() + offset_to_median();
   return is_initialized_ && (skew > kSkewMax || skew < Duration() - kSkewMax);
 }
 
@@ -47,15 +48,16 @@ void ClusterClock::write_reading(std::string& out) const {
   Writer writer(out);
   writer.stamp(system_clock_.wall());
   writer.stamp(is_initialized_ ? wall() : Stamp());
-  writer.u64(is_initialized_ ? static_cast<uint64_t>((system_clock_lead() + correction()).nanos())
-                             : 0);
+  writer.u64(is_initialized_
+                 ? static_cast<uint64_t>((system_clock_lead() + offset_to_median()).nanos())
+                 : 0);
 }
 
 void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const Stamp system_time = in.stamp();
-  const Stamp time = in.stamp();
-  const Duration peer_remaining = Duration::nanos(static_cast<int64_t>(in.u64()));
+  const Stamp peer_cluster_time = in.stamp();
+  const Duration peer_remaining_slew = Duration::nanos(static_cast<int64_t>(in.u64()));
   if (!in.ok() || system_time <= Stamp() || MUTANT(clocks_are_not_compared)) {
     return;
   }
@@ -63,15 +65,15 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
   // A node that has not yet timestamped a log entry need not correct its time gradually, so it
   // jumps to the peer's cluster time. Once it has an initial time (is_initialized_), it only jumps
   // forward.
-  if (!is_in_use_ && time > Stamp()) {
-    const Duration offset = time - wall_at(now);
+  if (!is_in_use_ && peer_cluster_time > Stamp()) {
+    const Duration offset = peer_cluster_time - wall_at(now);
     if (is_initialized_ ? offset > kSkewTolerance : exceeds_tolerance(offset)) {
       slewing_clock_.jump_by(offset);
     }
     is_initialized_ = true;
   }
-  const Duration target_correction = correction();
-  if (is_ahead_of_peer(system_clock_lead() + target_correction, peer_remaining)) {
+  const Duration target_correction = offset_to_median();
+  if (is_ahead_of_peer(system_clock_lead() + target_correction, peer_remaining_slew)) {
     slew_paused_until_ = now + kSlewPauseDuration;
   }
   slewing_clock_.set_correction(now < slew_paused_until_ ? Duration() - system_clock_lead()
@@ -80,7 +82,7 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
 
 void ClusterClock::initialize() {
   is_initialized_ = true;
-  if (const Duration offset = correction(); offset != Duration()) {
+  if (const Duration offset = offset_to_median(); offset != Duration()) {
     slewing_clock_.jump_by(system_clock_lead() + offset);
   }
 }
@@ -104,7 +106,7 @@ Duration ClusterClock::offset_of(Stamp wall, Instant now) const {
 // Returns the offset from this node's system clock to the median of all known system clocks, or
 // zero if the offset is small. With an even number of clocks, the lower median is used: a key that
 // expires a little late does less harm than one that expires early.
-Duration ClusterClock::correction() const {
+Duration ClusterClock::offset_to_median() const {
   const Duration own_offset = offset_of(system_clock_.wall(), system_clock_.now());
   std::vector<Duration> offsets = {Duration()};
   for (const auto& [peer, offset] : peer_offsets_) {

@@ -88,7 +88,7 @@ class ClusterClock final : public env::Clock {
   [[nodiscard]] Duration offset_of(Stamp wall, Instant now) const;
   // Returns the median of all nodes' system clocks minus this node's system clock, or zero if they
   // differ by at most kSkewTolerance.
-  [[nodiscard]] Duration correction() const;
+  [[nodiscard]] Duration offset_to_median() const;
 
   // Estimates a peer's system clock minus this node's monotonic clock. A delayed heartbeat makes
   // this offset appear too small. So the estimate rises at once, but falls only after several lower

@@ -33,10 +33,10 @@ class CompletionWatermark {
       : saved_(saved), mark_(saved == nullptr ? Position() : *saved), is_saved_(is_known()) {}
 
   // Makes an unknown mark known. REQUIRES: all entries that this node may have begun to apply, in
-  // any process, are at or below `last`.
-  void initialize(Index last) {
+  // any process, are at or below `last_index`.
+  void initialize(Index last_index) {
     if (needs_initialization()) {
-      mark_ = {last.value() + 1, 0};
+      mark_ = {last_index.value() + 1, 0};
     }
   }
   // Records that all commands before `next` are complete. It must be called before their results

@@ -66,8 +66,8 @@ struct Counters {
   // How often a replica's state stopped matching the leader's, according to their digests.
   uint64_t checksum_mismatches = 0;
   uint64_t flush_failures = 0;
-  uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
-  uint64_t volatile_replicas = 0;    // created since the start
+  uint64_t slow_disk_transfers = 0;        // leaderships given to a node with a faster disk
+  uint64_t volatile_replicas_created = 0;  // created since the start
   // Partitions of volatile groups that lost their values, because this node became their leader.
   uint64_t volatile_partitions_emptied = 0;
   uint64_t stalls = 0;  // ticks skipped because the process had stalled
@@ -78,16 +78,16 @@ struct Counters {
 struct BackgroundFailures {
   struct FailureTally {
     uint64_t count = 0;
-    Status last = {};
+    Status last_error = {};
   };
   // Counts a failure. `task_name` names the kind of work and must be a string literal, because only
   // a view of it is stored.
   void record(std::string_view task_name, const Status& status) {
-    FailureTally& kind = kinds[task_name];
-    kind = {kind.count + 1, status};
+    FailureTally& tally = by_task[task_name];
+    tally = {tally.count + 1, status};
   }
 
-  std::map<std::string_view, FailureTally> kinds;
+  std::map<std::string_view, FailureTally> by_task;
 };
 
 // The most recent request that waited for seconds and then failed. The server then reports itself

@@ -32,11 +32,12 @@ CrashFile::CrashRecord* crash_record_of(GroupId id, CrashFile* file) {
 
 void CrashFile::bind_to(uint64_t file_identity) {
   for (CrashRecord& record : groups) {
-    if (identity != 0 && identity != file_identity && record.watermark.entry != 0) {
+    if (bound_file_identity != 0 && bound_file_identity != file_identity &&
+        record.watermark.entry != 0) {
       record.watermark = {};
     }
   }
-  identity = file_identity;
+  bound_file_identity = file_identity;
 }
 
 // Counts a crash for each log entry that the previous process was applying when it died. The file
@@ -103,7 +104,7 @@ void CrashLoopGuard::save_watermarks(const Context& context) {
   }
 }
 
-CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
+CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last_index)
     : id_(id),
       context_(context),
       record_(crash_record_of(id, context.options.crash_file)),
@@ -115,7 +116,7 @@ CrashLoopGuard::CrashLoopGuard(GroupId id, Context& context, Index last)
     // before it is applied. Continue that at least up to the entry suspected of the last crash.
     // That entry may lie beyond the end of the log, because a follower can apply an entry before it
     // is durable.
-    guarded_through_ = std::max(last, Index(record_->suspect_index));
+    guarded_through_ = std::max(last_index, Index(record_->suspect_index));
   }
   for (const SkippedCommand& skip : context.skipped_commands) {
     if (skip.command.group == id) {

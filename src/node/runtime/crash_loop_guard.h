@@ -57,7 +57,7 @@ struct CrashFile {
 
   uint64_t boot_tag;  // derived from the boot ID, or a constant after a clean stop
   std::array<CrashRecord, kSlots + 1> groups;
-  uint64_t identity;  // see bind_to(); zero until its first call
+  uint64_t bound_file_identity;  // see bind_to(); zero until its first call
 };
 
 class CrashLoopGuard {
@@ -79,9 +79,9 @@ class CrashLoopGuard {
   // Saves the completion marks of all groups. It is async-signal-safe.
   static void save_watermarks(const Context& context);
 
-  // `last` is the last index of the replica's log. Any entry up to `last` may have crashed the
-  // previous process, so it is recorded in the crash file while it is being applied.
-  CrashLoopGuard(GroupId id, Context& context, Index last);
+  // `last_index` is the last index of the replica's log. Any entry up to `last_index` may have
+  // crashed the previous process, so it is recorded in the crash file while it is being applied.
+  CrashLoopGuard(GroupId id, Context& context, Index last_index);
   ~CrashLoopGuard();
   CrashLoopGuard(const CrashLoopGuard&) = delete;
   CrashLoopGuard& operator=(const CrashLoopGuard&) = delete;

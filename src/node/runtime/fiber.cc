@@ -66,20 +66,21 @@ Fiber::Fiber(char* memory) : memory_(memory) {
   const auto enter = [](fcontext::transfer_t from) {
     static_cast<Fiber*>(from.data)->run_jobs(from.fctx);
   };
-  own_.context = fcontext::make_fcontext(memory + kGuardBytes + kStackBytes, kStackBytes, enter);
-  own_.bottom = memory + kGuardBytes;
-  own_.bytes = kStackBytes;
+  fiber_stack_.context =
+      fcontext::make_fcontext(memory + kGuardBytes + kStackBytes, kStackBytes, enter);
+  fiber_stack_.bottom = memory + kGuardBytes;
+  fiber_stack_.bytes = kStackBytes;
 #ifdef __SANITIZE_THREAD__
-  own_.thread = __tsan_create_fiber(0);
+  fiber_stack_.tsan_fiber = __tsan_create_fiber(0);
 #endif
 }
 
 Fiber::~Fiber() {
   ASSERT(job_ == nullptr, "a fiber must not be destroyed while its job is paused");
 #ifdef QUORATE_FOLLOWS_STACKS
-  __asan_unpoison_memory_region(own_.bottom, own_.bytes);
+  __asan_unpoison_memory_region(fiber_stack_.bottom, fiber_stack_.bytes);
 #elif defined(__SANITIZE_THREAD__)
-  __tsan_destroy_fiber(own_.thread);
+  __tsan_destroy_fiber(fiber_stack_.tsan_fiber);
 #endif
   munmap(memory_, kGuardBytes + kStackBytes);
 }
@@ -92,7 +93,7 @@ bool Fiber::start(Job& job) {
 
 bool Fiber::resume() {
   ASSERT(job_ != nullptr);
-  switch_to(own_, caller_);
+  switch_to(fiber_stack_, caller_stack_);
   return job_ == nullptr;
 }
 
@@ -101,20 +102,20 @@ bool Fiber::resume() {
 void Fiber::pause() {
   ASSERT(job_ != nullptr);
   const ExceptionGlobals saved_globals = exchange_exceptions({});
-  switch_to(caller_, own_);
+  switch_to(caller_stack_, fiber_stack_);
   exchange_exceptions(saved_globals);
 }
 
 void Fiber::run_jobs(void* caller) noexcept {
-  caller_.context = caller;
+  caller_stack_.context = caller;
 #ifdef QUORATE_FOLLOWS_STACKS
-  __sanitizer_finish_switch_fiber(nullptr, &caller_.bottom, &caller_.bytes);
+  __sanitizer_finish_switch_fiber(nullptr, &caller_stack_.bottom, &caller_stack_.bytes);
 #endif
   // Never returns: the fiber is reused for the next job.
   while (true) {
     job_->run();
     job_ = nullptr;
-    switch_to(caller_, own_);
+    switch_to(caller_stack_, fiber_stack_);
   }
 }
 
@@ -123,8 +124,8 @@ void Fiber::switch_to(StackContext& target, [[maybe_unused]] StackContext& sourc
   void* frames = nullptr;
   __sanitizer_start_switch_fiber(&frames, target.bottom, target.bytes);
 #elif defined(__SANITIZE_THREAD__)
-  source.thread = __tsan_get_current_fiber();
-  __tsan_switch_to_fiber(target.thread, 0);
+  source.tsan_fiber = __tsan_get_current_fiber();
+  __tsan_switch_to_fiber(target.tsan_fiber, 0);
 #endif
   target.context = fcontext::jump_fcontext(target.context, this).fctx;
 #ifdef QUORATE_FOLLOWS_STACKS

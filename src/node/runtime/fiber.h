@@ -43,7 +43,7 @@ class Fiber {
     void* context = nullptr;
     const void* bottom = nullptr;
     size_t bytes = 0;
-    void* thread = nullptr;
+    void* tsan_fiber = nullptr;
   };
 
   explicit Fiber(char* memory);
@@ -52,8 +52,8 @@ class Fiber {
 
   char* const memory_;
   Job* job_ = nullptr;
-  StackContext own_;
-  StackContext caller_;
+  StackContext fiber_stack_;
+  StackContext caller_stack_;
 };
 
 // A pool of the node's unused fibers. A job that does not pause finishes before the next job

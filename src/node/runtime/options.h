@@ -36,7 +36,7 @@ struct CacheOptions {
   coherence::CacheMutex* mutex = nullptr;
 
   // Returns the cached keys that a command may make stale. Without rules, it assumes all keys.
-  [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
+  [[nodiscard]] TouchedKeys keys_touched_by(state::ServiceId service, std::string_view body) const {
     TouchedKeys touched{.all_lines = rules.empty()};
     rules.add_touched(service, body, touched);
     return touched;
@@ -59,16 +59,16 @@ struct PeerAddresses {
 // single records are safe then, so an estimate that needs a range scan (`is_scan`) is never made
 // during such a pause.
 struct CostEstimators {
-  using Test = bool (*)(std::string_view request);
+  using RequestPredicate = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::AnyMachine& machine,
                                 Stamp now);
 
   state::ServiceId service;
-  Test may_copy;
+  RequestPredicate may_copy;
   Estimate copy_bytes;  // size of the existing values that a command copies
-  Test may_read_much;
-  Test is_scan;         // true if read_bytes() has to scan a range
-  Estimate read_bytes;  // size of the values in a query's response
+  RequestPredicate may_be_large_read;
+  RequestPredicate is_scan;  // true if read_bytes() has to scan a range
+  Estimate read_bytes;       // size of the values in a query's response
 };
 
 // Identifies the source of a speculative command, for fair scheduling (fair_queue.h).
@@ -105,9 +105,9 @@ struct Options {
   // If `initial_members` lists only this node, the node waits this long before it creates the
   // cluster. The wait detects a lost data directory: if another node connects meanwhile, the
   // cluster already exists.
-  Duration lone_bootstrap_delay;
+  Duration single_node_bootstrap_delay;
   // Addresses of nodes of an existing cluster to join, as an alternative to `initial_members`.
-  std::vector<std::string> seeds;
+  std::vector<std::string> seed_addresses;
   uint64_t cluster_id = 1;
   uint32_t groups = 12;
   // The number of Raft groups over which the default keyspace is sharded, starting with group 1.
@@ -123,7 +123,7 @@ struct Options {
   uint64_t snapshot_log_bytes = 64ull * 1024 * 1024;
   // A group takes a snapshot only once its log has reached this percentage of its state's size. The
   // simulator sets 0, to take frequent snapshots.
-  uint64_t snapshot_machine_percent = 100;
+  uint64_t snapshot_log_percent = 100;
   // A group also takes a snapshot if its log has this many entries, or more in proportion to a
   // large state.
   uint64_t snapshot_log_entries = 100'000;
@@ -139,15 +139,15 @@ struct Options {
   // A long command pauses after this many calls of maybe_yield(), even if its time slice is not
   // over. The simulator needs this, because its clock stands still while a command runs.
   uint32_t yield_points_per_turn = UINT32_MAX;
-  // If at least `crowded_group_count` groups have work at once, they are processed in blocks of
-  // `groups_per_block` groups, so that the data of a block fits into the L2 cache.
-  size_t crowded_group_count = 128;
+  // If at least `block_processing_threshold` groups have work at once, they are processed in blocks
+  // of `groups_per_block` groups, so that the data of a block fits into the L2 cache.
+  size_t block_processing_threshold = 128;
   size_t groups_per_block = 64;
   CacheOptions cache;
   // If not set, the node serves no volatile group.
   std::optional<state::VolatileRules> volatile_rules;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
-  std::optional<CostEstimators> costs;
+  std::optional<CostEstimators> cost_estimators;
   // Finds out who has sent a speculative command. By default, all have the same sender.
   FairnessKey (*fairness_key_of)(const state::BatchCommand& command) =
       [](const state::BatchCommand&) { return FairnessKey(); };
@@ -176,8 +176,11 @@ struct Options {
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
   // Durably saves a command that has halted its group or is about to be skipped, and returns the
   // name of the file. A command is not skipped unless this succeeds.
-  using Save = std::function<Result<std::string>(const CommandId&, const state::BatchCommand&)>;
-  Save save_command = [](const CommandId&, const state::BatchCommand&) { return std::string(); };
+  using SaveCommand =
+      std::function<Result<std::string>(const CommandId&, const state::BatchCommand&)>;
+  SaveCommand save_command = [](const CommandId&, const state::BatchCommand&) {
+    return std::string();
+  };
   // Reports the progress of startup while Node::open() blocks. `step` is a string literal that
   // names the current phase, of which `done` out of `total` units are complete.
   using Progress = std::function<void(std::string_view step, uint64_t done, uint64_t total)>;

@@ -27,7 +27,7 @@ bool Peers::add(NodeId peer) {
 }
 
 bool Peers::remove(NodeId peer) {
-  if (has(removed_peers_, peer)) {
+  if (contains_node(removed_peers_, peer)) {
     return false;
   }
   removed_peers_.push_back(peer);
@@ -47,7 +47,7 @@ void Peers::set_link(NodeId peer, bool up) {
   }
 }
 
-void Peers::send_heartbeats(std::string_view stage, bool has_seen_election) {
+void Peers::send_heartbeats(std::string_view bootstrap_stage, bool has_seen_election) {
   is_any_rate_limited_ =
       own_report_.write_rate_max != 0 || std::ranges::any_of(reports_, [](const auto& each) {
         return each.second.write_rate_max != 0;
@@ -65,7 +65,7 @@ void Peers::send_heartbeats(std::string_view stage, bool has_seen_election) {
       rpc::Outbox& outbox = outboxes_.outbox_for_control(peer);
       add_heartbeat(outbox, peer, has_seen_election);
       outbox.add(peer, GroupId(), rpc::ItemKind::kBootstrap,
-                 [stage](std::string& out) { out.append(stage); });
+                 [bootstrap_stage](std::string& out) { out.append(bootstrap_stage); });
     }
   }
 }
@@ -104,7 +104,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_election) {
   // A peer that was removed from the cluster while it was down may not know that, so notify it.
   // Send a heartbeat too: the peer transfers its leaderships only to nodes that it considers alive.
-  if (has(removed_peers_, from)) {
+  if (contains_node(removed_peers_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     send_ordered_heartbeat(from, has_seen_election);
   } else if (bytes.size() > rpc::LivenessTracker::kHeartbeatBytes && contains(from)) {
@@ -116,7 +116,7 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_elec
   if (liveness_change == rpc::LivenessChange::kMalformed) {
     ++context_.counters.messages_bad;
   }
-  return liveness_change == rpc::LivenessChange::kReturned ||
+  return liveness_change == rpc::LivenessChange::kBecameAlive ||
          liveness_change == rpc::LivenessChange::kRestarted;
 }
 
@@ -188,11 +188,11 @@ bool Peers::on_timing(NodeId from, std::string_view bytes) {
   return true;
 }
 
-bool Peers::take_active_refresh() {
-  if (peers_.size() <= kFew || context_.now < active_refresh_at_) {
+bool Peers::take_active_peers_refresh_due() {
+  if (peers_.size() <= kSmallClusterPeersMax || context_.now < active_peers_refresh_at_) {
     return false;
   }
-  active_refresh_at_ = context_.now + kIdleHeartbeatInterval;
+  active_peers_refresh_at_ = context_.now + kIdleHeartbeatInterval;
   return true;
 }
 
@@ -210,14 +210,14 @@ void Peers::mark_members_active(const raft::Config& members, NodeId leader, bool
 }
 
 void Peers::mark_active(NodeId peer) {
-  if (peers_.size() > kFew) {
+  if (peers_.size() > kSmallClusterPeersMax) {
     active_peers_[peer] = context_.now + kActivePeerTimeout;
   }
 }
 
 bool Peers::is_active_peer(NodeId peer, bool has_seen_election) const {
   const auto active_peer = active_peers_.find(peer);
-  return peers_.size() <= kFew || !has_seen_election ||
+  return peers_.size() <= kSmallClusterPeersMax || !has_seen_election ||
          (active_peer != active_peers_.end() && context_.now < active_peer->second);
 }
 

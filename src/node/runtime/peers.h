@@ -37,7 +37,7 @@ class PeerOutboxes {
       : net_(net),
         counters_(counters),
         ordered_(net),
-        express_(net, rpc::Outbox::SendPriority::kFirst) {}
+        express_(net, rpc::Outbox::SendPriority::kUrgent) {}
 
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
   // Returns the outbox for a short message whose order does not matter. If much data is queued for
@@ -63,7 +63,7 @@ class PeerOutboxes {
   void send(GroupId group, const raft::SingleAppend& append,
             const raft::AppendRecipients& followers) {
     raft::MessageHeaderBuffer head;
-    raft::encode_head(append, head);
+    raft::encode_header(append, head);
     for (const NodeId follower : followers) {
       ++counters_.messages_sent;
       ordered_.add(follower, group, rpc::ItemKind::kRaft, head.view(), append.payload.view());
@@ -117,34 +117,36 @@ struct HeartbeatReport {
   TimestampSkew timestamp_skew = TimestampSkew::kCurrent;
   uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
 
-  [[nodiscard]] bool reaches_fewer_than(const HeartbeatReport& other) const {
+  [[nodiscard]] bool has_fewer_live_peers_than(const HeartbeatReport& other) const {
     return live_peers != 0 && live_peers < other.live_peers;
   }
   // True if this node can take a leadership from `leader` without handing it straight back. The
   // limit on the disk is stricter than the one at which a node gives its leaderships away.
   [[nodiscard]] bool can_take_over_from(const HeartbeatReport& leader) const {
-    return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
+    return !is_behind && !has_slower_disk_than(leader, 2) && !has_fewer_live_peers_than(leader);
   }
   // True if this node's disk delays writes noticeably, and the other node completes its flushes
   // `factor` times faster. A busy event loop can only make this less likely, on either node.
-  [[nodiscard]] bool is_slower_than(const HeartbeatReport& other, int64_t factor) const {
+  [[nodiscard]] bool has_slower_disk_than(const HeartbeatReport& other, int64_t factor) const {
     return other.flush_time > Duration() &&
            sync_time >= std::max(other.flush_time, kSlowFlushTimeMin) * factor;
   }
   // True if this node's event loop delays writes noticeably.
-  [[nodiscard]] bool is_busy() const { return flush_time - sync_time >= kSlowFlushTimeMin; }
+  [[nodiscard]] bool is_event_loop_busy() const {
+    return flush_time - sync_time >= kSlowFlushTimeMin;
+  }
 };
 
 class Peers {
  public:
   // With at most this many peers, all of them get a heartbeat in every interval.
-  static constexpr size_t kFew = 8;
+  static constexpr size_t kSmallClusterPeersMax = 8;
 
   // `level` is the newest data format that this release supports (state/machine.h).
   Peers(Context& context, PeerOutboxes& outboxes, uint64_t incarnation, uint8_t level)
       : context_(context),
         outboxes_(outboxes),
-        level_(level),
+        format_level_(level),
         liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
 
   // These return false if nothing has changed. A removed peer is remembered, and is told of its
@@ -158,8 +160,9 @@ class Peers {
   // ---- heartbeats -------------------------------------------------------------------------------
   // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_seen_election` is
   // false), every peer gets a heartbeat in each interval, because the initial nodes wait for each
-  // other. Each heartbeat carries `stage`, this node's bootstrap progress (Bootstrapper::stage()).
-  void send_heartbeats(std::string_view stage, bool has_seen_election);
+  // other. Each heartbeat carries `bootstrap_stage`, this node's bootstrap progress
+  // (Bootstrapper::encode_stage()).
+  void send_heartbeats(std::string_view bootstrap_stage, bool has_seen_election);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] HeartbeatReport& own_report() { return own_report_; }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
@@ -182,16 +185,16 @@ class Peers {
   // In a large cluster, only the peers that this node works with ("partners") get frequent
   // heartbeats. Returns true, about once a second, if that set must be recomputed. The caller must
   // then call mark_members_active() for each group.
-  [[nodiscard]] bool take_active_refresh();
-  void refresh_active_soon() { active_refresh_at_ = Instant(); }
+  [[nodiscard]] bool take_active_peers_refresh_due();
+  void refresh_active_peers_soon() { active_peers_refresh_at_ = Instant(); }
   void mark_members_active(const raft::Config& members, NodeId leader, bool is_leader);
   void mark_active(NodeId peer);
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] const std::vector<NodeId>& all() const { return peers_; }
-  [[nodiscard]] bool contains(NodeId peer) const { return has(peers_, peer); }
+  [[nodiscard]] bool contains(NodeId peer) const { return contains_node(peers_, peer); }
   // The network reports only changes of a link, so a link counts as down until it first comes up.
-  [[nodiscard]] bool is_connected(NodeId peer) const { return has(connected_, peer); }
+  [[nodiscard]] bool is_connected(NodeId peer) const { return contains_node(connected_, peer); }
   [[nodiscard]] bool is_alive(NodeId node) const {
     return node == context_.options.id || liveness_.is_alive(node, context_.clock.now());
   }
@@ -213,14 +216,14 @@ class Peers {
   // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
     if (node == context_.options.id) {
-      return level_;
+      return format_level_;
     }
     return liveness_.level_of(node);
   }
   [[nodiscard]] raft::PeerTiming timing_of(const raft::Config& members, bool is_leader) const;
 
  private:
-  [[nodiscard]] static bool has(const std::vector<NodeId>& nodes, NodeId node) {
+  [[nodiscard]] static bool contains_node(const std::vector<NodeId>& nodes, NodeId node) {
     return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
   }
   [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
@@ -230,7 +233,7 @@ class Peers {
 
   Context& context_;
   PeerOutboxes& outboxes_;
-  const uint8_t level_;
+  const uint8_t format_level_;
   std::vector<NodeId> peers_;
   std::vector<NodeId> connected_;
   std::vector<NodeId> removed_peers_;  // the peers that were removed from the cluster
@@ -245,7 +248,7 @@ class Peers {
   std::map<NodeId, Instant> active_peers_;  // peers that get frequent heartbeats, and until when
   Instant heartbeat_all_at_;  // when all peers next get a heartbeat, including those not in
                               // active_peers_
-  Instant active_refresh_at_;
+  Instant active_peers_refresh_at_;
 };
 
 }  // namespace quorate::node

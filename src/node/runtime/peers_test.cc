@@ -92,13 +92,13 @@ TEST(heartbeat_report, a_busy_loop_is_not_mistaken_for_a_slow_disk) {
   const auto report = [](int64_t flush_millis, int64_t sync_millis) {
     return HeartbeatReport{Duration::millis(flush_millis), Duration::millis(sync_millis)};
   };
-  EXPECT_TRUE(report(100, 5).is_busy());
-  EXPECT_FALSE(report(100, 5).is_slower_than(report(1, 1), 4));
-  EXPECT_FALSE(report(100, 99).is_busy());
-  EXPECT_TRUE(report(100, 99).is_slower_than(report(1, 1), 4));
+  EXPECT_TRUE(report(100, 5).is_event_loop_busy());
+  EXPECT_FALSE(report(100, 5).has_slower_disk_than(report(1, 1), 4));
+  EXPECT_FALSE(report(100, 99).is_event_loop_busy());
+  EXPECT_TRUE(report(100, 99).has_slower_disk_than(report(1, 1), 4));
   // A busy node may see too little of its syncs, but a very slow disk is still left for it.
-  EXPECT_FALSE(report(100, 99).is_slower_than(report(100, 5), 4));
-  EXPECT_TRUE(report(500, 450).is_slower_than(report(100, 5), 4));
+  EXPECT_FALSE(report(100, 99).has_slower_disk_than(report(100, 5), 4));
+  EXPECT_TRUE(report(500, 450).has_slower_disk_than(report(100, 5), 4));
 }
 
 TEST_F(PeersTest, short_messages_bypass_a_long_send_queue) {

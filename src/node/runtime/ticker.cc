@@ -8,8 +8,8 @@
 namespace quorate::node {
 
 void Ticker::activate(Tickable& group) {
-  if (group.is_active()) {
-    active_[group.active_index_].next = Instant();
+  if (group.is_receiving_ticks()) {
+    active_[group.active_index_].next_tick_at = Instant();
     return;
   }
   group.active_index_ = static_cast<uint32_t>(active_.size());
@@ -24,7 +24,7 @@ void Ticker::activate(Tickable& group) {
 }
 
 void Ticker::deactivate(Tickable& group) {
-  if (!group.is_active()) {
+  if (!group.is_receiving_ticks()) {
     return;
   }
   ASSERT(active_[group.active_index_].group == &group);
@@ -35,9 +35,9 @@ void Ticker::deactivate(Tickable& group) {
 }
 
 void Ticker::schedule_tick(Tickable& group) {
-  if (!group.dirty && group.is_active()) {
+  if (!group.dirty && group.is_receiving_ticks()) {
     ASSERT(active_[group.active_index_].group == &group);
-    active_[group.active_index_].next = group.next_tick(context_.now);
+    active_[group.active_index_].next_tick_at = group.next_tick(context_.now);
   }
 }
 
@@ -70,7 +70,7 @@ bool Ticker::begin_tick() {
 
 void Ticker::tick_groups() {
   for (size_t i = 0; i < active_.size();) {
-    if (active_[i].next > context_.now) {
+    if (active_[i].next_tick_at > context_.now) {
       ++i;
       continue;
     }
@@ -89,7 +89,7 @@ void Ticker::tick_groups() {
       continue;
     }
     if (!group.dirty) {
-      active_[i].next = group.next_tick(context_.now);
+      active_[i].next_tick_at = group.next_tick(context_.now);
     }
     ++i;
   }

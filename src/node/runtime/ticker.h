@@ -25,7 +25,7 @@ class Tickable {
   // Returns when tick() must be called next, assuming that the group gets no input until then.
   [[nodiscard]] virtual Instant next_tick(Instant now) const = 0;
 
-  [[nodiscard]] bool is_active() const { return active_index_ != kInactiveIndex; }
+  [[nodiscard]] bool is_receiving_ticks() const { return active_index_ != kInactiveIndex; }
 
   bool dirty = false;     // set by TurnScheduler while the group is scheduled for work()
   bool tick_due = false;  // a tick was postponed; TurnScheduler delivers it after work()
@@ -68,7 +68,7 @@ class Ticker {
  private:
   struct ActiveGroup {
     Tickable* group;
-    Instant next;  // no tick is needed before this time
+    Instant next_tick_at;  // no tick is needed before this time
   };
 
   Context& context_;

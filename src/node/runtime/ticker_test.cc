@@ -29,7 +29,7 @@ TEST_F(ComponentTest, a_group_is_ticked_on_demand_and_only_after_its_pending_wor
     pass(Duration::millis(15));
   }
   EXPECT_EQ(quiet.ticks, 1);
-  EXPECT_FALSE(quiet.is_active());
+  EXPECT_FALSE(quiet.is_receiving_ticks());
   EXPECT_EQ(busy.ticks, 2);
   EXPECT_EQ(dirty.ticks, 0);
   EXPECT_TRUE(dirty.tick_due);

@@ -6,7 +6,7 @@
 
 namespace quorate::node {
 
-void ApplyLagThrottle::on_slice(Instant started_at, Instant ended_at, bool has_more) {
+void ApplyLagThrottle::on_apply_slice(Instant started_at, Instant ended_at, bool has_more) {
   apply_time_ = apply_time_ + (ended_at - std::min(started_at, busy_since_));
   busy_since_ = has_more ? ended_at : Instant::never();
 }

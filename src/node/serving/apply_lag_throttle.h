@@ -33,7 +33,7 @@ class ApplyLagThrottle {
 
   // Records a time slice of applying. If entries are left (`has_more`), the time until the next
   // slice counts too, because other groups compete for the CPU on the followers as well.
-  void on_slice(Instant started_at, Instant ended_at, bool has_more);
+  void on_apply_slice(Instant started_at, Instant ended_at, bool has_more);
   void on_proposed() { may_pause_ = true; }
 
   // If a check is due, the caller must compare the followers with checkpoint() before it proposes,

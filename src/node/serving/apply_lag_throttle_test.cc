@@ -9,7 +9,7 @@ namespace {
 class ApplyLagThrottleTest : public ::testing::Test {
  protected:
   void apply_for(Duration time, bool has_more = false) {
-    flow_.on_slice(now_, now_ + time, has_more);
+    flow_.on_apply_slice(now_, now_ + time, has_more);
     now_ = now_ + time;
   }
 

@@ -39,18 +39,18 @@ class BatchingPolicy {
   void begin_turn(Instant now) {
     now_ = now;
     is_joinable_ = false;
-    just_ended_ = false;
+    round_just_ended_ = false;
   }
   // Returns true if groups should hold back their proposals in this iteration of the event loop,
   // because a round is in progress. If a round has just ended, they wait for the next iteration, so
   // that all groups can start the next round together.
   [[nodiscard]] bool should_hold() const {
     return average_round_time_ < kBatchingDelayMax &&
-           (just_ended_ || (!is_joinable_ && is_round_in_progress(now_)));
+           (round_just_ended_ || (!is_joinable_ && is_round_in_progress(now_)));
   }
   // Returns true if groups should delay their proposals in the next iteration of the event loop,
   // because a replication round is in progress and is expected to end soon.
-  [[nodiscard]] bool will_hold(Instant now) const {
+  [[nodiscard]] bool will_hold_next_turn(Instant now) const {
     return average_round_time_ < kBatchingDelayMax && is_round_in_progress(now);
   }
 
@@ -69,19 +69,19 @@ class BatchingPolicy {
       is_joinable_ = true;
       member_count_ = 0;
       started_at_ = now_;
-      ++number_;
+      ++round_number_;
     }
     ++member_count_;
-    return number_;
+    return round_number_;
   }
-  // Called when a group that joined the round `number` has applied its entry, or never will. The
-  // round ends when its last group leaves.
-  void leave_round(uint64_t number) {
-    ASSERT(number <= number_);
-    if (number == number_ && member_count_ > 0 && --member_count_ == 0) {
+  // Called when a group that joined the round `round_number` has applied its entry, or never will.
+  // The round ends when its last group leaves.
+  void leave_round(uint64_t round_number) {
+    ASSERT(round_number <= round_number_);
+    if (round_number == round_number_ && member_count_ > 0 && --member_count_ == 0) {
       record_round_time(now_ - started_at_);
       is_joinable_ = false;
-      just_ended_ = true;
+      round_just_ended_ = true;
     }
   }
 
@@ -93,11 +93,11 @@ class BatchingPolicy {
     average_round_time_ = (average_round_time_ * 7 + std::min(duration, kBatchingDelayMax * 4)) / 8;
   }
 
-  uint64_t number_ = 0;
+  uint64_t round_number_ = 0;
   size_t member_count_ = 0;  // groups that have not left the round
   // True if the round began in this iteration of the event loop, so that groups may still join it.
   bool is_joinable_ = false;
-  bool just_ended_ = false;  // a round ended in this iteration
+  bool round_just_ended_ = false;  // a round ended in this iteration
   Instant now_;
   Instant started_at_;
   Duration average_round_time_;  // moving average of the duration of rounds

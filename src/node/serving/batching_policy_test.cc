@@ -35,10 +35,10 @@ TEST(Rounds, the_next_group_commit_starts_one_loop_iteration_after_all_raft_grou
   rounds.begin_turn(at_micros(300));
   rounds.leave_round(round);
   EXPECT_TRUE(rounds.should_hold());
-  EXPECT_TRUE(rounds.will_hold(at_micros(301)));
+  EXPECT_TRUE(rounds.will_hold_next_turn(at_micros(301)));
   rounds.leave_round(round);
   EXPECT_TRUE(rounds.should_hold()) << "groups that had their turn before could not take part";
-  EXPECT_FALSE(rounds.will_hold(at_micros(301)));
+  EXPECT_FALSE(rounds.will_hold_next_turn(at_micros(301)));
   rounds.begin_turn(at_micros(301));
   EXPECT_FALSE(rounds.should_hold());
   EXPECT_NE(rounds.join_round(), round);

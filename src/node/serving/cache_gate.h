@@ -69,7 +69,7 @@ class CacheGate : public CacheFillGate {
   // ---- writes -----------------------------------------------------------------------------------
   // Returns true if the caller must ask may_propose() before it proposes an entry. It is false for
   // most groups, because none of their values are cached.
-  [[nodiscard]] virtual bool is_guarded() const = 0;
+  [[nodiscard]] virtual bool must_check_proposals() const = 0;
   // Returns true if the log entry `payload` may be proposed now. Starts to invalidate the cached
   // values that the entry may change, and returns false until that is complete. REQUIRES: repeated
   // calls for one `source` use the same payload, until on_proposed() is called for that source.
@@ -79,9 +79,9 @@ class CacheGate : public CacheFillGate {
   // log index, or an error if it will not be proposed.
   virtual void on_proposed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
-  // Returns true if may_propose() has blocked an entry since the last take_blocked(). The group
-  // should then try again to propose that entry.
-  [[nodiscard]] virtual bool take_blocked() = 0;
+  // Returns true if may_propose() has blocked an entry since the last take_blocked_flag(). The
+  // group should then try again to propose that entry.
+  [[nodiscard]] virtual bool take_blocked_flag() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
   [[nodiscard]] virtual bool is_caching_enabled() const = 0;

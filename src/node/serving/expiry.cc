@@ -35,7 +35,8 @@ bool ExpiryDriver::check_expired(Stamp time, Instant now) {
 }
 
 void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
-  ASSERT(index_.none() && command_.empty(), "only one expiry command may be in flight");
+  ASSERT(inflight_command_index_.none() && command_.empty(),
+         "only one expiry command may be in flight");
   state::BatchWriter batch;
   const Duration pause =
       state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), level, batch);
@@ -47,7 +48,7 @@ void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
 }
 
 void ExpiryDriver::drop_command() {
-  index_ = Index();
+  inflight_command_index_ = Index();
   next_check_at_ = Instant();
   command_ = Buffer();
 }
@@ -55,12 +56,13 @@ void ExpiryDriver::drop_command() {
 void ExpiryDriver::record_heartbeat(const WaitingRead& heartbeat, Instant now) {
   const state::GroupMachine& machine = state_.machine();
   std::vector<std::string> subjects;
-  machine.subjects(heartbeat.service, heartbeat.body, subjects);
+  machine.append_renewed_leases(heartbeat.service, heartbeat.body, subjects);
   for (const std::string& subject : subjects) {
-    leases_.record_heartbeat(heartbeat.service, subject, now,
-                             [&machine](state::ServiceId service, std::string_view known) {
-                               return machine.has_subject(service, known);
-                             });
+    leases_.record_heartbeat(
+        heartbeat.service, subject, now,
+        [&machine](state::ServiceId service, std::string_view tracked_subject) {
+          return machine.has_lease(service, tracked_subject);
+        });
   }
 }
 
@@ -83,7 +85,7 @@ void ExpiryDriver::refuse_heartbeats() {
 }
 
 Instant ExpiryDriver::next_check(Instant now, Duration horizon) const {
-  if (!has_next_expiry() || !index_.none()) {
+  if (!has_next_expiry() || !inflight_command_index_.none()) {
     return Instant::never();
   }
   const Stamp time = state_.time_at(now);

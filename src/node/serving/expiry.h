@@ -2,7 +2,8 @@
 // ExpiryDriver: finds what has expired in a leader's state machine, such as a TTL or a lease, and
 // creates the command that removes it. At most one expiry command is in flight.
 //
-//   check_expired() --> make_command() --> caches are invalidated --> on_proposed() --> on_entry()
+//   check_expired() --> make_command() --> caches are invalidated --> on_proposed() -->
+//   on_entry_applied()
 //
 // Clients renew leases with heartbeats, which are not logged (state/lease_heartbeats.h). An expiry
 // command in flight may end the very lease that a heartbeat wants to renew. So the leader delays
@@ -29,7 +30,9 @@ class ExpiryDriver {
   // ---- the command ------------------------------------------------------------------------------
   // Returns true if the leader may look for expired data now: the previous expiry command has been
   // applied, and any delay set by make_command() has passed.
-  [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= next_check_at_; }
+  [[nodiscard]] bool may_check(Instant now) const {
+    return inflight_command_index_.none() && now >= next_check_at_;
+  }
   // Returns true if a TTL or lease has run out at the leader's `time`, and no expiry command is
   // waiting to be proposed.
   [[nodiscard]] bool check_expired(Stamp time, Instant now);
@@ -41,16 +44,16 @@ class ExpiryDriver {
   [[nodiscard]] const Buffer& command() const { return command_; }
   [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }
   void on_proposed(const Result<Index>& index) {
-    ASSERT(index_.none() && command_.empty());
-    index_ = index.ok() ? *index : Index();
+    ASSERT(inflight_command_index_.none() && command_.empty());
+    inflight_command_index_ = index.ok() ? *index : Index();
   }
 
   // ---- events of the replica --------------------------------------------------------------------
   // Called after each completely applied entry, to detect that the expiry command is no longer in
   // flight.
-  void on_entry() {
-    if (index_ <= state_.applied()) {
-      index_ = Index();
+  void on_entry_applied() {
+    if (inflight_command_index_ <= state_.applied()) {
+      inflight_command_index_ = Index();
     }
   }
   // Called after the group has applied one or more entries, which may have changed its next
@@ -67,7 +70,7 @@ class ExpiryDriver {
   // ---- heartbeats -------------------------------------------------------------------------------
   [[nodiscard]] state::LeaseHeartbeats& leases() { return leases_; }
   [[nodiscard]] bool must_heartbeats_wait() const {
-    return !index_.none() || !command_.empty() || state_.has_paused_command();
+    return !inflight_command_index_.none() || !command_.empty() || state_.has_paused_command();
   }
   // Renews the leases listed in a client's heartbeat. The client must not be told so while
   // must_heartbeats_wait() is true.
@@ -103,7 +106,7 @@ class ExpiryDriver {
   Stamp next_expiry_;  // the earliest expiry time in the state machine, as of the last check
   bool is_next_expiry_known_ = true;  // next_expiry_ is up to date
   Instant next_check_at_;             // no check is needed before this time
-  Index index_;                       // the expiry command in flight; zero if there is none
+  Index inflight_command_index_;      // the expiry command in flight; zero if there is none
   Buffer command_;
   state::LeaseHeartbeats leases_;
   std::vector<WaitingRead> heartbeats_;

@@ -28,7 +28,7 @@ TEST_F(ComponentTest, an_expiry_command_in_flight_blocks_the_next_one_and_lease_
   EXPECT_TRUE(expiry.must_heartbeats_wait());
 
   ASSERT_TRUE(apply(state, entry).ok());
-  expiry.on_entry();
+  expiry.on_entry_applied();
   expiry.on_applied();
   EXPECT_FALSE(expiry.must_heartbeats_wait());
   EXPECT_FALSE(expiry.check_expired(time, context_.now));

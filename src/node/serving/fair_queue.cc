@@ -33,7 +33,7 @@ void FairQueue::Flows::charge(uint32_t flow, Duration time) {
   charged = {start + time, std::min(time, kEstimateMax)};
 }
 
-Duration FairQueue::Flows::lead_of(uint32_t flow) const {
+Duration FairQueue::Flows::virtual_time_lead_of(uint32_t flow) const {
   const auto found = flows_.find(flow);
   if (found == flows_.end()) {
     return Duration();

@@ -36,14 +36,14 @@ class FairQueue {
   // Records that a command of this sender has run for `time`.
   void charge(FairnessKey sender, Duration time);
   [[nodiscard]] FairShareRank rank_of(FairnessKey sender) const {
-    return {users_.lead_of(sender.user), scripts_.lead_of(sender.script)};
+    return {users_.virtual_time_lead_of(sender.user), scripts_.virtual_time_lead_of(sender.script)};
   }
 
  private:
   class Flows {
    public:
     void charge(uint32_t flow, Duration time);
-    [[nodiscard]] Duration lead_of(uint32_t flow) const;
+    [[nodiscard]] Duration virtual_time_lead_of(uint32_t flow) const;
 
    private:
     struct Flow {

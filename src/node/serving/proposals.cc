@@ -54,10 +54,10 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
 
 inline void Proposals::append(const state::BatchCommand& command, bool is_speculative) {
   const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
-  if (!open_commands_.empty() && batch_.bytes() + bytes > kBatchBytesMax) {
+  if (!open_commands_.empty() && open_batch_.bytes() + bytes > kBatchBytesMax) {
     closed_batches_.push_back(close_batch());
   }
-  batch_.add(command);
+  open_batch_.add(command);
   if (open_commands_.capacity() == 0 && !spare_vectors_.empty()) {
     open_commands_ = std::move(spare_vectors_.back());
     spare_vectors_.pop_back();
@@ -79,8 +79,9 @@ void Proposals::reopen_batch() {
 
 Proposals::Batch Proposals::close_batch() {
   ASSERT(!open_commands_.empty(), "a batch must not be empty");
-  ASSERT(batch_.count() == open_commands_.size(), "responses are matched to callers by position");
-  Batch batch{Buffer::adopt(batch_.build()), std::move(open_commands_),
+  ASSERT(open_batch_.count() == open_commands_.size(),
+         "responses are matched to callers by position");
+  Batch batch{Buffer::adopt(open_batch_.build()), std::move(open_commands_),
               std::exchange(open_is_speculative_, false)};
   open_commands_.clear();
   return batch;
@@ -114,9 +115,9 @@ std::map<Key, Proposals::Batch> Proposals::partition(Batch batch, const KeyOf& k
   return parts;
 }
 
-template <class Leaves>
-Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
-  std::map<bool, Batch> parts = partition<bool>(std::move(batch), leaves);
+template <class ShouldExtract>
+Proposals::Batch Proposals::extract_commands_if(Batch& batch, const ShouldExtract& should_extract) {
+  std::map<bool, Batch> parts = partition<bool>(std::move(batch), should_extract);
   batch = std::move(parts[false]);
   return std::move(parts[true]);
 }
@@ -125,8 +126,9 @@ void Proposals::split_next_batch(size_t count) {
   ASSERT(!closed_batches_.empty());
   ASSERT(count > 0);
   if (count < closed_batches_.front().commands.size()) {
-    Batch rest = split(closed_batches_.front(),
-                       [count](size_t ordinal, const PendingCommand&) { return ordinal >= count; });
+    Batch rest = extract_commands_if(
+        closed_batches_.front(),
+        [count](size_t ordinal, const PendingCommand&) { return ordinal >= count; });
     closed_batches_.insert(closed_batches_.begin() + 1, std::move(rest));
   }
 }
@@ -148,7 +150,7 @@ void Proposals::charge_next_batch(std::span<const Duration> times) {
 
 // A batch that remains mixed has the lowest rank of its commands, so the commands that are not
 // speculative keep their order.
-bool Proposals::reorder(CommandQueueKind first) {
+bool Proposals::reorder(CommandQueueKind preferred_kind) {
   if (!open_is_speculative_ && std::ranges::none_of(closed_batches_, &Batch::is_speculative)) {
     timed_out_script_.reset();
     return true;
@@ -170,11 +172,11 @@ bool Proposals::reorder(CommandQueueKind first) {
   for (auto& [rank, batch] : sorted) {
     closed_batches_.push_back(std::move(batch));
   }
-  ++batches_taken_;
+  ++next_batch_version_;
   if (split_bytes > kSplitBytesMax) {
     return false;
   }
-  if (first == CommandQueueKind::kScripts) {
+  if (preferred_kind == CommandQueueKind::kScripts) {
     move_writes_to_back();
   }
   if (timed_out_script_.has_value()) {
@@ -227,7 +229,7 @@ std::pair<Proposals::Rank, Proposals::Rank> Proposals::ranks_of(const Batch& bat
 
 Buffer Proposals::take_batch() {
   ASSERT(has_batch() && taken_commands_.empty());
-  ++batches_taken_;
+  ++next_batch_version_;
   Batch batch;
   if (closed_batches_.empty()) {
     batch = close_batch();
@@ -255,15 +257,15 @@ void Proposals::on_proposed(Index index, Term term) {
   // If earlier proposals of this node are at or after `index`, another leader has truncated them,
   // and this node has since been elected again. They may survive in a third node's log and still be
   // committed (Figure 8 of the Raft paper), so their outcome is unknown.
-  std::vector<PendingCommand> cut_off;
+  std::vector<PendingCommand> truncated_commands;
   while (!inflight_.empty() && inflight_.back().index >= index) {
     ASSERT(inflight_.back().term < term, "a leader must not reuse a log index within its term");
     std::vector<PendingCommand>& commands = inflight_.back().commands;
-    std::move(commands.begin(), commands.end(), std::back_inserter(cut_off));
+    std::move(commands.begin(), commands.end(), std::back_inserter(truncated_commands));
     inflight_.pop_back();
   }
   inflight_.push_back(std::move(batch));
-  fail(cut_off, kLogTruncatedError);
+  fail(truncated_commands, kLogTruncatedError);
 }
 
 void Proposals::on_refused(const Status& status) {
@@ -355,8 +357,8 @@ bool Proposals::begin_apply(Index index, Term term) {
     InflightBatch batch = std::move(inflight_.front());
     inflight_.erase(inflight_.begin());
     if (batch.index == index && batch.term == term) {
-      ASSERT(applying_.empty());
-      applying_ = std::move(batch.commands);
+      ASSERT(applying_commands_.empty());
+      applying_commands_ = std::move(batch.commands);
       return true;
     }
     displaced_.push_back(std::move(batch));
@@ -372,8 +374,8 @@ bool Proposals::begin_apply(Index index, Term term) {
 
 void Proposals::answer(size_t ordinal, const Status& status, std::string_view answer,
                        const state::AnswerOrigin& origin) {
-  ASSERT(ordinal < applying_.size());
-  state::Done done = std::move(applying_[ordinal].done);
+  ASSERT(ordinal < applying_commands_.size());
+  state::Done done = std::move(applying_commands_[ordinal].done);
   if (done) {
     ASSERT(pending_ > 0);
     --pending_;
@@ -383,7 +385,7 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
 
 void Proposals::end_apply() {
   // Commands are left without a response only if the payload could not be decoded.
-  for (PendingCommand& pending : applying_) {
+  for (PendingCommand& pending : applying_commands_) {
     if (pending.done) {
       ASSERT(pending_ > 0);
       --pending_;
@@ -391,15 +393,16 @@ void Proposals::end_apply() {
                               state::AnswerOrigin{group_, {}, {}, node_});
     }
   }
-  applying_.clear();
-  if (spare_vectors_.size() < kSpareVectorsMax && applying_.capacity() <= kSpareCapacityMax) {
-    spare_vectors_.push_back(std::move(applying_));
+  applying_commands_.clear();
+  if (spare_vectors_.size() < kSpareVectorsMax &&
+      applying_commands_.capacity() <= kSpareCapacityMax) {
+    spare_vectors_.push_back(std::move(applying_commands_));
   }
-  applying_ = std::vector<PendingCommand>();
+  applying_commands_ = std::vector<PendingCommand>();
 }
 
 void Proposals::on_snapshot_restored(Index index) {
-  fail(applying_, kSnapshotGapError);
+  fail(applying_commands_, kSnapshotGapError);
   while (!inflight_.empty() && inflight_.front().index <= index) {
     InflightBatch batch = std::move(inflight_.front());
     inflight_.erase(inflight_.begin());
@@ -431,13 +434,13 @@ Duration Proposals::fail_expired_unproposed(Instant now, bool is_speculating) {
   for (size_t i = is_speculating ? 1 : 0; i < closed_batches_.size(); ++i) {
     if (std::any_of(closed_batches_[i].commands.begin(), closed_batches_[i].commands.end(),
                     is_expired)) {
-      Batch expired_batch = split(closed_batches_[i], [&](size_t, const PendingCommand& command) {
-        return is_expired(command);
-      });
+      Batch expired_batch = extract_commands_if(
+          closed_batches_[i],
+          [&](size_t, const PendingCommand& command) { return is_expired(command); });
       std::move(expired_batch.commands.begin(), expired_batch.commands.end(),
                 std::back_inserter(expired));
       if (i == 0) {
-        ++batches_taken_;
+        ++next_batch_version_;
       }
     }
   }
@@ -493,7 +496,7 @@ void Proposals::fail(std::vector<PendingCommand>& commands, const Status& status
 }
 
 void Proposals::fail_all() {
-  fail(applying_, kShutdownError);
+  fail(applying_commands_, kShutdownError);
   while (!inflight_.empty()) {
     InflightBatch batch = std::move(inflight_.front());
     inflight_.erase(inflight_.begin());

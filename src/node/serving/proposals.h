@@ -61,7 +61,7 @@ class Proposals {
   // limits::kRequestBytesMax.
   [[nodiscard]] size_t batch_bytes() const {
     if (closed_batches_.empty()) {
-      return batch_.bytes();
+      return open_batch_.bytes();
     }
     return limits::kRequestBytesMax;
   }
@@ -93,7 +93,7 @@ class Proposals {
   // If the last charged script has reached the time limit, its waiting calls are then refused as
   // overloaded. Most of them would time out otherwise, which makes their nodes unready.
   enum class CommandQueueKind : uint8_t { kWrites, kScripts };
-  [[nodiscard]] bool reorder(CommandQueueKind first);
+  [[nodiscard]] bool reorder(CommandQueueKind preferred_kind);
   // Removes the oldest batch and returns its payload. The caller must then call on_proposed() or
   // on_refused(). Before logging the payload, the caller may replace its scripts by the changes
   // that they made when the leader executed them speculatively. If another leader later overwrites
@@ -101,7 +101,7 @@ class Proposals {
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken, is reordered, or loses a command to a timeout.
   // Callers use it to detect that the next batch has changed.
-  [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
+  [[nodiscard]] uint64_t next_batch_version() const { return next_batch_version_; }
   void on_proposed(Index index, Term term);
   void on_refused(const Status& status);
   // Passes all unproposed commands to `reroute`. They were never logged, so they may safely be
@@ -135,7 +135,7 @@ class Proposals {
   void end_apply();
   // Returns true between begin_apply() and end_apply(), which may be several iterations of the
   // event loop apart.
-  [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
+  [[nodiscard]] bool is_applying() const { return !applying_commands_.empty(); }
   // Called when a snapshot has replaced the log through `index`. The commands proposed at these
   // indexes fail with kUnknownOutcome.
   void on_snapshot_restored(Index index);
@@ -150,12 +150,12 @@ class Proposals {
  private:
   struct PendingCommand {
     PendingCommand(state::Done&& done_in, Instant deadline_in, Duration timeout_in,
-                   std::optional<FairnessKey> sender_in, bool is_own_in)
+                   std::optional<FairnessKey> sender_in, bool is_own_session_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
           timeout(timeout_in),
           sender(sender_in),
-          is_own_session(is_own_in) {}
+          is_own_session(is_own_session_in) {}
     [[nodiscard]] bool is_speculative() const { return sender.has_value(); }
 
     state::Done done;
@@ -200,9 +200,9 @@ class Proposals {
   // Copies the commands into one batch for each distinct value of `key_of(ordinal, pending)`.
   template <class Key, class KeyOf>
   [[nodiscard]] static std::map<Key, Batch> partition(Batch batch, const KeyOf& key_of);
-  // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
-  template <class Leaves>
-  [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
+  // Removes the commands for which `should_extract(ordinal, pending)` is true, and returns them.
+  template <class ShouldExtract>
+  [[nodiscard]] static Batch extract_commands_if(Batch& batch, const ShouldExtract& should_extract);
   void reroute(Batch batch, Reroute& reroute);
   void reroute(InflightBatch& batch, Reroute& reroute);
   void reroute(state::BatchCommand command, PendingCommand& pending, Reroute& reroute);
@@ -211,18 +211,18 @@ class Proposals {
 
   const GroupId group_;
   const NodeId node_;
-  state::BatchWriter batch_;
+  state::BatchWriter open_batch_;
   std::vector<PendingCommand> open_commands_;
   bool open_is_speculative_ = false;
   std::vector<Batch> closed_batches_;  // closed batches, oldest first
   std::vector<PendingCommand>
       taken_commands_;    // the commands between take_batch() and on_proposed()
   Buffer taken_payload_;  // the payload of the commands in taken_commands_
-  uint64_t batches_taken_ = 0;
+  uint64_t next_batch_version_ = 0;
   std::vector<InflightBatch> inflight_;  // sorted by index
   std::vector<InflightBatch>
       displaced_;  // overwritten entries that wait for a retry, sorted by index
-  std::vector<PendingCommand> applying_;
+  std::vector<PendingCommand> applying_commands_;
   std::vector<std::vector<PendingCommand>>
       spare_vectors_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;

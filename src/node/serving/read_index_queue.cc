@@ -10,9 +10,10 @@
 namespace quorate::node {
 namespace {
 
-template <class Kept>
-void move_unless(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to, const Kept& kept) {
-  const auto moved_begin = std::stable_partition(from.begin(), from.end(), kept);
+template <class ShouldKeep>
+void move_unless(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to,
+                 const ShouldKeep& should_keep) {
+  const auto moved_begin = std::stable_partition(from.begin(), from.end(), should_keep);
   std::move(moved_begin, from.end(), std::back_inserter(to));
   from.erase(moved_begin, from.end());
 }
@@ -37,14 +38,14 @@ size_t ReadIndexQueue::pending() const {
 
 bool ReadIndexQueue::request_refresh(Duration bound, Instant now) {
   refresh_requested_ =
-      refresh_requested_ || now - started_at_ >= std::max(bound / 4, kNextRoundDelayMax);
+      refresh_requested_ || now - last_round_started_at_ >= std::max(bound / 4, kNextRoundDelayMax);
   return refresh_requested_;
 }
 
 uint64_t ReadIndexQueue::begin_round(Instant now) {
   ASSERT(wants_round(now));
   rounds_.push_back({++last_round_, now, std::exchange(waiting_, {})});
-  started_at_ = now;
+  last_round_started_at_ = now;
   refresh_requested_ = false;
   return last_round_;
 }
@@ -58,9 +59,9 @@ void ReadIndexQueue::on_round_failed(uint64_t context) {
   const auto next = rounds_.erase(round);
   // Several reads share one ReadIndex request. This request has failed, so move its reads to the
   // front of the next one. That is safe, because the next request starts after they arrived.
-  std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
-  move_all(later, reads);
-  later = std::move(reads);
+  std::vector<WaitingRead>& next_round_reads = next == rounds_.end() ? waiting_ : next->reads;
+  move_all(next_round_reads, reads);
+  next_round_reads = std::move(reads);
 }
 
 void ReadIndexQueue::on_round_granted(uint64_t context, Index index) {
@@ -125,13 +126,13 @@ std::vector<WaitingRead> ReadIndexQueue::take_stalled(Instant cutoff) {
 
 std::vector<WaitingRead> ReadIndexQueue::take_expired(Instant now) {
   std::vector<WaitingRead> expired;
-  const auto has_time = [now](const WaitingRead& read) { return read.deadline > now; };
-  move_unless(waiting_, expired, has_time);
+  const auto is_before_deadline = [now](const WaitingRead& read) { return read.deadline > now; };
+  move_unless(waiting_, expired, is_before_deadline);
   for (ReadIndexRound& round : rounds_) {
-    move_unless(round.reads, expired, has_time);
+    move_unless(round.reads, expired, is_before_deadline);
   }
   for (ConfirmedReads& granted : granted_) {
-    move_unless(granted.reads, expired, has_time);
+    move_unless(granted.reads, expired, is_before_deadline);
   }
   return expired;
 }

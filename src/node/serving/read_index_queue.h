@@ -27,7 +27,7 @@ struct WaitingRead {
   Instant deadline;
   NodeId caching_node = {};  // the node that wants to cache the response; zero if there is none
   NodeId origin_node = {};   // see ForwardedRequest::origin_node
-  uint32_t user = 0;         // see Query::user
+  uint32_t user = 0;         // see Query::user_hash
   std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
 };
 
@@ -61,7 +61,7 @@ class ReadIndexQueue {
   // passes its result to Raft as the read context.
   [[nodiscard]] bool wants_round(Instant now) const {
     return (!waiting_.empty() || refresh_requested_) &&
-           (rounds_.empty() || now - started_at_ >= kNextRoundDelayMax);
+           (rounds_.empty() || now - last_round_started_at_ >= kNextRoundDelayMax);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
   // Called if Raft could not provide a read index. `context` is the number that begin_round() gave
@@ -103,7 +103,7 @@ class ReadIndexQueue {
   std::vector<WaitingRead> waiting_;
   std::vector<ReadIndexRound> rounds_;  // the read index requests in flight, oldest first
   uint64_t last_round_;
-  Instant started_at_;  // when the latest read index request began
+  Instant last_round_started_at_;  // when the latest read index request began
   bool refresh_requested_ = false;
   std::vector<ConfirmedReads> granted_;
   StalenessBound

@@ -72,7 +72,8 @@ state::LocalReadView ReadPath::local_read_view(state::ServiceId service, state::
 
 void ReadPath::add(WaitingRead read, state::ReadMode mode) {
   const bool can_read_locally = local_read_view(read.service, mode).machine != nullptr;
-  const bool is_held = !read.origin_node.none() && (has_held_reads_ || must_hold(read));
+  const bool is_held =
+      !read.origin_node.none() && (has_held_reads_ || is_response_window_full(read));
   has_held_reads_ = has_held_reads_ || is_held;
   if (can_read_locally && !is_held && context_.inline_read_time < kReadTimeBudget) {
     Context& context = context_;  // the callback may destroy this group
@@ -96,21 +97,21 @@ void ReadPath::add(WaitingRead read, state::ReadMode mode) {
     return;
   }
   read.started_at = context_.clock.now();
-  add_to_round(std::move(read));
+  queue_for_read_index(std::move(read));
   scheduler_.mark_dirty();
 }
 
-void ReadPath::add_to_round(WaitingRead read) {
+void ReadPath::queue_for_read_index(WaitingRead read) {
   reads_.add(std::move(read));
   ++context_.counters.quorum_reads;
 }
 
 // Requests one read index from Raft for all waiting reads. Raft must check its leader lease against
-// the current time. `turn_began`, the start of this event loop iteration, is too old for that:
+// the current time. `turn_started_at`, the start of this event loop iteration, is too old for that:
 // since then, the process may have been suspended past the end of the lease, and new reads may have
 // arrived.
-void ReadPath::request_read_index(Instant turn_began) {
-  if (!reads_.wants_round(turn_began)) {
+void ReadPath::request_read_index(Instant turn_started_at) {
+  if (!reads_.wants_round(turn_started_at)) {
     return;
   }
   const Instant now = context_.clock.now();
@@ -146,7 +147,7 @@ bool ReadPath::serve_granted() {
   auto held_end = ready_reads.begin();
   auto next = ready_reads.begin();
   for (Duration spent; next != ready_reads.end() && spent < kReadTimeBudget; ++next) {
-    if (must_hold(*next)) {
+    if (is_response_window_full(*next)) {
       if (held_end != next) {
         *held_end = std::move(*next);
       }
@@ -163,27 +164,27 @@ bool ReadPath::serve_granted() {
       backlog_times_.add(*next->flow, now - read_started_at, now);
     }
   }
-  const bool is_late = next != ready_reads.end();
-  has_held_reads_ = held_end != ready_reads.begin() || (has_held_reads_ && is_late);
+  const bool ran_out_of_time = next != ready_reads.end();
+  has_held_reads_ = held_end != ready_reads.begin() || (has_held_reads_ && ran_out_of_time);
   ready_reads.erase(held_end, next);
   if (!ready_reads.empty()) {
     reads_.requeue(std::move(ready_reads), state_.applied());
   }
-  if (!is_late && !has_held_reads_) {
+  if (!ran_out_of_time && !has_held_reads_) {
     backlog_.reset();
   } else if (backlog_ == nullptr) {
     backlog_ = std::make_unique<Backlog>(Backlog{started_at + kSortInterval});
   }
-  return is_late;  // the next tick looks at the held reads again
+  return ran_out_of_time;  // the next tick looks at the held reads again
 }
 
-bool ReadPath::must_hold(const WaitingRead& read) const {
+bool ReadPath::is_response_window_full(const WaitingRead& read) const {
   // Reads of the meta group are small, and a node stops serving if they are held for long.
   if (read.origin_node.none() || read.service == state::ServiceId::kMeta) {
     return false;
   }
-  const ResponseWindows::Link link = rerouter_.link_to(read.origin_node);
-  return windows_.is_full(read, link) || rerouter_.windows().is_full(read, link);
+  const ResponseWindows::LinkProgress link = rerouter_.link_progress(read.origin_node);
+  return response_windows_.is_full(read, link) || rerouter_.response_windows().is_full(read, link);
 }
 
 // The reads of one flow keep their order. Among flows of equal rank, the shortest goes first.
@@ -219,9 +220,9 @@ void ReadPath::serve(WaitingRead& read) {
   }
   const Status status = state_.machine().query(read.service, read.body, time, answer);
   if (!read.origin_node.none()) {
-    const ResponseWindows::Link link = rerouter_.link_to(read.origin_node);
-    windows_.add(read, link, answer.size());
-    rerouter_.windows().add(read, link, answer.size());
+    const ResponseWindows::LinkProgress link = rerouter_.link_progress(read.origin_node);
+    response_windows_.add(read, link, answer.size());
+    rerouter_.response_windows().add(read, link, answer.size());
   }
   read.done(status, answer, state_.origin());
 }

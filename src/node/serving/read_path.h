@@ -59,9 +59,9 @@ class ReadPath {
   void add(WaitingRead read, state::ReadMode mode);
   // Queues the read until Raft answers the next ReadIndex request. Unlike add(), this never serves
   // the read at once.
-  void add_to_round(WaitingRead read);
+  void queue_for_read_index(WaitingRead read);
 
-  void request_read_index(Instant turn_began);
+  void request_read_index(Instant turn_started_at);
   void on_read_index(const raft::ReadIndexResult& result);
   // Serves the reads whose read index has been applied. Returns true if it stopped early because
   // its time budget (kReadTimeBudget) ran out.
@@ -89,7 +89,7 @@ class ReadPath {
   // Returns an upper bound on how stale the local state is. Returns nothing if `mode` does not
   // allow a local read right now; the read then needs a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
-  [[nodiscard]] bool must_hold(const WaitingRead& read) const;
+  [[nodiscard]] bool is_response_window_full(const WaitingRead& read) const;
   void serve(WaitingRead& read);
 
   Context& context_;
@@ -101,7 +101,7 @@ class ReadPath {
   ReadIndexQueue reads_;
   std::unique_ptr<Backlog> backlog_;
   TimePerUser backlog_times_;
-  ResponseWindows windows_{ResponseWindows::kGroupBytes};
+  ResponseWindows response_windows_{ResponseWindows::kGroupWindowBytes};
   bool has_held_reads_ =
       false;  // new forwarded reads must queue up, or they would starve the held ones
 };

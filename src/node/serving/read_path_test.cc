@@ -13,7 +13,7 @@ TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_index_read_later
     return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(), clock_->now(),
                        Instant::never()};
   };
-  group().read_path().add_to_round(read());
+  group().read_path().queue_for_read_index(read());
   group().read_path().add(read(), {state::Consistency::kEventual, {}});
   EXPECT_EQ(outcomes_, "+");
   group().wake(clock_->now());

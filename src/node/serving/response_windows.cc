@@ -5,7 +5,7 @@
 
 namespace quorate::node {
 
-void ResponseWindows::add(const WaitingRead& read, Link link, size_t bytes) {
+void ResponseWindows::add(const WaitingRead& read, LinkProgress link, size_t bytes) {
   if (link.queued + bytes < kCongestedBytes) {
     windows_.erase(read.origin_node);
     return;
@@ -14,7 +14,7 @@ void ResponseWindows::add(const WaitingRead& read, Link link, size_t bytes) {
   window = {window.is_sent(link) ? bytes : window.bytes + bytes, link.total + bytes};
 }
 
-bool ResponseWindows::is_full(const WaitingRead& read, Link link) const {
+bool ResponseWindows::is_full(const WaitingRead& read, LinkProgress link) const {
   // The windows of many users together must not overflow the queue either.
   if (link.queued >= limits::kPeerQueueBytesMax / 2) {
     return true;

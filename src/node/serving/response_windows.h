@@ -16,25 +16,27 @@ namespace quorate::node {
 
 class ResponseWindows {
  public:
-  static constexpr uint64_t kGroupBytes = 1024 * 1024;
-  static constexpr uint64_t kNodeBytes = 12 * kGroupBytes;
-  using Link = rpc::Outbox::SendProgress;
+  static constexpr uint64_t kGroupWindowBytes = 1024 * 1024;
+  static constexpr uint64_t kNodeWindowBytes = 12 * kGroupWindowBytes;
+  using LinkProgress = rpc::Outbox::SendProgress;
 
   explicit ResponseWindows(uint64_t window_bytes) : window_bytes_(window_bytes) {}
 
   // Records a response that is about to be added to the link.
-  void add(const WaitingRead& read, Link link, size_t bytes);
-  [[nodiscard]] bool is_full(const WaitingRead& read, Link link) const;
+  void add(const WaitingRead& read, LinkProgress link, size_t bytes);
+  [[nodiscard]] bool is_full(const WaitingRead& read, LinkProgress link) const;
 
  private:
   // A link counts as congested from this size of its queue on.
   static constexpr uint64_t kCongestedBytes = 1024 * 1024;
   struct Window {
     uint64_t bytes = 0;
-    uint64_t end = 0;  // Link::total after its last response
+    uint64_t end_offset = 0;  // Link::total after its last response
 
     // If the link compresses its frames, this becomes true somewhat early.
-    [[nodiscard]] bool is_sent(Link link) const { return end + link.queued <= link.total; }
+    [[nodiscard]] bool is_sent(LinkProgress link) const {
+      return end_offset + link.queued <= link.total;
+    }
   };
 
   const uint64_t window_bytes_;

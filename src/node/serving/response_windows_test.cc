@@ -10,7 +10,7 @@ namespace {
 
 class ResponseWindowsTest : public ::testing::Test {
  protected:
-  static constexpr uint64_t kWindow = ResponseWindows::kGroupBytes;
+  static constexpr uint64_t kWindow = ResponseWindows::kGroupWindowBytes;
 
   // Queues responses until the user's window is full, and returns their size.
   uint64_t fill(uint32_t user) {
@@ -26,7 +26,7 @@ class ResponseWindowsTest : public ::testing::Test {
   }
 
   ResponseWindows windows_{kWindow};
-  ResponseWindows::Link link_ = {0, 0};
+  ResponseWindows::LinkProgress link_ = {0, 0};
 };
 
 TEST_F(ResponseWindowsTest, response_backpressure_on_a_congested_link_is_applied_per_user) {

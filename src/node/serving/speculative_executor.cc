@@ -28,13 +28,14 @@ void SpeculativeExecutor::run(state::Yielder* yielder) {
     // Speculative commands, such as scripts, run now, before they are logged. So do the earlier
     // commands whose effects they could see. All other commands are only copied into the log entry.
     if (ordinal >= speculative.commands ||
-        (speculative.services & service_bit(command.service)) == 0) {
-      should_continue = add(command);
+        (speculative.service_mask & service_bit(command.service)) == 0) {
+      should_continue = try_add_to_entry(command);
       continue;
     }
-    if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
+    if (machine_.execution_mode_of(command.service, command.body) ==
+        state::ExecutionMode::kSpeculative) {
       should_continue = run_speculative(command, ordinal);
-    } else if (should_continue = add(command); should_continue) {
+    } else if (should_continue = try_add_to_entry(command); should_continue) {
       (void)speculate(command);
     }
     // Ordinary commands never yield by themselves, and a batch may have thousands of them, so let
@@ -42,7 +43,7 @@ void SpeculativeExecutor::run(state::Yielder* yielder) {
     should_continue = should_continue && (ordinal + 1 == speculative.commands || maybe_yield());
   }
   machine_.end_speculation(yielder_);
-  entry_commands_ = writer_.count();
+  entry_command_count_ = writer_.count();
   entry_ = Buffer::adopt(writer_.build());
   is_finished_ = true;
   ++counters_.speculations;
@@ -60,8 +61,9 @@ SpeculativeExecutor::SpeculativeRange SpeculativeExecutor::speculative_range() c
   state::BatchReader reader(input_.batch.view());
   state::BatchCommand command;
   for (size_t count = 1; reader.next(command); ++count) {
-    if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
-      range = {count, range.services | service_bit(command.service)};
+    if (machine_.execution_mode_of(command.service, command.body) ==
+        state::ExecutionMode::kSpeculative) {
+      range = {count, range.service_mask | service_bit(command.service)};
     }
   }
   return range;
@@ -79,19 +81,19 @@ bool SpeculativeExecutor::run_speculative(state::BatchCommand command, size_t or
   command_deadline_ = Instant::never();
   command_times_.resize(ordinal);
   command_times_.push_back(clock_.now() - now);
-  if (std::exchange(is_stopped_, false)) {
+  if (std::exchange(must_abort_command_, false)) {
     ++counters_.speculations_stopped;
   }
-  if (writer_.empty() && !result.changes) {
+  if (writer_.empty() && !result.has_changes) {
     answer_bytes_ += result.answer.size();
     answers_.push_back(std::move(result.answer));
     return true;
   }
   command.body = result.command;
-  return add(command);
+  return try_add_to_entry(command);
 }
 
-bool SpeculativeExecutor::add(const state::BatchCommand& command) {
+bool SpeculativeExecutor::try_add_to_entry(const state::BatchCommand& command) {
   const size_t bytes = 1 + state::BatchWriter::kHeaderBytesMax + command.body.size();
   const bool fits = writer_.bytes() + bytes <= limits::kEntryBytesMax;
   if (fits) {
@@ -114,7 +116,7 @@ state::SpeculationResult SpeculativeExecutor::speculate(const state::BatchComman
 
 bool SpeculativeExecutor::stop_command() {
   const bool is_running = command_deadline_ != Instant::never() && !is_cancelled_;
-  is_stopped_ = is_stopped_ || is_running;
+  must_abort_command_ = must_abort_command_ || is_running;
   return is_running;
 }
 
@@ -131,9 +133,9 @@ bool SpeculativeExecutor::maybe_yield() {
   is_cancelled_ = !yielder_->maybe_yield() || is_cancelled_;
   if (command_deadline_ != Instant::never() &&
       (is_cancelled_ || clock_.now() >= command_deadline_)) {
-    is_stopped_ = true;
+    must_abort_command_ = true;
   }
-  return !is_cancelled_ && !is_stopped_;
+  return !is_cancelled_ && !must_abort_command_;
 }
 
 }  // namespace quorate::node

@@ -67,10 +67,11 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
 
   // These results are valid once is_finished(). Commands at the start of the batch that changed
   // nothing are not logged; take_answers() returns their answers. The commands after them form one
-  // log entry: entry() is its payload, which may be empty, and entry_commands() is their number.
+  // log entry: entry() is its payload, which may be empty, and entry_command_count() is their
+  // number.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
-  [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
+  [[nodiscard]] size_t entry_command_count() const { return entry_command_count_; }
   [[nodiscard]] Duration duration() const { return duration_; }
   // How long each speculative command has run, by its position in the batch. It ends with the last
   // one that has run.
@@ -82,15 +83,15 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   // Describes the part of the batch that must be executed before it is logged: the speculative
   // commands, and the earlier commands whose effects they could see.
   struct SpeculativeRange {
-    size_t commands = 0;    // up to and including the last speculative command
-    uint32_t services = 0;  // a bit for each service with a speculative command
+    size_t commands = 0;        // up to and including the last speculative command
+    uint32_t service_mask = 0;  // a bit for each service with a speculative command
   };
 
   [[nodiscard]] SpeculativeRange speculative_range() const;
   // These functions process the next command of the batch. They return false if the log entry is
   // full or the time budget (kBatchTimeBudget) is used up. The entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command, size_t ordinal);
-  [[nodiscard]] bool add(const state::BatchCommand& command);
+  [[nodiscard]] bool try_add_to_entry(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
   bool maybe_yield() override;
 
@@ -103,7 +104,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   Duration duration_;
   state::BatchCommand command_;
   Instant command_deadline_ = Instant::never();  // never() if no speculative command runs
-  bool is_stopped_ = false;                      // the running command must abort
+  bool must_abort_command_ = false;              // the running command must abort
   bool is_cancelled_ = false;
   bool is_finished_ = false;
 
@@ -112,7 +113,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   std::vector<Duration> command_times_;
   state::BatchWriter writer_;
   Buffer entry_;
-  size_t entry_commands_ = 0;
+  size_t entry_command_count_ = 0;
 };
 
 // Handles state::kStopSpeculationQuery, and returns its encoded answer. `speculation` may be null.

@@ -37,14 +37,14 @@ class Tally final : public state::AnyMachine {
  public:
   bool apply(std::string_view command, const state::ApplyContext& context,
              std::string* answer) override {
-    EXPECT_NE(effort_of(command), state::ExecutionMode::kSpeculative) << "it is in the log";
+    EXPECT_NE(execution_mode_of(command), state::ExecutionMode::kSpeculative) << "it is in the log";
     const std::string printed = answer_of(run(command, context));
     if (answer != nullptr) {
       *answer += printed;
     }
     return true;
   }
-  state::ExecutionMode effort_of(std::string_view command) const override {
+  state::ExecutionMode execution_mode_of(std::string_view command) const override {
     return command == "double" || command == "huge" || command == "peek"
                ? state::ExecutionMode::kSpeculative
            : command == "long" ? state::ExecutionMode::kLong
@@ -55,7 +55,7 @@ class Tally final : public state::AnyMachine {
                  state::SpeculationResult& result) override {
     const uint64_t before = value_;
     const Status status = run(command, context);
-    if (effort_of(command) == state::ExecutionMode::kSpeculative) {
+    if (execution_mode_of(command) == state::ExecutionMode::kSpeculative) {
       ++tally_control.tries;
       result = {replacement(before, context) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
                 answer_of(status), value_ != before};
@@ -271,8 +271,9 @@ TEST_F(SpeculationTest, a_long_command_blocks_reads_but_causes_no_election) {
   Heard eventual = query(first, "?", state::Consistency::kEventual);
   Heard linearizable = query(first);
   run_for(Duration::millis(700));
-  EXPECT_EQ(node(first).read_here(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
-            nullptr);
+  EXPECT_EQ(
+      node(first).read_local(kTallyGroup, kTally, {state::Consistency::kEventual, {}}).machine,
+      nullptr);
   EXPECT_EQ(node(first).peek(kTallyGroup, kTally).machine, nullptr);
   EXPECT_FALSE(group(first).take_state_digest().has_value());
   EXPECT_EQ(slow + eventual + linearizable, "");

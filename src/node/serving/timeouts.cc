@@ -16,7 +16,7 @@ constexpr uint8_t kTimeoutQueryTag = 0xfc;
 constexpr Duration kHeavyUsageThreshold = Duration::seconds(4);
 constexpr Duration kUsageWindow = Duration::seconds(11);
 // If several users send endless scripts, each runs only now and then. This window covers the gaps.
-constexpr Duration kHeavyUsageWindow = Duration::seconds(60);
+constexpr Duration kLongRequestUsageWindow = Duration::seconds(60);
 constexpr Duration kSampleLength = Duration::seconds(1);
 // With more samples, the oldest are forgotten early.
 constexpr size_t kUserSamplesMax = 4096;
@@ -54,7 +54,7 @@ void TimePerUser::add(uint32_t user, Duration time, Instant now) {
     }
   }
   const auto is_recent = [now](const UsageSample& sample) {
-    return now - sample.at < kHeavyUsageWindow;
+    return now - sample.at < kLongRequestUsageWindow;
   };
   const auto oldest = samples_.begin() + (samples_.size() == kUserSamplesMax ? 1 : 0);
   samples_.erase(samples_.begin(), std::find_if(oldest, samples_.end(), is_recent));
@@ -64,7 +64,8 @@ void TimePerUser::add(uint32_t user, Duration time, Instant now) {
 bool TimePerUser::is_heavy(uint32_t user, Instant now) const {
   Duration sum;
   for (const UsageSample& sample : samples_) {
-    const Duration window = sample.time >= kHeavyUsageThreshold ? kHeavyUsageWindow : kUsageWindow;
+    const Duration window =
+        sample.time >= kHeavyUsageThreshold ? kLongRequestUsageWindow : kUsageWindow;
     if (sample.user == user && now - sample.at < window) {
       sum = sum + sample.time;
     }

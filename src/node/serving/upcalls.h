@@ -32,7 +32,7 @@ class GroupSchedulerHandle {
 // which responses leave the node. RequestDispatcher implements it.
 class RequestRerouter {
  public:
-  struct ReroutedCommand {
+  struct RerouteOptions {
     Instant deadline;
     bool to_front = false;  // the command goes to the head of the group's retry queue
   };
@@ -40,7 +40,7 @@ class RequestRerouter {
   // Reroutes a command that this node accepted as the leader but could not commit: the command was
   // never logged, or its log entry was overwritten.
   virtual void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
-                               ReroutedCommand options) = 0;
+                               RerouteOptions options) = 0;
   // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.
   virtual void forward_read(GroupId id, WaitingRead waiting) = 0;
@@ -51,9 +51,9 @@ class RequestRerouter {
   // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] virtual Term leader_term(GroupId id) const = 0;
   // Returns the state of the link on which responses to this peer are sent.
-  [[nodiscard]] virtual ResponseWindows::Link link_to(NodeId peer) = 0;
+  [[nodiscard]] virtual ResponseWindows::LinkProgress link_progress(NodeId peer) = 0;
   // The windows that all groups of the node share.
-  [[nodiscard]] virtual ResponseWindows& windows() = 0;
+  [[nodiscard]] virtual ResponseWindows& response_windows() = 0;
 
  protected:
   ~RequestRerouter() = default;

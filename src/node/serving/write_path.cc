@@ -41,7 +41,7 @@ void WritePath::add(const state::Command& command, state::Done&& done, Instant d
     return;
   }
   std::optional<FairnessKey> sender;
-  if (state_.machine().effort_of(command.service, command.body) ==
+  if (state_.machine().execution_mode_of(command.service, command.body) ==
       state::ExecutionMode::kSpeculative) {
     sender = context_.options.fairness_key_of({.service = command.service, .body = command.body});
   }
@@ -91,9 +91,9 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
     // is marked dirty too.
     return WriteStallReason::kLeaderChange;
   }
-  if (behind_since_ <= now - kApplyLagTimeMax && state_.applied() < log_.commit()) {
-    // A logged command cannot be cancelled, so a backlog must stay out of the log. end_slice()
-    // marks the group dirty when it has caught up.
+  if (apply_backlog_since_ <= now - kApplyLagTimeMax && state_.applied() < log_.commit()) {
+    // A logged command cannot be cancelled, so a backlog must stay out of the log.
+    // end_apply_slice() marks the group dirty when it has caught up.
     return WriteStallReason::kApplyBacklog;
   }
   if (is_first && proposals_.batch_bytes() < limits::kBatchBytesTarget &&
@@ -130,7 +130,7 @@ WriteStallReason WritePath::prepare_batch(const ExpiryDriver& expiry, bool is_fi
     // The effects of the scripts are not known yet. They get another time slice in the next turn.
     return WriteStallReason::kScript;
   }
-  if (gate_.is_guarded() &&
+  if (gate_.must_check_proposals() &&
       !gate_.may_propose(CacheGate::EntrySource::kBatch, next_payload(), now)) {
     // Another node could still serve an old value. Its acknowledgement or a tick ends the wait.
     return WriteStallReason::kCacheInvalidation;
@@ -156,7 +156,7 @@ bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
   const Result<Index> index =
       speculation != nullptr
           ? log_.propose(speculation->entry(), speculation->apply_context().at, now)
-          : log_.propose(std::move(batch), state_.leader_time(now), now);
+          : log_.propose(std::move(batch), state_.timestamp_for_new_entry(now), now);
   gate_.on_proposed(CacheGate::EntrySource::kBatch, index);
   if (!index.ok()) {
     proposals_.on_refused(index.status());
@@ -170,9 +170,9 @@ bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
   if (speculation == nullptr || !speculation->is_slow()) {
     preferred_queue_ = Proposals::CommandQueueKind::kScripts;
   }
-  if (round_ == 0) {
-    round_ = scheduler_.batching_policy().join_round();
-    round_end_ = *index;
+  if (batching_round_ == 0) {
+    batching_round_ = scheduler_.batching_policy().join_round();
+    batching_round_end_index_ = *index;
   }
   return true;
 }
@@ -244,7 +244,7 @@ void WritePath::propose_expiry(ExpiryDriver& expiry, Instant now) {
   // for the state on which the script ran, so no expiry command may be logged in between. If both
   // scripts and expiry commands are waiting, they take turns, so that neither starves.
   if (speculation_ != nullptr ||
-      (proposals_.next_is_speculative() && expiry_went_first_ && expiry.command().empty())) {
+      (proposals_.next_is_speculative() && expiry_since_speculation_ && expiry.command().empty())) {
     return;
   }
   // Expire nothing until this leader has applied an entry of its own term, and so all entries of
@@ -254,34 +254,34 @@ void WritePath::propose_expiry(ExpiryDriver& expiry, Instant now) {
       !MUTANT(ends_what_it_has_not_seen)) {
     return;
   }
-  const Stamp time = state_.leader_time(now);
+  const Stamp time = state_.timestamp_for_new_entry(now);
   if (expiry.check_expired(time, now)) {
     expiry.make_command(time, now, context_.active_level);
   }
   const Buffer& command = expiry.command();
   if (!command.empty() &&
-      (!gate_.is_guarded() ||
+      (!gate_.must_check_proposals() ||
        gate_.may_propose(CacheGate::EntrySource::kExpiryCommand, command.view(), now))) {
     const Result<Index> index =
         log_.raft().propose(raft::EntryKind::kCommand, time, expiry.take_command(), now);
     gate_.on_proposed(CacheGate::EntrySource::kExpiryCommand, index);
     expiry.on_proposed(index);
-    expiry_went_first_ = true;
+    expiry_since_speculation_ = true;
   }
 }
 
 // Fails the pending commands that have timed out. The oldest batch may already have been prepared
 // for proposing, by invalidating caches or running its scripts. If that batch loses a command, the
-// preparation must be redone. batches_taken() detects this; the number of pending commands would
-// not, because the callback of a failed command may add a new one.
+// preparation must be redone. next_batch_version() detects this; the number of pending commands
+// would not, because the callback of a failed command may add a new one.
 void WritePath::fail_expired(Instant now) {
-  const uint64_t batches_taken = proposals_.batches_taken();
-  const Duration waited =
+  const uint64_t batch_version_before = proposals_.next_batch_version();
+  const Duration longest_timeout =
       proposals_.fail_expired(now, speculation_ != nullptr && !speculation_->is_finished());
-  if (waited >= LastTimedOutRequest::kWaitMin && log_.is_leader()) {
+  if (longest_timeout >= LastTimedOutRequest::kWaitMin && log_.is_leader()) {
     context_.last_timed_out_request = {log_.id(), now};
   }
-  if (proposals_.batches_taken() != batches_taken) {
+  if (proposals_.next_batch_version() != batch_version_before) {
     drop_speculation();
   }
   record_stall(stall_stopwatch_.reason(),
@@ -317,7 +317,7 @@ void WritePath::end_entry() {
   }
 }
 
-void WritePath::end_slice(bool has_more, Instant now) {
+void WritePath::end_apply_slice(bool has_more, Instant now) {
   if (paused_at_ != Instant::never()) {
     const Duration added = (now - paused_at_) * kSaturationFactor;
     saturated_until_ =
@@ -325,10 +325,10 @@ void WritePath::end_slice(bool has_more, Instant now) {
   }
   paused_at_ = has_more && state_.has_paused_command() ? now : Instant::never();
   if (has_more) {
-    behind_since_ = std::min(behind_since_, now);
+    apply_backlog_since_ = std::min(apply_backlog_since_, now);
     return;
   }
-  const Instant since = std::exchange(behind_since_, Instant::never());
+  const Instant since = std::exchange(apply_backlog_since_, Instant::never());
   if (since != Instant::never() && proposals_.has_batch()) {
     // If a script stayed behind the waiting writes, its speculative execution would run them too,
     // and so it would wait for each long one twice.
@@ -342,9 +342,9 @@ bool WritePath::is_saturated_by_others(uint32_t user, Instant now) const {
          (saturated_until_ >= now + kSaturationMin || script_times_.are_others_heavy(user, now));
 }
 
-void WritePath::leave_round() {
-  if (round_ != 0) {
-    scheduler_.batching_policy().leave_round(std::exchange(round_, 0));
+void WritePath::leave_batching_round() {
+  if (batching_round_ != 0) {
+    scheduler_.batching_policy().leave_round(std::exchange(batching_round_, 0));
   }
 }
 
@@ -357,18 +357,19 @@ bool WritePath::may_begin_speculation(const ExpiryDriver& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.is_leader() &&
          !is_throttled_ && !log_.raft().is_transferring() && state_.is_usable() &&
          expiry.command().empty() && state_.applied() == log_.raft().last_index() &&
-         (context_.now >= reads_first_until_ || !read_path_.has_granted());
+         (context_.now >= prioritize_reads_until_ || !read_path_.has_granted());
 }
 
 bool WritePath::begin_speculation(Instant now) {
   ASSERT(speculation_ == nullptr);
   ASSERT(state_.applied() == log_.raft().last_index(), "a script must see the whole log");
-  const state::ApplyContext apply_context{state_.leader_time(now), log_.raft().last_index().next()};
+  const state::ApplyContext apply_context{state_.timestamp_for_new_entry(now),
+                                          log_.raft().last_index().next()};
   speculation_ = std::make_unique<SpeculativeExecutor>(
       SpeculativeExecutor::SpeculationInput{proposals_.next_batch(), apply_context,
                                             log_.raft().term()},
       state_.machine(), context_.clock, context_.counters);
-  expiry_went_first_ = false;
+  expiry_since_speculation_ = false;
   advance_speculation();
   return speculation_ != nullptr;
 }
@@ -382,7 +383,7 @@ void WritePath::advance_speculation() {
   }
   if (!speculation_->is_finished()) {
     state_.time_slicer().begin(context_.clock.now());
-    if (!state_.time_slicer().carry_out(*speculation_)) {
+    if (!state_.time_slicer().run_or_resume(*speculation_)) {
       return scheduler_.mark_dirty();
     }
     if (!speculation_->is_cancelled()) {
@@ -403,7 +404,7 @@ void WritePath::answer_speculative() {
   if (speculation_->is_slow()) {
     must_reorder_ = true;
     preferred_queue_ = Proposals::CommandQueueKind::kWrites;
-    reads_first_until_ = context_.clock.now() + speculation_->duration();
+    prioritize_reads_until_ = context_.clock.now() + speculation_->duration();
     for (size_t ordinal = 0; ordinal < speculation_->command_times().size(); ++ordinal) {
       if (const std::optional<FairnessKey> sender = proposals_.sender_in_next_batch(ordinal)) {
         script_times_.add(sender->user, speculation_->command_times()[ordinal], context_.now);
@@ -411,7 +412,7 @@ void WritePath::answer_speculative() {
     }
   }
   std::vector<std::string> answers = speculation_->take_answers();
-  proposals_.split_next_batch(answers.size() + speculation_->entry_commands());
+  proposals_.split_next_batch(answers.size() + speculation_->entry_command_count());
   if (answers.empty()) {
     return;
   }
@@ -425,7 +426,7 @@ void WritePath::answer_speculative() {
         if (has_lease || MUTANT(trials_answer_without_a_lease)) {
           done(Status(), *answer++, state_.origin());
         } else {
-          answer_after_round(command, std::move(*answer++), std::move(done), deadline);
+          answer_after_read_index(command, std::move(*answer++), std::move(done), deadline);
         }
       });
 }
@@ -437,8 +438,8 @@ void WritePath::answer_speculative() {
 //
 // The query's callback may outlive this replica, because the query may be forwarded to a new
 // leader.
-void WritePath::answer_after_round(const state::BatchCommand& command, std::string answer,
-                                   state::Done done, Instant deadline) {
+void WritePath::answer_after_read_index(const state::BatchCommand& command, std::string answer,
+                                        state::Done done, Instant deadline) {
   WaitingRead read{
       command.service, state::encode_ready_query({}), {}, context_.clock.now(), deadline};
   read.done = [&rerouter = rerouter_, term = log_.raft().term(), origin = state_.origin(), deadline,
@@ -454,7 +455,7 @@ void WritePath::answer_after_round(const state::BatchCommand& command, std::stri
       rerouter.reroute_command(origin.group, retry_command, std::move(done), {deadline, false});
     }
   };
-  read_path_.add_to_round(std::move(read));
+  read_path_.queue_for_read_index(std::move(read));
 }
 
 void WritePath::drop_speculation() {

@@ -84,15 +84,18 @@ class WritePath final : private state::AnswerSink {
   void end_entry();
   // Must be called after each time slice of applying. `has_more` tells whether the slice has ended
   // before all committed entries were applied.
-  void end_slice(bool has_more, Instant now);
+  void end_apply_slice(bool has_more, Instant now);
   // True if this replica has spent much of the last seconds on applying long commands, or on the
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
   // The groups of a node propose together, in rounds, to share syncs and frames (BatchingPolicy in
   // batching_policy.h). Returns true once this group has applied the entry that it proposed in its
-  // round. The caller must call leave_round() then, and whenever the replica's role changes.
-  [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
-  void leave_round();
+  // round. The caller must call leave_batching_round() then, and whenever the replica's role
+  // changes.
+  [[nodiscard]] bool is_batching_round_over() const {
+    return batching_round_ != 0 && state_.applied() >= batching_round_end_index_;
+  }
+  void leave_batching_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
   [[nodiscard]] ApplyLagThrottle& flow_control() { return flow_control_; }
   [[nodiscard]] size_t pending() const { return proposals_.pending(); }
@@ -107,8 +110,8 @@ class WritePath final : private state::AnswerSink {
   // The leader runs a batch with a script before proposing it (speculative_executor.h). Returns
   // that execution, or null if none has started. It exists until it is proposed or discarded.
   [[nodiscard]] SpeculativeExecutor* speculation() const { return speculation_.get(); }
-  // Discards speculation(). If it is paused in the middle of a command, call GroupState::stop()
-  // first to abort that command.
+  // Discards speculation(). If it is paused in the middle of a command, call
+  // GroupState::abort_paused_command() first to abort that command.
   void reset_speculation() {
     ASSERT(!state_.has_paused_command());
     speculation_.reset();
@@ -136,8 +139,8 @@ class WritePath final : private state::AnswerSink {
   // slice. The execution is discarded if it was cancelled, or has finished with nothing to log.
   void advance_speculation();
   void answer_speculative();
-  void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,
-                          Instant deadline);
+  void answer_after_read_index(const state::BatchCommand& command, std::string answer,
+                               state::Done done, Instant deadline);
   void drop_speculation();
 
   Context& context_;
@@ -151,26 +154,27 @@ class WritePath final : private state::AnswerSink {
   Proposals proposals_;
   WriteStalls::Stopwatch stall_stopwatch_{context_.write_stalls};
   std::unique_ptr<SpeculativeExecutor> speculation_;
-  bool expiry_went_first_ = false;  // an expiry command was proposed since the last speculation
+  bool expiry_since_speculation_ =
+      false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
   bool must_reorder_ = false;  // set after a slow script or a long write
   Proposals::CommandQueueKind preferred_queue_ =
       Proposals::CommandQueueKind::kScripts;  // kWrites if a slow script ran last
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
-  Instant reads_first_until_;
+  Instant prioritize_reads_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
   Instant rate_limit_time_;
   ApplyLagThrottle flow_control_;
   // Since when every time slice has left committed entries unapplied; never() if the last did not.
-  Instant behind_since_ = Instant::never();
+  Instant apply_backlog_since_ = Instant::never();
   // The end of the last time slice, if it has left a long command paused; otherwise never().
   Instant paused_at_ = Instant::never();
   Instant saturated_until_;  // see is_saturated_by_others()
   TimePerUser script_times_;
-  uint64_t round_ =
+  uint64_t batching_round_ =
       0;  // the replication round that this group has joined (see BatchingPolicy), or zero
-  Index round_end_;  // the group leaves the round when this index is applied
+  Index batching_round_end_index_;  // the group leaves the round when this index is applied
 };
 
 }  // namespace quorate::node

@@ -3,26 +3,26 @@
 
 namespace quorate::node {
 
-void FlushWaitQueue::add(const WaitingGroup& waiting) { next_.groups.push_back(waiting); }
+void FlushWaitQueue::add(const WaitingGroup& waiting) { next_waiters_.groups.push_back(waiting); }
 
 void FlushWaitQueue::add(WaitingGroup waiting, std::vector<raft::Message>& after_persist) {
   waiting.message_count = after_persist.size();
   add(waiting);
-  std::move(after_persist.begin(), after_persist.end(), std::back_inserter(next_.messages));
+  std::move(after_persist.begin(), after_persist.end(), std::back_inserter(next_waiters_.messages));
   after_persist.clear();
 }
 
 void FlushWaitQueue::begin(Instant now) {
   ASSERT(!is_in_progress(), "only one flush may run at a time");
-  ASSERT(in_flush_.groups.empty() && in_flush_.messages.empty());
+  ASSERT(current_waiters_.groups.empty() && current_waiters_.messages.empty());
   started_at_ = now;
-  std::swap(in_flush_, next_);
+  std::swap(current_waiters_, next_waiters_);
 }
 
 void FlushWaitQueue::clear() {
   ASSERT(!is_in_progress());
-  in_flush_.groups.clear();
-  in_flush_.messages.clear();
+  current_waiters_.groups.clear();
+  current_waiters_.messages.clear();
 }
 
 Duration FlushLatencies::median(Instant now) const {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // FlushWaitQueue: the groups and messages that wait until the log is durable.
 //
-//   add() --> waits for the next flush --> begin() --> in_flush() --> the disk --> end(), clear()
+//   add() --> waits for the next flush --> begin() --> current_waiters() --> the disk --> end(),
+//   clear()
 //
 // One flush runs at a time. It covers only what was added before it began, because later entries
 // are not part of its write. The class is pure: the caller passes in the time.
@@ -66,12 +67,12 @@ class FlushWaitQueue {
   // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
   void clear();
 
-  [[nodiscard]] const FlushWaiters& in_flush() const { return in_flush_; }
+  [[nodiscard]] const FlushWaiters& current_waiters() const { return current_waiters_; }
   [[nodiscard]] bool is_in_progress() const { return started_at_.has_value(); }
   // How long the flush in progress has taken; zero if there is none.
   [[nodiscard]] Duration age(Instant now) const { return now - started_at_.value_or(now); }
   // True if a group waits for the next flush.
-  [[nodiscard]] bool has_waiters() const { return !next_.groups.empty(); }
+  [[nodiscard]] bool has_waiters() const { return !next_waiters_.groups.empty(); }
   // How much longer proposals should wait for the flush in progress; zero if there is none.
   [[nodiscard]] Duration batching_delay_left(Instant now) const {
     if (!is_in_progress()) {
@@ -83,18 +84,18 @@ class FlushWaitQueue {
     return batching_delay_left(now) > Duration();
   }
   // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
-  // kHungFlushTimeout. The predicate `matters` selects the relevant groups among those waiting for
-  // the disk.
-  template <class Matters>
-  [[nodiscard]] bool is_hung_for(Instant now, const Matters& matters) const {
+  // kHungFlushTimeout. The predicate `is_relevant` selects the relevant groups among those waiting
+  // for the disk.
+  template <class IsRelevant>
+  [[nodiscard]] bool is_hung_for(Instant now, const IsRelevant& is_relevant) const {
     return started_at_.has_value() && now - *started_at_ >= kHungFlushTimeout &&
-           (std::ranges::any_of(in_flush_.groups, matters) ||
-            std::ranges::any_of(next_.groups, matters));
+           (std::ranges::any_of(current_waiters_.groups, is_relevant) ||
+            std::ranges::any_of(next_waiters_.groups, is_relevant));
   }
 
  private:
-  FlushWaiters next_;
-  FlushWaiters in_flush_;
+  FlushWaiters next_waiters_;
+  FlushWaiters current_waiters_;
   std::optional<Instant> started_at_;  // start of the flush in progress
   Duration batching_delay_ = kBatchingDelayMax;
 };

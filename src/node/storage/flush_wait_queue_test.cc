@@ -16,13 +16,13 @@ TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
   flushes.begin(Instant());
   flushes.add({GroupId(2)});
   flushes.end();
-  ASSERT_EQ(flushes.in_flush().groups.size(), 1u);
-  EXPECT_EQ(flushes.in_flush().groups[0].message_count, 2u);
+  ASSERT_EQ(flushes.current_waiters().groups.size(), 1u);
+  EXPECT_EQ(flushes.current_waiters().groups[0].message_count, 2u);
   flushes.clear();
   flushes.begin(Instant());
-  ASSERT_EQ(flushes.in_flush().groups.size(), 1u);
-  EXPECT_EQ(flushes.in_flush().groups[0].group, GroupId(2));
-  EXPECT_TRUE(flushes.in_flush().messages.empty());
+  ASSERT_EQ(flushes.current_waiters().groups.size(), 1u);
+  EXPECT_EQ(flushes.current_waiters().groups[0].group, GroupId(2));
+  EXPECT_TRUE(flushes.current_waiters().messages.empty());
   EXPECT_FALSE(flushes.has_waiters());
 }
 

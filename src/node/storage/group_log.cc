@@ -193,7 +193,9 @@ void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   }
 }
 
-void GroupLog::put_back(raft::Entry entry) { replay_buffer_.push_back(std::move(entry)); }
+void GroupLog::retain_paused_entry(raft::Entry entry) {
+  replay_buffer_.push_back(std::move(entry));
+}
 
 void GroupLog::add_reads(std::span<const raft::LogReadRequest> reads) {
   reads_.insert(reads_.end(), reads.begin(), reads.end());

@@ -76,7 +76,7 @@ class GroupLog {
   [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
   // Applying an entry may be interrupted so that other groups can run. This stores such an entry,
   // so that find() returns it again.
-  void put_back(raft::Entry entry);
+  void retain_paused_entry(raft::Entry entry);
   void clear_replay_buffer() { replay_buffer_.clear(); }
 
   // ---- reading for backups ----------------------------------------------------------------------

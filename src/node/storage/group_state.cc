@@ -7,13 +7,13 @@
 
 namespace quorate::node {
 
-bool TimeSlicer::carry_out(state::LongCommand& command) {
+bool TimeSlicer::run_or_resume(state::LongCommand& command) {
   if (is_paused()) {
     ASSERT(&command == long_command_, "no other work may start while a command is paused");
     if (!fiber_->resume()) {
       return false;
     }
-    end_ = Instant();
+    slice_end_ = Instant();
   } else {
     long_command_ = &command;
     fiber_ = context_.fibers.acquire();
@@ -30,10 +30,10 @@ bool TimeSlicer::carry_out(state::LongCommand& command) {
   return true;
 }
 
-void TimeSlicer::stop() {
+void TimeSlicer::abort_paused_command() {
   if (is_paused()) {
     is_stopping_ = true;
-    const bool has_ended = carry_out(*long_command_);
+    const bool has_ended = run_or_resume(*long_command_);
     ASSERT(has_ended);
     is_stopping_ = false;
   }

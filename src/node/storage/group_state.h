@@ -68,18 +68,18 @@ class GroupClock {
 // group has at most one such paused job at a time.
 class TimeSlicer final : public state::ApplyBudget, private state::Yielder, private Fiber::Job {
  public:
-  static constexpr Duration kLength = Duration::millis(3);
+  static constexpr Duration kSliceLength = Duration::millis(3);
 
   explicit TimeSlicer(Context& context) : context_(context) {}
 
   void begin(Instant now) {
-    end_ = now + kLength;
+    slice_end_ = now + kSliceLength;
     yield_points_ = 0;
   }
-  bool may_go_on() override { return !is_stepping_ && has_time(); }
+  bool may_continue() override { return !is_single_stepping_ && has_time(); }
   // While this is set, the time slice ends after each command, so commands are applied one by one.
   // The crash guard (crash_loop_guard.h) uses this to find out which command crashes the node.
-  void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
+  void set_single_stepping(bool is_single_stepping) { is_single_stepping_ = is_single_stepping; }
   // From now on, each completed command advances `watermark`.
   void set_watermark(CompletionWatermark& watermark) { watermark_ = &watermark; }
   void on_completed(Index entry, uint32_t position) override {
@@ -90,10 +90,10 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
   // Starts or resumes `command`. Returns true if the work has finished, and false if it has paused
   // because the time slice is over. Work that finishes after a pause also ends the current time
   // slice, so that waiting reads are served before the next long command starts.
-  bool carry_out(state::LongCommand& command) override;
+  bool run_or_resume(state::LongCommand& command) override;
   // Aborts paused work, if there is any. The work is resumed, and each of its calls to
   // maybe_yield() returns false, which tells it to give up.
-  void stop();
+  void abort_paused_command();
 
   [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
   // The time at which the paused work first paused. REQUIRES: is_paused().
@@ -102,15 +102,15 @@ class TimeSlicer final : public state::ApplyBudget, private state::Yielder, priv
  private:
   void run() override { long_command_->run(this); }
   bool maybe_yield() override;
-  [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
+  [[nodiscard]] bool has_time() const { return context_.clock.now() < slice_end_; }
 
   Context& context_;
   CompletionWatermark* watermark_ = nullptr;
-  Instant end_;
+  Instant slice_end_;
   Instant paused_since_;
   uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice
   bool is_stopping_ = false;
-  bool is_stepping_ = false;
+  bool is_single_stepping_ = false;
   state::LongCommand* long_command_ = nullptr;
   std::unique_ptr<Fiber> fiber_;  // the fiber on which long_command_ runs
 };
@@ -171,8 +171,8 @@ class GroupState {
   }
   // Aborts a long command or speculative execution that has yielded midway. The state machine is
   // then unusable until it is restored.
-  void stop() {
-    time_slicer_.stop();
+  void abort_paused_command() {
+    time_slicer_.abort_paused_command();
     next_command_ = 0;
   }
   // Returns the time spent applying entries since the newest snapshot. This estimates how long a
@@ -185,7 +185,7 @@ class GroupState {
   [[nodiscard]] TimeSlicer& time_slicer() { return time_slicer_; }
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
   // Returns the timestamp that this replica, as the leader, gives to a new entry.
-  [[nodiscard]] Stamp leader_time(Instant now) {
+  [[nodiscard]] Stamp timestamp_for_new_entry(Instant now) {
     context_.clock.mark_in_use();
     return time_at(now);
   }

@@ -24,19 +24,19 @@ std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_m
     compact_oldest(largest);
     compact_unneeded(largest);
   }
-  return std::exchange(groups_with_loss_, {});
+  return std::exchange(groups_with_unread_dropped_, {});
 }
 
-// Returns true if a log reader (a backup or an archiver) still needs an entry up to `through`. A
+// Returns true if a log reader (a backup or an archiver) still needs an entry up to `last_index`. A
 // reader whose next entry is already compacted is ignored, because it cannot continue past the gap.
 // Without this rule, an abandoned archiver would make the log grow to its limit again and again.
-bool LogRetention::is_needed(GroupId group, Index through) const {
+bool LogRetention::is_needed(GroupId group, Index last_index) const {
   if (!readers_.has_value()) {
     return true;
   }
   const auto [begin, end] = readers_->equal_range(group);
   return std::any_of(begin, end, [&](const auto& reader) {
-    return wal_.compacted(group) <= reader.second && reader.second < through;
+    return wal_.compacted(group) <= reader.second && reader.second < last_index;
   });
 }
 
@@ -60,7 +60,7 @@ void LogRetention::compact_oldest(GroupId group) {
   }
   const LogPoint point = retained.compaction_points.front();
   if (readers_.has_value() && is_needed(group, point.index)) {
-    groups_with_loss_.push_back(group);
+    groups_with_unread_dropped_.push_back(group);
   }
   wal_.compact(group, point.index, point.term);
   retained.compaction_points.pop_front();

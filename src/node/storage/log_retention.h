@@ -57,14 +57,14 @@ class LogRetention {
     uint64_t bytes = 0;
   };
 
-  [[nodiscard]] bool is_needed(GroupId group, Index through) const;
+  [[nodiscard]] bool is_needed(GroupId group, Index last_index) const;
   void compact_unneeded(GroupId group);
   void compact_oldest(GroupId group);
 
   wal::Wal& wal_;
   std::optional<Readers> readers_;         // empty until the readers are known
   std::map<GroupId, RetainedLog> groups_;  // only the groups whose compaction is postponed
-  std::vector<GroupId> groups_with_loss_;
+  std::vector<GroupId> groups_with_unread_dropped_;
 };
 
 }  // namespace quorate::node

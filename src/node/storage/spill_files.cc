@@ -18,7 +18,7 @@ constexpr size_t kOpenSpillFilesMax = 2;
 
 class SpillFiles::FileSpillArea final : public state::SpillArea {
  public:
-  FileSpillArea(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
+  FileSpillArea(SpillFiles& files, uint64_t number) : files_(files), area_number_(number) {}
   ~FileSpillArea() override { clear(); }
 
   void write(uint64_t address, std::string pages, Done done) override {
@@ -35,7 +35,7 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
                                   });
   }
 
-  bool write_now(uint64_t address, std::string_view bytes) override {
+  bool write_sync(uint64_t address, std::string_view bytes) override {
     const Result<OpenFile*> opened = open(address);
     return opened.ok() && (*opened)->file->write_blocking(address % kFileBytes, bytes).ok();
   }
@@ -57,14 +57,14 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
 
   void remove_file(uint64_t number) override {
     open_files_.remove_if([number](const OpenFile& file) { return file.number == number; });
-    if (created_.erase(number) != 0 && !files_.has_ended_) {
+    if (created_file_numbers_.erase(number) != 0 && !files_.is_shutting_down_) {
       (void)files_.disk_.remove(path_of(number));  // on failure, the next start removes it
     }
   }
 
   void clear() override {
-    while (!created_.empty()) {
-      remove_file(*created_.begin());
+    while (!created_file_numbers_.empty()) {
+      remove_file(*created_file_numbers_.begin());
     }
   }
 
@@ -84,7 +84,7 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   };
 
   [[nodiscard]] std::string path_of(uint64_t number) const {
-    return kDirectory + "/" + std::to_string(number_) + "-" + std::to_string(number);
+    return kDirectory + "/" + std::to_string(area_number_) + "-" + std::to_string(number);
   }
 
   Result<OpenFile*> open(uint64_t address) {
@@ -94,19 +94,19 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
       open_files_.splice(open_files_.end(), open_files_, found);
       return &*found;
     }
-    close_down_to(kOpenSpillFilesMax - 1);
-    RETURN_IF_ERROR(files_.open_reserve());
-    Result<std::unique_ptr<env::File>> file =
-        files_.disk_.open(path_of(number), created_.contains(number) ? env::OpenMode::kWrite
-                                                                     : env::OpenMode::kCreate);
+    close_idle_files(kOpenSpillFilesMax - 1);
+    RETURN_IF_ERROR(files_.open_reserve_descriptor());
+    Result<std::unique_ptr<env::File>> file = files_.disk_.open(
+        path_of(number),
+        created_file_numbers_.contains(number) ? env::OpenMode::kWrite : env::OpenMode::kCreate);
     RETURN_IF_ERROR(file);
-    created_.insert(number);
+    created_file_numbers_.insert(number);
     return &open_files_.emplace_back(OpenFile{number, std::move(*file)});
   }
 
-  void close_down_to(size_t count) {
+  void close_idle_files(size_t open_files_max) {
     for (auto file = open_files_.begin();
-         file != open_files_.end() && open_files_.size() > count;) {
+         file != open_files_.end() && open_files_.size() > open_files_max;) {
       if (file->pending_writes == 0) {
         file = open_files_.erase(file);
       } else {
@@ -116,9 +116,9 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   }
 
   SpillFiles& files_;
-  const uint64_t number_;
-  std::set<uint64_t> created_;      // the numbers of all files
-  std::list<OpenFile> open_files_;  // the least recently used first
+  const uint64_t area_number_;
+  std::set<uint64_t> created_file_numbers_;  // the numbers of all files
+  std::list<OpenFile> open_files_;           // the least recently used first
 };
 
 // Removes the files into which an earlier process has moved data from memory. Errors are ignored: a
@@ -135,22 +135,22 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
   }
 }
 
-Status SpillFiles::open_reserve() {
-  if (reserve_ != nullptr) {
+Status SpillFiles::open_reserve_descriptor() {
+  if (reserve_descriptor_ != nullptr) {
     return Status::success();
   }
   RETURN_IF_ERROR(disk_.make_directory(kDirectory));
   const std::string path = kDirectory + "/reserve";
   Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kCreate);
   RETURN_IF_ERROR(file);
-  reserve_ = std::move(*file);
+  reserve_descriptor_ = std::move(*file);
   (void)disk_.remove(path);
   return Status::success();
 }
 
 Result<size_t> SpillFiles::read_with_reserve(const std::string& path, uint64_t offset,
                                              std::span<char> out) {
-  reserve_.reset();
+  reserve_descriptor_.reset();
   Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kRead);
   if (!file.ok()) {
     read_error_ = file.status();
@@ -158,7 +158,8 @@ Result<size_t> SpillFiles::read_with_reserve(const std::string& path, uint64_t o
   }
   Result<size_t> count = (*file)->read(offset, out);
   file->reset();
-  (void)open_reserve();  // if another thread was faster, the next use of a file tries again
+  (void)open_reserve_descriptor();  // if another thread was faster, the next use of a file tries
+                                    // again
   return count;
 }
 

@@ -30,7 +30,7 @@ class SpillFiles final : public state::SpillDisk {
   // After a restart, the data is rebuilt from the log and the snapshots.
   [[nodiscard]] const Status& read_error() const { return read_error_; }
   // Called at shutdown. The files stay, and the next process removes them, as after a crash.
-  void end() { has_ended_ = true; }
+  void keep_files_on_shutdown() { is_shutting_down_ = true; }
 
   [[nodiscard]] std::unique_ptr<state::SpillArea> open_area() override;
   [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
@@ -38,17 +38,17 @@ class SpillFiles final : public state::SpillDisk {
  private:
   class FileSpillArea;
 
-  [[nodiscard]] Status open_reserve();
+  [[nodiscard]] Status open_reserve_descriptor();
   [[nodiscard]] Result<size_t> read_with_reserve(const std::string& path, uint64_t offset,
                                                  std::span<char> out);
 
   env::Disk& disk_;
   state::SpillBudget budget_;
   // A command cannot wait for a free descriptor. So it borrows this one to read a closed file.
-  std::unique_ptr<env::File> reserve_;
+  std::unique_ptr<env::File> reserve_descriptor_;
   Status read_error_;
   uint64_t area_count_ = 0;
-  bool has_ended_ = false;
+  bool is_shutting_down_ = false;
 };
 
 }  // namespace quorate::node

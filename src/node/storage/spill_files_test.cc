@@ -161,7 +161,7 @@ TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
     (void)put(letter);
     run();
   }
-  files->end();
+  files->keep_files_on_shutdown();
   spill.reset();
   EXPECT_EQ(file_count(), 1u);
   image.process_exit();

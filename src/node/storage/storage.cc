@@ -24,9 +24,9 @@ constexpr FileCopyNames kIdentityFiles[] = {{"identity", "identity.new"},
                                             {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
 constexpr uint8_t kIdentityVersion = 16;
-constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
-constexpr const char* kProgramName = "version";
-constexpr size_t kProgramBytesMax = 100;
+constexpr size_t kIdentityFileBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
+constexpr const char* kVersionFileName = "version";
+constexpr size_t kVersionFileBytesMax = 100;
 
 }  // namespace
 
@@ -39,7 +39,7 @@ std::string encode(const Identity& identity) {
   writer.id(identity.node);
   writer.varint(identity.groups);
   writer.varint(identity.partitions);
-  writer.boolean(identity.established);
+  writer.boolean(identity.is_established);
   writer.varint(identity.suspect_groups.size());
   for (const GroupId id : identity.suspect_groups) {
     writer.id(id);
@@ -77,7 +77,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
   identity.node = reader.id<NodeId>();
   identity.groups = static_cast<uint32_t>(reader.varint());
   identity.partitions = static_cast<uint32_t>(reader.varint());
-  identity.established = reader.boolean();
+  identity.is_established = reader.boolean();
   for (uint64_t left = reader.count(1); left > 0; --left) {
     identity.suspect_groups.push_back(reader.id<GroupId>());
   }
@@ -101,7 +101,7 @@ Result<std::optional<std::string>> read_copy(env::Disk& disk, const FileCopyName
   RETURN_IF_ERROR(file);
   const Result<uint64_t> size = (*file)->size();
   RETURN_IF_ERROR(size);
-  std::string bytes(std::min<uint64_t>(*size, kBytesMax), '\0');
+  std::string bytes(std::min<uint64_t>(*size, kIdentityFileBytesMax), '\0');
   const Result<size_t> read = (*file)->read(0, bytes);
   RETURN_IF_ERROR(read);
   bytes.resize(*read);
@@ -124,46 +124,46 @@ Status write_copy(env::Disk& disk, const FileCopyNames& copy, const std::string&
 }  // namespace
 
 Result<std::optional<Identity>> load_identity(env::Disk& disk) {
-  Status damage;
+  Status load_error;
   std::string intact_copy;
-  bool stale = false;  // a copy is missing, damaged, or older than the first good one
+  bool needs_repair = false;  // a copy is missing, damaged, or older than the first good one
   for (const FileCopyNames& copy : kIdentityFiles) {
     auto bytes = wal::read_with_retries([&] { return read_copy(disk, copy); });
     if (bytes.status().reason() == Reason::kOutOfDescriptors) {
       return bytes.status();
     }
     if (!bytes.ok()) {
-      damage = bytes.status();
-      stale = true;
+      load_error = bytes.status();
+      needs_repair = true;
       continue;
     }
     if (!bytes->has_value()) {
-      stale = true;
+      needs_repair = true;
       continue;
     }
     const Result<Identity> decoded = decode_identity(**bytes);
     if (!decoded.ok()) {
       // If reading the other copy has already failed, keep that error. It may be a transient I/O
       // error, which is more useful to report than the corruption of this copy.
-      if (damage.ok()) {
-        damage = decoded.status();
+      if (load_error.ok()) {
+        load_error = decoded.status();
       }
-      stale = true;
+      needs_repair = true;
     } else if (intact_copy.empty()) {
       intact_copy = std::move(**bytes);
     } else {
-      stale = stale || intact_copy != **bytes;
+      needs_repair = needs_repair || intact_copy != **bytes;
     }
   }
   if (intact_copy.empty()) {
-    if (!damage.ok()) {
-      return damage;
+    if (!load_error.ok()) {
+      return load_error;
     }
     return std::optional<Identity>();
   }
   const Result<Identity> identity = decode_identity(intact_copy);
   RETURN_IF_ERROR(identity);
-  if (stale) {
+  if (needs_repair) {
     RETURN_IF_ERROR(store_identity(disk, *identity));
   }
   return std::optional<Identity>(*identity);
@@ -178,8 +178,8 @@ Status store_identity(env::Disk& disk, const Identity& identity) {
 }
 
 std::string load_program_version(env::Disk& disk) {
-  const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kRead);
-  std::string text(kProgramBytesMax, '\0');
+  const Result<std::unique_ptr<env::File>> file = disk.open(kVersionFileName, env::OpenMode::kRead);
+  std::string text(kVersionFileBytesMax, '\0');
   const Result<size_t> read = file.ok() ? (*file)->read(0, text) : Result<size_t>(0);
   text.resize(read.ok() ? *read : 0);
   return text.substr(0, text.find('\n'));  // the rest may be left over from a longer text
@@ -189,7 +189,8 @@ void store_program_version(env::Disk& disk, const std::string& version) {
   if (version.empty() || version == load_program_version(disk)) {
     return;
   }
-  const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kCreate);
+  const Result<std::unique_ptr<env::File>> file =
+      disk.open(kVersionFileName, env::OpenMode::kCreate);
   if (file.ok()) {
     (void)(*file)->write_blocking(0, version + "\n");
   }
@@ -197,7 +198,7 @@ void store_program_version(env::Disk& disk, const std::string& version) {
 
 namespace {
 
-constexpr const char* kName = "clock";
+constexpr const char* kClockFileName = "clock";
 constexpr uint32_t kClockMagic = 0x51434c4b;  // "KLCQ"
 constexpr size_t kClockBytes = 24;
 constexpr Duration kDriftToPersistMin = Duration::millis(100);
@@ -251,7 +252,7 @@ Result<wal::Wal::OpenResult> Storage::open_log(env::Clock& clock, const wal::Opt
   startup_messages_.insert(startup_messages_.end(), snapshots_->messages().begin(),
                            snapshots_->messages().end());
   context_.counters.startup_corruptions = opened->corruption_count + snapshots_->messages().size();
-  if (identity_.established && opened->groups.empty()) {
+  if (identity_.is_established && opened->groups.empty()) {
     ++context_.counters.startup_corruptions;
     add_startup_message("the data directory belongs to a cluster, but its log is gone");
   }
@@ -298,7 +299,7 @@ Status Storage::set_suspects(std::span<const GroupId> ids, bool is_suspect) {
 
 Status Storage::mark_established() {
   Identity new_identity = identity_;
-  new_identity.established = true;
+  new_identity.is_established = true;
   return update_identity(std::move(new_identity));
 }
 
@@ -323,7 +324,7 @@ void Storage::fail(const Status& status) {
 // ---- ClockFile ----------------------------------------------------------------------------------
 
 std::optional<Duration> ClockFile::load() {
-  const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kRead);
+  const Result<std::unique_ptr<env::File>> file = disk_.open(kClockFileName, env::OpenMode::kRead);
   std::string bytes(kClockBytes, '\0');
   if (boot_id_ == 0 || !file.ok() || !(*file)->read(0, bytes).ok()) {
     return std::nullopt;
@@ -335,18 +336,19 @@ std::optional<Duration> ClockFile::load() {
   if (boot_id != boot_id_ || bytes != encode_clock(boot_id, offset)) {
     return std::nullopt;
   }
-  saved_ = offset;
-  return saved_;
+  saved_offset_ = offset;
+  return saved_offset_;
 }
 
 void ClockFile::save(Duration offset) {
-  const Duration drift = saved_.has_value() ? offset - *saved_ : kDriftToPersistMin;
+  const Duration drift = saved_offset_.has_value() ? offset - *saved_offset_ : kDriftToPersistMin;
   if (boot_id_ == 0 || (drift < kDriftToPersistMin && drift > Duration() - kDriftToPersistMin)) {
     return;
   }
-  const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
+  const Result<std::unique_ptr<env::File>> file =
+      disk_.open(kClockFileName, env::OpenMode::kCreate);
   if (file.ok()) {
-    saved_ = offset;
+    saved_offset_ = offset;
     (void)(*file)->write_blocking(0, encode_clock(boot_id_, offset));
   }
 }
@@ -355,9 +357,9 @@ void ClockFile::save(Duration offset) {
 
 void SnapshotWriteThrottle::set_behind(GroupId group, bool is_behind) {
   if (is_behind) {
-    behind_.insert(group);
+    groups_behind_.insert(group);
   } else {
-    behind_.erase(group);
+    groups_behind_.erase(group);
   }
 }
 
@@ -369,10 +371,10 @@ void SnapshotWriteThrottle::on_snapshot_written(uint64_t bytes, Instant now) {
 }
 
 uint64_t SnapshotWriteThrottle::write_rate_max(Instant now) const {
-  if (behind_.empty() || now - written_at_ >= kSnapshotStallTimeout) {
+  if (groups_behind_.empty() || now - written_at_ >= kSnapshotStallTimeout) {
     return 0;
   }
-  return bytes_per_second_ / (2 * behind_.size());
+  return bytes_per_second_ / (2 * groups_behind_.size());
 }
 
 void Storage::add_startup_message(std::string text) {

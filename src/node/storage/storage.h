@@ -39,7 +39,7 @@ struct Identity {
   NodeId node;
   uint32_t groups = 0;
   uint32_t partitions = 0;  // the default keyspace lives in groups 1 to `partitions`
-  bool established = false;
+  bool is_established = false;
   // The sorted list of groups for which this node may have lost entries that it once acknowledged.
   // The local replica of such a group is "suspect": it does not vote, even after a restart, until a
   // leader has brought it up to date.
@@ -84,7 +84,7 @@ class ClockFile {
  private:
   env::Disk& disk_;
   const uint64_t boot_id_;
-  std::optional<Duration> saved_;
+  std::optional<Duration> saved_offset_;
 };
 
 // Limits the write rate while the snapshots of a node cannot keep up with its log.
@@ -107,13 +107,13 @@ class SnapshotWriteThrottle {
   void on_snapshot_written(uint64_t bytes, Instant now);
 
   [[nodiscard]] uint64_t written_bytes() const { return written_bytes_; }
-  [[nodiscard]] bool is_any_behind() const { return !behind_.empty(); }
+  [[nodiscard]] bool is_any_behind() const { return !groups_behind_.empty(); }
   // Writes are throttled while snapshots cannot keep up with the log. Returns the bytes per second
   // that each group may add to its log, or zero if there is no limit.
   [[nodiscard]] uint64_t write_rate_max(Instant now) const;
 
  private:
-  std::set<GroupId> behind_;
+  std::set<GroupId> groups_behind_;
   Instant begun_at_;
   Instant written_at_;
   uint64_t written_bytes_ = 0;     // how much of the current snapshot has been written
@@ -137,12 +137,12 @@ class Storage {
   [[nodiscard]] Status set_group_counts(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_level(uint8_t level);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool is_suspect);
-  // Marks the directory as belonging to a running cluster (Identity::established), and syncs that
-  // mark. Called once the initial log entries of the groups are durable.
+  // Marks the directory as belonging to a running cluster (Identity::is_established), and syncs
+  // that mark. Called once the initial log entries of the groups are durable.
   [[nodiscard]] Status mark_established();
   // Like mark_established(), but sets the flag only in memory. The flag becomes durable the next
   // time that the identity file is written.
-  void mark_established_in_memory() { identity_.established = true; }
+  void mark_established_in_memory() { identity_.is_established = true; }
   // Saves the difference between the cluster time and the monotonic clock, so that the cluster time
   // can be restored after a restart (see ClockFile).
   void save_clock_offset();

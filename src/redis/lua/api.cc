@@ -35,14 +35,14 @@ int wrap_in_table(lua_State* lua, const char* name) {
   return 1;
 }
 
-std::string_view trimmed(std::string_view error) {
+std::string_view trim_trailing_newlines(std::string_view error) {
   return error.substr(0, error.find_last_not_of("\r\n") + 1);
 }
 
 // Pushes the table {err = text}. A text of one word has no error code, and gets the prefix "ERR".
 int push_error(lua_State* lua, std::string_view text) {
   push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
-  push_text(lua, trimmed(text));
+  push_text(lua, trim_trailing_newlines(text));
   lua_concat(lua, 2);
   return wrap_in_table(lua, "err");
 }
@@ -110,12 +110,15 @@ void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
 class LuaReplyWriter {
  public:
   explicit LuaReplyWriter(lua_State* lua)
-      : lua_(lua), sandbox_(Sandbox::of(lua)), job_(sandbox_.job()), reply_(job_.call.reply) {}
+      : lua_(lua),
+        sandbox_(Sandbox::of(lua)),
+        script_(sandbox_.running_script()),
+        reply_(script_.call.reply) {}
 
   // Writes the value on top of the Lua stack as a reply, and pops it.
   void write(int depth) {
     const int at = lua_gettop(lua_);
-    const size_t before = reply_.out().size();
+    const size_t size_before = reply_.out().size();
     const int type = lua_type(lua_, at);
     if (depth > kNestingMax || lua_checkstack(lua_, 12) == 0) {
       reply_.error("ERR reached lua stack limit");
@@ -123,7 +126,7 @@ class LuaReplyWriter {
       reply_.bulk(text_at(lua_, at));
     } else if (type == LUA_TNUMBER) {
       reply_.integer(truncate_to_integer(lua_tonumber(lua_, at)));
-    } else if (type == LUA_TBOOLEAN && job_.protocol == 3) {
+    } else if (type == LUA_TBOOLEAN && script_.protocol == 3) {
       reply_.boolean(lua_toboolean(lua_, at) != 0);
     } else if (type == LUA_TBOOLEAN && lua_toboolean(lua_, at) != 0) {
       reply_.integer(1);
@@ -133,19 +136,21 @@ class LuaReplyWriter {
       write_aggregate(at, depth);
     }
     lua_settop(lua_, at - 1);
-    sandbox_.charge_bytes(reply_.out().size() - before);
-    if (reply_.is_full() || reply_.out().size() - begin_ > limits::kRedisReplyBytesMax) {
+    sandbox_.charge_bytes(reply_.out().size() - size_before);
+    if (reply_.is_full() ||
+        reply_.out().size() - reply_start_offset_ > limits::kRedisReplyBytesMax) {
       sandbox_.abort_script(Outcome::kDone, "TOOLARGE the response would have more than 15 MiB");
     }
   }
 
  private:
   // Returns the string on top of the stack, with line breaks replaced by spaces.
-  std::string_view line() {
-    job_.text = text_at(lua_, -1);
+  std::string_view single_line_text() {
+    script_.scratch_buffer = text_at(lua_, -1);
     std::replace_if(
-        job_.text.begin(), job_.text.end(), [](char c) { return c == '\r' || c == '\n'; }, ' ');
-    return job_.text;
+        script_.scratch_buffer.begin(), script_.scratch_buffer.end(),
+        [](char c) { return c == '\r' || c == '\n'; }, ' ');
+    return script_.scratch_buffer;
   }
 
   // Writes a Lua table that stands for a single value, such as {err = "..."} or {double = 1.5}.
@@ -156,16 +161,16 @@ class LuaReplyWriter {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
     if (push_field(lua_, table, "err") == LUA_TSTRING) {
-      reply_.error(trimmed(lua_tostring(lua_, -1)));
+      reply_.error(trim_trailing_newlines(lua_tostring(lua_, -1)));
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
-      reply_.simple(line().data());
+      reply_.simple(single_line_text().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
       reply_.number(FormattedNumber(lua_tonumber(lua_, -1), 17).view());
     } else if (push_field(lua_, table, "big_number") == LUA_TSTRING) {
       if (is_resp3) {
-        reply_.simple(line());
+        reply_.simple(single_line_text());
       } else {
-        reply_.bulk(line());
+        reply_.bulk(single_line_text());
       }
       reply_.out().replace(begin, is_resp3, is_resp3, '(');
     } else if (push_field(lua_, table, "verbatim_string") == LUA_TTABLE &&
@@ -173,8 +178,8 @@ class LuaReplyWriter {
                push_field(lua_, lua_gettop(lua_) - 1, "string") == LUA_TSTRING) {
       reply_.verbatim(text_at(lua_, -1));
       if (is_resp3) {
-        job_.text.assign(text_at(lua_, -2).substr(0, 3)).resize(3, ' ');
-        reply_.out().replace(reply_.out().find('\n', begin) + 1, 3, job_.text);
+        script_.scratch_buffer.assign(text_at(lua_, -2).substr(0, 3)).resize(3, ' ');
+        reply_.out().replace(reply_.out().find('\n', begin) + 1, 3, script_.scratch_buffer);
       }
     } else {
       lua_settop(lua_, table);
@@ -225,19 +230,19 @@ class LuaReplyWriter {
 
   lua_State* lua_;
   Sandbox& sandbox_;
-  RunningScript& job_;
+  RunningScript& script_;
   ReplyWriter& reply_;
-  const size_t begin_ = reply_.out().size();
+  const size_t reply_start_offset_ = reply_.out().size();
 };
 
 // ---- commands -----------------------------------------------------------------------------------
 
 // Copies the Lua arguments into job.words. Returns an error text, or an empty string.
-std::string_view copy_arguments(lua_State* lua, RunningScript& job) {
-  require_or_raise(lua, !job.is_loading,
+std::string_view copy_arguments(lua_State* lua, RunningScript& script) {
+  require_or_raise(lua, !script.is_loading,
                    "ERR redis.call/pcall can only be called inside a script invocation");
-  job.words.clear();
-  job.words.reserve(LUA_MINSTACK);
+  script.argument_buffer.clear();
+  script.argument_buffer.reserve(LUA_MINSTACK);
   size_t bytes = 0;
   for (int at = 1, count = lua_gettop(lua); at <= count; ++at) {
     if (lua_type(lua, at) == LUA_TNUMBER) {
@@ -246,31 +251,31 @@ std::string_view copy_arguments(lua_State* lua, RunningScript& job) {
     } else if (lua_type(lua, at) != LUA_TSTRING) {
       return "ERR Lua redis lib command arguments must be strings or integers";
     }
-    bytes += job.words.emplace_back(text_at(lua, at)).size();
+    bytes += script.argument_buffer.emplace_back(text_at(lua, at)).size();
   }
   Sandbox::of(lua).charge_bytes(bytes);
   if (bytes > kCommandBytesMax) {
     Sandbox::of(lua).abort_script(Outcome::kDone,
                                   "TOOLARGE a command of a script has at most 15 MiB");
   }
-  if (job.words.empty()) {
+  if (script.argument_buffer.empty()) {
     return "ERR Please specify at least one argument for this redis lib call";
   }
   return "";
 }
 
-std::string_view command_error(const RunningScript& job) {
+std::string_view command_error(const RunningScript& script) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
-  const Command* const command = find_command(job.words, error);
+  const Command* const command = find_command(script.argument_buffer, error);
   if (command == nullptr && error.starts_with("ERR wrong")) {
     return "ERR Wrong number of args calling Redis command from script";
   }
   if (command == nullptr || (command->flags & kInternal) != 0) {
-    const auto is_named = [&](std::string_view name) {
-      return equals_ignore_case(job.words[0], name);
+    const auto matches_command_name = [&](std::string_view name) {
+      return equals_ignore_case(script.argument_buffer[0], name);
     };
-    if (std::ranges::any_of(kConnectionCommands, is_named)) {
+    if (std::ranges::any_of(kConnectionCommands, matches_command_name)) {
       return kNotAllowed;
     }
     return "ERR Unknown Redis command called from script";
@@ -278,7 +283,7 @@ std::string_view command_error(const RunningScript& job) {
   if ((command->flags & kNoScript) != 0) {
     return kNotAllowed;
   }
-  if (command->may_change() && !job.invocation.may_write) {
+  if (command->may_change_state() && !script.invocation.may_write) {
     return "ERR Write commands are not allowed from read-only scripts.";
   }
   return "";
@@ -287,61 +292,62 @@ std::string_view command_error(const RunningScript& job) {
 template <bool kRaises>
 int call_command(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  RunningScript& job = sandbox.job();
+  RunningScript& script = sandbox.running_script();
   // The script has caught a limit error, so it will be undone. Stop it now: a command that is over
   // budget fails before it yields, so a loop of them would block the event loop.
-  if (!job.call.context.limit.ok()) {
-    job.text = error_text(job.call.context.limit);
-    sandbox.abort_script(Outcome::kDone, job.text.c_str());
+  if (!script.call.context.limit_error.ok()) {
+    script.scratch_buffer = error_text(script.call.context.limit_error);
+    sandbox.abort_script(Outcome::kDone, script.scratch_buffer.c_str());
   }
-  std::string_view error = copy_arguments(lua, job);
-  job.text.clear();
-  ReplyWriter reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
-  if (error.empty() && equals_ignore_case(job.words[0], "info")) {
+  std::string_view error = copy_arguments(lua, script);
+  script.scratch_buffer.clear();
+  ReplyWriter reply(script.scratch_buffer, script.protocol, limits::kRedisReplyBytesMax);
+  if (error.empty() && equals_ignore_case(script.argument_buffer[0], "info")) {
     reply.verbatim("# Server\r\nredis_version:" + std::string(kRedisVersion) + "\r\n");
-  } else if (!error.empty() || !(error = command_error(job)).empty()) {
+  } else if (!error.empty() || !(error = command_error(script)).empty()) {
     reply.error(error);
-  } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
+  } else if (const Outcome outcome = script.call.run_nested(script.argument_buffer, reply);
+             outcome != Outcome::kDone) {
     sandbox.abort_script(outcome);
   }
-  std::string_view bytes = job.text;
+  std::string_view bytes = script.scratch_buffer;
   if (bytes.starts_with("-NOPERM")) {
     bytes =
         "-ERR The user executing the script can't access at least one of the keys mentioned in "
         "the command arguments\r\n";
   }
-  push_reply(lua, bytes, job.protocol);
-  if (kRaises && job.text.starts_with('-')) {
+  push_reply(lua, bytes, script.protocol);
+  if (kRaises && script.scratch_buffer.starts_with('-')) {
     return lua_error(lua);
   }
   return 1;
 }
 
-bool has_rights(const RunningScript& job) {
+bool has_rights(const RunningScript& script) {
   std::string error;
-  const Command* const command = find_command(job.words, error);
+  const Command* const command = find_command(script.argument_buffer, error);
   KeyUses uses;
   if (command != nullptr) {
-    if (job.call.context.access.denies(*command)) {
+    if (script.call.context.access.denies(*command)) {
       return false;
     }
-    command->add_keys(job.words, uses);
+    command->add_keys(script.argument_buffer, uses);
     if ((command->flags & kAllKeys) != 0) {
-      uses.push_back({"", command->may_change() ? rights::kWrite : rights::kRead});
+      uses.push_back({"", command->may_change_state() ? rights::kWrite : rights::kRead});
     }
   }
   return std::ranges::all_of(uses, [&](const KeyUse& use) {
-    return job.call.context.access.has_rights(use.rights, use.key);
+    return script.call.context.access.has_rights(use.rights, use.key);
   });
 }
 
 int check_rights(lua_State* lua) {
-  RunningScript& job = Sandbox::of(lua).job();
-  const std::string_view error = copy_arguments(lua, job);
+  RunningScript& script = Sandbox::of(lua).running_script();
+  const std::string_view error = copy_arguments(lua, script);
   require_or_raise(lua, error.empty(), error);
-  require_or_raise(lua, find_command(job.words[0]) != nullptr,
+  require_or_raise(lua, find_command(script.argument_buffer[0]) != nullptr,
                    "ERR Invalid command passed to redis.acl_check_cmd()");
-  lua_pushboolean(lua, has_rights(job));
+  lua_pushboolean(lua, has_rights(script));
   return 1;
 }
 
@@ -385,7 +391,7 @@ int discard_log(lua_State* lua) {
 int set_protocol(lua_State* lua) {
   require_or_raise(lua, lua_gettop(lua) == 1, "ERR redis.setresp() requires one argument.");
   require_or_raise(lua, is_argument_in_range(lua, 2, 3), "ERR RESP version must be 2 or 3.");
-  Sandbox::of(lua).job().protocol = static_cast<int>(lua_tonumber(lua, 1));
+  Sandbox::of(lua).running_script().protocol = static_cast<int>(lua_tonumber(lua, 1));
   return 0;
 }
 
@@ -437,15 +443,15 @@ void unpack_named_arguments(lua_State* lua) {
     require_or_raise(lua, lua_isstring(lua, -2) != 0,
                      "ERR named argument key given to redis.register_function is not a string");
     const std::string_view key = text_at(lua, -2);
-    const NamedArgument* const named = std::ranges::find_if(
+    const NamedArgument* const named_argument = std::ranges::find_if(
         kNamedArguments,
-        [&](const NamedArgument& each) { return equals_ignore_case(key, each.name); });
-    require_or_raise(lua, named != std::end(kNamedArguments),
+        [&](const NamedArgument& candidate) { return equals_ignore_case(key, candidate.name); });
+    require_or_raise(lua, named_argument != std::end(kNamedArguments),
                      "ERR unknown argument given to redis.register_function");
-    require_or_raise(lua,
-                     named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
-                     named->error);
-    lua_replace(lua, kName + static_cast<int>(named - kNamedArguments));
+    require_or_raise(
+        lua, named_argument->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
+        named_argument->error);
+    lua_replace(lua, kName + static_cast<int>(named_argument - kNamedArguments));
   }
   require_or_raise(lua, !lua_isnil(lua, kName),
                    "ERR redis.register_function must get a function name argument");
@@ -468,8 +474,8 @@ uint8_t read_flags(lua_State* lua) {
 }
 
 int register_function(lua_State* lua) {
-  RunningScript& job = Sandbox::of(lua).job();
-  require_or_raise(lua, job.is_loading,
+  RunningScript& script = Sandbox::of(lua).running_script();
+  require_or_raise(lua, script.is_loading,
                    "ERR redis.register_function can only be called on FUNCTION LOAD command");
   require_or_raise(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,
                    "ERR wrong number of arguments to redis.register_function");
@@ -485,18 +491,19 @@ int register_function(lua_State* lua) {
   const std::string_view name = text_at(lua, kName);
   const std::string_view description = text_at(lua, kDescription);
   require_or_raise(lua, function_name_error(name).empty(), function_name_error(name));
-  job.description_bytes += description.size();
+  script.description_bytes += description.size();
   require_or_raise(
-      lua, job.functions.size() < kFunctionsMax && job.description_bytes <= limits::kValueBytesMax,
+      lua,
+      script.functions.size() < kFunctionsMax && script.description_bytes <= limits::kValueBytesMax,
       "ERR a library has at most 10000 functions, and 8 MiB of descriptions");
-  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
+  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacksRegistryKey);
   require_or_raise(lua, push_field(lua, lua_gettop(lua), name) == LUA_TNIL,
                    "ERR Function already exists in the library");
   lua_pushvalue(lua, kCallback);
   lua_setfield(lua, -3, name.data());
-  job.functions.push_back({.name = std::string(name), .flags = flags});
+  script.functions.push_back({.name = std::string(name), .flags = flags});
   if (!lua_isnil(lua, kDescription)) {
-    job.functions.back().description = description;
+    script.functions.back().description = description;
   }
   return 0;
 }
@@ -511,7 +518,7 @@ void add_constants(lua_State* lua, std::initializer_list<std::pair<const char*, 
 // Provides redis.REDIS_VERSION and redis.REDIS_VERSION_NUM, as the __index metamethod of the table
 // `redis`. With `kIsStrict`, reading any other missing field is an error.
 template <bool kIsStrict>
-int index_version(lua_State* lua) {
+int version_index_metamethod(lua_State* lua) {
   const char* const name = lua_isstring(lua, 2) != 0 ? lua_tostring(lua, 2) : "";
   if (std::string_view(name) == "REDIS_VERSION") {
     push_text(lua, kRedisVersion);
@@ -537,7 +544,8 @@ int index_version(lua_State* lua) {
 
 void add_redis_library(lua_State* lua, bool is_loading) {
   lua_newtable(lua);
-  add_functions(lua, {{"__index", is_loading ? index_version<true> : index_version<false>}});
+  add_functions(lua, {{"__index", is_loading ? version_index_metamethod<true>
+                                             : version_index_metamethod<false>}});
   lua_setmetatable(lua, -2);
   add_constants(lua, {{"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2}, {"LOG_WARNING", 3}});
   add_functions(lua, {{"log", discard_log}});

@@ -28,8 +28,8 @@ uint64_t decode_integer(std::string_view bytes, bool is_big_endian = true) {
 }
 
 double sign_extend(uint64_t bits, size_t size) {
-  const size_t unused = size == 0 || size >= 8 ? 0 : 64 - 8 * size;
-  return static_cast<double>(static_cast<int64_t>(bits << unused) >> unused);
+  const size_t unused_bits = size == 0 || size >= 8 ? 0 : 64 - 8 * size;
+  return static_cast<double>(static_cast<int64_t>(bits << unused_bits) >> unused_bits);
 }
 
 // Convert between a floating-point number and its 4 or 8 bytes.
@@ -64,25 +64,25 @@ void pack_header(StringBuilder& text, uint64_t number, int code, size_t size) {
 }
 
 void pack_number(StringBuilder& text, double number) {
-  const int64_t whole = truncate_to_integer(number);
-  if (static_cast<double>(whole) != number) {
+  const int64_t integer = truncate_to_integer(number);
+  if (static_cast<double>(integer) != number) {
     const size_t size = bits_to_float(float_to_bits(number, 4), 4) == number ? 4 : 8;
     pack_header(text, float_to_bits(number, size), size == 4 ? 0xca : 0xcb, size);
-  } else if (whole >= -32 && whole < 128) {
-    text.add(static_cast<char>(whole));
-  } else if (whole > 0) {
-    pack_header(text, static_cast<uint64_t>(whole), 0xcc, 1);
+  } else if (integer >= -32 && integer < 128) {
+    text.add(static_cast<char>(integer));
+  } else if (integer > 0) {
+    pack_header(text, static_cast<uint64_t>(integer), 0xcc, 1);
   } else {
-    int power = 3;
-    if (whole >= INT8_MIN) {
-      power = 0;
-    } else if (whole >= INT16_MIN) {
-      power = 1;
-    } else if (whole >= INT32_MIN) {
-      power = 2;
+    int log2_size = 3;
+    if (integer >= INT8_MIN) {
+      log2_size = 0;
+    } else if (integer >= INT16_MIN) {
+      log2_size = 1;
+    } else if (integer >= INT32_MIN) {
+      log2_size = 2;
     }
-    text.add(static_cast<char>(0xd0 + power));
-    add_integer(text, static_cast<uint64_t>(whole), size_t{1} << power);
+    text.add(static_cast<char>(0xd0 + log2_size));
+    add_integer(text, static_cast<uint64_t>(integer), size_t{1} << log2_size);
   }
 }
 
@@ -162,7 +162,7 @@ struct MsgpackDecoder {
     Sandbox::of(lua).charge_bytes(size);
     return std::exchange(rest, rest.substr(size)).substr(0, size);
   }
-  uint64_t number(int size) { return decode_integer(read_bytes(static_cast<size_t>(size))); }
+  uint64_t read_integer(int size) { return decode_integer(read_bytes(static_cast<size_t>(size))); }
 
   void push_table(uint64_t count, bool is_array, int depth) {
     lua_newtable(lua);
@@ -183,7 +183,7 @@ struct MsgpackDecoder {
                  "stack overflow (too many return values at once; use unpack_one or unpack_limit "
                  "instead.)");
     }
-    const auto code = static_cast<int>(number(1));
+    const auto code = static_cast<int>(read_integer(1));
     if (code < 0x80 || code >= 0xe0) {
       lua_pushnumber(lua, static_cast<int8_t>(code));
     } else if (code < 0xa0) {
@@ -198,14 +198,14 @@ struct MsgpackDecoder {
       }
     } else if (code == 0xca || code == 0xcb) {
       const int size = 4 << (code - 0xca);
-      lua_pushnumber(lua, bits_to_float(number(size), size));
+      lua_pushnumber(lua, bits_to_float(read_integer(size), size));
     } else if (code >= 0xcc && code <= 0xd3) {
       const int size = 1 << (code & 3);
-      lua_pushnumber(lua, sign_extend(number(size), code >= 0xd0 ? size : 8));
+      lua_pushnumber(lua, sign_extend(read_integer(size), code >= 0xd0 ? size : 8));
     } else if (code >= 0xd9 && code <= 0xdb) {
-      push_text(lua, read_bytes(number(1 << (code - 0xd9))));
+      push_text(lua, read_bytes(read_integer(1 << (code - 0xd9))));
     } else if (code >= 0xdc) {
-      push_table(number(2 << (code & 1)), code < 0xde, depth);
+      push_table(read_integer(2 << (code & 1)), code < 0xde, depth);
     } else {
       luaL_error(lua, "Bad data format in input.");
     }
@@ -224,15 +224,15 @@ int msgpack_unpack(lua_State* lua, int64_t limit, int64_t offset) {
                    : "Start offset %d greater than input length %d.",
                static_cast<int>(offset), size);
   }
-  const bool takes_all = limit == 0 && offset == 0;
+  const bool unpacks_all = limit == 0 && offset == 0;
   lua_settop(lua, 1);
   MsgpackDecoder decoder{lua, bytes.substr(static_cast<size_t>(offset))};
-  while (!decoder.rest.empty() && (takes_all || limit-- > 0)) {
+  while (!decoder.rest.empty() && (unpacks_all || limit-- > 0)) {
     decoder.push_value(0);
   }
   lua_pushinteger(lua, decoder.rest.empty() ? -1 : size - std::ssize(decoder.rest));
   lua_replace(lua, 1);
-  return lua_gettop(lua) - (takes_all ? 1 : 0);
+  return lua_gettop(lua) - (unpacks_all ? 1 : 0);
 }
 
 // ---- struct -------------------------------------------------------------------------------------
@@ -241,13 +241,13 @@ int msgpack_unpack(lua_State* lua, int64_t limit, int64_t offset) {
 // the Lua function's first argument.
 class StructFormatParser {
  public:
-  explicit StructFormatParser(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
+  explicit StructFormatParser(lua_State* lua) : lua_(lua), cursor_(luaL_checkstring(lua, 1)) {}
 
   // Advances to the next format item that occupies bytes, past options such as ">". `offset` is the
   // end of the previous item in the packed data.
   bool next(size_t offset) {
-    while (Sandbox::of(lua_).charge_ticks(2), *at_ != '\0') {
-      letter = *at_++;
+    while (Sandbox::of(lua_).charge_ticks(2), *cursor_ != '\0') {
+      letter = *cursor_++;
       if (letter == '<' || letter == '>') {
         is_big_endian = letter == '>';
       } else if (letter == '!') {
@@ -274,34 +274,35 @@ class StructFormatParser {
 
  private:
   size_t parse_number(size_t default_value) {
-    const char* const first = at_;
+    const char* const first = cursor_;
     size_t number = 0;
-    for (; *at_ >= '0' && *at_ <= '9'; ++at_) {
-      number = number * 10 + static_cast<size_t>(*at_ - '0');
+    for (; *cursor_ >= '0' && *cursor_ <= '9'; ++cursor_) {
+      number = number * 10 + static_cast<size_t>(*cursor_ - '0');
       if (number > INT32_MAX) {
         luaL_error(lua_, "integral size overflow");
       }
     }
-    return at_ == first ? default_value : number;
+    return cursor_ == first ? default_value : number;
   }
 
   size_t parse_size() {
     constexpr int kIntegerBytesMax = 32;
-    if (const size_t fixed = std::string_view("bBxhHflLTds").find(letter); fixed < 11) {
-      return static_cast<size_t>("11122488880"[fixed] - '0');
+    if (const size_t fixed_size_index = std::string_view("bBxhHflLTds").find(letter);
+        fixed_size_index < 11) {
+      return static_cast<size_t>("11122488880"[fixed_size_index] - '0');
     }
     luaL_argcheck(lua_, letter == 'c' || letter == 'i' || letter == 'I', 1,
                   lua_pushfstring(lua_, "invalid format option '%c'", letter));
-    const size_t given = parse_number(letter == 'c' ? 1 : 4);
-    if (letter != 'c' && given > kIntegerBytesMax) {
-      luaL_error(lua_, "integral size %d is larger than limit of %d", static_cast<int>(given),
-                 kIntegerBytesMax);
+    const size_t explicit_size = parse_number(letter == 'c' ? 1 : 4);
+    if (letter != 'c' && explicit_size > kIntegerBytesMax) {
+      luaL_error(lua_, "integral size %d is larger than limit of %d",
+                 static_cast<int>(explicit_size), kIntegerBytesMax);
     }
-    return given;
+    return explicit_size;
   }
 
   lua_State* lua_;
-  const char* at_;
+  const char* cursor_;
   size_t alignment_ = 1;
 };
 

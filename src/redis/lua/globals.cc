@@ -115,14 +115,14 @@ int64_t first_argument_length(lua_State* lua) {
 
 // Limits and counts the work of table.insert and table.remove, which shift all elements after a
 // position without yielding. The position argument is optional. It is present if the call has at
-// least kWithPosition arguments.
-template <int kWithPosition>
+// least kArgCountWithPosition arguments.
+template <int kArgCountWithPosition>
 void guard_shift(lua_State* lua) {
   guard_mutation(lua);
-  if (lua_gettop(lua) >= kWithPosition && !lua_isnil(lua, 2)) {
-    const int64_t moved = first_argument_length(lua) - luaL_checkint(lua, 2);
-    luaL_argcheck(lua, moved <= kElementsMax, 2, "position out of bounds");
-    Sandbox::of(lua).charge_ticks(static_cast<size_t>(std::max<int64_t>(moved, 0)));
+  if (lua_gettop(lua) >= kArgCountWithPosition && !lua_isnil(lua, 2)) {
+    const int64_t shifted_count = first_argument_length(lua) - luaL_checkint(lua, 2);
+    luaL_argcheck(lua, shifted_count <= kElementsMax, 2, "position out of bounds");
+    Sandbox::of(lua).charge_ticks(static_cast<size_t>(std::max<int64_t>(shifted_count, 0)));
   }
 }
 
@@ -231,7 +231,7 @@ int table_concat(lua_State* lua) {
 
 // math.random. The generator is lrand48() of POSIX, as in Redis, so a seed gives the same numbers.
 int math_random(lua_State* lua) {
-  uint64_t& state = Sandbox::of(lua).job().random;
+  uint64_t& state = Sandbox::of(lua).running_script().random_state;
   state = (state * 0x5deece66d + 0xb) & 0xffff'ffff'ffff;
   const double fraction = static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
   const int count = lua_gettop(lua);
@@ -246,7 +246,7 @@ int math_random(lua_State* lua) {
 }
 
 int math_randomseed(lua_State* lua) {
-  Sandbox::of(lua).job().random =
+  Sandbox::of(lua).running_script().random_state =
       uint64_t{static_cast<uint32_t>(luaL_checkint(lua, 1))} << 16 | 0x330e;
   return 0;
 }
@@ -265,7 +265,7 @@ void push_library(lua_State* lua, lua_CFunction open) {
   lua_call(lua, 0, 1);
 }
 
-void add_base(lua_State* lua) {
+void add_base_library(lua_State* lua) {
   push_library(lua, luaopen_base);
   for (const char* name : {"_VERSION", "assert", "error", "gcinfo", "getmetatable", "ipairs",
                            "next", "pairs", "rawequal", "rawget", "rawset", "select",
@@ -296,7 +296,7 @@ void set_read_only_global(lua_State* lua, const char* name) {
   lua_setfield(lua, -2, name);
 }
 
-void add_string(lua_State* lua) {
+void add_string_library(lua_State* lua) {
   push_library(lua, luaopen_string);
   lua_pushnil(lua);
   lua_setfield(lua, -2, "dump");
@@ -357,8 +357,8 @@ int open_globals(lua_State* lua) {
     lua_getfield(lua, -1, "redis");
     lua_setfield(lua, -2, "server");  // Valkey's alias for the table `redis`
   }
-  add_base(lua);
-  add_string(lua);
+  add_base_library(lua);
+  add_string_library(lua);
   add_libraries(lua);
   make_read_only(lua);
   lua_getmetatable(lua, -1);

@@ -13,15 +13,15 @@
 namespace quorate::redis::lua {
 
 enum JsonSetting : size_t {
-  kSparseConverts,
+  kSparseConvertsToObject,
   kSparseRatio,
-  kSparseSafe,
+  kSparseSafeLength,
   kEncodeDepth,
   kDecodeDepth,
   kPrecision,
   kKeepsBuffer,
-  kEncodesInvalid,  // NaN and infinity; the value 2 encodes them as null
-  kDecodesInvalid,
+  kEncodeInvalidNumbers,  // NaN and infinity; the value 2 encodes them as null
+  kDecodeInvalidNumbers,
 };
 
 struct RunningScript {
@@ -29,10 +29,10 @@ struct RunningScript {
   const Interpreter::Invocation& invocation;
 
   // Settings that a script may change for its own run. redis.setresp() sets `protocol`, and
-  // math.randomseed() sets `random`. cjson's configuration functions set `json_settings`, which is
-  // indexed by JsonSetting.
+  // math.randomseed() sets `random_state`. cjson's configuration functions set `json_settings`,
+  // which is indexed by JsonSetting.
   int protocol = 2;
-  uint64_t random = 0;
+  uint64_t random_state = 0;
   std::array<int, 9> json_settings = {0, 2, 10, 1000, 1000, 14, 1, 0, 1};
 
   // The next fields are used during FUNCTION LOAD, and two of them enforce its limits.
@@ -45,8 +45,8 @@ struct RunningScript {
 
   // Scratch buffers. They cannot be local variables, because Lua raises errors with longjmp, which
   // skips destructors.
-  std::vector<std::string_view> words = {};
-  std::string text = {};
+  std::vector<std::string_view> argument_buffer = {};
+  std::string scratch_buffer = {};
   std::string error_location = {};  // the location of an error: "@user_script:1"
 };
 
@@ -67,7 +67,7 @@ void add_redis_library(lua_State* lua, bool is_loading);
 
 // The key, in the Lua registry, of the table in which redis.register_function() stores each
 // callback under its function name.
-inline constexpr char kCallbacks[] = "callbacks";
+inline constexpr char kCallbacksRegistryKey[] = "callbacks";
 // Writes the value on top of the Lua stack as the reply of the running command.
 void write_result(lua_State* lua);
 [[nodiscard]] std::array<char, 40> sha1_hex_digits(std::string_view bytes);

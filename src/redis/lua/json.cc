@@ -14,13 +14,13 @@ namespace quorate::redis::lua {
 namespace {
 
 // The bytes that have a short escape sequence, and the corresponding letters.
-constexpr std::string_view kEscaped = "\"\\/\b\f\n\r\t";
-constexpr std::string_view kEscapes = "\"\\/bfnrt";
+constexpr std::string_view kEscapedBytes = "\"\\/\b\f\n\r\t";
+constexpr std::string_view kEscapeLetters = "\"\\/bfnrt";
 
 class JsonWriter {
  public:
   JsonWriter(lua_State* lua, StringBuilder& text)
-      : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json_settings) {}
+      : lua_(lua), text_(text), settings_(Sandbox::of(lua).running_script().json_settings) {}
 
   // Writes the value on top of the Lua stack as JSON, and pops it.
   void write(int depth) {
@@ -36,13 +36,13 @@ class JsonWriter {
     } else if (type == LUA_TNIL || type == LUA_TLIGHTUSERDATA) {
       text_.add("null");
     } else {
-      refuse(type, "type not supported");
+      raise_encode_error(type, "type not supported");
     }
     lua_pop(lua_, 1);
   }
 
  private:
-  void refuse(int type, const char* reason) {
+  void raise_encode_error(int type, const char* reason) {
     luaL_error(lua_, "Cannot serialise %s: %s", lua_typename(lua_, type), reason);
   }
 
@@ -52,27 +52,28 @@ class JsonWriter {
     };
     text_.add('"');
     for (auto at = bytes.begin();; ++at) {
-      const auto plain = std::exchange(at, std::find_if(at, bytes.end(), is_special));
-      text_.add({plain, at});
+      const auto unescaped_begin = std::exchange(at, std::find_if(at, bytes.end(), is_special));
+      text_.add({unescaped_begin, at});
       if (at == bytes.end()) {
         return text_.add('"');
       }
-      const size_t escape_index = kEscaped.find(*at);
-      const char escape[] = {'\\',
-                             escape_index == kEscaped.npos ? 'u' : kEscapes[escape_index],
-                             '0',
-                             '0',
-                             static_cast<char>('0' + *at / 16),
-                             "0123456789abcdef"[*at % 16]};
-      text_.add({escape, escape_index == kEscaped.npos ? sizeof(escape) : 2});
+      const size_t escape_index = kEscapedBytes.find(*at);
+      const char escape[] = {
+          '\\',
+          escape_index == kEscapedBytes.npos ? 'u' : kEscapeLetters[escape_index],
+          '0',
+          '0',
+          static_cast<char>('0' + *at / 16),
+          "0123456789abcdef"[*at % 16]};
+      text_.add({escape, escape_index == kEscapedBytes.npos ? sizeof(escape) : 2});
     }
   }
 
   void write_number(double number) {
-    if (std::isfinite(number) || settings_[kEncodesInvalid] == 1) {
+    if (std::isfinite(number) || settings_[kEncodeInvalidNumbers] == 1) {
       text_.add(std::isnan(number) ? "nan" : FormattedNumber(number, settings_[kPrecision]).view());
-    } else if (settings_[kEncodesInvalid] == 0) {
-      refuse(LUA_TNUMBER, "must not be NaN or Inf");
+    } else if (settings_[kEncodeInvalidNumbers] == 0) {
+      raise_encode_error(LUA_TNUMBER, "must not be NaN or Inf");
     } else {
       text_.add("null");
     }
@@ -94,9 +95,9 @@ class JsonWriter {
     }
     const bool is_sparse = settings_[kSparseRatio] > 0 &&
                            length > count * settings_[kSparseRatio] &&
-                           length > settings_[kSparseSafe];
-    if (is_sparse && settings_[kSparseConverts] == 0) {
-      refuse(LUA_TTABLE, "excessively sparse array");
+                           length > settings_[kSparseSafeLength];
+    if (is_sparse && settings_[kSparseConvertsToObject] == 0) {
+      raise_encode_error(LUA_TTABLE, "excessively sparse array");
     }
     if (is_sparse) {
       return 0;
@@ -127,7 +128,7 @@ class JsonWriter {
         write_number(lua_tonumber(lua_, -2));
         text_.add('"');
       } else {
-        refuse(lua_type(lua_, -2), "table key must be a number or string");
+        raise_encode_error(lua_type(lua_, -2), "table key must be a number or string");
       }
       text_.add(':');
       write(depth);
@@ -144,7 +145,7 @@ class JsonWriter {
 class JsonReader {
  public:
   JsonReader(lua_State* lua, const char* text)
-      : lua_(lua), sandbox_(Sandbox::of(lua)), begin_(text), at_(text) {}
+      : lua_(lua), sandbox_(Sandbox::of(lua)), begin_(text), cursor_(text) {}
 
   void read_all() {
     advance();
@@ -155,28 +156,28 @@ class JsonReader {
 
  private:
   // The kind of a token. For punctuation such as '{' or ',', the kind is the character itself.
-  enum TokenKind : char { kString = '"', kScalar = 's', kWrong = '!' };
+  enum TokenKind : char { kString = '"', kScalar = 's', kInvalid = '!' };
 
   void expect(char kind, const char* expected) {
-    if (kind_ != kind) {
-      luaL_error(lua_, "Expected %s but found %s at character %d", expected, name_,
-                 static_cast<int>(token_ - begin_) + 1);
+    if (token_kind_ != kind) {
+      luaL_error(lua_, "Expected %s but found %s at character %d", expected, token_name_,
+                 static_cast<int>(token_start_ - begin_) + 1);
     }
   }
 
   void read_value(int depth) {
-    if (kind_ != '{' && kind_ != '[') {
-      return expect(kind_ == kString ? kString : kScalar, "value");
+    if (token_kind_ != '{' && token_kind_ != '[') {
+      return expect(token_kind_ == kString ? kString : kScalar, "value");
     }
-    if (++depth > std::min(sandbox_.job().json_settings[kDecodeDepth], kNestingMax) ||
+    if (++depth > std::min(sandbox_.running_script().json_settings[kDecodeDepth], kNestingMax) ||
         lua_checkstack(lua_, 6) == 0) {
       luaL_error(lua_, "Found too many nested data structures (%d) at character %d", depth,
-                 static_cast<int>(at_ - begin_));
+                 static_cast<int>(cursor_ - begin_));
     }
-    const char closing = kind_ == '{' ? '}' : ']';
+    const char closing = token_kind_ == '{' ? '}' : ']';
     lua_newtable(lua_);
     advance();
-    for (int count = 0; kind_ != closing; advance()) {
+    for (int count = 0; token_kind_ != closing; advance()) {
       if (count++ > 0) {
         expect(',', closing == '}' ? "comma or object end" : "comma or array end");
         advance();
@@ -192,13 +193,13 @@ class JsonReader {
     }
   }
 
-  void found(char kind, const char* name, size_t bytes = 0) {
-    kind_ = kind;
-    name_ = name;
-    if (kind == kWrong) {
-      token_ = at_;
+  void set_token(char kind, const char* name, size_t bytes = 0) {
+    token_kind_ = kind;
+    token_name_ = name;
+    if (kind == kInvalid) {
+      token_start_ = cursor_;
     }
-    at_ += bytes;
+    cursor_ += bytes;
   }
 
   // Reads the next token. If the token is a value, pushes it onto the Lua stack. Inlining would add
@@ -206,18 +207,19 @@ class JsonReader {
   [[gnu::noinline]] void advance() {
     static constexpr const char* kNames[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                              "T_COLON",     "T_COMMA",   "T_END"};
-    sandbox_.charge_bytes(static_cast<size_t>(at_ - token_));
-    token_ = at_ += std::strspn(at_, " \t\n\r");
-    if (const size_t sign = std::string_view("{}[]:,", 7).find(*at_); sign < 7) {
-      found(*at_, kNames[sign], *at_ == '\0' ? 0 : 1);
-    } else if (*at_ == '"') {
+    sandbox_.charge_bytes(static_cast<size_t>(cursor_ - token_start_));
+    token_start_ = cursor_ += std::strspn(cursor_, " \t\n\r");
+    if (const size_t punctuation_index = std::string_view("{}[]:,", 7).find(*cursor_);
+        punctuation_index < 7) {
+      set_token(*cursor_, kNames[punctuation_index], *cursor_ == '\0' ? 0 : 1);
+    } else if (*cursor_ == '"') {
       read_string();
-    } else if (std::strncmp(at_, "true", 4) == 0 || std::strncmp(at_, "false", 5) == 0) {
-      lua_pushboolean(lua_, *at_ == 't');
-      found(kScalar, "T_BOOLEAN", *at_ == 't' ? 4 : 5);
-    } else if (std::strncmp(at_, "null", 4) == 0) {
+    } else if (std::strncmp(cursor_, "true", 4) == 0 || std::strncmp(cursor_, "false", 5) == 0) {
+      lua_pushboolean(lua_, *cursor_ == 't');
+      set_token(kScalar, "T_BOOLEAN", *cursor_ == 't' ? 4 : 5);
+    } else if (std::strncmp(cursor_, "null", 4) == 0) {
       lua_pushlightuserdata(lua_, nullptr);
-      found(kScalar, "T_NULL", 4);
+      set_token(kScalar, "T_NULL", 4);
     } else {
       read_number();
     }
@@ -225,40 +227,44 @@ class JsonReader {
 
   void read_number() {
     const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
-    const char* const digits = at_ + (*at_ == '-' ? 1 : 0);
-    const bool has_valid_start = *at_ == '-' || is_digit(*at_);
+    const char* const digits = cursor_ + (*cursor_ == '-' ? 1 : 0);
+    const bool has_valid_start = *cursor_ == '-' || is_digit(*cursor_);
     const bool is_invalid =
-        *at_ == '+' || strncasecmp(digits, "inf", 3) == 0 || strncasecmp(digits, "nan", 3) == 0 ||
+        *cursor_ == '+' || strncasecmp(digits, "inf", 3) == 0 ||
+        strncasecmp(digits, "nan", 3) == 0 ||
         (*digits == '0' && (lower_case_of(digits[1]) == 'x' || is_digit(digits[1])));
-    if (is_invalid ? sandbox_.job().json_settings[kDecodesInvalid] == 0 : !has_valid_start) {
-      return found(kWrong, has_valid_start ? "invalid number" : "invalid token");
+    if (is_invalid ? sandbox_.running_script().json_settings[kDecodeInvalidNumbers] == 0
+                   : !has_valid_start) {
+      return set_token(kInvalid, has_valid_start ? "invalid number" : "invalid token");
     }
     char* end = nullptr;
-    lua_pushnumber(lua_, std::strtod(at_, &end));
-    if (end == at_) {
-      found(kWrong, "invalid number");
+    lua_pushnumber(lua_, std::strtod(cursor_, &end));
+    if (end == cursor_) {
+      set_token(kInvalid, "invalid number");
     } else {
-      found(kScalar, "T_NUMBER", static_cast<size_t>(end - at_));
+      set_token(kScalar, "T_NUMBER", static_cast<size_t>(end - cursor_));
     }
   }
 
   void read_string() {
     StringBuilder text(lua_);
-    for (++at_;;) {
-      const size_t plain = std::strcspn(at_, "\"\\");
-      text.add({std::exchange(at_, at_ + plain), plain});
-      if (*at_ != '\\') {
+    for (++cursor_;;) {
+      const size_t unescaped_size = std::strcspn(cursor_, "\"\\");
+      text.add({std::exchange(cursor_, cursor_ + unescaped_size), unescaped_size});
+      if (*cursor_ != '\\') {
         text.finish();
-        if (*at_ == '"') {
-          return found(kString, "T_STRING", 1);
+        if (*cursor_ == '"') {
+          return set_token(kString, "T_STRING", 1);
         }
-        return found(kWrong, "unexpected end of string");
+        return set_token(kInvalid, "unexpected end of string");
       }
-      if (const size_t escape_index = kEscapes.find(at_[1]); escape_index != kEscapes.npos) {
-        text.add(kEscaped[escape_index]);
-        at_ += 2;
+      if (const size_t escape_index = kEscapeLetters.find(cursor_[1]);
+          escape_index != kEscapeLetters.npos) {
+        text.add(kEscapedBytes[escape_index]);
+        cursor_ += 2;
       } else if (!read_unicode(text)) {
-        return found(kWrong, at_[1] == 'u' ? "invalid unicode escape code" : "invalid escape code");
+        return set_token(kInvalid,
+                         cursor_[1] == 'u' ? "invalid unicode escape code" : "invalid escape code");
       }
     }
   }
@@ -274,9 +280,9 @@ class JsonReader {
   }
 
   bool read_unicode(StringBuilder& text) {
-    int code = code_unit(at_);
+    int code = code_unit(cursor_);
     if (code >= 0xd800 && code < 0xe000) {
-      const int low = code_unit(at_ + 6);
+      const int low = code_unit(cursor_ + 6);
       const bool is_pair = code < 0xdc00 && low >= 0xdc00 && low < 0xe000;
       if (is_pair) {
         code = 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff));
@@ -287,29 +293,30 @@ class JsonReader {
     if (code < 0) {
       return false;
     }
-    int following = 3;
+    int continuation_bytes = 3;
     if (code < 0x80) {
-      following = 0;
+      continuation_bytes = 0;
     } else if (code < 0x800) {
-      following = 1;
+      continuation_bytes = 1;
     } else if (code < 0x10000) {
-      following = 2;
+      continuation_bytes = 2;
     }
-    text.add(static_cast<char>("\x00\xc0\xe0\xf0"[following] | code >> (6 * following)));
-    for (int left = following - 1; left >= 0; --left) {
+    text.add(static_cast<char>("\x00\xc0\xe0\xf0"[continuation_bytes] |
+                               code >> (6 * continuation_bytes)));
+    for (int left = continuation_bytes - 1; left >= 0; --left) {
       text.add(static_cast<char>(0x80 | (code >> (6 * left) & 0x3f)));
     }
-    at_ += following == 3 ? 12 : 6;
+    cursor_ += continuation_bytes == 3 ? 12 : 6;
     return true;
   }
 
   lua_State* lua_;
   Sandbox& sandbox_;
   const char* const begin_;
-  const char* at_;
-  const char* token_ = at_;
-  char kind_ = kWrong;
-  const char* name_ = "";  // the name of the current token, for error messages
+  const char* cursor_;
+  const char* token_start_ = cursor_;
+  char token_kind_ = kInvalid;
+  const char* token_name_ = "";  // the name of the current token, for error messages
 };
 
 int encode_json(lua_State* lua) {
@@ -332,10 +339,10 @@ int decode_json(lua_State* lua) {
 }
 
 // Changes a cjson setting if the Lua argument at `at` is not nil, and pushes the current value.
-void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
-  int& value = Sandbox::of(lua).job().json_settings[setting];
-  if (setting == kSparseConverts || setting >= kKeepsBuffer) {
-    const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr,
+void configure_setting(lua_State* lua, int at, JsonSetting setting) {
+  int& value = Sandbox::of(lua).running_script().json_settings[setting];
+  if (setting == kSparseConvertsToObject || setting >= kKeepsBuffer) {
+    const char* const names[] = {"off", "on", setting == kEncodeInvalidNumbers ? "null" : nullptr,
                                  nullptr};
     if (!lua_isnil(lua, at)) {
       if (lua_isboolean(lua, at)) {
@@ -350,22 +357,22 @@ void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
     return lua_pushboolean(lua, value);
   }
   if (!lua_isnil(lua, at)) {
-    const int low = setting <= kSparseSafe ? 0 : 1;
+    const int low = setting <= kSparseSafeLength ? 0 : 1;
     const int high = setting == kPrecision ? 14 : INT32_MAX;
-    const int given = luaL_checkint(lua, at);
-    luaL_argcheck(lua, given >= low && given <= high, 1,
+    const int new_value = luaL_checkint(lua, at);
+    luaL_argcheck(lua, new_value >= low && new_value <= high, 1,
                   lua_pushfstring(lua, "expected integer between %d and %d", low, high));
-    value = given;
+    value = new_value;
   }
   lua_pushinteger(lua, value);
 }
 
 template <JsonSetting kFirst, int kCount = 1>
-int exchange_settings(lua_State* lua) {
+int configure_settings(lua_State* lua) {
   luaL_argcheck(lua, lua_gettop(lua) <= kCount, kCount + 1, "found too many arguments");
   lua_settop(lua, kCount);
   for (int at = 0; at < kCount; ++at) {
-    exchange_setting(lua, at + 1, static_cast<JsonSetting>(kFirst + at));
+    configure_setting(lua, at + 1, static_cast<JsonSetting>(kFirst + at));
   }
   return kCount;
 }
@@ -375,13 +382,13 @@ int exchange_settings(lua_State* lua) {
 void add_cjson_library(lua_State* lua) {
   add_functions(lua, {{"encode", encode_json},
                       {"decode", decode_json},
-                      {"encode_sparse_array", exchange_settings<kSparseConverts, 3>},
-                      {"encode_max_depth", exchange_settings<kEncodeDepth>},
-                      {"decode_max_depth", exchange_settings<kDecodeDepth>},
-                      {"encode_number_precision", exchange_settings<kPrecision>},
-                      {"encode_keep_buffer", exchange_settings<kKeepsBuffer>},
-                      {"encode_invalid_numbers", exchange_settings<kEncodesInvalid>},
-                      {"decode_invalid_numbers", exchange_settings<kDecodesInvalid>}});
+                      {"encode_sparse_array", configure_settings<kSparseConvertsToObject, 3>},
+                      {"encode_max_depth", configure_settings<kEncodeDepth>},
+                      {"decode_max_depth", configure_settings<kDecodeDepth>},
+                      {"encode_number_precision", configure_settings<kPrecision>},
+                      {"encode_keep_buffer", configure_settings<kKeepsBuffer>},
+                      {"encode_invalid_numbers", configure_settings<kEncodeInvalidNumbers>},
+                      {"decode_invalid_numbers", configure_settings<kDecodeInvalidNumbers>}});
   lua_pushlightuserdata(lua, nullptr);
   lua_setfield(lua, -2, "null");
 }

@@ -11,8 +11,8 @@ namespace {
 
 // Sandboxes are cached between scripts, together with their compiled code. These constants limit
 // the size of that cache.
-constexpr size_t kKeptSandboxesMax = 64;
-constexpr size_t kKeptBytesMax = 16 * 1024 * 1024;
+constexpr size_t kCachedSandboxesMax = 64;
+constexpr size_t kCachedBytesMax = 16 * 1024 * 1024;
 constexpr size_t kHashedSourceBytesMax = 16 * 1024;
 constexpr size_t kErrorBytesMax = 64 * 1024;
 
@@ -26,7 +26,7 @@ int describe_error(lua_State* lua) {
   lua_Debug frame;
   for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
     lua_getinfo(lua, "Sl", &frame);
-    Sandbox::of(lua).job().error_location =
+    Sandbox::of(lua).running_script().error_location =
         std::string(std::string_view(frame.source).substr(0, LUA_IDSIZE)) + ":" +
         std::to_string(frame.currentline);
     if (std::string_view(frame.what) != "C") {
@@ -34,13 +34,14 @@ int describe_error(lua_State* lua) {
     }
   }
   if (!lua_istable(lua, 1)) {
-    const char* other = "false";
+    const char* fallback_text = "false";
     if (!lua_isboolean(lua, 1)) {
-      other = luaL_typename(lua, 1);
+      fallback_text = luaL_typename(lua, 1);
     } else if (lua_toboolean(lua, 1) != 0) {
-      other = "true";
+      fallback_text = "true";
     }
-    lua_pushfstring(lua, "ERR %s", lua_isstring(lua, 1) != 0 ? lua_tostring(lua, 1) : other);
+    lua_pushfstring(lua, "ERR %s",
+                    lua_isstring(lua, 1) != 0 ? lua_tostring(lua, 1) : fallback_text);
   } else if (push_field(lua, 1, "err"); lua_isstring(lua, -1) == 0) {
     push_text(lua, "ERR unknown error");
   }
@@ -50,7 +51,7 @@ int describe_error(lua_State* lua) {
 // Pushes the compiled script, which is cached in the registry under its hash.
 int push_script(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  const Interpreter::ScriptSource& source = sandbox.job().invocation.source;
+  const Interpreter::ScriptSource& source = sandbox.running_script().invocation.source;
   if (push_field(lua, LUA_REGISTRYINDEX, source.hash) != LUA_TFUNCTION) {
     lua_pop(lua, 1);
     if (!sandbox.compile(lua, source.code, "@user_script")) {
@@ -67,21 +68,21 @@ int push_script(lua_State* lua) {
 // cached in the Lua registry under the hash of the library's source.
 int load_library(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  RunningScript& job = sandbox.job();
+  RunningScript& running_script = sandbox.running_script();
   lua_pushcfunction(lua, describe_error);
-  if (!sandbox.compile(lua, job.invocation.source.code, "@user_function")) {
+  if (!sandbox.compile(lua, running_script.invocation.source.code, "@user_function")) {
     raise_with_prefix(lua, "ERR Error compiling function: ");
   }
   lua_newtable(lua);
-  lua_setfield(lua, LUA_REGISTRYINDEX, kCallbacks);
-  choose_globals(lua, job.is_loading = true);
+  lua_setfield(lua, LUA_REGISTRYINDEX, kCallbacksRegistryKey);
+  choose_globals(lua, running_script.is_loading = true);
   const int status = lua_pcall(lua, 0, 0, -2);
-  choose_globals(lua, job.is_loading = false);
+  choose_globals(lua, running_script.is_loading = false);
   if (status != 0) {
     raise_with_prefix(lua, "ERR Error registering functions: ");
   }
-  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacks);
-  push_text(lua, job.invocation.source.hash);
+  lua_getfield(lua, LUA_REGISTRYINDEX, kCallbacksRegistryKey);
+  push_text(lua, running_script.invocation.source.hash);
   lua_pushvalue(lua, -2);
   lua_rawset(lua, LUA_REGISTRYINDEX);
   return 1;
@@ -105,9 +106,9 @@ void push_arguments(lua_State* lua, Arguments words) {
   }
 }
 
-int run_job(lua_State* lua) {
-  RunningScript& job = Sandbox::of(lua).job();
-  const Interpreter::Invocation& invocation = job.invocation;
+int run_invocation(lua_State* lua) {
+  RunningScript& running_script = Sandbox::of(lua).running_script();
+  const Interpreter::Invocation& invocation = running_script.invocation;
   const bool is_script = invocation.function.empty();
   lua_pushcfunction(lua, describe_error);
   const int handler = lua_gettop(lua);
@@ -129,12 +130,14 @@ int run_job(lua_State* lua) {
     return 0;
   }
   const std::string_view error = text_at(lua, -1).data();
-  job.text.assign(job.error_location.empty() ? "ERR " : "").append(error.substr(0, kErrorBytesMax));
-  if (!job.error_location.empty()) {
-    job.text.append(" script: ").append(is_script ? invocation.source.hash : invocation.function);
-    job.text.append(", on ").append(job.error_location).append(".");
+  running_script.scratch_buffer.assign(running_script.error_location.empty() ? "ERR " : "")
+      .append(error.substr(0, kErrorBytesMax));
+  if (!running_script.error_location.empty()) {
+    running_script.scratch_buffer.append(" script: ")
+        .append(is_script ? invocation.source.hash : invocation.function);
+    running_script.scratch_buffer.append(", on ").append(running_script.error_location).append(".");
   }
-  job.call.reply.error(job.text);
+  running_script.call.reply.error(running_script.scratch_buffer);
   return 0;
 }
 
@@ -147,7 +150,7 @@ class LuaInterpreter final : public Interpreter {
     return run_in_sandbox(call, {library}, load_library);
   }
   void run(Call& call, const Invocation& invocation) override {
-    run_in_sandbox(call, invocation, run_job);
+    run_in_sandbox(call, invocation, run_invocation);
   }
 
   [[nodiscard]] std::string hash_of(std::string_view source) const override {
@@ -171,19 +174,20 @@ class LuaInterpreter final : public Interpreter {
 
   std::vector<Function> run_in_sandbox(Call& call, const Invocation& invocation,
                                        lua_CFunction body) {
-    RunningScript job{.call = call,
-                      .invocation = invocation,
-                      .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
-    sandbox_of(call.context).enter(job, body);
-    return std::move(job.functions);
+    RunningScript running_script{
+        .call = call,
+        .invocation = invocation,
+        .random_state = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
+    get_or_create_sandbox(call.context).enter(running_script, body);
+    return std::move(running_script.functions);
   }
 
-  Sandbox& sandbox_of(const BatchContext& context) {
+  Sandbox& get_or_create_sandbox(const BatchContext& context) {
     size_t bytes = 0;
     size_t count = 0;
     tenants_.remove_if([&](const TenantSandbox& tenant) {
       bytes += tenant.sandbox.bytes();
-      return bytes > kKeptBytesMax || ++count > kKeptSandboxesMax;
+      return bytes > kCachedBytesMax || ++count > kCachedSandboxesMax;
     });
     const auto found =
         std::find_if(tenants_.begin(), tenants_.end(), [&](const TenantSandbox& tenant) {

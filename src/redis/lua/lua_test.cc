@@ -223,7 +223,8 @@ TEST(sandbox, lua_state_is_isolated_per_user_and_scripts_obey_the_acl) {
        "end)"});
   EXPECT_EQ(harness("fcall f 0"), ":1");
   EXPECT_EQ(harness("fcall f 0"), ":2");
-  harness.access = {.user = "other", .is_limited = true, .grants = {{"k", kReadWrite}}};
+  harness.access = {
+      .user = "other", .is_restricted_to_grants = true, .grants = {{"k", kReadWrite}}};
   EXPECT_EQ(harness("fcall f 0"), ":1");
   check(harness,
         {{"return redis.call('set', 'k', 1)", "+OK"},

@@ -65,7 +65,7 @@ class Matcher {
   // Finds the first match at or after `from`. An anchored pattern must match exactly at `from`.
   bool search(const char* pattern, size_t from, bool is_anchored) {
     for (begin = from; begin <= subject_.size() && (begin == from || !is_anchored); ++begin) {
-      count_ = 0;
+      capture_count_ = 0;
       end = match(begin, pattern, 0);
       if (end != kNoMatch) {
         return true;
@@ -77,21 +77,21 @@ class Matcher {
   // Pushes the capture with this zero-based index. If the pattern has no captures, index 0 stands
   // for the whole match.
   void push_capture(int index) const {
-    if (index >= count_) {
+    if (index >= capture_count_) {
       require(index == 0, "invalid capture index");
       return push_text(lua_, subject_.substr(begin, end - begin));
     }
     const Capture& capture = captures_[index];
-    require(capture.size != kOpen, "unfinished capture");
-    if (capture.size == kPosition) {
+    require(capture.size != kUnfinishedCapture, "unfinished capture");
+    if (capture.size == kPositionCapture) {
       return lua_pushnumber(lua_, static_cast<double>(capture.begin + 1));
     }
     sandbox_.charge_bytes(capture.size);
     push_text(lua_, subject_.substr(capture.begin, capture.size));
   }
 
-  [[nodiscard]] int push_captures(int at_least) const {
-    const int count = std::max(count_, at_least);
+  [[nodiscard]] int push_captures(int min_count) const {
+    const int count = std::max(capture_count_, min_count);
     luaL_checkstack(lua_, count, "too many captures");
     for (int index = 0; index < count; ++index) {
       push_capture(index);
@@ -103,15 +103,15 @@ class Matcher {
   size_t end = 0;
 
  private:
-  static constexpr size_t kOpen = SIZE_MAX;
-  static constexpr size_t kPosition = SIZE_MAX - 1;
+  static constexpr size_t kUnfinishedCapture = SIZE_MAX;
+  static constexpr size_t kPositionCapture = SIZE_MAX - 1;
   struct Capture {
     size_t begin;
     size_t size;
   };
 
-  void require(bool in_class, const char* error) const {
-    if (!in_class) {
+  void require(bool condition, const char* error) const {
+    if (!condition) {
       luaL_error(lua_, "%s", error);
     }
   }
@@ -139,7 +139,7 @@ class Matcher {
       if (*pattern != '?' && *pattern != '*' && *pattern != '+' && *pattern != '-') {
         at = matches_at(at, item) ? at + 1 : kNoMatch;
       } else if (matches_at(at, item)) {
-        return repeat(at, item, pattern, depth);
+        return match_repetition(at, item, pattern, depth);
       } else if (*pattern++ == '+') {
         return kNoMatch;
       }
@@ -149,47 +149,47 @@ class Matcher {
 
   // Matches a repeated item and then the rest of the pattern, with backtracking. `pattern` points
   // to the quantifier (?, *, + or -) that follows the item.
-  size_t repeat(size_t at, std::string_view item, const char* pattern, int depth) {
-    const char sign = *pattern++;
+  size_t match_repetition(size_t at, std::string_view item, const char* pattern, int depth) {
+    const char quantifier = *pattern++;
     size_t found = kNoMatch;
-    if (sign == '-') {
+    if (quantifier == '-') {
       while ((found = match(at, pattern, depth + 1)) == kNoMatch && matches_at(at, item)) {
         ++at;
       }
       return found;
     }
     size_t match_end = at + 1;
-    while (sign != '?' && matches_at(match_end, item)) {
+    while (quantifier != '?' && matches_at(match_end, item)) {
       ++match_end;
     }
-    const size_t shortest = sign == '+' ? at + 1 : at;
-    while ((found = match(match_end, pattern, depth + 1)) == kNoMatch && match_end > shortest) {
+    const size_t min_end = quantifier == '+' ? at + 1 : at;
+    while ((found = match(match_end, pattern, depth + 1)) == kNoMatch && match_end > min_end) {
       --match_end;
     }
     return found;
   }
 
   size_t open_capture(size_t at, const char* pattern, int depth) {
-    require(count_ < LUA_MAXCAPTURES, "too many captures");
+    require(capture_count_ < LUA_MAXCAPTURES, "too many captures");
     const bool is_position = *pattern == ')';
-    captures_[count_++] = {at, is_position ? kPosition : kOpen};
+    captures_[capture_count_++] = {at, is_position ? kPositionCapture : kUnfinishedCapture};
     const size_t found = match(at, pattern + (is_position ? 1 : 0), depth + 1);
     if (found == kNoMatch) {
-      --count_;
+      --capture_count_;
     }
     return found;
   }
 
   size_t close_capture(size_t at, const char* pattern, int depth) {
-    int index = count_ - 1;
-    while (index >= 0 && captures_[index].size != kOpen) {
+    int index = capture_count_ - 1;
+    while (index >= 0 && captures_[index].size != kUnfinishedCapture) {
       --index;
     }
     require(index >= 0, "invalid pattern capture");
     captures_[index].size = at - captures_[index].begin;
     const size_t found = match(at, pattern, depth + 1);
     if (found == kNoMatch) {
-      captures_[index].size = kOpen;
+      captures_[index].size = kUnfinishedCapture;
     }
     return found;
   }
@@ -214,9 +214,9 @@ class Matcher {
       return kNoMatch;
     }
     const int index = kind - '1';
-    require(index >= 0 && index < count_ && captures_[index].size != kOpen,
+    require(index >= 0 && index < capture_count_ && captures_[index].size != kUnfinishedCapture,
             "invalid capture index");
-    if (captures_[index].size == kPosition) {
+    if (captures_[index].size == kPositionCapture) {
       return kNoMatch;
     }
     const std::string_view captured =
@@ -252,7 +252,7 @@ class Matcher {
       if (*pattern == '^') {
         ++pattern;
       }
-      for (const char* const inner = pattern; pattern == inner || *pattern != ']';
+      for (const char* const set_begin = pattern; pattern == set_begin || *pattern != ']';
            sandbox_.charge_ticks()) {
         require(*pattern != '\0', "malformed pattern (missing ']')");
         pattern += *pattern == '%' && pattern[1] != '\0' ? 2 : 1;
@@ -270,22 +270,22 @@ class Matcher {
   lua_State* lua_;
   Sandbox& sandbox_;
   std::string_view subject_;
-  int count_ = 0;
+  int capture_count_ = 0;
   Capture captures_[LUA_MAXCAPTURES];
 };
 
-template <bool kGivesPlace>
+template <bool kReturnsPositions>
 int find_pattern(lua_State* lua) {
   const std::string_view subject = check_text(lua, 1);
   const std::string_view pattern = check_text(lua, 2);
-  const int64_t given = luaL_optinteger(lua, 3, 1);
+  const int64_t start_index = luaL_optinteger(lua, 3, 1);
   const int64_t size = std::ssize(subject);
-  const auto from =
-      static_cast<size_t>(std::clamp<int64_t>(given < 0 ? given + size : given - 1, 0, size));
+  const auto from = static_cast<size_t>(
+      std::clamp<int64_t>(start_index < 0 ? start_index + size : start_index - 1, 0, size));
   const bool is_anchored = pattern.starts_with('^');
   Matcher matcher(lua, subject);
   bool is_found = false;
-  if (kGivesPlace &&
+  if (kReturnsPositions &&
       (lua_toboolean(lua, 4) != 0 || std::strpbrk(pattern.data(), "^$*+?.([%-") == nullptr)) {
     const void* const found_at =
         memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
@@ -305,7 +305,7 @@ int find_pattern(lua_State* lua) {
   }
   lua_pushnumber(lua, static_cast<double>(matcher.begin + 1));
   lua_pushnumber(lua, static_cast<double>(matcher.end));
-  if (kGivesPlace) {
+  if (kReturnsPositions) {
     return 2 + matcher.push_captures(0);
   }
   return matcher.push_captures(1);
@@ -333,16 +333,16 @@ int gmatch(lua_State* lua) {
   return 1;
 }
 
-void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole,
-                  StringBuilder& text) {
-  const std::string_view given = text_at(lua, 3);
-  for (size_t at = 0; at < given.size(); ++at) {
-    const bool is_escaped = given[at] == '%';
-    const char byte = given.data()[is_escaped ? ++at : at];
+void expand_replacement_string(lua_State* lua, const Matcher& matcher, std::string_view whole_match,
+                               StringBuilder& text) {
+  const std::string_view replacement = text_at(lua, 3);
+  for (size_t at = 0; at < replacement.size(); ++at) {
+    const bool is_escaped = replacement[at] == '%';
+    const char byte = replacement.data()[is_escaped ? ++at : at];
     if (!is_escaped || byte < '0' || byte > '9') {
       text.add(byte);
     } else if (byte == '0') {
-      text.add(whole);
+      text.add(whole_match);
     } else {
       matcher.push_capture(byte - '1');
       text.add(text_at(lua, -1));
@@ -351,10 +351,10 @@ void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole
   }
 }
 
-void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view whole,
+void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view whole_match,
                      StringBuilder& text) {
   if (lua_isstring(lua, 3) != 0) {
-    return add_template(lua, matcher, whole, text);
+    return expand_replacement_string(lua, matcher, whole_match, text);
   }
   if (lua_istable(lua, 3)) {
     matcher.push_capture(0);
@@ -366,7 +366,7 @@ void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view wh
   if (lua_toboolean(lua, -1) != 0 && lua_isstring(lua, -1) == 0) {
     luaL_error(lua, "invalid replacement value (a %s)", luaL_typename(lua, -1));
   }
-  text.add(lua_toboolean(lua, -1) != 0 ? text_at(lua, -1) : whole);
+  text.add(lua_toboolean(lua, -1) != 0 ? text_at(lua, -1) : whole_match);
   lua_pop(lua, 1);
 }
 
@@ -380,16 +380,16 @@ int substitute(lua_State* lua) {
   Matcher matcher(lua, subject);
   StringBuilder text(lua);
   int count = 0;
-  size_t copied = 0;
+  size_t copied_until = 0;
   for (size_t from = 0; count < (is_anchored ? std::min(max, 1) : max) &&
                         matcher.search(pattern + (is_anchored ? 1 : 0), from, is_anchored);
        ++count) {
-    text.add(subject.substr(copied, matcher.begin - copied));
+    text.add(subject.substr(copied_until, matcher.begin - copied_until));
     add_replacement(lua, matcher, subject.substr(matcher.begin, matcher.end - matcher.begin), text);
-    copied = matcher.end;
+    copied_until = matcher.end;
     from = std::max(matcher.end, matcher.begin + 1);
   }
-  text.add(subject.substr(copied));
+  text.add(subject.substr(copied_until));
   text.finish();
   lua_pushinteger(lua, count);
   return 2;

@@ -29,7 +29,7 @@ constexpr size_t kBytesPerInstructionTick = 2048;
 // The Lua state is normally reused for later scripts. But after a large allocation, the hook that
 // counts instructions runs more often, which would slow those scripts down. So if an allocation
 // exceeds this size, the state is discarded when the script ends.
-constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
+constexpr size_t kReusableBlockBytesMax = 1024 * 1024;
 // The timeout of FUNCTION LOAD, several tenths of a second. It is measured by counting yield
 // points, which are the periodic checks of whether a script should yield.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
@@ -58,26 +58,26 @@ bool is_large_hash_part(size_t bytes) {
 class ActiveSandboxGuard {
  public:
   ActiveSandboxGuard(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
-    all_.push_back(this);
+    active_guards_.push_back(this);
   }
-  ~ActiveSandboxGuard() { std::erase(all_, this); }
+  ~ActiveSandboxGuard() { std::erase(active_guards_, this); }
   ActiveSandboxGuard(const ActiveSandboxGuard&) = delete;
   ActiveSandboxGuard& operator=(const ActiveSandboxGuard&) = delete;
 
-  static bool exists() { return !all_.empty(); }
+  static bool exists() { return !active_guards_.empty(); }
   // Returns the sandbox whose script runs on the C stack that contains `frame`. Stacks grow
   // downwards, so it is the sandbox registered at the nearest higher address. REQUIRES: `frame`
   // belongs to a function that Lua has called.
   static Sandbox& of(const void* frame) {
-    ASSERT(!all_.empty(), "Lua must run inside Sandbox::enter()");
-    const auto distance = [frame](const ActiveSandboxGuard* entered) {
-      return reinterpret_cast<uintptr_t>(entered->frame_) - reinterpret_cast<uintptr_t>(frame);
+    ASSERT(!active_guards_.empty(), "Lua must run inside Sandbox::enter()");
+    const auto distance = [frame](const ActiveSandboxGuard* guard) {
+      return reinterpret_cast<uintptr_t>(guard->frame_) - reinterpret_cast<uintptr_t>(frame);
     };
-    return std::ranges::min(all_, {}, distance)->sandbox_;
+    return std::ranges::min(active_guards_, {}, distance)->sandbox_;
   }
 
  private:
-  static inline thread_local std::vector<const ActiveSandboxGuard*> all_;
+  static inline thread_local std::vector<const ActiveSandboxGuard*> active_guards_;
   Sandbox& sandbox_;
   const void* const frame_;
 };
@@ -96,10 +96,10 @@ extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right)
   return order;
 }
 
-void Sandbox::enter(RunningScript& job, lua_CFunction body) {
-  const ActiveSandboxGuard entered(*this, __builtin_frame_address(0));
-  job_ = &job;
-  collect_at_ = bytes_ + kHeapBytesMax / 4;
+void Sandbox::enter(RunningScript& running_script, lua_CFunction body) {
+  const ActiveSandboxGuard guard(*this, __builtin_frame_address(0));
+  running_script_ = &running_script;
+  gc_threshold_bytes_ = bytes_ + kHeapBytesMax / 4;
   int status = 0;
   const bool has_returned = run_abortable(body, status);
   std::string error;
@@ -111,9 +111,9 @@ void Sandbox::enter(RunningScript& job, lua_CFunction body) {
     }
     lua_settop(state_, 0);
   }
-  job_ = nullptr;
-  if (!has_returned || largest_block_bytes_ > kKeptBlockBytesMax) {
-    clear(job.call.context.yielder);
+  running_script_ = nullptr;
+  if (!has_returned || largest_block_bytes_ > kReusableBlockBytesMax) {
+    destroy_state(running_script.call.context.yielder);
   }
   if (!has_returned) {
     if (outcome_ == Outcome::kDone) {
@@ -126,7 +126,7 @@ void Sandbox::enter(RunningScript& job, lua_CFunction body) {
 }
 
 bool Sandbox::run_abortable(lua_CFunction body, int& status) {
-  if (setjmp(exit_) != 0) {
+  if (setjmp(abort_jump_buffer_) != 0) {
     return false;
   }
   if (state_ == nullptr) {
@@ -142,18 +142,18 @@ bool Sandbox::run_abortable(lua_CFunction body, int& status) {
 void Sandbox::abort_script(Outcome outcome, const char* error) {
   outcome_ = outcome;
   error_ = error;
-  std::longjmp(exit_, 1);
+  std::longjmp(abort_jump_buffer_, 1);
 }
 
 void Sandbox::maybe_yield() {
   constexpr size_t kTicksPerStep = 16;
-  job_->call.context.lua_steps += kTicksPerYield / kTicksPerStep;
+  running_script_->call.context.lua_steps += kTicksPerYield / kTicksPerStep;
   ticks_ = 0;
-  state::Yielder* const yielder = job_->call.context.yielder;
+  state::Yielder* const yielder = running_script_->call.context.yielder;
   if (yielder != nullptr && !yielder->maybe_yield()) {
     abort_script(Outcome::kStopped);
   }
-  if (job_->is_loading && ++job_->yield_points > kLoadingYieldPointsMax) {
+  if (running_script_->is_loading && ++running_script_->yield_points > kLoadingYieldPointsMax) {
     abort_script(Outcome::kDone, "ERR Error registering functions: ERR FUNCTION LOAD timeout");
   }
 }
@@ -166,7 +166,7 @@ void Sandbox::maybe_yield() {
 // have the size of a large node array. Other data of the same size does no harm: it has no pointers
 // into itself, and so appears to have no chains.
 void Sandbox::check_hash_collisions() {
-  for (const std::string_view nodes : hash_parts_) {
+  for (const std::string_view nodes : large_node_arrays_) {
     const auto begin = reinterpret_cast<uintptr_t>(nodes.data());
     size_t steps = 0;
     for (size_t first = 0; first < nodes.size(); first += kNodeBytes) {
@@ -183,7 +183,7 @@ void Sandbox::check_hash_collisions() {
 
 // Destroys the Lua state by freeing all its allocations directly. lua_close() would be unsafe,
 // because a longjmp may have left the state inconsistent.
-void Sandbox::clear(state::Yielder* yielder) {
+void Sandbox::destroy_state(state::Yielder* yielder) {
   for (size_t count = 1; blocks_.next != &blocks_; ++count) {
     std::free(std::exchange(blocks_.next, blocks_.next->next));
     if (yielder != nullptr && count % kTicksPerYield == 0) {
@@ -193,7 +193,7 @@ void Sandbox::clear(state::Yielder* yielder) {
   blocks_.previous = &blocks_;
   state_ = nullptr;
   bytes_ = largest_block_bytes_ = 0;
-  hash_parts_.clear();
+  large_node_arrays_.clear();
 }
 
 void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) {
@@ -206,11 +206,12 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   if (is_hash_part) {
     self.check_hash_collisions();
   } else if (is_large_hash_part(old_size)) {
-    std::erase_if(self.hash_parts_, [old](std::string_view nodes) { return nodes.data() == old; });
+    std::erase_if(self.large_node_arrays_,
+                  [old](std::string_view nodes) { return nodes.data() == old; });
   }
   self.bytes_ += size - old_size;
   if (self.state_ != nullptr &&
-      (size > self.largest_block_bytes_ || self.bytes_ > self.collect_at_)) {
+      (size > self.largest_block_bytes_ || self.bytes_ > self.gc_threshold_bytes_)) {
     self.largest_block_bytes_ = std::max(self.largest_block_bytes_, size);
     // Our debug hook adapts its interval to the largest allocation, and collects garbage when the
     // heap is large. Make it run at the next instruction.
@@ -230,7 +231,7 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   *block = {&self.blocks_, self.blocks_.next};
   block->previous->next = block->next->previous = block;
   if (is_hash_part) {
-    self.hash_parts_.emplace_back(reinterpret_cast<const char*>(block + 1), size);
+    self.large_node_arrays_.emplace_back(reinterpret_cast<const char*>(block + 1), size);
   }
   return block + 1;
 }
@@ -256,9 +257,9 @@ void Sandbox::hook(lua_State* lua, lua_Debug* event) {
   self.charge_ticks(ticks * static_cast<size_t>(lua_gethookcount(lua)));
   // Force a garbage collection as the heap fills up. Lua 5.1 does not collect when an allocation
   // fails, and its incremental collector falls behind if a script creates large strings.
-  if (self.bytes_ > self.collect_at_) {
+  if (self.bytes_ > self.gc_threshold_bytes_) {
     self.collect_garbage(lua);
-    self.collect_at_ =
+    self.gc_threshold_bytes_ =
         self.bytes_ + std::max((kHeapBytesMax - self.bytes_) / 4, kHeapBytesMax / 64);
   }
   if (lua == self.state_) {
@@ -299,10 +300,10 @@ void StringBuilder::add(std::string_view bytes) {
   sandbox_.charge_ticks(1 + bytes.size() / 16);
   if (bytes.size() > buffer_.size() - size_) {
     const size_t capacity = std::max(size_ + bytes.size(), buffer_.size() * 2);
-    char* const larger = static_cast<char*>(lua_newuserdata(lua_, capacity));
-    std::copy_n(buffer_.data(), size_, larger);
+    char* const new_buffer = static_cast<char*>(lua_newuserdata(lua_, capacity));
+    std::copy_n(buffer_.data(), size_, new_buffer);
     lua_replace(lua_, slot_);
-    buffer_ = {larger, capacity};
+    buffer_ = {new_buffer, capacity};
   }
   std::copy(bytes.begin(), bytes.end(), buffer_.data() + size_);
   size_ += bytes.size();
@@ -334,11 +335,11 @@ int push_field(lua_State* lua, int at, std::string_view name) {
 
 FormattedNumber::FormattedNumber(double number, int precision) {
   const int64_t integer = truncate_to_integer(number);
-  const bool is_short = precision >= 14 && integer != 0 && number > -1e14 && number < 1e14 &&
-                        static_cast<double>(integer) == number;
-  const auto [end, error] = is_short ? std::to_chars(text_, std::end(text_), integer)
-                                     : std::to_chars(text_, std::end(text_), number,
-                                                     std::chars_format::general, precision);
+  const bool is_small_integer = precision >= 14 && integer != 0 && number > -1e14 &&
+                                number < 1e14 && static_cast<double>(integer) == number;
+  const auto [end, error] = is_small_integer ? std::to_chars(text_, std::end(text_), integer)
+                                             : std::to_chars(text_, std::end(text_), number,
+                                                             std::chars_format::general, precision);
   size_ = static_cast<size_t>(end - text_);
 }
 

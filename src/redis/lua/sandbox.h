@@ -30,7 +30,7 @@ class Sandbox {
   Sandbox() = default;
   Sandbox(const Sandbox&) = delete;
   Sandbox& operator=(const Sandbox&) = delete;
-  ~Sandbox() { clear(nullptr); }
+  ~Sandbox() { destroy_state(nullptr); }
   [[nodiscard]] static Sandbox& of(lua_State* lua) {
     void* self = nullptr;
     lua_getallocf(lua, &self);
@@ -39,7 +39,7 @@ class Sandbox {
 
   // Calls `body` with an empty Lua stack, and first creates the Lua state if there is none. If
   // `body` raises a Lua error, the Redis command fails with the text of that error.
-  void enter(RunningScript& job, lua_CFunction body);
+  void enter(RunningScript& running_script, lua_CFunction body);
   // Aborts the script: jumps back to enter(), bypassing any pcall, and frees the Lua state.
   // `outcome` becomes the outcome of the Redis command. To make the command reply with an error,
   // pass kDone and the message as `error`.
@@ -60,7 +60,7 @@ class Sandbox {
   // hook of `lua` run at every instruction. Call it before a script creates a coroutine.
   static void prepare_coroutine(lua_State* lua);
 
-  [[nodiscard]] RunningScript& job() const { return *job_; }
+  [[nodiscard]] RunningScript& running_script() const { return *running_script_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
@@ -78,20 +78,20 @@ class Sandbox {
   void maybe_yield();
   void check_hash_collisions();
   void collect_garbage(lua_State* lua);
-  void clear(state::Yielder* yielder);
+  void destroy_state(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
   AllocationHeader blocks_ = {&blocks_, &blocks_};  // a circular list of all allocations
   size_t bytes_ = 0;
   size_t largest_block_bytes_ = 0;  // the largest block that the state has ever allocated
-  size_t collect_at_ = 0;
+  size_t gc_threshold_bytes_ = 0;
   // A Lua table with many colliding keys could stall the event loop. So check_hash_collisions()
   // inspects these allocations, which have the size of the hash part of a large table.
-  std::vector<std::string_view> hash_parts_;
+  std::vector<std::string_view> large_node_arrays_;
 
-  RunningScript* job_ = nullptr;
+  RunningScript* running_script_ = nullptr;
   size_t ticks_ = 0;
-  std::jmp_buf exit_ = {};
+  std::jmp_buf abort_jump_buffer_ = {};
   Outcome outcome_ = Outcome::kDone;
   const char* error_ = nullptr;
 };
@@ -118,8 +118,8 @@ class StringBuilder {
   lua_State* lua_;
   Sandbox& sandbox_;
   int slot_;
-  char first_[256];
-  std::span<char> buffer_ = first_;
+  char inline_buffer_[256];
+  std::span<char> buffer_ = inline_buffer_;
   size_t size_ = 0;
 };
 

@@ -42,9 +42,9 @@ int64_t estimate_count(std::span<const uint32_t> histogram, uint32_t registers) 
     sum = (sum + histogram[value]) / 2;
   }
   sum += register_count * sigma(histogram.front() / register_count);
-  const double scaled = std::numbers::log2e / 2 * register_count * register_count;
-  if (scaled < sum * 0x1p62) {
-    return std::llround(scaled / sum);
+  const double numerator = std::numbers::log2e / 2 * register_count * register_count;
+  if (numerator < sum * 0x1p62) {
+    return std::llround(numerator / sum);
   }
   return INT64_MAX;
 }

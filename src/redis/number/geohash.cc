@@ -26,24 +26,25 @@ struct GeohashAxis {
 
   // Returns the index of the strip (grid row or column) that contains `degrees`. The upper end of
   // the axis, +reach, gives 2^level, which is one past the last strip.
-  [[nodiscard]] uint32_t strip_of(Score degrees) const {
+  [[nodiscard]] uint32_t cell_index_of(Score degrees) const {
     return static_cast<uint32_t>(
         std::ldexp((degrees.value() + degrees_max) / (2 * degrees_max), level));
   }
-  [[nodiscard]] double begin_of(uint32_t strip) const {
-    return -degrees_max + std::ldexp(strip, -level) * (2 * degrees_max);
+  [[nodiscard]] double begin_of(uint32_t cell_index) const {
+    return -degrees_max + std::ldexp(cell_index, -level) * (2 * degrees_max);
   }
-  [[nodiscard]] double end_of(uint32_t strip) const { return begin_of(strip + 1); }
-  [[nodiscard]] Score middle_of(uint32_t strip) const {
-    return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -degrees_max, degrees_max));
+  [[nodiscard]] double end_of(uint32_t cell_index) const { return begin_of(cell_index + 1); }
+  [[nodiscard]] Score middle_of(uint32_t cell_index) const {
+    return Score(
+        std::clamp((begin_of(cell_index) + end_of(cell_index)) / 2, -degrees_max, degrees_max));
   }
-  // Returns the strip at offset `direction` (-1, 0 or 1) from `strip`. The axis wraps around, so
-  // the first and the last strip are neighbours.
-  [[nodiscard]] uint32_t neighbor_of(uint32_t strip, int direction) const {
+  // Returns the strip at offset `direction` (-1, 0 or 1) from `cell_index`. The axis wraps around,
+  // so the first and the last strip are neighbours.
+  [[nodiscard]] uint32_t neighbor_of(uint32_t cell_index, int direction) const {
     if (direction == 0) {
-      return strip;
+      return cell_index;
     }
-    return (strip + static_cast<uint32_t>(direction)) & ((1u << level) - 1);
+    return (cell_index + static_cast<uint32_t>(direction)) & ((1u << level) - 1);
   }
 };
 
@@ -55,17 +56,17 @@ struct DegreeRange {
   // A search covers 3 x 3 cells of the geohash grid. Returns true if that is enough on this axis:
   // the extent fits into the row or column that contains `center`, plus one on each side.
   [[nodiscard]] bool fits_neighbor_cells(GeohashAxis axis) const {
-    const uint32_t strip = axis.strip_of(center);
-    return !(axis.end_of(axis.neighbor_of(strip, 1)) < center.value() + half_width ||
-             axis.begin_of(axis.neighbor_of(strip, -1)) > center.value() - half_width);
+    const uint32_t cell_index = axis.cell_index_of(center);
+    return !(axis.end_of(axis.neighbor_of(cell_index, 1)) < center.value() + half_width ||
+             axis.begin_of(axis.neighbor_of(cell_index, -1)) > center.value() - half_width);
   }
   // True if a search can skip the strip (grid row or column) next to the center's strip, because
   // this extent does not reach it. `direction` selects the lower (-1) or the upper (1) neighbour.
   [[nodiscard]] bool can_skip_neighbor(GeohashAxis axis, int direction) const {
-    const uint32_t strip = axis.strip_of(center);
+    const uint32_t cell_index = axis.cell_index_of(center);
     return axis.level > 1 &&
-           ((direction < 0 && axis.begin_of(strip) < center.value() - half_width) ||
-            (direction > 0 && axis.end_of(strip) > center.value() + half_width));
+           ((direction < 0 && axis.begin_of(cell_index) < center.value() - half_width) ||
+            (direction > 0 && axis.end_of(cell_index) > center.value() + half_width));
   }
 };
 
@@ -86,22 +87,23 @@ uint32_t even_bits(uint64_t bits) {
 }
 
 uint64_t finest_cell(GeoPoint point, double latitude_max) {
-  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.strip_of(point.longitude),
-                     GeohashAxis{latitude_max, kFinestLevel}.strip_of(point.latitude));
+  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.cell_index_of(point.longitude),
+                     GeohashAxis{latitude_max, kFinestLevel}.cell_index_of(point.latitude));
 }
 
 double radians(Score degrees) { return degrees.value() * kRadiansPerDegree; }
 
 // The haversine formula.
 double meters_between(GeoPoint from, GeoPoint to) {
-  const double north = radians(to.latitude) - radians(from.latitude);
-  const double east_sine = std::sin((radians(to.longitude) - radians(from.longitude)) / 2);
-  if (east_sine == 0) {
-    return kRadiusMeters * std::abs(north);
+  const double latitude_delta = radians(to.latitude) - radians(from.latitude);
+  const double longitude_sine = std::sin((radians(to.longitude) - radians(from.longitude)) / 2);
+  if (longitude_sine == 0) {
+    return kRadiusMeters * std::abs(latitude_delta);
   }
-  const double north_sine = std::sin(north / 2);
+  const double latitude_sine = std::sin(latitude_delta / 2);
   const double cosines = std::cos(radians(from.latitude)) * std::cos(radians(to.latitude));
-  const double haversine = north_sine * north_sine + cosines * east_sine * east_sine;
+  const double haversine =
+      latitude_sine * latitude_sine + cosines * longitude_sine * longitude_sine;
   return 2 * kRadiusMeters * std::asin(std::sqrt(std::min(haversine, 1.0)));
 }
 
@@ -123,7 +125,7 @@ int level_for(double meters, Score latitude) {
 
 }  // namespace
 
-GeoPoint GeoPoint::of(Score score) {
+GeoPoint GeoPoint::from_score(Score score) {
   const auto bits = static_cast<uint64_t>(score.to_integer().value_or(0));
   return {GeohashAxis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
           GeohashAxis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
@@ -151,18 +153,19 @@ Score GeoPoint::distance_to(GeoPoint other, Score unit) const {
 }
 
 std::vector<std::pair<Score, Score>> GeoArea::covering_ranges() const {
-  const double east = is_box ? width.value() / 2 : width.value();
-  const double north = is_box ? height.value() / 2 : height.value();
+  const double half_width = is_box ? width.value() / 2 : width.value();
+  const double half_height = is_box ? height.value() / 2 : height.value();
   const DegreeRange latitude_range{center.latitude,
-                                   unit.value() * north / kRadiusMeters / kRadiansPerDegree};
+                                   unit.value() * half_height / kRadiusMeters / kRadiansPerDegree};
   // A degree of longitude gets shorter towards the poles. So compute the area's width in degrees at
   // the edge that is nearest to a pole.
   const double outer_latitude =
       (std::abs(center.latitude.value()) + latitude_range.half_width) * kRadiansPerDegree;
   const DegreeRange longitude_range{
       center.longitude,
-      unit.value() * east / kRadiusMeters / std::cos(outer_latitude) / kRadiansPerDegree};
-  const double radius = is_box ? std::sqrt(east * east + north * north) : east;
+      unit.value() * half_width / kRadiusMeters / std::cos(outer_latitude) / kRadiansPerDegree};
+  const double radius =
+      is_box ? std::sqrt(half_width * half_width + half_height * half_height) : half_width;
   int level = level_for(radius * unit.value(), center.latitude);
   if (level > 1 && !(longitude_range.fits_neighbor_cells({kLongitudeMax, level}) &&
                      latitude_range.fits_neighbor_cells({kLatitudeMax, level}))) {
@@ -173,21 +176,22 @@ std::vector<std::pair<Score, Score>> GeoArea::covering_ranges() const {
   constexpr std::pair<int, int> kNeighborOffsets[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
                                                       {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
   std::vector<std::pair<Score, Score>> ranges;
-  for (const auto& [right, up] : kNeighborOffsets) {
+  for (const auto& [column_offset, row_offset] : kNeighborOffsets) {
     const auto cell = static_cast<int64_t>(
-        interleaved(columns.neighbor_of(columns.strip_of(center.longitude), right),
-                    rows.neighbor_of(rows.strip_of(center.latitude), up)));
+        interleaved(columns.neighbor_of(columns.cell_index_of(center.longitude), column_offset),
+                    rows.neighbor_of(rows.cell_index_of(center.latitude), row_offset)));
     const int shift = 2 * (kFinestLevel - level);
     const std::pair range(Score::of(cell << shift), Score::of((cell + 1) << shift));
-    if (!longitude_range.can_skip_neighbor(columns, right) &&
-        !latitude_range.can_skip_neighbor(rows, up) && std::ranges::count(ranges, range) == 0) {
+    if (!longitude_range.can_skip_neighbor(columns, column_offset) &&
+        !latitude_range.can_skip_neighbor(rows, row_offset) &&
+        std::ranges::count(ranges, range) == 0) {
       ranges.push_back(range);
     }
   }
   return ranges;
 }
 
-std::optional<Score> GeoArea::distance_of(GeoPoint point) const {
+std::optional<Score> GeoArea::distance_if_inside(GeoPoint point) const {
   const double meters = meters_between(center, point);
   const GeoPoint corner{center.longitude, point.latitude};
   const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
@@ -199,7 +203,7 @@ std::optional<Score> GeoArea::distance_of(GeoPoint point) const {
   return Score(meters / unit.value());
 }
 
-std::optional<Score> unit_of(std::string_view name) {
+std::optional<Score> meters_per_unit(std::string_view name) {
   constexpr std::pair<std::string_view, double> kUnits[] = {
       {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
   for (const auto& [word, meters] : kUnits) {
@@ -210,7 +214,7 @@ std::optional<Score> unit_of(std::string_view name) {
   return std::nullopt;
 }
 
-std::string fixed_text(Score number, int digits) {
+std::string format_fixed(Score number, int digits) {
   char text[400];  // the largest number has 309 digits
   return {
       text,
@@ -218,7 +222,7 @@ std::string fixed_text(Score number, int digits) {
 }
 
 std::string coordinate_text(Score degrees) {
-  std::string text = fixed_text(degrees, 17);
+  std::string text = format_fixed(degrees, 17);
   text.erase(text.find_last_not_of('0') + 1);
   if (text.ends_with('.')) {
     return text.substr(0, text.size() - 1);
@@ -229,7 +233,7 @@ std::string coordinate_text(Score degrees) {
 // Formats a distance with four decimals. Like Redis, it rounds distance * 10^4 to an integer first,
 // which can give a different last digit than formatting the distance directly.
 std::string distance_text(Score distance) {
-  return fixed_text(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
+  return format_fixed(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
 }
 
 }  // namespace quorate::redis

@@ -22,7 +22,7 @@ struct GeoPoint {
   Score latitude;
 
   // Decodes a score as a geohash, and returns the center of its grid cell. Accepts any score.
-  [[nodiscard]] static GeoPoint of(Score score);
+  [[nodiscard]] static GeoPoint from_score(Score score);
   // True if the coordinates are in the range that Redis accepts, which excludes the poles.
   [[nodiscard]] bool is_in_bounds() const;
   // REQUIRES: is_in_bounds().
@@ -45,13 +45,13 @@ struct GeoArea {
   // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
   [[nodiscard]] std::vector<std::pair<Score, Score>> covering_ranges() const;
   // If the place is inside the area, returns its distance from the center in multiples of `unit`.
-  [[nodiscard]] std::optional<Score> distance_of(GeoPoint point) const;
+  [[nodiscard]] std::optional<Score> distance_if_inside(GeoPoint point) const;
 };
 
 // Returns the length of the unit "m", "km", "ft" or "mi" in meters.
-[[nodiscard]] std::optional<Score> unit_of(std::string_view name);
+[[nodiscard]] std::optional<Score> meters_per_unit(std::string_view name);
 // Formats a number with `digits` decimal places, at most 17.
-[[nodiscard]] std::string fixed_text(Score number, int digits);
+[[nodiscard]] std::string format_fixed(Score number, int digits);
 [[nodiscard]] std::string coordinate_text(Score degrees);
 [[nodiscard]] std::string distance_text(Score distance);
 

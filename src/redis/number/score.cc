@@ -25,11 +25,11 @@ bool may_be_misrounded(std::string_view number) {
 
 std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
   // Parse in the "C" locale, because the locale of an embedding program may use a decimal comma.
-  static const locale_t kPlain = newlocale(LC_ALL_MASK, "C", nullptr);
+  static const locale_t kCLocale = newlocale(LC_ALL_MASK, "C", nullptr);
   const std::string copy(text);
   char* end = nullptr;
   errno = 0;
-  const double value = strtod_l(copy.c_str(), &end, kPlain);
+  const double value = strtod_l(copy.c_str(), &end, kCLocale);
   const bool is_tiny = std::abs(value) <= DBL_MIN && (value != 0 || errno == ERANGE);
   if (is_tiny && may_be_misrounded(text)) {
     return std::nullopt;

@@ -19,7 +19,7 @@ namespace {
 
 // Each input key counts this many bytes against the command's memory budget. That covers its
 // Collection, its cursor, and their entries in the containers.
-constexpr uint64_t kSourceBytes = 640;
+constexpr uint64_t kBytesPerInput = 640;
 
 Score nan_to_zero(Score score) { return score.is_number() ? score : Score(); }
 
@@ -33,13 +33,13 @@ class SetOperation {
   void run();
 
  private:
-  enum Aggregate : uint8_t { kSum, kLeast, kGreatest };
+  enum Aggregate : uint8_t { kSum, kMin, kMax };
   struct WeightedInput {
     CollectionRows members;
     uint64_t count;
     Score weight = Score::of(1);
     // For a small set, the decoded rows that find() has not passed yet. Its Collection owns them.
-    std::optional<std::span<const compact::DecodedRows::Row>> unread = {};
+    std::optional<std::span<const compact::DecodedRows::Row>> remaining_rows = {};
     AscendingLookup lookup = {};
 
     // Like members.find(). REQUIRES: the names ascend.
@@ -47,7 +47,7 @@ class SetOperation {
 
     // Returns a member's score times the weight. `value` is the encoded score. It is empty for a
     // member of a plain set, whose score is 1.
-    [[nodiscard]] Score weighted(std::string_view value) const {
+    [[nodiscard]] Score weighted_score(std::string_view value) const {
       if (value.empty()) {
         return weight;
       }
@@ -56,16 +56,16 @@ class SetOperation {
   };
 
   size_t read_option(size_t at);
-  void combine(const Emit& emit) { kind_ == kUnion ? merge(emit) : filter(emit); }
+  void combine(const Emit& emit) { kind_ == kUnion ? merge(emit) : intersect_or_subtract(emit); }
   void merge(const Emit& emit) const;
-  void filter(const Emit& emit);
-  void prefetch_after(size_t source) const;
+  void intersect_or_subtract(const Emit& emit);
+  void prefetch_later_sources(size_t source) const;
   void write_sorted();
-  [[nodiscard]] Score aggregated(Score total, Score score) const {
+  [[nodiscard]] Score aggregate_scores(Score total, Score score) const {
     if (aggregate_ == kSum) {
       return nan_to_zero(total + score);
     }
-    if (aggregate_ == kLeast) {
+    if (aggregate_ == kMin) {
       return std::min(total, score);
     }
     return std::max(total, score);
@@ -73,7 +73,7 @@ class SetOperation {
 
   Call& call_;
   const Kind kind_;
-  const bool stores_ = call_.command.may_change();
+  const bool stores_result_ = call_.command.may_change_state();
   std::deque<Collection> collections_;
   std::vector<WeightedInput> sources_;
   Aggregate aggregate_ = kSum;
@@ -82,16 +82,17 @@ class SetOperation {
 };
 
 SetOperation::SetOperation(Call& call, Kind kind) : call_(call), kind_(kind) {
-  const size_t keys_at = stores_ ? 3 : 2;
-  const int64_t keys = call.integer(keys_at - 1);
-  if (keys < 1) {
+  const size_t keys_at = stores_result_ ? 3 : 2;
+  const int64_t key_count = call.integer(keys_at - 1);
+  if (key_count < 1) {
     Call::fail("ERR at least 1 input key is needed for '" + std::string(call.command.name) +
                "' command");
   }
-  Call::require(static_cast<uint64_t>(keys) <= call.size() - keys_at, kSyntaxError);
-  for (const std::string_view key : call.arguments.subspan(keys_at, static_cast<size_t>(keys))) {
-    call.allocate(kSourceBytes);
-    call.count_lookups(1);
+  Call::require(static_cast<uint64_t>(key_count) <= call.size() - keys_at, kSyntaxError);
+  for (const std::string_view key :
+       call.arguments.subspan(keys_at, static_cast<size_t>(key_count))) {
+    call.charge_memory(kBytesPerInput);
+    call.set_lookups_to_count(1);
     const Type type = call.find(key).type == Type::kSet ? Type::kSet : Type::kSortedSet;
     Collection& collection = collections_.emplace_back(call, key, type);
     sources_.push_back({collection.rows(kMemberTag), collection.count});
@@ -120,9 +121,9 @@ size_t SetOperation::read_option(size_t at) {
   } else if (has_weights && call_.is_keyword(at, "aggregate")) {
     ++at;
     if (call_.is_keyword(at, "min")) {
-      aggregate_ = kLeast;
+      aggregate_ = kMin;
     } else if (call_.is_keyword(at, "max")) {
-      aggregate_ = kGreatest;
+      aggregate_ = kMax;
     } else {
       aggregate_ = kSum;
     }
@@ -130,7 +131,7 @@ size_t SetOperation::read_option(size_t at) {
   } else if (kind_ == kCardinality && call_.is_keyword(at, "limit")) {
     limit_ = parse_at_least(call_, ++at, 0, "ERR LIMIT can't be negative");
   } else {
-    with_scores_ = !stores_ && kind_ != kCardinality && call_.is_keyword(at, "withscores");
+    with_scores_ = !stores_result_ && kind_ != kCardinality && call_.is_keyword(at, "withscores");
     Call::require(with_scores_, kSyntaxError);
   }
   return at + 1;
@@ -159,8 +160,8 @@ void SetOperation::merge(const Emit& emit) const {
     heads.pop();
     CollectionRows::Cursor& at = cursors[index];
     row = at.name();
-    const Score score = nan_to_zero(sources_[index].weighted(at.value()));
-    total = total.has_value() ? aggregated(*total, score) : score;
+    const Score score = nan_to_zero(sources_[index].weighted_score(at.value()));
+    total = total.has_value() ? aggregate_scores(*total, score) : score;
     at.next();
     add_head(index);
     if (heads.empty() || heads.top().first != row) {
@@ -171,16 +172,16 @@ void SetOperation::merge(const Emit& emit) const {
 
 std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
                                                                   std::string_view name) {
-  if (unread.has_value()) {
+  if (remaining_rows.has_value()) {
     call.maybe_yield();
   } else if (const CollectionRows::Decoded decoded_rows = members.decoded()) {
-    unread = decoded_rows->rows();
+    remaining_rows = decoded_rows->rows();
   } else {
     return lookup.find(members, name);
   }
-  while (!unread->empty() && unread->front().name <= name) {
-    const compact::DecodedRows::Row row = unread->front();
-    unread = unread->subspan(1);
+  while (!remaining_rows->empty() && remaining_rows->front().name <= name) {
+    const compact::DecodedRows::Row row = remaining_rows->front();
+    remaining_rows = remaining_rows->subspan(1);
     if (row.name == name) {
       return row.value;
     }
@@ -190,12 +191,12 @@ std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
 
 // Thousands of small sets do not fit into the CPU cache, but a lookup in one is charged only a
 // single step. So this loads the next row of a later set, and then the bytes that it points to.
-void SetOperation::prefetch_after(size_t source) const {
+void SetOperation::prefetch_later_sources(size_t source) const {
   constexpr size_t kPrefetchDistance = 8;
   const auto next_row = [this](size_t at) {
-    const bool has_row =
-        at < sources_.size() && sources_[at].unread && !sources_[at].unread->empty();
-    return has_row ? sources_[at].unread->data() : nullptr;
+    const bool has_row = at < sources_.size() && sources_[at].remaining_rows &&
+                         !sources_[at].remaining_rows->empty();
+    return has_row ? sources_[at].remaining_rows->data() : nullptr;
   };
   state::prefetch_address(next_row(source + 2 * kPrefetchDistance));
   if (const auto* const row = next_row(source + kPrefetchDistance)) {
@@ -203,18 +204,18 @@ void SetOperation::prefetch_after(size_t source) const {
   }
 }
 
-void SetOperation::filter(const Emit& emit) {
+void SetOperation::intersect_or_subtract(const Emit& emit) {
   for (WeightedInput& source : sources_) {
     source.lookup = AscendingLookup(sources_.front().count, source.count);
   }
   for (CollectionRows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
-    Score total = nan_to_zero(sources_.front().weighted(at.value()));
+    Score total = nan_to_zero(sources_.front().weighted_score(at.value()));
     bool is_in_result = true;
     for (size_t other = 1; is_in_result && other < sources_.size(); ++other) {
-      prefetch_after(other);
+      prefetch_later_sources(other);
       const std::optional<std::string_view> value = sources_[other].find(call_, at.name());
       if (value.has_value()) {
-        total = aggregated(total, sources_[other].weighted(*value));
+        total = aggregate_scores(total, sources_[other].weighted_score(*value));
       }
       is_in_result = value.has_value() != (kind_ == kDifference);
     }
@@ -234,17 +235,17 @@ void SetOperation::write_sorted() {
     sorted.add({}, {scored.score.bytes(), scored.member},
                with_scores_ ? scored.score.text() : std::string());
     bytes += Score::kBytes + scored.member.size();
-    call_.require_reply_room(bytes);
-    call_.allocate(kBytesPerRow + scored.member.size());
+    call_.require_reply_within_limit(bytes);
+    call_.charge_memory(kBytesPerRow + scored.member.size());
     call_.maybe_yield(4);
     return true;
   });
   sorted.sort(call_);
-  const MemberReplyWriter list(call_.reply, sorted.size(), with_scores_);
+  const MemberReplyWriter writer(call_.reply, sorted.size(), with_scores_);
   for (size_t at = 0; at < sorted.size(); ++at) {
     const auto [row, score] = sorted[at];
-    list.write(row.substr(Score::kBytes), score);
-    call_.maybe_yield_for(row.size());
+    writer.write(row.substr(Score::kBytes), score);
+    call_.maybe_yield_for_bytes(row.size());
   }
 }
 
@@ -254,7 +255,7 @@ void SetOperation::run() {
     combine([&](ScoredMember) { return ++count != limit_; });
     return write_count(call_, count);
   }
-  if (!stores_) {
+  if (!stores_result_) {
     return write_sorted();
   }
   SortedSet result(call_, call_[1], Collection::kReplace);

@@ -28,15 +28,15 @@ int64_t idle_millis(const Call& call, const PendingEntry& pending) {
 // XREAD changes nothing, so it may fill the whole reply. It is not shortened as long as it can be
 // run again with a higher limit. Nor is it shortened without COUNT in a script or a transaction
 // that writes, which may go on to delete the entries that it believes it has read.
-ReplyAllowance allowance_of_read(const Call& call, bool has_count) {
-  const bool may_precede_write =
-      call.context.store != nullptr && call.reply.weight_max() <= limits::kRedisReplyBytesMax;
+ReplyBudget xread_reply_budget(const Call& call, bool has_count) {
+  const bool may_precede_write = call.context.store != nullptr &&
+                                 call.reply.charged_bytes_max() <= limits::kRedisReplyBytesMax;
   if (call.context.defers_large_reply || (may_precede_write && !has_count)) {
-    return ReplyAllowance(SIZE_MAX);
+    return ReplyBudget(SIZE_MAX);
   }
-  ReplyAllowance allowance(call.reply.weight_max());
-  allowance.deduct(call.reply.weight() + ReplyAllowance::kFramingBytes);
-  return allowance;
+  ReplyBudget reply_budget(call.reply.charged_bytes_max());
+  reply_budget.deduct(call.reply.charged_bytes() + ReplyBudget::kFramingBytes);
+  return reply_budget;
 }
 
 // Returns the position after the option of XREAD or XREADGROUP that begins at `at`.
@@ -68,25 +68,25 @@ class XreadCommand {
   bool deliver_idle_and_new(const Stream& stream, ConsumerGroup& group);
   bool redeliver_pending(const Stream& stream, const ConsumerGroup& group, EntryId after);
   // These functions append entries without an array header, and return their number.
-  uint64_t deliver_idle(const Stream& stream, ConsumerGroup& group);
+  uint64_t claim_idle_entries(const Stream& stream, ConsumerGroup& group);
   uint64_t deliver_new(const Stream& stream, ConsumerGroup& group, uint64_t max);
   uint64_t write_entries(const Stream& stream, EntryId after, uint64_t max,
                          const std::function<void(EntryId, bool is_first)>& on_written);
   // Returns false if the entry does not fit. `previous` is null for a new entry.
   bool write_entry(const Stream& stream, const StreamEntry& entry, const PendingEntry* previous);
-  void retry_within(int64_t millis);
+  void schedule_retry_within(int64_t millis);
   void write_key(std::string_view key);
 
   Call& call_;
-  const bool has_group_ = call_.command.may_change();
-  ReplyAllowance allowance_ = ReplyAllowance();
+  const bool has_group_ = call_.command.may_change_state();
+  ReplyBudget reply_budget_ = ReplyBudget();
   std::optional<std::string_view> group_;
   std::string_view consumer_;
   std::optional<int64_t> timeout_millis_;
   uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
   std::optional<int64_t> idle_millis_min_;  // set by CLAIM
-  const WorkAllowance index_work_{call_};
+  const IncrementalWorkBudget index_work_budget_{call_};
   std::optional<int64_t> retry_millis_;  // the time until CLAIM may find an entry
   Arguments keys_;
   // For each key, the id after which to read. In XREADGROUP, kLargestId stands for ">".
@@ -98,15 +98,15 @@ XreadCommand::XreadCommand(Call& call) : call_(call) {
   while (!call.is_keyword(at, "streams")) {
     at = read_option(at);
   }
-  const size_t left = call.size() - at - 1;
-  Call::require(left > 0, kSyntaxError);
-  if (left % 2 != 0) {
+  const size_t remaining_arguments = call.size() - at - 1;
+  Call::require(remaining_arguments > 0, kSyntaxError);
+  if (remaining_arguments % 2 != 0) {
     Call::fail("ERR Unbalanced " + in_quotes(call.command.name) +
                " list of streams: for each stream key an ID or '" + (has_group_ ? '>' : '$') +
                "' must be specified.");
   }
   Call::require(!has_group_ || group_.has_value(), "ERR Missing GROUP option for XREADGROUP");
-  keys_ = call.arguments.subspan(at + 1, left / 2);
+  keys_ = call.arguments.subspan(at + 1, remaining_arguments / 2);
   for (size_t index = 0; index < keys_.size(); ++index) {
     positions_.push_back(read_position(index));
   }
@@ -115,7 +115,7 @@ XreadCommand::XreadCommand(Call& call) : call_(call) {
 // Returns the position of the next option.
 size_t XreadCommand::read_option(size_t at) {
   if (call_.is_keyword(at, "block")) {
-    timeout_millis_ = timeout_in_millis(call_, ++at);
+    timeout_millis_ = parse_millis_timeout(call_, ++at);
   } else if (call_.is_keyword(at, "count")) {
     const int64_t count = call_.integer(++at);
     count_max_ = count > 0 ? static_cast<uint64_t>(count) : UINT64_MAX;
@@ -150,7 +150,7 @@ EntryId XreadCommand::read_position(size_t index) const {
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
     if (call_.is_keyword(call_.size() - keys_.size() + index, "+")) {
-      const EntryId newest = stream.id_at(SequenceSide::kLast);
+      const EntryId newest = stream.id_at_side(SequenceSide::kLast);
       if (newest == kSmallestId) {
         return stream.last_id;
       }
@@ -159,7 +159,7 @@ EntryId XreadCommand::read_position(size_t index) const {
     if (text == "$") {
       return stream.last_id;
     }
-    return id_of(text);
+    return parse_id(text);
   }
   require_key_and_group(ConsumerGroup(stream, *group_), stream.key(), *group_,
                         " in XREADGROUP with GROUP option");
@@ -170,24 +170,24 @@ EntryId XreadCommand::read_position(size_t index) const {
   if (text == ">") {
     return kLargestId;
   }
-  return id_of(text);
+  return parse_id(text);
 }
 
 void XreadCommand::run() {
   ReplyWriter& reply = call_.reply;
   const ReplyWriter::Savepoint savepoint = reply.savepoint();
   if (!has_group_) {
-    allowance_ = allowance_of_read(call_, count_max_ != UINT64_MAX);
+    reply_budget_ = xread_reply_budget(call_, count_max_ != UINT64_MAX);
   }
   const std::vector<size_t> reserved_bytes = bytes_to_reserve();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
-    allowance_.begin_part(index < reserved_bytes.size() ? reserved_bytes[index] : 0);
-    const ReplyWriter::Savepoint before = reply.savepoint();
+    reply_budget_.begin_part(index < reserved_bytes.size() ? reserved_bytes[index] : 0);
+    const ReplyWriter::Savepoint stream_savepoint = reply.savepoint();
     if (serve(keys_[index], positions_[index])) {
       ++served;
     } else {
-      reply.roll_back_to(before);
+      reply.roll_back_to(stream_savepoint);
     }
   }
   if (served > 0) {
@@ -213,7 +213,7 @@ void XreadCommand::run() {
 // Returns the room that each stream but the last must leave for one entry of every later stream.
 // Otherwise a backlog in one stream would starve the later ones.
 std::vector<size_t> XreadCommand::bytes_to_reserve() const {
-  if (call_.context.level < kLevel3.number() || allowance_.bytes_left() == SIZE_MAX) {
+  if (call_.context.level < kLevel3.number() || reply_budget_.bytes_left() == SIZE_MAX) {
     return {};
   }
   const LookupCounters lookups = call_.context.lookups;
@@ -236,21 +236,22 @@ size_t XreadCommand::first_entry_bytes(std::string_view key, EntryId after) cons
     if (!at.valid()) {
       return 0;
     }
-    const EntryId id = EntryId::of_row(at.name().substr(at.name().size() - EntryId::kRowBytes));
+    const EntryId id =
+        EntryId::from_row_name(at.name().substr(at.name().size() - EntryId::kRowBytes));
     return stream.reply_bytes_of(id).value_or(StreamEntry::kEmptyEntryReplyBytes);
   };
   size_t bytes = 0;
   if (has_group_) {
     const ConsumerGroup group(stream, *group_);
     if (after != kLargestId) {
-      return bytes_of_pending(group.pending_of(consumer_).at_or_after(after.next().row()));
+      return bytes_of_pending(group.pending_of(consumer_).at_or_after(after.next().row_name()));
     }
     if (idle_millis_min_.has_value()) {
       bytes = bytes_of_pending(group.idle_index().first());
     }
     after = group.last_id;
   }
-  if (stream.id_at(SequenceSide::kLast) > after) {
+  if (stream.id_at_side(SequenceSide::kLast) > after) {
     stream.for_each(after.next(), kLargestId, SequenceSide::kFirst, [&](const StreamEntry& entry) {
       bytes = std::max(bytes, entry.reply_bytes());
       return false;
@@ -264,7 +265,7 @@ bool XreadCommand::serve(std::string_view key, EntryId after) {
   if (has_group_) {
     return serve_group(stream, after);
   }
-  if (stream.id_at(SequenceSide::kLast) <= after) {
+  if (stream.id_at_side(SequenceSide::kLast) <= after) {
     return false;
   }
   write_key(key);
@@ -283,13 +284,13 @@ bool XreadCommand::serve_group(Stream& stream, EntryId after) {
 }
 
 bool XreadCommand::deliver_idle_and_new(const Stream& stream, ConsumerGroup& group) {
-  const bool has_new = stream.id_at(SequenceSide::kLast) > group.last_id;
+  const bool has_new = stream.id_at_side(SequenceSide::kLast) > group.last_id;
   uint64_t count = 0;
   if (has_new || idle_millis_min_.has_value()) {
     write_key(stream.key());
     const ReplyWriter::Savepoint savepoint = call_.reply.savepoint();
     if (idle_millis_min_.has_value()) {
-      count = deliver_idle(stream, group);
+      count = claim_idle_entries(stream, group);
     }
     if (has_new && count < count_max_) {
       count += deliver_new(stream, group, count_max_ - count);
@@ -302,28 +303,29 @@ bool XreadCommand::deliver_idle_and_new(const Stream& stream, ConsumerGroup& gro
   return count > 0;
 }
 
-uint64_t XreadCommand::deliver_idle(const Stream& stream, ConsumerGroup& group) {
-  if (!group.build_idle_index(index_work_)) {
-    retry_within(1);
+uint64_t XreadCommand::claim_idle_entries(const Stream& stream, ConsumerGroup& group) {
+  if (!group.build_idle_index(index_work_budget_)) {
+    schedule_retry_within(1);
   }
   const CollectionRows index = group.idle_index();
   std::optional<EntryId> first_claimed;
   uint64_t count = 0;
   for (CollectionRows::Cursor at = index.first(); at.valid() && count < count_max_; at.next()) {
-    const EntryId id = EntryId::of_row(at.name().substr(at.name().size() - EntryId::kRowBytes));
+    const EntryId id =
+        EntryId::from_row_name(at.name().substr(at.name().size() - EntryId::kRowBytes));
     if (id == first_claimed) {
       break;  // claimed entries move to the end of the index, where CLAIM 0 meets them again
     }
-    const PendingEntry old = group.find(id).value();
-    if (const int64_t wait = *idle_millis_min_ - idle_millis(call_, old); wait > 0) {
-      retry_within(wait);
+    const PendingEntry old_pending = group.find(id).value();
+    if (const int64_t wait = *idle_millis_min_ - idle_millis(call_, old_pending); wait > 0) {
+      schedule_retry_within(wait);
       break;
     }
     bool is_found = false;
     bool fits = false;
     stream.for_each(id, id, SequenceSide::kFirst, [&](const StreamEntry& entry) {
       is_found = true;
-      fits = write_entry(stream, entry, &old);
+      fits = write_entry(stream, entry, &old_pending);
       return false;
     });
     if (fits) {
@@ -331,23 +333,23 @@ uint64_t XreadCommand::deliver_idle(const Stream& stream, ConsumerGroup& group) 
         first_claimed = id;
         group.touch_consumer(consumer_, true);
       }
-      group.assign(id, {std::string(consumer_), call_.now().millis(), old.deliveries + 1});
-    } else if (!is_found && !index_work_.is_used_up()) {
+      group.assign(id, {std::string(consumer_), call_.now().millis(), old_pending.deliveries + 1});
+    } else if (!is_found && !index_work_budget_.is_exhausted()) {
       index.erase(at.name());  // or every later call would have to skip the deleted entry
     } else {
-      retry_within(1);
+      schedule_retry_within(1);
       break;
     }
   }
   return count;
 }
 
-void XreadCommand::retry_within(int64_t millis) {
+void XreadCommand::schedule_retry_within(int64_t millis) {
   retry_millis_ = std::min(millis, retry_millis_.value_or(millis));
 }
 
 void XreadCommand::write_key(std::string_view key) {
-  allowance_.deduct(bulk_bytes(key) + kArrayHeadersBytes);
+  reply_budget_.deduct(bulk_bytes(key) + kArrayHeadersBytes);
   if (call_.reply.protocol() == 2) {
     call_.reply.array(2);
   }
@@ -358,7 +360,7 @@ void XreadCommand::write_key(std::string_view key) {
 bool XreadCommand::write_entry(const Stream& stream, const StreamEntry& entry,
                                const PendingEntry* previous) {
   const size_t extra_elements = idle_millis_min_.has_value() ? 2 : 0;
-  if (!allowance_.try_add(entry.reply_bytes() + extra_elements * kIntegerBytesMax)) {
+  if (!reply_budget_.try_add(entry.reply_bytes() + extra_elements * kIntegerBytesMax)) {
     return false;
   }
   stream.write_entry(entry, extra_elements);
@@ -399,7 +401,7 @@ uint64_t XreadCommand::deliver_new(const Stream& stream, ConsumerGroup& group, u
 bool XreadCommand::redeliver_pending(const Stream& stream, const ConsumerGroup& group,
                                      EntryId after) {
   write_key(stream.key());
-  CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
+  CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row_name());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
     group.touch_consumer(consumer_, false);
   } else {
@@ -408,12 +410,12 @@ bool XreadCommand::redeliver_pending(const Stream& stream, const ConsumerGroup& 
   const ReplyWriter::Savepoint savepoint = call_.reply.savepoint();
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
-    const EntryId id = EntryId::of_row(at.name());
+    const EntryId id = EntryId::from_row_name(at.name());
     bool is_found = false;
     bool fits = false;
     stream.for_each(id, id, SequenceSide::kFirst, [&](const StreamEntry& entry) {
       is_found = true;
-      fits = allowance_.try_add(entry.reply_bytes());
+      fits = reply_budget_.try_add(entry.reply_bytes());
       if (fits) {
         stream.write_entry(entry);
       }
@@ -422,7 +424,7 @@ bool XreadCommand::redeliver_pending(const Stream& stream, const ConsumerGroup& 
     if (fits) {
       group.assign(id, {std::string(consumer_), call_.now().millis(),
                         group.find(id).value().deliveries + 1});
-    } else if (!is_found && allowance_.try_add(StreamEntry::kEmptyEntryReplyBytes)) {
+    } else if (!is_found && reply_budget_.try_add(StreamEntry::kEmptyEntryReplyBytes)) {
       call_.reply.array(2);
       call_.reply.bulk(id.text());
       call_.reply.null_array();
@@ -443,7 +445,7 @@ void write_pending_summary(Call& call, const ConsumerGroup& group) {
   for (const SequenceSide end : {SequenceSide::kFirst, SequenceSide::kLast}) {
     const CollectionRows::Cursor at = cursor_at_side(group.pending, end);
     if (at.valid()) {
-      reply.bulk(EntryId::of_row(at.name()).text());
+      reply.bulk(EntryId::from_row_name(at.name()).text());
     } else {
       reply.null();
     }
@@ -476,7 +478,7 @@ struct XclaimCommand {
   bool only_ids = false;
   std::vector<EntryId> claimed = {};
   std::vector<EntryId> deleted = {};  // pending entries that no longer exist in the stream
-  ReplyAllowance allowance = ReplyAllowance();
+  ReplyBudget reply_budget = ReplyBudget();
 
   size_t read_option(size_t at, EntryId& last_id);
   // Returns false, and changes nothing, if the entry does not fit into the reply.
@@ -502,7 +504,7 @@ size_t XclaimCommand::read_option(size_t at, EntryId& last_id) {
   } else if (has_value && call.is_keyword(at, "retrycount")) {
     deliveries = call.integer(++at, "ERR Invalid RETRYCOUNT option argument for XCLAIM");
   } else if (has_value && call.is_keyword(at, "lastid")) {
-    last_id = id_of(call[++at]);
+    last_id = parse_id(call[++at]);
   } else {
     Call::fail("ERR Unrecognized XCLAIM option " + in_quotes(call[at]));
   }
@@ -512,23 +514,24 @@ size_t XclaimCommand::read_option(size_t at, EntryId& last_id) {
 bool XclaimCommand::claim_entry(EntryId id) {
   const std::optional<size_t> bytes = stream.reply_bytes_of(id);
   if (!bytes.has_value()) {
-    const bool fits = allowance.try_add(bulk_bytes(id.text()));
+    const bool fits = reply_budget.try_add(bulk_bytes(id.text()));
     if (fits && group.acknowledge(id)) {
       deleted.push_back(id);
     }
     return fits;
   }
-  const std::optional<PendingEntry> old = group.find(id);
-  if (old.has_value() ? idle_millis(call, *old) < idle_millis_min : !is_forced) {
+  const std::optional<PendingEntry> old_pending = group.find(id);
+  if (old_pending.has_value() ? idle_millis(call, *old_pending) < idle_millis_min : !is_forced) {
     return true;
   }
-  if (!allowance.try_add(only_ids ? bulk_bytes(id.text()) : *bytes)) {
+  if (!reply_budget.try_add(only_ids ? bulk_bytes(id.text()) : *bytes)) {
     return false;
   }
   if (claimed.empty()) {
     group.touch_consumer(call[3], true);
   }
-  const uint64_t delivery_count = old.value_or(PendingEntry()).deliveries + (only_ids ? 0 : 1);
+  const uint64_t delivery_count =
+      old_pending.value_or(PendingEntry()).deliveries + (only_ids ? 0 : 1);
   group.assign(id, {std::string(call[3]), delivered_millis,
                     deliveries < 0 ? delivery_count : static_cast<uint64_t>(deliveries)});
   claimed.push_back(id);
@@ -557,7 +560,7 @@ void XclaimCommand::write(const std::vector<EntryId>& ids, bool with_fields) con
 }  // namespace
 
 void xread(Call& call) {
-  call.count_lookups();  // also for XREADGROUP, which is a write
+  call.set_lookups_to_count();  // also for XREADGROUP, which is a write
   XreadCommand(call).run();
 }
 
@@ -566,9 +569,10 @@ void xread_keys(Arguments arguments, KeyUses& uses) {
   while (at < arguments.size() && !equals_ignore_case(arguments[at], "streams")) {
     at = skip_read_option(arguments, at);
   }
-  const uint8_t needed = equals_ignore_case(arguments[0], "xread") ? rights::kRead : kReadWrite;
+  const uint8_t required_rights =
+      equals_ignore_case(arguments[0], "xread") ? rights::kRead : kReadWrite;
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
-    uses.push_back({arguments[at + 1 + index], needed});
+    uses.push_back({arguments[at + 1 + index], required_rights});
   }
 }
 
@@ -583,12 +587,12 @@ uint8_t xreadgroup_level(Arguments arguments) {
 }
 
 void xack(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   uint64_t count = 0;
   for (size_t at = 3; group.found() && at < call.size(); ++at) {
-    if (group.acknowledge(id_of(call[at]))) {
+    if (group.acknowledge(parse_id(call[at]))) {
       ++count;
     }
   }
@@ -604,8 +608,10 @@ void xpending(Call& call) {
   const size_t range_at = call.is_keyword(3, "idle") ? 5 : 3;
   const int64_t idle_millis_min = call.is_keyword(3, "idle") ? call.integer(4) : 0;
   const int64_t max = has_range ? call.integer(range_at + 2) : 0;
-  const EntryId first = has_range ? bound_of(call[range_at], SequenceSide::kFirst) : kSmallestId;
-  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceSide::kLast) : kSmallestId;
+  const EntryId first =
+      has_range ? parse_range_bound(call[range_at], SequenceSide::kFirst) : kSmallestId;
+  const EntryId last =
+      has_range ? parse_range_bound(call[range_at + 1], SequenceSide::kLast) : kSmallestId;
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   require_key_and_group(group, call[1], call[2]);
@@ -616,9 +622,9 @@ void xpending(Call& call) {
       range_at + 3 < call.size() ? group.pending_of(call[range_at + 3]) : group.pending;
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   int64_t count = 0;
-  for (CollectionRows::Cursor at = rows.at_or_after(first.row());
-       count < max && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
-    const EntryId id = EntryId::of_row(at.name());
+  for (CollectionRows::Cursor at = rows.at_or_after(first.row_name());
+       count < max && at.valid() && EntryId::from_row_name(at.name()) <= last; at.next()) {
+    const EntryId id = EntryId::from_row_name(at.name());
     if (const PendingEntry pending = group.find(id).value();
         idle_millis(call, pending) >= idle_millis_min) {
       call.reply.array(4);
@@ -632,7 +638,7 @@ void xpending(Call& call) {
 }
 
 void xclaim(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   XclaimCommand claim{call};
   require_key_and_group(claim.group, call[1], call[2]);
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
@@ -649,7 +655,7 @@ void xclaim(Call& call) {
     claim.group.save();
   }
   for (size_t at = 5; at < options_at; ++at) {
-    if (!claim.claim_entry(id_of(call[at]))) {
+    if (!claim.claim_entry(parse_id(call[at]))) {
       break;
     }
   }
@@ -658,18 +664,18 @@ void xclaim(Call& call) {
 }
 
 void xautoclaim(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   constexpr uint64_t kVisitsPerEntry = 10;
-  constexpr char kWrongCount[] = "ERR COUNT must be > 0";
+  constexpr char kInvalidCountError[] = "ERR COUNT must be > 0";
   const int64_t idle_millis_min =
       call.integer(4, "ERR Invalid min-idle-time argument for XAUTOCLAIM");
-  const EntryId first = bound_of(call[5], SequenceSide::kFirst);
+  const EntryId first = parse_range_bound(call[5], SequenceSide::kFirst);
   uint64_t max = 100;
   bool only_ids = false;
   for (size_t at = 6; at < call.size(); ++at) {
     if (call.is_keyword(at, "count")) {
-      max = parse_at_least(call, ++at, 1, kWrongCount);
-      Call::require(max <= INT64_MAX / 16, kWrongCount);
+      max = parse_at_least(call, ++at, 1, kInvalidCountError);
+      Call::require(max <= INT64_MAX / 16, kInvalidCountError);
     } else {
       only_ids = call.is_keyword(at, "justid");
       Call::require(only_ids, kSyntaxError);
@@ -677,17 +683,17 @@ void xautoclaim(Call& call) {
   }
   XclaimCommand claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
   require_key_and_group(claim.group, call[1], call[2]);
-  CollectionRows::Cursor at = claim.group.pending.at_or_after(first.row());
+  CollectionRows::Cursor at = claim.group.pending.at_or_after(first.row_name());
   for (uint64_t visits = 0; at.valid() && visits < max * kVisitsPerEntry &&
                             claim.claimed.size() + claim.deleted.size() < max;
        ++visits, at.next()) {
-    if (!claim.claim_entry(EntryId::of_row(at.name()))) {
+    if (!claim.claim_entry(EntryId::from_row_name(at.name()))) {
       break;
     }
   }
   claim.save();
   call.reply.array(3);
-  call.reply.bulk((at.valid() ? EntryId::of_row(at.name()) : kSmallestId).text());
+  call.reply.bulk((at.valid() ? EntryId::from_row_name(at.name()) : kSmallestId).text());
   claim.write(claim.claimed, !only_ids);
   claim.write(claim.deleted, false);
 }

@@ -15,14 +15,14 @@ namespace {
 GeoPoint parse_point(const Call& call, size_t at) {
   const GeoPoint point{parse_score(call, at), parse_score(call, at + 1)};
   if (!point.is_in_bounds()) {
-    Call::fail("ERR invalid longitude,latitude pair " + fixed_text(point.longitude, 6) + "," +
-               fixed_text(point.latitude, 6));
+    Call::fail("ERR invalid longitude,latitude pair " + format_fixed(point.longitude, 6) + "," +
+               format_fixed(point.latitude, 6));
   }
   return point;
 }
 
 Score parse_unit(const Call& call, size_t at) {
-  const std::optional<Score> unit = unit_of(call[at]);
+  const std::optional<Score> unit = meters_per_unit(call[at]);
   Call::require(unit.has_value(), "ERR unsupported unit provided. please use M, KM, FT, MI");
   return *unit;
 }
@@ -43,12 +43,12 @@ void geoadd(Call& call) {
   Call::require(at < call.size() && (call.size() - at) % 3 == 0 &&
                     !(zadd_options.only_if_absent && zadd_options.only_if_present),
                 kSyntaxError);
-  std::vector<ScoredMember> added;
+  std::vector<ScoredMember> members;
   for (; at < call.size(); at += 3) {
-    added.push_back({call[at + 2], parse_point(call, at).score()});
+    members.push_back({call[at + 2], parse_point(call, at).score()});
     call.maybe_yield(4);
   }
-  zadd_options.run(call, added);
+  zadd_options.run(call, members);
 }
 
 void geopos(Call& call) {
@@ -57,7 +57,7 @@ void geopos(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      write_coordinates(call.reply, GeoPoint::of(*score));
+      write_coordinates(call.reply, GeoPoint::from_score(*score));
     } else {
       call.reply.null_array();
     }
@@ -70,7 +70,7 @@ void geohash(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      call.reply.bulk(GeoPoint::of(*score).geohash());
+      call.reply.bulk(GeoPoint::from_score(*score).geohash());
     } else {
       call.reply.null();
     }
@@ -86,14 +86,15 @@ void geodist(Call& call) {
   if (!from.has_value() || !to.has_value()) {
     return call.reply.null();
   }
-  call.reply.bulk(distance_text(GeoPoint::of(*from).distance_to(GeoPoint::of(*to), unit)));
+  call.reply.bulk(
+      distance_text(GeoPoint::from_score(*from).distance_to(GeoPoint::from_score(*to), unit)));
 }
 
 // ---- searches -----------------------------------------------------------------------------------
 
 class GeoSearch {
  public:
-  enum Syntax : uint8_t { kAroundPlace, kAroundMember, kByOptions };
+  enum Syntax : uint8_t { kFromCoordinates, kFromMember, kGeosearchOptions };
 
   GeoSearch(Call& call, Syntax syntax);
   void run() const { target_.has_value() ? store(hits()) : write(hits()); }
@@ -106,8 +107,8 @@ class GeoSearch {
   // Each search result counts this many bytes against the command's memory budget, in addition to
   // the member's name. That includes the arguments that store() builds for the result.
   static constexpr uint64_t kHitBytes = 192;
-  // The search results. The key is the distance times `direction_`, which is 1 for ASC, -1 for DESC
-  // and 0 for unsorted. Results with equal keys stay in the order in which they were found.
+  // The search results. The key is the distance times `sort_direction_`, which is 1 for ASC, -1 for
+  // DESC and 0 for unsorted. Results with equal keys stay in the order in which they were found.
   using Hits = std::multimap<Score, Hit>;
 
   // These return the position after the arguments that they have parsed.
@@ -123,8 +124,8 @@ class GeoSearch {
 
   Call& call_;
   const Syntax syntax_;
-  const bool may_store_ = call_.command.may_change();
-  const size_t key_at_ = syntax_ == kByOptions && may_store_ ? 2 : 1;
+  const bool may_store_ = call_.command.may_change_state();
+  const size_t key_at_ = syntax_ == kGeosearchOptions && may_store_ ? 2 : 1;
   const SortedSet set_{call_, call_[key_at_]};
   GeoArea area_;
   std::optional<Syntax>
@@ -133,18 +134,18 @@ class GeoSearch {
   bool with_distance_ = false;
   bool with_score_ = false;
   bool with_coordinates_ = false;
-  int64_t direction_ = 0;
+  int64_t sort_direction_ = 0;
   uint64_t count_max_ = UINT64_MAX;
-  bool has_any_option_ = false;
+  bool stops_at_count_ = false;
   std::optional<std::string_view> target_;
   bool stores_distance_ = false;
 };
 
 GeoSearch::GeoSearch(Call& call, Syntax syntax) : call_(call), syntax_(syntax) {
   size_t at = key_at_ + 1;
-  if (syntax != kByOptions) {
+  if (syntax != kGeosearchOptions) {
     at = read_center(at, syntax);
-    if (syntax == kAroundMember && !set_.found()) {
+    if (syntax == kFromMember && !set_.found()) {
       at += 2;
     } else {
       at = read_size(at, false);
@@ -156,20 +157,20 @@ GeoSearch::GeoSearch(Call& call, Syntax syntax) : call_(call), syntax_(syntax) {
     at = read_option(at);
   }
   check_options();
-  if (direction_ == 0 && count_max_ != UINT64_MAX && !has_any_option_) {
-    direction_ = 1;
+  if (sort_direction_ == 0 && count_max_ != UINT64_MAX && !stops_at_count_) {
+    sort_direction_ = 1;
   }
 }
 
 size_t GeoSearch::read_center(size_t at, Syntax syntax) {
   center_syntax_ = syntax;
-  if (syntax == kAroundPlace) {
+  if (syntax == kFromCoordinates) {
     area_.center = parse_point(call_, at);
     return at + 2;
   }
   const std::optional<Score> score = set_.score_of(call_[at]);
   Call::require(score.has_value() || !set_.found(), "ERR could not decode requested zset member");
-  area_.center = GeoPoint::of(score.value_or(Score()));
+  area_.center = GeoPoint::from_score(score.value_or(Score()));
   return at + 1;
 }
 
@@ -198,33 +199,35 @@ size_t GeoSearch::read_option(size_t at) {
   } else if (call_.is_keyword(at, "withcoord")) {
     with_coordinates_ = true;
   } else if (call_.is_keyword(at, "any")) {
-    has_any_option_ = true;
+    stops_at_count_ = true;
   } else if (call_.is_keyword(at, "asc") || call_.is_keyword(at, "desc")) {
-    direction_ = call_.is_keyword(at, "asc") ? 1 : -1;
+    sort_direction_ = call_.is_keyword(at, "asc") ? 1 : -1;
   } else if (call_.is_keyword(at, "count")) {
     Call::require(call_.integer(++at) > 0, "ERR COUNT must be > 0");
     count_max_ = static_cast<uint64_t>(call_.integer(at));
   } else if (may_store_ && (call_.is_keyword(at, "storedist") ||
-                            (syntax_ != kByOptions && call_.is_keyword(at, "store")))) {
+                            (syntax_ != kGeosearchOptions && call_.is_keyword(at, "store")))) {
     stores_distance_ = call_.is_keyword(at, "storedist");
-    target_ = syntax_ == kByOptions ? call_[1] : call_[++at];
+    target_ = syntax_ == kGeosearchOptions ? call_[1] : call_[++at];
   } else {
-    Call::require(syntax_ == kByOptions, kSyntaxError);
+    Call::require(syntax_ == kGeosearchOptions, kSyntaxError);
     return read_area_option(at);
   }
   return at + 1;
 }
 
 size_t GeoSearch::read_area_option(size_t at) {
-  const size_t left = call_.size() - at - 1;
-  if (call_.is_keyword(at, "frommember") && center_syntax_ != kAroundPlace) {
-    return read_center(at + 1, kAroundMember);
+  const size_t remaining_arguments = call_.size() - at - 1;
+  if (call_.is_keyword(at, "frommember") && center_syntax_ != kFromCoordinates) {
+    return read_center(at + 1, kFromMember);
   }
-  if (call_.is_keyword(at, "fromlonlat") && left >= 2 && center_syntax_ != kAroundMember) {
-    return read_center(at + 1, kAroundPlace);
+  if (call_.is_keyword(at, "fromlonlat") && remaining_arguments >= 2 &&
+      center_syntax_ != kFromMember) {
+    return read_center(at + 1, kFromCoordinates);
   }
   const bool is_box = call_.is_keyword(at, "bybox");
-  Call::require((is_box ? left >= 3 : left >= 2 && call_.is_keyword(at, "byradius")) &&
+  Call::require((is_box ? remaining_arguments >= 3
+                        : remaining_arguments >= 2 && call_.is_keyword(at, "byradius")) &&
                     (!has_size_ || area_.is_box == is_box),
                 kSyntaxError);
   return read_size(at + 1, is_box);
@@ -232,34 +235,36 @@ size_t GeoSearch::read_area_option(size_t at) {
 
 void GeoSearch::check_options() const {
   if (target_.has_value() && (with_distance_ || with_score_ || with_coordinates_)) {
-    Call::fail(std::string(syntax_ == kByOptions ? "ERR GEOSEARCHSTORE"
-                                                 : "ERR STORE option in GEORADIUS") +
+    Call::fail(std::string(syntax_ == kGeosearchOptions ? "ERR GEOSEARCHSTORE"
+                                                        : "ERR STORE option in GEORADIUS") +
                " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
   }
-  if (syntax_ == kByOptions && (!center_syntax_.has_value() || !has_size_)) {
+  if (syntax_ == kGeosearchOptions && (!center_syntax_.has_value() || !has_size_)) {
     Call::fail(std::string("ERR exactly one of ") +
                (center_syntax_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
                " can be specified for " + std::string(call_[0]));
   }
-  Call::require(!has_any_option_ || count_max_ != UINT64_MAX,
+  Call::require(!stops_at_count_ || count_max_ != UINT64_MAX,
                 "ERR the ANY argument requires COUNT argument");
 }
 
 GeoSearch::Hits GeoSearch::hits() const {
   Hits found;
   for (const auto& [begin, end] : area_.covering_ranges()) {
-    for (CollectionRows::Cursor at = set_.order.at_or_after(begin.bytes());
+    for (CollectionRows::Cursor at = set_.score_index.at_or_after(begin.bytes());
          at.valid() && Score::from_bytes(at.name()) < end &&
-         !(has_any_option_ && found.size() == count_max_);
+         !(stops_at_count_ && found.size() == count_max_);
          at.next()) {
       call_.maybe_yield(4);
-      if (const auto distance = area_.distance_of(GeoPoint::of(Score::from_bytes(at.name())))) {
-        call_.allocate(kHitBytes + at.name().size());
+      if (const auto distance =
+              area_.distance_if_inside(GeoPoint::from_score(Score::from_bytes(at.name())))) {
+        call_.charge_memory(kHitBytes + at.name().size());
         call_.maybe_yield(kSeekSteps);
-        found.emplace(*distance * Score::of(direction_), Hit{std::string(at.name()), *distance});
+        found.emplace(*distance * Score::of(sort_direction_),
+                      Hit{std::string(at.name()), *distance});
       }
       if (found.size() > count_max_) {
-        call_.deallocate(kHitBytes + found.rbegin()->second.row.size());
+        call_.refund_memory(kHitBytes + found.rbegin()->second.row.size());
         found.erase(std::prev(found.end()));
       }
     }
@@ -271,7 +276,7 @@ void GeoSearch::write(const Hits& hits) const {
   ReplyWriter& reply = call_.reply;
   reply.array(hits.size());
   for (const auto& [order, hit] : hits) {
-    const auto [member, score] = ScoredMember::of_row(hit.row);
+    const auto [member, score] = ScoredMember::from_row_name(hit.row);
     if (const int extra_fields = with_distance_ + with_score_ + with_coordinates_;
         extra_fields > 0) {
       reply.array(1 + static_cast<size_t>(extra_fields));
@@ -284,7 +289,7 @@ void GeoSearch::write(const Hits& hits) const {
       reply.integer(score.to_integer().value_or(0));
     }
     if (with_coordinates_) {
-      write_coordinates(reply, GeoPoint::of(score));
+      write_coordinates(reply, GeoPoint::from_score(score));
     }
     call_.maybe_yield(4);
   }
@@ -294,14 +299,14 @@ void GeoSearch::store(const Hits& hits) const {
   std::vector<std::string> scores;
   scores.reserve(hits.size());
   std::vector<std::string_view> words = {
-      "_geostore", *target_, syntax_ == kByOptions ? "geosearchstore" : "georadiusstore"};
+      "_geostore", *target_, syntax_ == kGeosearchOptions ? "geosearchstore" : "georadiusstore"};
   for (const auto& [order, hit] : hits) {
-    const auto [member, score] = ScoredMember::of_row(hit.row);
+    const auto [member, score] = ScoredMember::from_row_name(hit.row);
     words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
     words.push_back(member);
     call_.maybe_yield();
   }
-  if (const Outcome outcome = call_.run(words, call_.reply); outcome != Outcome::kDone) {
+  if (const Outcome outcome = call_.run_nested(words, call_.reply); outcome != Outcome::kDone) {
     Call::abort_with(outcome);
   }
 }
@@ -316,10 +321,10 @@ void geostore(Call& call) {
   store_result(call, result, call[2]);
 }
 
-template <GeoSearch::Syntax kForm>
+template <GeoSearch::Syntax kSyntax>
 void geosearch(Call& call) {
-  call.count_lookups(1);
-  GeoSearch(call, kForm).run();
+  call.set_lookups_to_count(1);
+  GeoSearch(call, kSyntax).run();
 }
 
 // Finds the keys of GEORADIUS and GEORADIUSBYMEMBER, whose options begin at argument kOptionsAt. If
@@ -342,7 +347,7 @@ void georadius_keys(Arguments arguments, KeyUses& uses) {
 constexpr uint32_t kGeoReadFlags = kReadOnly | kSpeculative;
 
 constexpr Command kGeoCommands[] = {
-    {"geoadd", -5, kStore | kBlind, kOneKey, "geo", "3.2.0", kLevel1,
+    {"geoadd", -5, kWriteDenyOom | kBlindWrite, kOneKey, "geo", "3.2.0", kLevel1,
      "Adds members with their coordinates to a geospatial index.", geoadd},
     {"geopos", -2, kReadOnly, kOneKey, "geo", "3.2.0", kLevel1,
      "Returns the longitude and latitude of members of a geospatial index.", geopos},
@@ -352,34 +357,35 @@ constexpr Command kGeoCommands[] = {
      "Computes how far apart two members of a geospatial index are.", geodist},
     {"geosearch", -7, kGeoReadFlags, kOneKey, "geo", "6.2.0", kLevel1,
      "Returns the members of a geospatial index that lie within a circle or a box.",
-     geosearch<GeoSearch::kByOptions>},
-    {"geosearchstore", -8, kStore | kBlind | kSpeculative, kTargetAndSource, "geo", "6.2.0",
-     kLevel1, "Like GEOSEARCH, but stores the result in a key.", geosearch<GeoSearch::kByOptions>},
+     geosearch<GeoSearch::kGeosearchOptions>},
+    {"geosearchstore", -8, kWriteDenyOom | kBlindWrite | kSpeculative, kTargetAndSource, "geo",
+     "6.2.0", kLevel1, "Like GEOSEARCH, but stores the result in a key.",
+     geosearch<GeoSearch::kGeosearchOptions>},
     {"georadius",
      -6,
-     kStore | kSpeculative,
+     kWriteDenyOom | kSpeculative,
      {1, 1, 1, georadius_keys<6>},
      "geo",
      "3.2.0",
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a point.",
-     geosearch<GeoSearch::kAroundPlace>},
+     geosearch<GeoSearch::kFromCoordinates>},
     {"georadius_ro", -6, kGeoReadFlags, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a point.",
-     geosearch<GeoSearch::kAroundPlace>},
+     geosearch<GeoSearch::kFromCoordinates>},
     {"georadiusbymember",
      -5,
-     kStore | kSpeculative,
+     kWriteDenyOom | kSpeculative,
      {1, 1, 1, georadius_keys<5>},
      "geo",
      "3.2.0",
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a member.",
-     geosearch<GeoSearch::kAroundMember>},
+     geosearch<GeoSearch::kFromMember>},
     {"georadiusbymember_ro", -5, kGeoReadFlags, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a member.",
-     geosearch<GeoSearch::kAroundMember>},
-    {"_geostore", -3, kStore | kBlind | kInternal, kOneKey, "geo", "7.0.0", kLevel1,
+     geosearch<GeoSearch::kFromMember>},
+    {"_geostore", -3, kWriteDenyOom | kBlindWrite | kInternal, kOneKey, "geo", "7.0.0", kLevel1,
      "Overwrites a key with the result of a geospatial search.", geostore},
 };
 

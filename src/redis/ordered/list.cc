@@ -16,10 +16,11 @@ namespace {
 constexpr size_t kBlockBytesMax = 512;
 constexpr uint64_t kBlockCountMax = 128;
 // The stored blocks of a list are ordered by a 96-bit sort key, their position. A new list starts
-// in the middle of that range, so that it can grow in both directions. Positions advance by kGap
-// per element, which leaves room for insertions, and allows 2^63 pushes at either end.
+// in the middle of that range, so that it can grow in both directions. Positions advance by
+// kPositionStride per element, which leaves room for insertions, and allows 2^63 pushes at either
+// end.
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
-constexpr List::Position kGap = List::Position{1} << 32;
+constexpr List::Position kPositionStride = List::Position{1} << 32;
 
 // Returns an upper bound on the encoded size of an element, including its length prefix. The bound
 // only holds for elements that are small enough to share a block with others.
@@ -29,13 +30,13 @@ size_t size_in_block(std::string_view element) {
 
 std::string row_name_of(List::Position position) {
   std::string name;
-  append_big_endian(static_cast<uint64_t>(position / kGap), name);
+  append_big_endian(static_cast<uint64_t>(position / kPositionStride), name);
   append_big_endian(static_cast<uint32_t>(position), name, sizeof(uint32_t));
   return name;
 }
 
 List::Position position_of(const CollectionRows::Cursor& row) {
-  return read_big_endian(row.name()) * kGap +
+  return read_big_endian(row.name()) * kPositionStride +
          read_big_endian(row.name().substr(sizeof(uint64_t)), sizeof(uint32_t));
 }
 
@@ -104,7 +105,7 @@ class List::BlockCursor {
     const bool was_last = end_ == opposite(from_);
     if (row_.has_value()) {
       advance_cursor(*row_, from_);
-    } else if (!was_last && list_.count_in_rows() > 0) {
+    } else if (!was_last && list_.inner_element_count() > 0) {
       row_ = cursor_at_side(list_.rows_, from_);
     }
     end_.reset();
@@ -127,30 +128,30 @@ class List::BlockCursor {
   std::optional<CollectionRows::Cursor> row_;
 };
 
-List::List(Call& call, std::string_view key, OpenMode open)
-    : Collection(call, key, Type::kList, open) {
+List::List(Call& call, std::string_view key, OpenMode mode)
+    : Collection(call, key, Type::kList, mode) {
   if (found()) {
-    Reader reader(fields);
+    Reader reader(header_payload);
     const uint64_t first = reader.varint();
-    is_regular_ = first % 2 == 0;
-    ends_[0] = {first / 2, std::string(reader.bytes())};
-    ends_[1] = {reader.varint(), std::string(reader.rest())};
+    is_evenly_spaced_ = first % 2 == 0;
+    end_blocks_[0] = {first / 2, std::string(reader.bytes())};
+    end_blocks_[1] = {reader.varint(), std::string(reader.rest())};
   }
 }
 
-void List::encode_fields() {
-  is_regular_ = is_regular_ || count_in_rows() == 0;
-  fields.clear();
-  Writer writer(fields);
-  writer.varint(ends_[0].count * 2 + (is_regular_ ? 0 : 1));
-  writer.bytes(ends_[0].bytes);
-  writer.varint(ends_[1].count);
-  writer.raw(ends_[1].bytes);
+void List::encode_header_payload() {
+  is_evenly_spaced_ = is_evenly_spaced_ || inner_element_count() == 0;
+  header_payload.clear();
+  Writer writer(header_payload);
+  writer.varint(end_blocks_[0].count * 2 + (is_evenly_spaced_ ? 0 : 1));
+  writer.bytes(end_blocks_[0].bytes);
+  writer.varint(end_blocks_[1].count);
+  writer.raw(end_blocks_[1].bytes);
 }
 
-List::Elements List::decode_block(std::string_view bytes, uint64_t elements) {
+List::Elements List::decode_block(std::string_view bytes, uint64_t element_count) {
   constexpr size_t kDigitsMax = 20;
-  Elements decoded(std::min(elements, kBlockCountMax));
+  Elements decoded(std::min(element_count, kBlockCountMax));
   digits_.clear();
   compact::MemberIterator at(bytes, 0);
   for (std::string_view& element : decoded) {
@@ -200,15 +201,15 @@ void List::append(SequenceSide end, std::string_view element) {
   ++block.count;
 }
 
-void List::append_row(SequenceSide end, uint64_t elements, std::string_view value) {
+void List::append_row(SequenceSide end, uint64_t element_count, std::string_view value) {
   const CollectionRows::Cursor end_row = cursor_at_side(rows_, end);
   Position position = kFirstPosition;
   if (end_row.valid() && end == SequenceSide::kFirst) {
-    position = position_of(end_row) - kGap * elements;
+    position = position_of(end_row) - kPositionStride * element_count;
   } else if (end_row.valid()) {
-    position = position_of(end_row) + kGap * count_of(end_row);
+    position = position_of(end_row) + kPositionStride * count_of(end_row);
   }
-  rows_.put(row_name_of(position) + static_cast<char>(elements), value);
+  rows_.put(row_name_of(position) + static_cast<char>(element_count), value);
 }
 
 void List::write_row(Position position, const Elements& elements) {
@@ -228,12 +229,12 @@ void List::pop(SequenceSide end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const BlockCursor block(*this, end);
     if (max == 1 && block.end().has_value()) {
-      return pop_from_head(block_at(*block.end()), end, visit);
+      return pop_from_end_block(block_at(*block.end()), end, visit);
     }
     const Elements elements = block.elements();
     const size_t popped = std::min<size_t>(max, elements.size());
-    for (size_t done = 0; done < popped; ++done) {
-      visit(elements[end == SequenceSide::kFirst ? done : elements.size() - 1 - done]);
+    for (size_t i = 0; i < popped; ++i) {
+      visit(elements[end == SequenceSide::kFirst ? i : elements.size() - 1 - i]);
     }
     const auto rest = std::span(elements).subspan(end == SequenceSide::kFirst ? popped : 0,
                                                   elements.size() - popped);
@@ -246,22 +247,22 @@ void List::pop(SequenceSide end, uint64_t max, const Visit& visit) {
   }
 }
 
-void List::trim(SequenceSide end, uint64_t removed) {
-  const uint64_t kept = count - removed;
-  if (removed > block_at(end).count + kBlockCountMax) {
+void List::trim(SequenceSide end, uint64_t remove_count) {
+  const uint64_t kept = count - remove_count;
+  if (remove_count > block_at(end).count + kBlockCountMax) {
     count -= std::exchange(block_at(end), {}).count;
     std::string first_row;
-    if (end == SequenceSide::kLast && kept > ends_[0].count) {
+    if (end == SequenceSide::kLast && kept > end_blocks_[0].count) {
       uint64_t last_kept = kept - 1;
       first_row = row_name_of(position_of(*seek(last_kept).row()) + 1);
     }
-    rows_.erase_chosen(first_row, [&](std::string_view name, std::string_view) {
+    rows_.erase_filtered(first_row, [&](std::string_view name, std::string_view) {
       const auto elements = static_cast<uint8_t>(name.back());
       if (count - elements < kept) {
-        return CollectionRows::Choice::kStop;
+        return CollectionRows::FilterDecision::kStop;
       }
       count -= elements;
-      return CollectionRows::Choice::kErase;
+      return CollectionRows::FilterDecision::kErase;
     });
   }
   pop(end, count - kept, [](std::string_view) {});
@@ -269,7 +270,7 @@ void List::trim(SequenceSide end, uint64_t removed) {
 
 // Pops one element from the first or last block by editing its encoded bytes in place. This is the
 // fast path for the usual pop of a job queue.
-void List::pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit) {
+void List::pop_from_end_block(EndBlock& block, SequenceSide end, const Visit& visit) {
   call().maybe_yield(1 + block.count / 2);
   compact::MemberIterator at(block.bytes, 0);
   for (uint64_t steps = end == SequenceSide::kLast ? block.count : 1; steps > 0; --steps) {
@@ -284,19 +285,19 @@ void List::pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit) 
 // ---- reading ------------------------------------------------------------------------------------
 
 List::BlockCursor List::seek(uint64_t& index) {
-  if (index < ends_[0].count) {
+  if (index < end_blocks_[0].count) {
     return {*this, SequenceSide::kFirst};
   }
-  index -= ends_[0].count;
-  const uint64_t total = count_in_rows();
+  index -= end_blocks_[0].count;
+  const uint64_t total = inner_element_count();
   if (index >= total) {
     index -= total;
     return BlockCursor(*this);
   }
-  if (is_regular_) {
-    const Position position = position_of(rows_.first()) + kGap * index;
+  if (is_evenly_spaced_) {
+    const Position position = position_of(rows_.first()) + kPositionStride * index;
     CollectionRows::Cursor row = rows_.before(row_name_of(position + 1));
-    index = static_cast<uint64_t>((position - position_of(row)) / kGap);
+    index = static_cast<uint64_t>((position - position_of(row)) / kPositionStride);
     return {*this, std::move(row)};
   }
   const SequenceSide from = index < total / 2 ? SequenceSide::kFirst : SequenceSide::kLast;
@@ -366,11 +367,11 @@ uint64_t List::erase(SequenceSide from, uint64_t max, std::string_view element) 
       std::ranges::reverse(elements);
     }
     Elements kept;
-    for (const std::string_view each : elements) {
-      if (erased < max && each == element) {
+    for (const std::string_view candidate : elements) {
+      if (erased < max && candidate == element) {
         ++erased;
       } else {
-        kept.push_back(each);
+        kept.push_back(candidate);
       }
     }
     if (kept.size() < size) {
@@ -390,8 +391,8 @@ void List::replace(const BlockCursor& block, const Elements& elements) {
   const std::vector<std::string> copies(elements.begin(), elements.end());
   if (const std::optional<SequenceSide> end = block.end()) {
     block_at(*end) = {};
-    for (size_t done = 0; done < copies.size(); ++done) {
-      append(*end, copies[end == SequenceSide::kLast ? done : copies.size() - 1 - done]);
+    for (size_t i = 0; i < copies.size(); ++i) {
+      append(*end, copies[end == SequenceSide::kLast ? i : copies.size() - 1 - i]);
     }
     return;
   }
@@ -402,7 +403,7 @@ void List::replace(const BlockCursor& block, const Elements& elements) {
   call().maybe_yield(copies.size() + bytes / 256);
   const bool fits =
       copies.size() <= 1 || (bytes <= kBlockBytesMax && copies.size() <= kBlockCountMax);
-  is_regular_ = is_regular_ && fits && copies.size() == block.count();
+  is_evenly_spaced_ = is_evenly_spaced_ && fits && copies.size() == block.count();
   Position position = position_of(*block.row());
   rows_.erase(block.row()->name());
   // In a split, each new block gets at most two thirds of the elements' bytes. That leaves room, so
@@ -414,7 +415,7 @@ void List::replace(const BlockCursor& block, const Elements& elements) {
     part_bytes += size_in_block(element);
     if (!part.empty() && (part_bytes > part_bytes_max || part.size() == kBlockCountMax)) {
       write_row(position, std::exchange(part, {}));
-      position = free_position_after(position);
+      position = allocate_position_after(position);
       part_bytes = size_in_block(element);
     }
     part.push_back(element);
@@ -429,24 +430,24 @@ void List::replace(const BlockCursor& block, const Elements& elements) {
 // free there, the next n rows are moved apart evenly, where n is the smallest count that yields
 // gaps larger than n. This choice keeps the amortized cost low (Dietz and Sleator, "Two algorithms
 // for maintaining order in a list").
-List::Position List::free_position_after(Position position) {
-  std::vector<std::pair<std::string, std::string>> moved;
-  Position gap = kGap;  // used if the loop reaches the end of the list
+List::Position List::allocate_position_after(Position position) {
+  std::vector<std::pair<std::string, std::string>> rows_to_move;
+  Position gap = kPositionStride;  // used if the loop reaches the end of the list
   for (CollectionRows::Cursor row = rows_.at_or_after(row_name_of(position + 1)); row.valid();
        row.next()) {
-    const Position even_gap = (position_of(row) - position) / (moved.size() + 2);
-    if (even_gap > moved.size()) {
+    const Position even_gap = (position_of(row) - position) / (rows_to_move.size() + 2);
+    if (even_gap > rows_to_move.size()) {
       gap = even_gap;
       break;
     }
-    call().allocate(row.value().size() + 64);
-    moved.emplace_back(row.name(), row.value());
+    call().charge_memory(row.value().size() + 64);
+    rows_to_move.emplace_back(row.name(), row.value());
   }
-  for (const auto& [name, value] : moved) {
+  for (const auto& [name, value] : rows_to_move) {
     rows_.erase(name);
   }
   Position next = position + gap;
-  for (const auto& [name, value] : moved) {
+  for (const auto& [name, value] : rows_to_move) {
     rows_.put(row_name_of(next += gap) + name.back(), value);
   }
   return position + gap;

@@ -4,10 +4,10 @@
 // So a push or pop rarely touches a row, and a short list has no rows at all.
 //
 // The rows are sorted by a number, their position. Normally the distance from one row's position to
-// the next is kGap times the number of elements in the row. Such a list is "regular": a position
-// can be computed from a list index, so any element is found with one seek. Inserting into or
-// removing from a row makes the list "irregular" until it has no rows left. An index is then found
-// by adding up the element counts of the rows.
+// the next is kPositionStride times the number of elements in the row. Such a list is "regular": a
+// position can be computed from a list index, so any element is found with one seek. Inserting into
+// or removing from a row makes the list "irregular" until it has no rows left. An index is then
+// found by adding up the element counts of the rows.
 //
 //   in the head   (element count of the first block * 2, plus 1 if irregular) varint,
 //                 the first block with a length prefix,
@@ -37,13 +37,13 @@ class List final : public Collection {
   using Visit = std::function<void(std::string_view element)>;
   using Position = unsigned __int128;  // the sort key of a stored block (a row)
 
-  List(Call& call, std::string_view key, OpenMode open = kAsItIs);
+  List(Call& call, std::string_view key, OpenMode mode = kKeepExisting);
 
   void push(SequenceSide end, std::string_view element);
   // Removes up to `max` elements from one end, and passes each to `visit` first.
   void pop(SequenceSide end, uint64_t max, const Visit& visit);
   // Like pop(), but erases whole blocks without decoding them. REQUIRES: removed < count.
-  void trim(SequenceSide end, uint64_t removed);
+  void trim(SequenceSide end, uint64_t remove_count);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
   // Inserts the element at position `index`. REQUIRES: index <= count.
@@ -66,27 +66,31 @@ class List final : public Collection {
     std::string bytes;
   };
 
-  void encode_fields() override;
-  [[nodiscard]] EndBlock& block_at(SequenceSide end) { return ends_[static_cast<size_t>(end)]; }
-  [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
+  void encode_header_payload() override;
+  [[nodiscard]] EndBlock& block_at(SequenceSide end) {
+    return end_blocks_[static_cast<size_t>(end)];
+  }
+  [[nodiscard]] uint64_t inner_element_count() const {
+    return count - end_blocks_[0].count - end_blocks_[1].count;
+  }
   // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
   // the element's position within that block.
   [[nodiscard]] BlockCursor seek(uint64_t& index);
   // Decodes a block into its elements. The returned views are valid until `bytes` changes, or until
   // the next call.
-  [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t elements);
-  void pop_from_head(EndBlock& block, SequenceSide end, const Visit& visit);
+  [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t element_count);
+  void pop_from_end_block(EndBlock& block, SequenceSide end, const Visit& visit);
 
   // These helpers rearrange blocks but do not update `count`; their callers must do that.
   void append(SequenceSide end, std::string_view element);
-  void append_row(SequenceSide end, uint64_t elements, std::string_view value);
+  void append_row(SequenceSide end, uint64_t element_count, std::string_view value);
   void write_row(Position position, const Elements& elements);
   void replace(const BlockCursor& block, const Elements& elements);
-  [[nodiscard]] Position free_position_after(Position position);
+  [[nodiscard]] Position allocate_position_after(Position position);
 
   const CollectionRows rows_ = rows("p");
-  std::array<EndBlock, 2> ends_;
-  bool is_regular_ = true;
+  std::array<EndBlock, 2> end_blocks_;
+  bool is_evenly_spaced_ = true;
   std::string digits_;  // the text of the integers in the block that was decoded last
 };
 

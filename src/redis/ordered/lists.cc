@@ -32,10 +32,10 @@ uint64_t magnitude(int64_t number) {
 
 // ---- the ends -----------------------------------------------------------------------------------
 
-template <SequenceSide kEnd, bool kCreates>
+template <SequenceSide kEnd, bool kCreateIfMissing>
 void lpush(Call& call) {
   List list(call, call[1]);
-  if (kCreates || list.found()) {
+  if (kCreateIfMissing || list.found()) {
     for (const std::string_view element : call.arguments.subspan(2)) {
       list.push(kEnd, element);
     }
@@ -46,15 +46,17 @@ void lpush(Call& call) {
 
 // Returns how many of the requested elements fit into the reply.
 uint64_t count_to_pop(List& list, const PopArguments& pop) {
-  constexpr uint64_t kExpansionBytesMax = 32;  // the framing, and the digits of a packed integer
-  const uint64_t wanted = std::min(pop.count.value_or(1), list.count);
-  ReplyAllowance allowance = pop.allowance();
-  if (wanted <= 1 || list.bytes() + wanted * kExpansionBytesMax <= allowance.bytes_left()) {
-    return wanted;
+  constexpr uint64_t kReplyOverheadBytesMax =
+      32;  // the framing, and the digits of a packed integer
+  const uint64_t requested_count = std::min(pop.count.value_or(1), list.count);
+  ReplyBudget reply_budget = pop.reply_budget();
+  if (requested_count <= 1 ||
+      list.bytes() + requested_count * kReplyOverheadBytesMax <= reply_budget.bytes_left()) {
+    return requested_count;
   }
   uint64_t count = 0;
   list.search(pop.end, [&](std::string_view element) {
-    return !allowance.try_add(bulk_bytes(element)) || ++count == wanted;
+    return !reply_budget.try_add(bulk_bytes(element)) || ++count == requested_count;
   });
   return count;
 }
@@ -82,7 +84,7 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
 template <SequenceSide kEnd>
 void lpop(Call& call) {
   if (call.size() > 3) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
   PopArguments pop{.keys = {}, .end = kEnd};
   if (call.size() == 3) {
@@ -102,8 +104,8 @@ void lpop(Call& call) {
   }
 }
 
-void pop_any_list(Call& call, const PopArguments& pop) {
-  if (const std::optional<std::string_view> key = pop.choose_key(call)) {
+void pop_first_nonempty_list(Call& call, const PopArguments& pop) {
+  if (const std::optional<std::string_view> key = pop.first_existing_key_or_block(call)) {
     List list(call, *key);
     call.reply.array(2);
     call.reply.bulk(*key);
@@ -113,14 +115,16 @@ void pop_any_list(Call& call, const PopArguments& pop) {
 
 template <SequenceSide kEnd>
 void blpop(Call& call) {
-  pop_any_list(call, PopArguments::parse_blocking_pop(call, kEnd));
+  pop_first_nonempty_list(call, PopArguments::parse_blocking_pop(call, kEnd));
 }
 
-void lmpop(Call& call) { pop_any_list(call, PopArguments::parse_multi_pop(call, "left", "right")); }
+void lmpop(Call& call) {
+  pop_first_nonempty_list(call, PopArguments::parse_multi_pop(call, "left", "right"));
+}
 
 void move_element(Call& call, SequenceSide from, SequenceSide to) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
-  const int64_t timeout_millis = is_blocking ? timeout_in_seconds(call, call.size() - 1) : 0;
+  const int64_t timeout_millis = is_blocking ? parse_seconds_timeout(call, call.size() - 1) : 0;
   List source(call, call[1]);
   if (!source.found()) {
     if (!is_blocking || !call.context.may_block) {
@@ -129,13 +133,13 @@ void move_element(Call& call, SequenceSide from, SequenceSide to) {
     call.block({.timeout_millis = timeout_millis});
     return call.reply.null_array();
   }
-  std::optional<List> other;
-  List& target = call[2] == call[1] ? source : other.emplace(call, call[2]);
+  std::optional<List> distinct_target;
+  List& target = call[2] == call[1] ? source : distinct_target.emplace(call, call[2]);
   std::string element;
   source.pop(from, 1, [&](std::string_view popped) { element = popped; });
   target.push(to, element);
   save_and_notify(call, target, KeyspaceEventClass::kList, push_event_name(to));
-  if (other.has_value()) {
+  if (distinct_target.has_value()) {
     save_and_notify(call, source, KeyspaceEventClass::kList, pop_event_name(from));
   } else {
     call.notify(KeyspaceEventClass::kList, pop_event_name(from), source.key());
@@ -153,7 +157,7 @@ void llen(Call& call) { write_count(call, List(call, call[1]).count); }
 void lindex(Call& call) {
   List list(call, call[1]);
   const int64_t index = list.found() ? call.integer(2) : 0;
-  const ElementRange span = span_of(index, index, list.count);
+  const ElementRange span = normalize_range(index, index, list.count);
   if (span.count == 0) {
     return call.reply.null();
   }
@@ -163,7 +167,7 @@ void lindex(Call& call) {
 void lset(Call& call) {
   List list(call, call[1]);
   Call::require(list.found(), kNoSuchKey);
-  const ElementRange span = span_of(call.integer(2), call.integer(2), list.count);
+  const ElementRange span = normalize_range(call.integer(2), call.integer(2), list.count);
   Call::require(span.count > 0, "ERR index out of range");
   list.set(span.skip, call[3]);
   save_and_notify(call, list, KeyspaceEventClass::kList, "lset");
@@ -174,7 +178,7 @@ void lrange(Call& call) {
   const int64_t start = call.integer(2);
   const int64_t stop = call.integer(3);
   List list(call, call[1]);
-  const ElementRange span = span_of(start, stop, list.count);
+  const ElementRange span = normalize_range(start, stop, list.count);
   call.reply.array(span.count);
   list.for_each(span, [&](std::string_view element) { call.reply.bulk(element); });
 }
@@ -183,7 +187,7 @@ void ltrim(Call& call) {
   const int64_t start = call.integer(2);
   const int64_t stop = call.integer(3);
   List list(call, call[1]);
-  const ElementRange kept = span_of(start, stop, list.count);
+  const ElementRange kept = normalize_range(start, stop, list.count);
   if (kept.count == 0) {
     list.count = 0;  // removes the key; its rows are freed in the background
   } else {
@@ -218,10 +222,11 @@ void linsert(Call& call) {
 }
 
 void lrem(Call& call) {
-  const int64_t max = call.integer(2);
+  const int64_t signed_count = call.integer(2);
   List list(call, call[1]);
   const uint64_t removed =
-      list.erase(side_by_sign(max), max == 0 ? UINT64_MAX : magnitude(max), call[3]);
+      list.erase(side_by_sign(signed_count),
+                 signed_count == 0 ? UINT64_MAX : magnitude(signed_count), call[3]);
   if (removed > 0) {
     save_and_notify(call, list, KeyspaceEventClass::kList, "lrem");
   }
@@ -230,8 +235,8 @@ void lrem(Call& call) {
 
 void lpos(Call& call) {
   int64_t rank = 1;
-  std::optional<uint64_t> max;  // 0: all
-  uint64_t visits_max = 0;      // 0: all
+  std::optional<uint64_t> match_limit;  // 0: all
+  uint64_t visits_max = 0;              // 0: all
   for (size_t at = 3; at < call.size(); at += 2) {
     if (call.is_keyword(at, "rank")) {
       rank = call.integer(at + 1);
@@ -242,7 +247,7 @@ void lpos(Call& call) {
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "
                     "second ... or use negative to start from the end of the list");
     } else if (call.is_keyword(at, "count")) {
-      max = parse_at_least(call, at + 1, 0, "ERR COUNT can't be negative");
+      match_limit = parse_at_least(call, at + 1, 0, "ERR COUNT can't be negative");
     } else {
       Call::require(call.is_keyword(at, "maxlen"), kSyntaxError);
       visits_max = parse_at_least(call, at + 1, 0, "ERR MAXLEN can't be negative");
@@ -257,13 +262,13 @@ void lpos(Call& call) {
   list.search(from, [&](std::string_view element) {
     if (element == call[2] && ++matches >= magnitude(rank)) {
       write_count(call, from == SequenceSide::kFirst ? visits : list.count - 1 - visits);
-      if (++written == max.value_or(1)) {
+      if (++written == match_limit.value_or(1)) {
         return true;
       }
     }
     return ++visits == visits_max;
   });
-  if (max.has_value()) {
+  if (match_limit.has_value()) {
     call.reply.insert_array_header(savepoint, written);
   } else if (written == 0) {
     call.reply.null();
@@ -273,56 +278,56 @@ void lpos(Call& call) {
 constexpr KeyPositions kSourceAndTarget = {.first = 1,
                                            .last = 2,
                                            .step = 1,
-                                           .find = find_two_keys<kReadWrite, rights::kWrite>,
-                                           .uses_reserve = true};
-constexpr uint32_t kWaits = kWrite | kBlocking;
+                                           .find_keys = find_two_keys<kReadWrite, rights::kWrite>,
+                                           .uses_memory_reserve = true};
+constexpr uint32_t kBlockingWriteFlags = kWrite | kBlocking;
 
 constexpr Command kListCommands[] = {
-    {"lpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
+    {"lpush", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "list", "1.0.0", kLevel1,
      "Prepends elements to a list, and creates the list if needed.",
      lpush<SequenceSide::kFirst, true>},
-    {"rpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
+    {"rpush", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "list", "1.0.0", kLevel1,
      "Appends elements to a list, and creates the list if needed.",
      lpush<SequenceSide::kLast, true>},
-    {"lpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
+    {"lpushx", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "list", "2.2.0", kLevel1,
      "Prepends elements to a list, only if the list exists.", lpush<SequenceSide::kFirst, false>},
-    {"rpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
+    {"rpushx", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "list", "2.2.0", kLevel1,
      "Appends elements to a list, only if the list exists.", lpush<SequenceSide::kLast, false>},
     {"lpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
      "Removes and returns the first elements of a list.", lpop<SequenceSide::kFirst>},
     {"rpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
      "Removes and returns the last elements of a list.", lpop<SequenceSide::kLast>},
-    {"blpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
+    {"blpop", -3, kBlockingWriteFlags, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the first element of the first non-empty list. Blocks if all are empty.",
      blpop<SequenceSide::kFirst>},
-    {"brpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
+    {"brpop", -3, kBlockingWriteFlags, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the last element of the first non-empty list. Blocks if all are empty.",
      blpop<SequenceSide::kLast>},
     {"lmpop", -4, kWrite, kPoppedKeys, "list", "7.0.0", kLevel1,
      "Removes and returns elements from the first non-empty list.", lmpop},
     {"blmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, "list", "7.0.0", kLevel1,
      "Like LMPOP, but blocks if all lists are empty.", lmpop},
-    {"lmove", 5, kStore, kSourceAndTarget, "list", "6.2.0", kLevel1,
+    {"lmove", 5, kWriteDenyOom, kSourceAndTarget, "list", "6.2.0", kLevel1,
      "Pops an element from one list, pushes it to another, and returns it.", lmove},
-    {"blmove", 6, kStore | kWaits, kSourceAndTarget, "list", "6.2.0", kLevel1,
+    {"blmove", 6, kWriteDenyOom | kBlockingWriteFlags, kSourceAndTarget, "list", "6.2.0", kLevel1,
      "Like LMOVE, but blocks if the source list is empty.", lmove},
-    {"rpoplpush", 3, kStore, kSourceAndTarget, "list", "1.2.0", kLevel1,
+    {"rpoplpush", 3, kWriteDenyOom, kSourceAndTarget, "list", "1.2.0", kLevel1,
      "Pops the last element of one list, prepends it to another, and returns it.", rpoplpush},
-    {"brpoplpush", 4, kStore | kWaits, kSourceAndTarget, "list", "2.2.0", kLevel1,
-     "Like RPOPLPUSH, but blocks if the source list is empty.", rpoplpush},
+    {"brpoplpush", 4, kWriteDenyOom | kBlockingWriteFlags, kSourceAndTarget, "list", "2.2.0",
+     kLevel1, "Like RPOPLPUSH, but blocks if the source list is empty.", rpoplpush},
     {"llen", 2, kReadFast, kOneKey, "list", "1.0.0", kLevel1, "Counts the elements of a list.",
      llen},
     {"lindex", 3, kReadOnly, kOneKey, "list", "1.0.0", kLevel1,
      "Returns the element at an index of a list.", lindex},
-    {"lset", 4, kStore | kBlind, kOneKey, "list", "1.0.0", kLevel1,
+    {"lset", 4, kWriteDenyOom | kBlindWrite, kOneKey, "list", "1.0.0", kLevel1,
      "Replaces the element at an index of a list.", lset},
     {"lrange", 4, kReadOnly, kOneKey, "list", "1.0.0", kLevel1,
      "Returns the list elements between two indexes.", lrange},
-    {"ltrim", 4, kWrite | kBlind, kOneKey, "list", "1.0.0", kLevel1,
+    {"ltrim", 4, kWrite | kBlindWrite, kOneKey, "list", "1.0.0", kLevel1,
      "Removes all elements of a list outside a range of indexes.", ltrim},
-    {"linsert", 5, kStore | kBlind, kOneKey, "list", "2.2.0", kLevel1,
+    {"linsert", 5, kWriteDenyOom | kBlindWrite, kOneKey, "list", "2.2.0", kLevel1,
      "Inserts an element into a list, before or after another element.", linsert},
-    {"lrem", 4, kWrite | kBlind, kOneKey, "list", "1.0.0", kLevel1,
+    {"lrem", 4, kWrite | kBlindWrite, kOneKey, "list", "1.0.0", kLevel1,
      "Removes elements that equal a given value from a list.", lrem},
     {"lpos", -3, kReadOnly, kOneKey, "list", "6.0.6", kLevel1,
      "Returns the indexes of matching elements in a list.", lpos},

@@ -219,7 +219,7 @@ TEST(Ordered, a_blocked_stream_read_waits_for_entries_after_the_last_id) {
   append_command(
       std::vector<std::string_view>{"xread", "block", "70", "streams", "s", "t", "5-1", "0-0"},
       again);
-  EXPECT_EQ(harness.last.again, again);
+  EXPECT_EQ(harness.last.retry_command, again);
   EXPECT_EQ(harness.last.timeout_millis, 70);
   harness("blpop l 0.0001");
   EXPECT_EQ(harness.last.timeout_millis, 1);
@@ -328,7 +328,7 @@ TEST(Ordered, the_new_stream_options_are_unknown_at_level_1) {
   EXPECT_TRUE(harness("xadd s keepref * f v").starts_with("-ERR Invalid stream ID"));
 
   const auto level_of = [](const std::vector<std::string_view>& words) {
-    return find_command(words[0])->level.of(words);
+    return find_command(words[0])->level.required_for(words);
   };
   EXPECT_EQ(level_of({"xadd", "s", "nomkstream", "minid", "~", "1", "acked", "*", "f", "v"}), 2);
   EXPECT_EQ(level_of({"xadd", "acked", "maxlen", "1", "*", "acked", "delref"}), 1);

@@ -18,7 +18,7 @@ int64_t checked_timeout(int64_t millis) {
 
 }  // namespace
 
-ElementRange span_of(int64_t start, int64_t stop, uint64_t size) {
+ElementRange normalize_range(int64_t start, int64_t stop, uint64_t size) {
   const auto length = static_cast<int64_t>(size);
   if (start < 0) {
     start = std::max<int64_t>(start + length, 0);
@@ -49,7 +49,7 @@ uint64_t parse_at_least(const Call& call, size_t at, int64_t minimum, std::strin
   return static_cast<uint64_t>(value);
 }
 
-int64_t timeout_in_seconds(const Call& call, size_t at) {
+int64_t parse_seconds_timeout(const Call& call, size_t at) {
   const std::optional<Score> seconds = Score::parse(call[at]);
   Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
   const Score millis = *seconds * Score::of(1000);
@@ -60,7 +60,7 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
                                              : -1);
 }
 
-int64_t timeout_in_millis(const Call& call, size_t at) {
+int64_t parse_millis_timeout(const Call& call, size_t at) {
   return checked_timeout(call.integer(at, "ERR timeout is not an integer or out of range"));
 }
 
@@ -73,7 +73,7 @@ SequenceSide parse_side_word(const Call& call, size_t at, std::string_view first
 PopArguments PopArguments::parse_blocking_pop(const Call& call, SequenceSide end) {
   return {.keys = call.arguments.subspan(1, call.size() - 2),
           .end = end,
-          .timeout_millis = timeout_in_seconds(call, call.size() - 1)};
+          .timeout_millis = parse_seconds_timeout(call, call.size() - 1)};
 }
 
 PopArguments PopArguments::parse_multi_pop(const Call& call, std::string_view first,
@@ -90,12 +90,12 @@ PopArguments PopArguments::parse_multi_pop(const Call& call, std::string_view fi
     Call::require(at + 2 == call.size(), kSyntaxError);
   }
   if (is_blocking) {
-    pop.timeout_millis = timeout_in_seconds(call, 1);
+    pop.timeout_millis = parse_seconds_timeout(call, 1);
   }
   return pop;
 }
 
-std::optional<std::string_view> PopArguments::choose_key(Call& call) const {
+std::optional<std::string_view> PopArguments::first_existing_key_or_block(Call& call) const {
   for (const std::string_view key : keys) {
     if (call.find(key).found) {
       return key;

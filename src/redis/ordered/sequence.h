@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "redis/collection.h"
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 
 namespace quorate::redis::ordered {
 
@@ -21,7 +21,7 @@ struct ElementRange {
 };
 // Converts the inclusive indexes `start` and `stop`, as in LRANGE, to an ElementRange. A negative
 // index counts from the end.
-[[nodiscard]] ElementRange span_of(int64_t start, int64_t stop, uint64_t size);
+[[nodiscard]] ElementRange normalize_range(int64_t start, int64_t stop, uint64_t size);
 
 [[nodiscard]] inline CollectionRows::Cursor cursor_at_side(const CollectionRows& rows,
                                                            SequenceSide end) {
@@ -36,7 +36,8 @@ inline void advance_cursor(CollectionRows::Cursor& at, SequenceSide from) {
 
 // Calls `visit` with a cursor at each row of `span`. `from` says whether the span is counted from
 // the first or the last row. `visit` may erase the current row.
-void walk(const CollectionRows& rows, SequenceSide from, ElementRange span, const auto& visit) {
+void for_each_row(const CollectionRows& rows, SequenceSide from, ElementRange span,
+                  const auto& visit) {
   if (span.count == 0) {
     return;
   }
@@ -61,8 +62,8 @@ void save_and_notify(Call& call, Collection& collection, KeyspaceEventClass even
                                       std::string_view error);
 // These parse the timeout in argument `at`, which the client gives in seconds or in milliseconds
 // respectively. Both return milliseconds.
-[[nodiscard]] int64_t timeout_in_seconds(const Call& call, size_t at);
-[[nodiscard]] int64_t timeout_in_millis(const Call& call, size_t at);
+[[nodiscard]] int64_t parse_seconds_timeout(const Call& call, size_t at);
+[[nodiscard]] int64_t parse_millis_timeout(const Call& call, size_t at);
 
 // The parsed arguments of a command such as BLPOP or ZMPOP, which pops from the first of `keys`
 // that exists.
@@ -80,30 +81,31 @@ struct PopArguments {
                                                     std::string_view last);
   // Returns the first key that exists. If no key exists, writes a null reply. A blocking command
   // then also blocks the client, which receives that reply if the wait times out.
-  [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
+  [[nodiscard]] std::optional<std::string_view> first_existing_key_or_block(Call& call) const;
   // A blocking pop may take less, because its elements are stored until the client has them.
-  [[nodiscard]] ReplyAllowance allowance() const {
-    return timeout_millis.has_value() ? ReplyAllowance(limits::kValueBytesMax) : ReplyAllowance();
+  [[nodiscard]] ReplyBudget reply_budget() const {
+    return timeout_millis.has_value() ? ReplyBudget(limits::kValueBytesMax) : ReplyBudget();
   }
 };
 [[nodiscard]] SequenceSide parse_side_word(const Call& call, size_t at, std::string_view first,
                                            std::string_view last);
 
-// Finds the keys of a command such as LMPOP (see KeyPositions::find). The argument at index kAt is
-// the number of keys, and the keys follow it.
+// Finds the keys of a command such as LMPOP (see KeyPositions::find_keys). The argument at index
+// kAt is the number of keys, and the keys follow it.
 template <size_t kAt, uint8_t kRights>
-void find_counted_keys(Arguments arguments, KeyUses& uses) {
-  add_counted_keys(arguments, kAt, kRights, uses);
+void find_numkeys_keys(Arguments arguments, KeyUses& uses) {
+  add_numkeys_keys(arguments, kAt, kRights, uses);
 }
-// Finds the keys of a command (see KeyPositions::find) whose first two arguments are keys.
+// Finds the keys of a command (see KeyPositions::find_keys) whose first two arguments are keys.
 template <uint8_t kFirstRights, uint8_t kSecondRights>
 void find_two_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], kFirstRights});
   uses.push_back({arguments[2], kSecondRights});
 }
 inline constexpr KeyPositions kKeysBeforeTimeout = {1, -2, 1};
-inline constexpr KeyPositions kPoppedKeys = {.find = find_counted_keys<1, kReadWrite>};
-inline constexpr KeyPositions kPoppedKeysAfterTimeout = {.find = find_counted_keys<2, kReadWrite>};
+inline constexpr KeyPositions kPoppedKeys = {.find_keys = find_numkeys_keys<1, kReadWrite>};
+inline constexpr KeyPositions kPoppedKeysAfterTimeout = {.find_keys =
+                                                             find_numkeys_keys<2, kReadWrite>};
 inline constexpr KeyPositions kTargetAndSource = {1, 2, 1,
                                                   find_two_keys<rights::kWrite, rights::kRead>};
 

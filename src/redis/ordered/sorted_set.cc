@@ -3,9 +3,9 @@
 
 namespace quorate::redis::ordered {
 
-void SortedSet::put(ScoredMember scored, std::optional<Score> old) {
-  if (old.has_value()) {
-    MemberCollection::put(scored.member, scored.score.bytes(), old->bytes());
+void SortedSet::put(ScoredMember scored, std::optional<Score> old_score) {
+  if (old_score.has_value()) {
+    MemberCollection::put(scored.member, scored.score.bytes(), old_score->bytes());
   } else {
     MemberCollection::put(scored.member, scored.score.bytes(), std::nullopt);
   }
@@ -13,20 +13,21 @@ void SortedSet::put(ScoredMember scored, std::optional<Score> old) {
 
 void SortedSet::erase_range(ElementRange span) {
   if (span.count == 0 || !has_rows() || !is_worth_a_scan(span.count, count)) {
-    return walk(order, SequenceSide::kFirst, span, [this](const CollectionRows::Cursor& at) {
-      erase(ScoredMember::of_row(at.name()));
-    });
+    return for_each_row(score_index, SequenceSide::kFirst, span,
+                        [this](const CollectionRows::Cursor& at) {
+                          erase(ScoredMember::from_row_name(at.name()));
+                        });
   }
-  using Choice = CollectionRows::Choice;
-  const std::string first(order.at_rank(span.skip).name());
-  const std::string last(order.at_rank(span.skip + span.count - 1).name());
-  order.erase_chosen(first, [&](std::string_view name, std::string_view) {
-    return name <= last ? Choice::kErase : Choice::kStop;
+  using Decision = CollectionRows::FilterDecision;
+  const std::string first(score_index.at_rank(span.skip).name());
+  const std::string last(score_index.at_rank(span.skip + span.count - 1).name());
+  score_index.erase_filtered(first, [&](std::string_view name, std::string_view) {
+    return name <= last ? Decision::kErase : Decision::kStop;
   });
   std::string row;
-  members.erase_chosen({}, [&](std::string_view name, std::string_view score) {
+  members.erase_filtered({}, [&](std::string_view name, std::string_view score) {
     row.assign(score).append(member_of(name));
-    return first <= row && row <= last ? Choice::kErase : Choice::kKeep;
+    return first <= row && row <= last ? Decision::kErase : Decision::kKeep;
   });
   count -= span.count;
 }
@@ -66,28 +67,28 @@ bool ZaddOptions::parse_option(std::string_view word) {
   return option != nullptr;
 }
 
-void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
+void ZaddOptions::run(Call& call, std::span<const ScoredMember> members) const {
   SortedSet set(call, call[1]);
   const uint64_t count_before = set.count;
   uint64_t changes = 0;
   std::optional<Score> result;
-  for (auto [member, score] : added) {
-    const std::optional<Score> old = set.score_of(member);
-    if (old.has_value() ? only_if_absent : only_if_present) {
+  for (auto [member, score] : members) {
+    const std::optional<Score> old_score = set.score_of(member);
+    if (old_score.has_value() ? only_if_absent : only_if_present) {
       continue;
     }
-    if (old.has_value()) {
+    if (old_score.has_value()) {
       if (increments) {
-        score = score + *old;
+        score = score + *old_score;
       }
       Call::require(score.is_number(), "ERR resulting score is not a number (NaN)");
-      if ((only_greater && score <= *old) || (only_less && score >= *old)) {
+      if ((only_greater && score <= *old_score) || (only_less && score >= *old_score)) {
         continue;
       }
     }
     result = score;
-    if (score != old) {
-      set.put({member, score}, old);
+    if (score != old_score) {
+      set.put({member, score}, old_score);
       ++changes;
     }
   }

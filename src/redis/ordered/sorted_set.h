@@ -19,20 +19,21 @@ struct ScoredMember {
   Score score;
 
   // To keep its members in order, a sorted set stores a record (a row) for each, whose name is the
-  // encoded score followed by the member. row() builds such a name, and of_row() parses one.
-  [[nodiscard]] std::string row() const { return score.bytes().append(member); }
-  [[nodiscard]] static ScoredMember of_row(std::string_view row) {
+  // encoded score followed by the member. row_name() builds such a name, and from_row_name() parses
+  // one.
+  [[nodiscard]] std::string row_name() const { return score.bytes().append(member); }
+  [[nodiscard]] static ScoredMember from_row_name(std::string_view row) {
     return {row.substr(Score::kBytes), Score::from_bytes(row)};
   }
 };
 
 class SortedSet : public MemberCollection {
  public:
-  SortedSet(Call& call, std::string_view key, OpenMode open = kAsItIs)
-      : MemberCollection(call, key, Type::kSortedSet, open) {}
+  SortedSet(Call& call, std::string_view key, OpenMode mode = kKeepExisting)
+      : MemberCollection(call, key, Type::kSortedSet, mode) {}
 
-  // `old` must be the member's current score, or nullopt if the member is new.
-  void put(ScoredMember scored, std::optional<Score> old = {});
+  // `old_score` must be the member's current score, or nullopt if the member is new.
+  void put(ScoredMember scored, std::optional<Score> old_score = {});
   // REQUIRES: the member has this score.
   void erase(ScoredMember scored) { MemberCollection::erase(scored.member, scored.score.bytes()); }
   // REQUIRES: the span, which counts from the lowest score, is within the set.
@@ -53,9 +54,9 @@ struct ZaddOptions {
 
   // Returns false if the word is not an option.
   bool parse_option(std::string_view word);
-  // Adds or updates the members `added`, and writes the reply of ZADD. The key of the sorted set is
-  // the first argument of the Redis command `call`.
-  void run(Call& call, std::span<const ScoredMember> added) const;
+  // Adds or updates the members `members`, and writes the reply of ZADD. The key of the sorted set
+  // is the first argument of the Redis command `call`.
+  void run(Call& call, std::span<const ScoredMember> members) const;
 };
 
 // Writes a list of members to the reply, optionally with their scores. In RESP3, a member and its

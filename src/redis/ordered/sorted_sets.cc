@@ -12,8 +12,9 @@ namespace quorate::redis::ordered {
 namespace {
 
 void walk_members(const SortedSet& set, SequenceSide from, ElementRange span, const auto& visit) {
-  walk(set.order, from, span,
-       [&](const CollectionRows::Cursor& at) { visit(ScoredMember::of_row(at.name())); });
+  for_each_row(set.score_index, from, span, [&](const CollectionRows::Cursor& at) {
+    visit(ScoredMember::from_row_name(at.name()));
+  });
 }
 
 // ---- single members -----------------------------------------------------------------------------
@@ -44,12 +45,12 @@ void zadd(Call& call) {
       "ERR GT, LT, and/or NX options at the same time are not compatible");
   Call::require(!zadd_options.increments || at + 2 == call.size(),
                 "ERR INCR option supports a single increment-element pair");
-  std::vector<ScoredMember> added;
+  std::vector<ScoredMember> members;
   for (; at < call.size(); at += 2) {
-    added.push_back({call[at + 1], parse_score(call, at)});
-    call.maybe_yield_for(call[at].size());
+    members.push_back({call[at + 1], parse_score(call, at)});
+    call.maybe_yield_for_bytes(call[at].size());
   }
-  zadd_options.run(call, added);
+  zadd_options.run(call, members);
 }
 
 void zrem(Call& call) {
@@ -88,7 +89,7 @@ void zmscore(Call& call) {
 template <SequenceSide kFrom>
 void zrank(Call& call) {
   if (call.size() > 4) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
   const bool with_score = call.is_keyword(3, "withscore");
   Call::require(with_score || call.size() == 3, kSyntaxError);
@@ -100,7 +101,7 @@ void zrank(Call& call) {
     }
     return call.reply.null();
   }
-  const uint64_t rank = set.order.rank(ScoredMember{call[2], *score}.row());
+  const uint64_t rank = set.score_index.rank(ScoredMember{call[2], *score}.row_name());
   if (with_score) {
     call.reply.array(2);
   }
@@ -112,18 +113,18 @@ void zrank(Call& call) {
 
 // ---- ranges -------------------------------------------------------------------------------------
 
-enum class RangeKind : uint8_t { kRank, kScore, kName };
+enum class RangeKind : uint8_t { kRank, kScore, kLex };
 
 // One bound of a range.
 class RangeBound {
  public:
-  RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide side);
+  RangeBound(const Call& call, size_t at, RangeKind range_kind, SequenceSide side);
 
   // For a range by rank, index() returns the bound as the client gave it. For a range by score or
   // name, the bound splits the set in two, and rank_in() returns the number of members in the lower
   // part.
   [[nodiscard]] int64_t index() const { return index_; }
-  [[nodiscard]] uint64_t rank_in(const SortedSet& set, RangeKind by) const;
+  [[nodiscard]] uint64_t rank_in(const SortedSet& set, RangeKind range_kind) const;
 
  private:
   int64_t index_ = 0;
@@ -132,13 +133,13 @@ class RangeBound {
   std::optional<std::string> split_key_;
 };
 
-RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide side) {
+RangeBound::RangeBound(const Call& call, size_t at, RangeKind range_kind, SequenceSide side) {
   const std::string_view text = call[at];
   const bool is_exclusive = text.starts_with('(');
   const bool splits_after = is_exclusive == (side == SequenceSide::kFirst);
-  if (by == RangeKind::kRank) {
+  if (range_kind == RangeKind::kRank) {
     index_ = call.integer(at);
-  } else if (by == RangeKind::kScore) {
+  } else if (range_kind == RangeKind::kScore) {
     const std::optional<Score> score =
         Score::parse(text.substr(is_exclusive ? 1 : 0), Score::kBound);
     Call::require(score.has_value(), "ERR min or max is not a float");
@@ -153,16 +154,16 @@ RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceSide s
   }
 }
 
-uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
+uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind range_kind) const {
   if (!split_key_.has_value() || set.count == 0) {
     return set.count;
   }
-  if (by == RangeKind::kScore) {
-    return set.order.rank(*split_key_);
+  if (range_kind == RangeKind::kScore) {
+    return set.score_index.rank(*split_key_);
   }
-  const Score score = Score::from_bytes(set.order.first().name());
-  if (score == Score::from_bytes(set.order.last().name())) {
-    return set.order.rank(ScoredMember{*split_key_, score}.row());
+  const Score score = Score::from_bytes(set.score_index.first().name());
+  if (score == Score::from_bytes(set.score_index.last().name())) {
+    return set.score_index.rank(ScoredMember{*split_key_, score}.row_name());
   }
   // This is a lexicographical range, but the members have different scores. They are sorted by
   // score first, so the name cannot be looked up directly. The range still makes sense if the names
@@ -170,7 +171,7 @@ uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;
-    if (ScoredMember::of_row(set.order.at_rank(middle).name()).member < *split_key_) {
+    if (ScoredMember::from_row_name(set.score_index.at_rank(middle).name()).member < *split_key_) {
       low = middle + 1;
     } else {
       high = middle;
@@ -183,37 +184,37 @@ uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
 // ZREVRANGEBYSCORE, the upper bound comes first.
 class SortedSetRange {
  public:
-  SortedSetRange(const Call& call, size_t at, RangeKind by,
+  SortedSetRange(const Call& call, size_t at, RangeKind range_kind,
                  SequenceSide from = SequenceSide::kFirst)
-      : by_(by),
+      : range_kind_(range_kind),
         from_(from),
-        low_(call, at + (is_swapped() ? 1 : 0), by, SequenceSide::kFirst),
-        high_(call, at + (is_swapped() ? 0 : 1), by, SequenceSide::kLast) {}
+        low_(call, at + (is_upper_bound_first() ? 1 : 0), range_kind, SequenceSide::kFirst),
+        high_(call, at + (is_upper_bound_first() ? 0 : 1), range_kind, SequenceSide::kLast) {}
 
   [[nodiscard]] ElementRange span_in(const SortedSet& set) const {
-    if (by_ == RangeKind::kRank) {
-      return span_of(low_.index(), high_.index(), set.count);
+    if (range_kind_ == RangeKind::kRank) {
+      return normalize_range(low_.index(), high_.index(), set.count);
     }
-    const uint64_t begin = low_.rank_in(set, by_);
-    const uint64_t end = std::max(begin, high_.rank_in(set, by_));
+    const uint64_t begin = low_.rank_in(set, range_kind_);
+    const uint64_t end = std::max(begin, high_.rank_in(set, range_kind_));
     return {from_ == SequenceSide::kFirst ? begin : set.count - end, end - begin};
   }
 
  private:
-  [[nodiscard]] bool is_swapped() const {
-    return from_ == SequenceSide::kLast && by_ != RangeKind::kRank;
+  [[nodiscard]] bool is_upper_bound_first() const {
+    return from_ == SequenceSide::kLast && range_kind_ != RangeKind::kRank;
   }
 
-  RangeKind by_;
+  RangeKind range_kind_;
   SequenceSide from_;
   RangeBound low_;
   RangeBound high_;
 };
 
 // The options of ZRANGE. For older commands such as ZREVRANGEBYSCORE, the command's name determines
-// `by` and `from`.
+// `range_kind` and `from`.
 struct RangeOptions {
-  std::optional<RangeKind> by = {};
+  std::optional<RangeKind> range_kind = {};
   std::optional<SequenceSide> from = {};
   bool with_scores = false;
   int64_t offset = 0;
@@ -224,7 +225,7 @@ struct RangeOptions {
 
 void RangeOptions::read(const Call& call, size_t at) {
   for (; at < call.size(); ++at) {
-    if (call.is_keyword(at, "withscores") && !call.command.may_change()) {
+    if (call.is_keyword(at, "withscores") && !call.command.may_change_state()) {
       with_scores = true;
     } else if (call.is_keyword(at, "limit") && at + 2 < call.size()) {
       offset = call.integer(++at);
@@ -232,36 +233,36 @@ void RangeOptions::read(const Call& call, size_t at) {
     } else if (call.is_keyword(at, "rev") && !from.has_value()) {
       from = SequenceSide::kLast;
     } else {
-      Call::require(
-          !by.has_value() && (call.is_keyword(at, "bylex") || call.is_keyword(at, "byscore")),
-          kSyntaxError);
-      by = call.is_keyword(at, "bylex") ? RangeKind::kName : RangeKind::kScore;
+      Call::require(!range_kind.has_value() &&
+                        (call.is_keyword(at, "bylex") || call.is_keyword(at, "byscore")),
+                    kSyntaxError);
+      range_kind = call.is_keyword(at, "bylex") ? RangeKind::kLex : RangeKind::kScore;
     }
   }
-  by = by.value_or(RangeKind::kRank);
+  range_kind = range_kind.value_or(RangeKind::kRank);
   from = from.value_or(SequenceSide::kFirst);
   Call::require(
-      limit == -1 || by != RangeKind::kRank,
+      limit == -1 || range_kind != RangeKind::kRank,
       "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
-  Call::require(!with_scores || by != RangeKind::kName,
+  Call::require(!with_scores || range_kind != RangeKind::kLex,
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 }
 
 void select_range(Call& call, RangeOptions options) {
-  const bool stores = call.command.may_change();
-  const size_t key_at = stores ? 2 : 1;
+  const bool stores_result = call.command.may_change_state();
+  const size_t key_at = stores_result ? 2 : 1;
   options.read(call, key_at + 3);
-  const SortedSetRange range(call, key_at + 1, *options.by, *options.from);
-  call.count_lookups(1);
+  const SortedSetRange range(call, key_at + 1, *options.range_kind, *options.from);
+  call.set_lookups_to_count(1);
   const SortedSet set(call, call[key_at]);
   ElementRange span = range.span_in(set);
-  if (options.by != RangeKind::kRank) {
+  if (options.range_kind != RangeKind::kRank) {
     // A negative offset skips everything, and a negative limit means no limit.
     const uint64_t offset = std::min(static_cast<uint64_t>(options.offset), span.count);
     span = {span.skip + offset,
             std::min(span.count - offset, static_cast<uint64_t>(options.limit))};
   }
-  if (stores) {
+  if (stores_result) {
     SortedSet result(call, call[1], Collection::kReplace);
     MemberLoader loader(result);
     walk_members(set, *options.from, span,
@@ -269,26 +270,26 @@ void select_range(Call& call, RangeOptions options) {
     loader.flush();
     return store_result(call, result, call.command.name);
   }
-  const MemberReplyWriter list(call.reply, span.count, options.with_scores);
-  walk_members(set, *options.from, span, [&](ScoredMember scored) { list.write(scored); });
+  const MemberReplyWriter writer(call.reply, span.count, options.with_scores);
+  walk_members(set, *options.from, span, [&](ScoredMember scored) { writer.write(scored); });
 }
 
 void zrange(Call& call) { select_range(call, {}); }
 
-template <RangeKind kBy, SequenceSide kFrom>
+template <RangeKind kRangeKind, SequenceSide kFrom>
 void zrangeby(Call& call) {
-  select_range(call, {.by = kBy, .from = kFrom});
+  select_range(call, {.range_kind = kRangeKind, .from = kFrom});
 }
 
-template <RangeKind kBy>
+template <RangeKind kRangeKind>
 void zcount(Call& call) {
-  const SortedSetRange range(call, 2, kBy);
+  const SortedSetRange range(call, 2, kRangeKind);
   write_count(call, range.span_in(SortedSet(call, call[1])).count);
 }
 
-template <RangeKind kBy>
+template <RangeKind kRangeKind>
 void zremrange(Call& call) {
-  const SortedSetRange range(call, 2, kBy);
+  const SortedSetRange range(call, 2, kRangeKind);
   SortedSet set(call, call[1]);
   const ElementRange span = range.span_in(set);
   if (span.count == set.count) {
@@ -305,20 +306,21 @@ void zremrange(Call& call) {
 // ---- pops ---------------------------------------------------------------------------------------
 
 // Returns how many of the requested members fit into the reply.
-uint64_t members_to_pop(const SortedSet& set, const PopArguments& pop) {
-  constexpr uint64_t kExpansionBytesMax = 80;  // the framing, and the digits of packed numbers
+uint64_t member_count_to_pop(const SortedSet& set, const PopArguments& pop) {
+  constexpr uint64_t kReplyOverheadBytesMax = 80;  // the framing, and the digits of packed numbers
   constexpr size_t kPairHeaderBytes = 4;
-  const uint64_t wanted = std::min(pop.count.value_or(1), set.count);
-  ReplyAllowance allowance = pop.allowance();
-  if (wanted <= 1 || set.bytes() + wanted * kExpansionBytesMax <= allowance.bytes_left()) {
-    return wanted;
+  const uint64_t requested_count = std::min(pop.count.value_or(1), set.count);
+  ReplyBudget reply_budget = pop.reply_budget();
+  if (requested_count <= 1 ||
+      set.bytes() + requested_count * kReplyOverheadBytesMax <= reply_budget.bytes_left()) {
+    return requested_count;
   }
   uint64_t count = 0;
-  for (CollectionRows::Cursor at = cursor_at_side(set.order, pop.end); count < wanted;
-       advance_cursor(at, pop.end)) {
-    const ScoredMember scored = ScoredMember::of_row(at.name());
-    if (!allowance.try_add(kPairHeaderBytes + bulk_bytes(scored.member) +
-                           bulk_bytes(scored.score.text()))) {
+  for (CollectionRows::Cursor at = cursor_at_side(set.score_index, pop.end);
+       count < requested_count; advance_cursor(at, pop.end)) {
+    const ScoredMember scored = ScoredMember::from_row_name(at.name());
+    if (!reply_budget.try_add(kPairHeaderBytes + bulk_bytes(scored.member) +
+                              bulk_bytes(scored.score.text()))) {
       break;
     }
     ++count;
@@ -355,7 +357,7 @@ void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const uint64_t max = call.size() == 3 ? parse_at_least(call, 2, 0, kNotPositive) : 1;
   SortedSet set(call, call[1]);
-  const uint64_t count = members_to_pop(set, {.keys = {}, .end = kEnd, .count = max});
+  const uint64_t count = member_count_to_pop(set, {.keys = {}, .end = kEnd, .count = max});
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
   call.reply.array(as_pairs ? count : 2 * count);
   if (count > 0) {
@@ -363,13 +365,13 @@ void zpop(Call& call) {
   }
 }
 
-void pop_any_set(Call& call, PopArguments pop) {
-  if (const std::optional<std::string_view> key = pop.choose_key(call)) {
+void pop_first_nonempty_set(Call& call, PopArguments pop) {
+  if (const std::optional<std::string_view> key = pop.first_existing_key_or_block(call)) {
     SortedSet set(call, *key);
     call.reply.array(pop.count.has_value() ? 2 : 3);
     call.reply.bulk(*key);
     if (pop.count.has_value()) {
-      pop.count = members_to_pop(set, pop);
+      pop.count = member_count_to_pop(set, pop);
       call.reply.array(*pop.count);
     }
     pop_members(call, set, pop, pop.count.has_value());
@@ -378,10 +380,12 @@ void pop_any_set(Call& call, PopArguments pop) {
 
 template <SequenceSide kEnd>
 void bzpop(Call& call) {
-  pop_any_set(call, PopArguments::parse_blocking_pop(call, kEnd));
+  pop_first_nonempty_set(call, PopArguments::parse_blocking_pop(call, kEnd));
 }
 
-void zmpop(Call& call) { pop_any_set(call, PopArguments::parse_multi_pop(call, "min", "max")); }
+void zmpop(Call& call) {
+  pop_first_nonempty_set(call, PopArguments::parse_multi_pop(call, "min", "max"));
+}
 
 // ---- samples and scans --------------------------------------------------------------------------
 
@@ -399,25 +403,26 @@ void zrandmember(Call& call) {
     if (ranks.empty()) {
       return call.reply.null();
     }
-    return call.reply.bulk(ScoredMember::of_row(set.order.at_rank(ranks[0]).name()).member);
+    return call.reply.bulk(
+        ScoredMember::from_row_name(set.score_index.at_rank(ranks[0]).name()).member);
   }
-  const MemberReplyWriter list(call.reply, ranks.size(), with_scores);
+  const MemberReplyWriter writer(call.reply, ranks.size(), with_scores);
   for (const uint64_t rank : ranks) {
-    list.write(ScoredMember::of_row(set.order.at_rank(rank).name()));
+    writer.write(ScoredMember::from_row_name(set.score_index.at_rank(rank).name()));
   }
 }
 
 void zscan(Call& call) {
-  std::ignore = scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
+  std::ignore = parse_scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   SortedSet set(call, call[1]);
-  if (set.count == 0 || !is_packed(set)) {
+  if (set.count == 0 || !fits_in_listpack(set)) {
     return scan_members(call, set, [&](std::string_view member, std::string_view score) -> size_t {
       call.reply.field(member, Score::from_bytes(score).text());
       return 2;
     });
   }
   // Redis returns a small sorted set (a listpack) in a single page, in the order of its scores.
-  const ScanOptions options = scan_options(call, 3, false);
+  const ScanOptions options = parse_scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
@@ -431,29 +436,29 @@ void zscan(Call& call) {
   call.reply.insert_array_header(savepoint, count);
 }
 
-void stored_combination_keys(Arguments arguments, KeyUses& uses) {
+void add_target_and_source_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], rights::kWrite});
-  add_counted_keys(arguments, 2, rights::kRead, uses);
+  add_numkeys_keys(arguments, 2, rights::kRead, uses);
 }
 
-constexpr KeyPositions kSourceKeys = {.find = find_counted_keys<1, rights::kRead>};
-constexpr KeyPositions kTargetAndSourceKeys = {1, 1, 1, stored_combination_keys};
+constexpr KeyPositions kSourceKeys = {.find_keys = find_numkeys_keys<1, rights::kRead>};
+constexpr KeyPositions kTargetAndSourceKeys = {1, 1, 1, add_target_and_source_keys};
 constexpr uint32_t kFastBlockingFlags = kWrite | kFast | kBlocking;
 constexpr std::string_view kSortedSetGroup = "sorted-set";
 
 constexpr Command kSortedSetCommands[] = {
     {"zadd",
      -4,
-     kStoreFast,
+     kWriteDenyOomFast,
      {1, 1, 1, zadd_keys},
      kSortedSetGroup,
      "1.2.0",
      kLevel1,
      "Adds members to a sorted set, or updates their scores.",
      zadd<false>},
-    {"zincrby", 4, kStoreFast, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
+    {"zincrby", 4, kWriteDenyOomFast, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Increments the score of a member of a sorted set.", zadd<true>},
-    {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
+    {"zrem", -3, kWrite | kFast | kBlindWrite, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Removes members from a sorted set.", zrem},
     {"zcard", 2, kReadFast, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Counts the members of a sorted set.", zcard},
@@ -469,8 +474,8 @@ constexpr Command kSortedSetCommands[] = {
      zrank<SequenceSide::kLast>},
     {"zrange", -4, kReadOnly, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Returns the members of a sorted set in a rank, score or lexicographical range.", zrange},
-    {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSortedSetGroup, "6.2.0", kLevel1,
-     "Like ZRANGE, but stores the result in a key.", zrange},
+    {"zrangestore", -5, kWriteDenyOom | kBlindWrite, kTargetAndSource, kSortedSetGroup, "6.2.0",
+     kLevel1, "Like ZRANGE, but stores the result in a key.", zrange},
     {"zrevrange", -4, kReadOnly, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Returns the members in a range of ranks, highest score first.",
      zrangeby<RangeKind::kRank, SequenceSide::kLast>},
@@ -482,20 +487,20 @@ constexpr Command kSortedSetCommands[] = {
      zrangeby<RangeKind::kScore, SequenceSide::kLast>},
     {"zrangebylex", -4, kReadOnly, kOneKey, kSortedSetGroup, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range.",
-     zrangeby<RangeKind::kName, SequenceSide::kFirst>},
+     zrangeby<RangeKind::kLex, SequenceSide::kFirst>},
     {"zrevrangebylex", -4, kReadOnly, kOneKey, kSortedSetGroup, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range, in reverse order.",
-     zrangeby<RangeKind::kName, SequenceSide::kLast>},
+     zrangeby<RangeKind::kLex, SequenceSide::kLast>},
     {"zcount", 4, kReadFast, kOneKey, kSortedSetGroup, "2.0.0", kLevel1,
      "Counts the members in a range of scores.", zcount<RangeKind::kScore>},
     {"zlexcount", 4, kReadFast, kOneKey, kSortedSetGroup, "2.8.9", kLevel1,
-     "Counts the members in a lexicographical range.", zcount<RangeKind::kName>},
-    {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSortedSetGroup, "2.0.0", kLevel1,
+     "Counts the members in a lexicographical range.", zcount<RangeKind::kLex>},
+    {"zremrangebyrank", 4, kWrite | kBlindWrite, kOneKey, kSortedSetGroup, "2.0.0", kLevel1,
      "Removes the members in a range of ranks.", zremrange<RangeKind::kRank>},
-    {"zremrangebyscore", 4, kWrite | kBlind, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
+    {"zremrangebyscore", 4, kWrite | kBlindWrite, kOneKey, kSortedSetGroup, "1.2.0", kLevel1,
      "Removes the members in a range of scores.", zremrange<RangeKind::kScore>},
-    {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSortedSetGroup, "2.8.9", kLevel1,
-     "Removes the members in a lexicographical range.", zremrange<RangeKind::kName>},
+    {"zremrangebylex", 4, kWrite | kBlindWrite, kOneKey, kSortedSetGroup, "2.8.9", kLevel1,
+     "Removes the members in a lexicographical range.", zremrange<RangeKind::kLex>},
     {"zpopmin", -2, kWrite | kFast, kOneKey, kSortedSetGroup, "5.0.0", kLevel1,
      "Removes and returns the members with the lowest scores.", zpop<SequenceSide::kFirst>},
     {"zpopmax", -2, kWrite | kFast, kOneKey, kSortedSetGroup, "5.0.0", kLevel1,
@@ -522,12 +527,12 @@ constexpr Command kSortedSetCommands[] = {
      "Returns the members of the first sorted set that are in none of the others.", zdiff},
     {"zintercard", -3, kReadOnly, kSourceKeys, kSortedSetGroup, "7.0.0", kLevel1,
      "Returns the number of members in the intersection of sorted sets.", zintercard},
-    {"zunionstore", -4, kStore | kBlind, kTargetAndSourceKeys, kSortedSetGroup, "2.0.0", kLevel1,
-     "Stores the union of sorted sets in a key.", zunion},
-    {"zinterstore", -4, kStore | kBlind, kTargetAndSourceKeys, kSortedSetGroup, "2.0.0", kLevel1,
-     "Stores the intersection of sorted sets in a key.", zinter},
-    {"zdiffstore", -4, kStore | kBlind, kTargetAndSourceKeys, kSortedSetGroup, "6.2.0", kLevel1,
-     "Like ZDIFF, but stores the result in a key.", zdiff},
+    {"zunionstore", -4, kWriteDenyOom | kBlindWrite, kTargetAndSourceKeys, kSortedSetGroup, "2.0.0",
+     kLevel1, "Stores the union of sorted sets in a key.", zunion},
+    {"zinterstore", -4, kWriteDenyOom | kBlindWrite, kTargetAndSourceKeys, kSortedSetGroup, "2.0.0",
+     kLevel1, "Stores the intersection of sorted sets in a key.", zinter},
+    {"zdiffstore", -4, kWriteDenyOom | kBlindWrite, kTargetAndSourceKeys, kSortedSetGroup, "6.2.0",
+     kLevel1, "Like ZDIFF, but stores the result in a key.", zdiff},
 };
 
 }  // namespace

@@ -67,15 +67,15 @@ std::string make_row_tag(std::string tag, std::string_view name) {
   return tag;
 }
 
-std::string idle_row(EntryId id, int64_t delivered_millis, uint64_t delivered_revision) {
+std::string idle_index_row_name(EntryId id, int64_t delivered_millis, uint64_t delivered_revision) {
   std::string name;
   append_big_endian(static_cast<uint64_t>(delivered_millis), name);
   append_big_endian(delivered_revision, name);
-  return name.append(id.row());
+  return name.append(id.row_name());
 }
 
-std::string idle_row(EntryId id, const PendingEntry& entry) {
-  return idle_row(id, entry.delivered_millis, entry.delivered_revision);
+std::string idle_index_row_name(EntryId id, const PendingEntry& entry) {
+  return idle_index_row_name(id, entry.delivered_millis, entry.delivered_revision);
 }
 
 }  // namespace
@@ -95,7 +95,7 @@ std::optional<EntryId> EntryId::parse(std::string_view text, uint64_t sequence) 
   return id;
 }
 
-EntryId EntryId::of_row(std::string_view name) {
+EntryId EntryId::from_row_name(std::string_view name) {
   return {read_big_endian(name), read_big_endian(name.substr(sizeof(uint64_t)))};
 }
 
@@ -107,35 +107,35 @@ std::string EntryId::text() const {
   return {digits, std::to_chars(end, end + kDigitsMax, sequence).ptr};
 }
 
-std::string EntryId::row() const {
+std::string EntryId::row_name() const {
   std::string name;
   append_big_endian(millis, name);
   append_big_endian(sequence, name);
   return name;
 }
 
-EntryId id_of(std::string_view text, uint64_t sequence) {
+EntryId parse_id(std::string_view text, uint64_t sequence) {
   const std::optional<EntryId> id = EntryId::parse(text, sequence);
   Call::require(id.has_value(), "ERR Invalid stream ID specified as stream command argument");
   return *id;
 }
 
-EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
+EntryId parse_id_or_min_max(std::string_view text, uint64_t sequence) {
   if (text == "-") {
     return kSmallestId;
   }
   if (text == "+") {
     return kLargestId;
   }
-  return id_of(text, sequence);
+  return parse_id(text, sequence);
 }
 
-EntryId bound_of(std::string_view text, SequenceSide side) {
+EntryId parse_range_bound(std::string_view text, SequenceSide side) {
   const uint64_t sequence = side == SequenceSide::kFirst ? 0 : UINT64_MAX;
   if (!text.starts_with('(')) {
-    return id_or_bound_of(text, sequence);
+    return parse_id_or_min_max(text, sequence);
   }
-  const EntryId id = id_of(text.substr(1), sequence);
+  const EntryId id = parse_id(text.substr(1), sequence);
   if (side == SequenceSide::kFirst) {
     Call::require(id != kLargestId, "ERR invalid start ID for the interval");
     return id.next();
@@ -149,7 +149,7 @@ EntryId bound_of(std::string_view text, SequenceSide side) {
 Stream::Stream(Call& call, std::string_view key)
     : Collection(call, key, Type::kStream), saved_revision_(call.context.view.revision()) {
   if (found()) {
-    Reader reader(fields);
+    Reader reader(header_payload);
     last_id = read_id(reader);
     max_deleted_id = read_id(reader);
     entries_added = reader.varint();
@@ -160,7 +160,7 @@ Stream::Stream(Call& call, std::string_view key)
 void Stream::add(EntryId id, Arguments words) {
   std::array<std::string, 2> encoded;  // names and values
   for (size_t at = 0; at < words.size(); ++at) {
-    call().maybe_yield_for(words[at].size());
+    call().maybe_yield_for_bytes(words[at].size());
     Writer(encoded[at % 2]).bytes(words[at]);
   }
   const StreamEntry entry{id, encoded[0], encoded[1]};
@@ -172,14 +172,14 @@ void Stream::add(EntryId id, Arguments words) {
     append_entry(entry, &first, last_block_);
     if (last_block_.size() > kStreamBlockBytesMax) {
       last_block_.resize(old_bytes);
-      blocks_.put(decode(last_block_).back().id.row(), last_block_);
+      blocks_.put(decode(last_block_).back().id.row_name(), last_block_);
       last_block_.clear();
     }
   }
   if (last_block_.empty()) {
     append_entry(entry, nullptr, last_block_);
     if (last_block_.size() > kStreamBlockBytesMax) {
-      blocks_.put(id.row(), std::exchange(last_block_, {}));
+      blocks_.put(id.row_name(), std::exchange(last_block_, {}));
     }
   }
   last_id = id;
@@ -196,7 +196,8 @@ std::vector<StreamEntry> Stream::decode(std::string_view block) const {
   return entries;
 }
 
-void Stream::replace(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries) {
+void Stream::replace_block(const CollectionRows::Cursor& row,
+                           std::span<const StreamEntry> entries) {
   std::string block;
   for (const StreamEntry& entry : entries) {
     append_entry(entry, block.empty() ? nullptr : &entries.front(), block);
@@ -208,7 +209,7 @@ void Stream::replace(const CollectionRows::Cursor& row, std::span<const StreamEn
   }
   std::string name;
   if (!entries.empty()) {
-    name = entries.back().id.row();
+    name = entries.back().id.row_name();
   }
   if (name != row.name()) {
     blocks_.erase(row.name());
@@ -219,78 +220,79 @@ void Stream::replace(const CollectionRows::Cursor& row, std::span<const StreamEn
 }
 
 bool Stream::erase(EntryId id) {
-  const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
+  const CollectionRows::Cursor row = blocks_.at_or_after(id.row_name());
   std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
   if (std::erase_if(entries, [id](const StreamEntry& entry) { return entry.id == id; }) == 0) {
     return false;
   }
-  replace(row, entries);
+  replace_block(row, entries);
   --count;
   max_deleted_id = std::max(max_deleted_id, id);
   return true;
 }
 
-uint64_t Stream::trim(uint64_t max, std::optional<EntryId> kept) {
+uint64_t Stream::trim(uint64_t max, std::optional<EntryId> min_id) {
   uint64_t removed = 0;
   for (bool was_emptied = true; was_emptied && removed < max && count > 0;) {
     const CollectionRows::Cursor row = blocks_.first();
     const std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
-    size_t old = 0;
-    while (old < entries.size() && removed + old < max &&
-           (!kept.has_value() || entries[old].id < *kept)) {
-      ++old;
+    size_t trim_count = 0;
+    while (trim_count < entries.size() && removed + trim_count < max &&
+           (!min_id.has_value() || entries[trim_count].id < *min_id)) {
+      ++trim_count;
     }
-    if (old > 0) {
-      replace(row, std::span(entries).subspan(old));
+    if (trim_count > 0) {
+      replace_block(row, std::span(entries).subspan(trim_count));
     }
-    was_emptied = old > 0 && old == entries.size();
-    removed += old;
-    count -= old;
+    was_emptied = trim_count > 0 && trim_count == entries.size();
+    removed += trim_count;
+    count -= trim_count;
     if (was_emptied && removed < max) {
-      removed += trim_blocks(max - removed, kept);
+      removed += trim_blocks(max - removed, min_id);
     }
   }
   return removed;
 }
 
-uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> kept) {
+uint64_t Stream::trim_blocks(uint64_t max, std::optional<EntryId> min_id) {
   uint64_t removed = 0;
-  blocks_.erase_chosen({}, [&](std::string_view name, std::string_view block) {
+  blocks_.erase_filtered({}, [&](std::string_view name, std::string_view block) {
     uint64_t entries = 0;
     for (Reader reader(block); reader.remaining() > 0; read_entry(reader, nullptr)) {
       ++entries;
     }
-    if (removed + entries > max || (kept.has_value() && EntryId::of_row(name) >= *kept)) {
-      return CollectionRows::Choice::kStop;
+    if (removed + entries > max ||
+        (min_id.has_value() && EntryId::from_row_name(name) >= *min_id)) {
+      return CollectionRows::FilterDecision::kStop;
     }
     removed += entries;
-    return CollectionRows::Choice::kErase;
+    return CollectionRows::FilterDecision::kErase;
   });
   count -= removed;
   return removed;
 }
 
-void Stream::erase_chosen(const std::function<CollectionRows::Choice(EntryId)>& choose) {
-  using Choice = CollectionRows::Choice;
-  Choice choice = Choice::kKeep;
-  std::string block;  // a copy, because `choose` may change the table
+void Stream::erase_filtered(const std::function<CollectionRows::FilterDecision(EntryId)>& filter) {
+  using Decision = CollectionRows::FilterDecision;
+  Decision decision = Decision::kKeep;
+  std::string block;  // a copy, because `filter` may change the table
   std::vector<StreamEntry> kept;
   for (CollectionRows::Cursor row = blocks_.first();; row.next(), kept.clear()) {
     block = row.valid() ? row.value() : last_block_;
     const std::vector<StreamEntry> entries = decode(block);
     for (const StreamEntry& entry : entries) {
-      if (choice != Choice::kStop) {
-        choice = choose(entry.id);
+      if (decision != Decision::kStop) {
+        decision = filter(entry.id);
       }
-      if (choice != Choice::kErase) {
+      if (decision != Decision::kErase) {
         kept.push_back(entry);
       }
     }
     if (kept.size() < entries.size()) {
-      replace(row, kept);
+      replace_block(row, kept);
       count -= entries.size() - kept.size();
     }
-    if (choice == Choice::kStop || !row.valid()) {
+    if (decision == Decision::kStop || !row.valid()) {
       return;
     }
   }
@@ -301,23 +303,23 @@ void Stream::save_changes() {
   write_id(last_id, writer);
   write_id(max_deleted_id, writer);
   writer.varint(entries_added);
-  std::string now;
-  now.reserve(writer.view().size() + last_block_.size());
-  now.append(writer.view()).append(last_block_);
-  if (now != fields || call().context.view.revision() != saved_revision_) {
-    fields = std::move(now);
+  std::string new_payload;
+  new_payload.reserve(writer.view().size() + last_block_.size());
+  new_payload.append(writer.view()).append(last_block_);
+  if (new_payload != header_payload || call().context.view.revision() != saved_revision_) {
+    header_payload = std::move(new_payload);
     save();
     saved_revision_ = call().context.view.revision();
   }
 }
 
-EntryId Stream::id_at(SequenceSide end) const {
+EntryId Stream::id_at_side(SequenceSide end) const {
   if (count == 0) {
     return kSmallestId;
   }
   if (end == SequenceSide::kLast) {
     if (last_block_.empty()) {
-      return EntryId::of_row(blocks_.last().name());
+      return EntryId::from_row_name(blocks_.last().name());
     }
     return decode(last_block_).back().id;
   }
@@ -328,14 +330,14 @@ EntryId Stream::id_at(SequenceSide end) const {
 
 bool Stream::has_gaps_from(EntryId id) const {
   return count > 0 && max_deleted_id != kSmallestId && id <= max_deleted_id &&
-         id_at(SequenceSide::kFirst) <= max_deleted_id;
+         id_at_side(SequenceSide::kFirst) <= max_deleted_id;
 }
 
 uint64_t Stream::entries_added_until(EntryId id) const {
   if (entries_added == 0 || id == last_id || (count == 0 && id < last_id)) {
     return entries_added;
   }
-  const EntryId first = id_at(SequenceSide::kFirst);
+  const EntryId first = id_at_side(SequenceSide::kFirst);
   if (id > last_id || id > first || max_deleted_id >= first) {
     return kUnknown;
   }
@@ -357,7 +359,7 @@ void Stream::for_each(EntryId first, EntryId last, SequenceSide from,
       return (!is_wanted || visit(entry)) && (ascends ? entry.id < last : entry.id > first);
     });
   };
-  CollectionRows::Cursor row = blocks_.at_or_after((ascends ? first : last).row());
+  CollectionRows::Cursor row = blocks_.at_or_after((ascends ? first : last).row_name());
   if (!ascends && !row.valid()) {
     if (!visit_block(last_block_)) {
       return;
@@ -385,7 +387,7 @@ size_t StreamEntry::reply_bytes() const {
 }
 
 std::optional<size_t> Stream::reply_bytes_of(EntryId id) const {
-  const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
+  const CollectionRows::Cursor row = blocks_.at_or_after(id.row_name());
   const std::vector<StreamEntry> entries = decode(row.valid() ? row.value() : last_block_);
   const auto entry = std::ranges::find(entries, id, &StreamEntry::id);
   if (entry == entries.end()) {
@@ -408,7 +410,7 @@ void Stream::write_entry(const StreamEntry& entry, size_t extra_elements) const 
     const std::string_view value = values.bytes();
     reply.bulk(name);
     reply.bulk(value);
-    call().maybe_yield_for(name.size() + value.size());
+    call().maybe_yield_for_bytes(name.size() + value.size());
   }
   call().maybe_yield(2);
 }
@@ -477,7 +479,7 @@ ConsumerTimes ConsumerGroup::times_of(std::string_view consumer) const {
   if (!value.has_value()) {
     return ConsumerTimes();
   }
-  return ConsumerTimes::of_row(*value);
+  return ConsumerTimes::from_row_value(*value);
 }
 
 void ConsumerGroup::touch_consumer(std::string_view consumer, bool is_active) const {
@@ -510,13 +512,13 @@ void ConsumerGroup::note_empty_poll(std::string_view consumer) const {
   }
 }
 
-uint64_t ConsumerGroup::remove(std::string_view consumer) {
-  using Choice = CollectionRows::Choice;
+uint64_t ConsumerGroup::remove_consumer(std::string_view consumer) {
+  using Decision = CollectionRows::FilterDecision;
   const CollectionRows consumer_pending = pending_of(consumer);
   const uint64_t count = consumer_pending.size();
   if (is_worth_a_scan(count, pending.size())) {
-    pending.erase_chosen({}, [consumer](std::string_view, std::string_view value) {
-      return Reader(value).bytes() == consumer ? Choice::kErase : Choice::kKeep;
+    pending.erase_filtered({}, [consumer](std::string_view, std::string_view value) {
+      return Reader(value).bytes() == consumer ? Decision::kErase : Decision::kKeep;
     });
     // A search for each index row could exceed the budget. The next CLAIM rebuilds the index.
     if (indexed_until_.has_value() && count > 0) {
@@ -527,8 +529,8 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) {
   } else {
     for (CollectionRows::Cursor at = consumer_pending.first(); at.valid(); at.next()) {
       if (indexed_until_.has_value()) {
-        const EntryId id = EntryId::of_row(at.name());
-        idle_index().erase(idle_row(id, find(id).value()));
+        const EntryId id = EntryId::from_row_name(at.name());
+        idle_index().erase(idle_index_row_name(id, find(id).value()));
       }
       pending.erase(at.name());
     }
@@ -538,27 +540,27 @@ uint64_t ConsumerGroup::remove(std::string_view consumer) {
   return count;
 }
 
-void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
-  const std::string row = id.row();
+void ConsumerGroup::assign(EntryId id, const PendingEntry& entry) const {
+  const std::string row = id.row_name();
   const std::optional<PendingEntry> old = find(id);
-  if (!old.has_value() || old->consumer != to.consumer) {
+  if (!old.has_value() || old->consumer != entry.consumer) {
     if (old.has_value()) {
       pending_of(old->consumer).erase(row);
     }
-    pending_of(to.consumer).put(row, {});
+    pending_of(entry.consumer).put(row, {});
   }
   std::string value;
   Writer writer(value);
-  writer.bytes(to.consumer);
-  writer.varint(static_cast<uint64_t>(to.delivered_millis));
-  writer.varint(to.deliveries);
+  writer.bytes(entry.consumer);
+  writer.varint(static_cast<uint64_t>(entry.delivered_millis));
+  writer.varint(entry.deliveries);
   if (indexed_until_.has_value()) {
     const CollectionRows index = idle_index();
     if (old.has_value()) {
-      index.erase(idle_row(id, *old));
+      index.erase(idle_index_row_name(id, *old));
     }
     const uint64_t revision = stream_.call().context.view.revision();
-    index.put(idle_row(id, to.delivered_millis, revision), {});
+    index.put(idle_index_row_name(id, entry.delivered_millis, revision), {});
     writer.varint(revision);
   }
   pending.put(row, value);
@@ -567,10 +569,10 @@ void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
 bool ConsumerGroup::acknowledge(EntryId id) const {
   const std::optional<PendingEntry> old = find(id);
   if (old.has_value()) {
-    pending.erase(id.row());
-    pending_of(old->consumer).erase(id.row());
+    pending.erase(id.row_name());
+    pending_of(old->consumer).erase(id.row_name());
     if (indexed_until_.has_value()) {
-      idle_index().erase(idle_row(id, *old));
+      idle_index().erase(idle_index_row_name(id, *old));
     }
   }
   return old.has_value();
@@ -580,7 +582,7 @@ void ConsumerGroup::advance(EntryId id, bool is_first) {
   // Incrementing the group's entries-read counter is only correct if this step skips no deleted
   // entry; otherwise the counter must be recomputed.
   const auto may_skip_entries = [&] {
-    return (is_first && last_id < stream_.id_at(SequenceSide::kFirst)) ||
+    return (is_first && last_id < stream_.id_at_side(SequenceSide::kFirst)) ||
            stream_.has_gaps_from(last_id);
   };
   if (entries_read != Stream::kUnknown && !may_skip_entries()) {
@@ -591,16 +593,16 @@ void ConsumerGroup::advance(EntryId id, bool is_first) {
   last_id = id;
 }
 
-bool ConsumerGroup::build_idle_index(const WorkAllowance& work) {
+bool ConsumerGroup::build_idle_index(const IncrementalWorkBudget& work) {
   if (indexed_until_ == kLargestId) {
     return true;
   }
   const CollectionRows index = idle_index();
   indexed_until_ = indexed_until_.value_or(kSmallestId);
-  CollectionRows::Cursor at = pending.at_or_after(indexed_until_->row());
-  for (; at.valid() && !work.is_used_up(); at.next()) {
-    const EntryId id = EntryId::of_row(at.name());
-    index.put(idle_row(id, PendingEntry::of_row(at.value())), {});
+  CollectionRows::Cursor at = pending.at_or_after(indexed_until_->row_name());
+  for (; at.valid() && !work.is_exhausted(); at.next()) {
+    const EntryId id = EntryId::from_row_name(at.name());
+    index.put(idle_index_row_name(id, PendingEntry::from_row_value(at.value())), {});
     indexed_until_ = id;
   }
   if (!at.valid()) {
@@ -611,11 +613,11 @@ bool ConsumerGroup::build_idle_index(const WorkAllowance& work) {
 }
 
 std::optional<PendingEntry> ConsumerGroup::find(EntryId id) const {
-  const std::optional<std::string_view> value = pending.find(id.row());
+  const std::optional<std::string_view> value = pending.find(id.row_name());
   if (!value.has_value()) {
     return std::nullopt;
   }
-  return PendingEntry::of_row(*value);
+  return PendingEntry::from_row_value(*value);
 }
 
 CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
@@ -626,25 +628,26 @@ CollectionRows ConsumerGroup::idle_index() const { return stream_.rows(make_row_
 
 std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
-      std::max(last_id, stream_.max_deleted_id) < stream_.id_at(SequenceSide::kFirst)) {
+      std::max(last_id, stream_.max_deleted_id) < stream_.id_at_side(SequenceSide::kFirst)) {
     return stream_.count;
   }
-  const bool is_counted = stream_.entries_added > 0 && entries_read != Stream::kUnknown &&
-                          !stream_.has_gaps_from(last_id);
-  const uint64_t done = is_counted ? entries_read : stream_.entries_added_until(last_id);
-  if (done == Stream::kUnknown) {
+  const bool is_counter_valid = stream_.entries_added > 0 && entries_read != Stream::kUnknown &&
+                                !stream_.has_gaps_from(last_id);
+  const uint64_t read_count =
+      is_counter_valid ? entries_read : stream_.entries_added_until(last_id);
+  if (read_count == Stream::kUnknown) {
     return std::nullopt;
   }
-  return stream_.entries_added - done;
+  return stream_.entries_added - read_count;
 }
 
-PendingEntry PendingEntry::of_row(std::string_view value) {
+PendingEntry PendingEntry::from_row_value(std::string_view value) {
   Reader reader(value);
   return {std::string(reader.bytes()), static_cast<int64_t>(reader.varint()), reader.varint(),
           reader.remaining() > 0 ? reader.varint() : 0};
 }
 
-ConsumerTimes ConsumerTimes::of_row(std::string_view value) {
+ConsumerTimes ConsumerTimes::from_row_value(std::string_view value) {
   Reader reader(value);
   const auto seen = static_cast<int64_t>(reader.varint());
   return {seen, static_cast<int64_t>(reader.varint() - 1)};

@@ -56,9 +56,9 @@ struct EntryId {
 
   // Parses "5-3", or "5" with `sequence` as the default sequence number.
   [[nodiscard]] static std::optional<EntryId> parse(std::string_view text, uint64_t sequence = 0);
-  [[nodiscard]] static EntryId of_row(std::string_view name);
+  [[nodiscard]] static EntryId from_row_name(std::string_view name);
   [[nodiscard]] std::string text() const;
-  [[nodiscard]] std::string row() const;
+  [[nodiscard]] std::string row_name() const;
   // The adjacent ids. They wrap around, so the id after kLargestId is kSmallestId.
   [[nodiscard]] EntryId next() const { return {millis + (sequence == UINT64_MAX), sequence + 1}; }
   [[nodiscard]] EntryId previous() const { return {millis - (sequence == 0), sequence - 1}; }
@@ -68,11 +68,11 @@ inline constexpr EntryId kSmallestId = {};
 inline constexpr EntryId kLargestId = {UINT64_MAX, UINT64_MAX};
 
 // Parses an id like EntryId::parse(), but fails the command if the text is not a valid id.
-[[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
-// Like id_of(), but also accepts "-" and "+" for the smallest and the largest id.
-[[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
+[[nodiscard]] EntryId parse_id(std::string_view text, uint64_t sequence = 0);
+// Like parse_id(), but also accepts "-" and "+" for the smallest and the largest id.
+[[nodiscard]] EntryId parse_id_or_min_max(std::string_view text, uint64_t sequence = 0);
 // Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
-[[nodiscard]] EntryId bound_of(std::string_view text, SequenceSide side);
+[[nodiscard]] EntryId parse_range_bound(std::string_view text, SequenceSide side);
 
 // An entry of a stream. `names` and `values` are sequences of length-prefixed strings, and point
 // into the block from which the entry was decoded.
@@ -89,11 +89,14 @@ struct StreamEntry {
 
 // Limits work that a command may leave to its next call, so that a backlog cannot make every call
 // exceed its WorkBudget. A step changes at most 64 bytes, so this also bounds the memory.
-class WorkAllowance {
+class IncrementalWorkBudget {
  public:
-  explicit WorkAllowance(const Call& call) : call_(call), steps_before_(call.context.steps) {}
+  explicit IncrementalWorkBudget(const Call& call)
+      : call_(call), steps_before_(call.context.steps) {}
 
-  [[nodiscard]] bool is_used_up() const { return call_.context.steps - steps_before_ > kStepsMax; }
+  [[nodiscard]] bool is_exhausted() const {
+    return call_.context.steps - steps_before_ > kStepsMax;
+  }
 
  private:
   static constexpr uint64_t kStepsMax = 4'000'000;
@@ -114,18 +117,18 @@ class Stream : public Collection {
   void add(EntryId id, Arguments words);
   // Returns false if there is no such entry. Unlike a trim, this updates `max_deleted_id`.
   bool erase(EntryId id);
-  // Removes up to `max` of the oldest entries, and returns how many were removed. If `kept` is set,
-  // only entries with an id below `kept` are removed.
-  uint64_t trim(uint64_t max, std::optional<EntryId> kept);
-  // Visits the entries from the oldest on, and erases those that `choose` selects. `choose` may
+  // Removes up to `max` of the oldest entries, and returns how many were removed. If `min_id` is
+  // set, only entries with an id below `min_id` are removed.
+  uint64_t trim(uint64_t max, std::optional<EntryId> min_id);
+  // Visits the entries from the oldest on, and erases those that `filter` selects. `filter` may
   // change consumer groups.
-  void erase_chosen(const std::function<CollectionRows::Choice(EntryId)>& choose);
+  void erase_filtered(const std::function<CollectionRows::FilterDecision(EntryId)>& filter);
   // Saves the stream if it has changed. Call this instead of the inherited save(), which does not
   // encode the stream's own members, such as `last_id`.
   void save_changes();
 
   // Returns the id of the first or last entry, or kSmallestId if the stream is empty.
-  [[nodiscard]] EntryId id_at(SequenceSide end) const;
+  [[nodiscard]] EntryId id_at_side(SequenceSide end) const;
   // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
   // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter
   // unreliable.
@@ -163,9 +166,9 @@ class Stream : public Collection {
   // Entries are stored in blocks, each in its own table record (row). This replaces the contents of
   // the block at `row` with `entries`. An invalid cursor stands for the newest block (last_block_),
   // which is stored in the key's own value.
-  void replace(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries);
+  void replace_block(const CollectionRows::Cursor& row, std::span<const StreamEntry> entries);
   // Like trim(), but only removes whole blocks that are stored as rows.
-  uint64_t trim_blocks(uint64_t max, std::optional<EntryId> kept);
+  uint64_t trim_blocks(uint64_t max, std::optional<EntryId> min_id);
 
   const CollectionRows blocks_ = rows("e");
   std::string last_block_;
@@ -175,7 +178,7 @@ class Stream : public Collection {
 // An entry that was delivered to a consumer and not yet acknowledged.
 struct PendingEntry {
   // Decodes the value of a `p` row.
-  [[nodiscard]] static PendingEntry of_row(std::string_view value);
+  [[nodiscard]] static PendingEntry from_row_value(std::string_view value);
 
   std::string consumer;
   int64_t delivered_millis = 0;
@@ -189,7 +192,7 @@ struct ConsumerTimes {
   static constexpr int64_t kNever = -1;
 
   // Decodes the value of a consumer's row.
-  [[nodiscard]] static ConsumerTimes of_row(std::string_view value);
+  [[nodiscard]] static ConsumerTimes from_row_value(std::string_view value);
 
   int64_t seen_millis = kNever;    // its last attempt to read or claim entries
   int64_t active_millis = kNever;  // the last time that an entry was assigned to it
@@ -211,16 +214,16 @@ class ConsumerGroup {
   // at most once a second, so that polling rarely writes to the Raft log.
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
-  uint64_t remove(std::string_view consumer);
+  uint64_t remove_consumer(std::string_view consumer);
   // Adds an entry to the pending list, or reassigns it.
-  void assign(EntryId id, const PendingEntry& to) const;
+  void assign(EntryId id, const PendingEntry& entry) const;
   // Returns false if the entry was not pending.
   bool acknowledge(EntryId id) const;
   // Sets the group's last delivered id to `id`, and updates its entries-read counter. `is_first` is
   // true for the first entry that a command delivers.
   void advance(EntryId id, bool is_first);
   // Creates the idle index, or continues to build it. Returns true if it is complete.
-  [[nodiscard]] bool build_idle_index(const WorkAllowance& work);
+  [[nodiscard]] bool build_idle_index(const IncrementalWorkBudget& work);
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::optional<PendingEntry> find(EntryId id) const;

@@ -13,7 +13,7 @@
 namespace quorate::redis::ordered {
 namespace {
 
-void finish_stream(Call& call, Stream& stream, std::string_view event) {
+void save_stream_and_notify(Call& call, Stream& stream, std::string_view event) {
   stream.save_changes();
   call.notify(KeyspaceEventClass::kStream, event, stream.key());
 }
@@ -27,7 +27,7 @@ enum class ReferencePolicy : uint8_t {
   kAcked,   // ACKED: the entry stays until every group has read and acknowledged it
 };
 
-std::optional<ReferencePolicy> reference_policy_named(std::string_view word) {
+std::optional<ReferencePolicy> parse_reference_policy(std::string_view word) {
   if (equals_ignore_case(word, "keepref")) {
     return ReferencePolicy::kKeep;
   }
@@ -43,25 +43,26 @@ std::optional<ReferencePolicy> reference_policy_named(std::string_view word) {
 // Opens the consumer groups that a deletion with this policy must consider.
 struct ReferringGroups {
   ReferringGroups(Call& call, Stream& stream, ReferencePolicy policy) {
-    constexpr uint64_t kGroupBytes = 512;  // with its cursor in a PendingMerge
+    constexpr uint64_t kGroupBytes = 512;  // with its cursor in a PendingListMerger
     if (policy == ReferencePolicy::kKeep) {
       return;
     }
     for (CollectionRows::Cursor at = stream.groups.first(); at.valid(); at.next()) {
-      call.allocate(kGroupBytes + 3 * at.name().size());
-      read_by_all = std::min(read_by_all, all.emplace_back(stream, at.name()).last_id);
+      call.charge_memory(kGroupBytes + 3 * at.name().size());
+      min_last_delivered_id =
+          std::min(min_last_delivered_id, consumer_groups.emplace_back(stream, at.name()).last_id);
     }
   }
 
-  std::vector<ConsumerGroup> all;
-  EntryId read_by_all = kLargestId;  // the lowest last delivered id
+  std::vector<ConsumerGroup> consumer_groups;
+  EntryId min_last_delivered_id = kLargestId;  // the lowest last delivered id
 };
 
 // Merges the pending lists of all groups, so that a trim need not search each group for each entry.
 // REQUIRES: the ids of successive calls ascend.
-class PendingMerge {
+class PendingListMerger {
  public:
-  explicit PendingMerge(std::span<const ConsumerGroup> groups) : groups_(groups) {
+  explicit PendingListMerger(std::span<const ConsumerGroup> groups) : groups_(groups) {
     for (const ConsumerGroup& group : groups) {
       queue_.emplace(kSmallestId, cursors_.size());
       cursors_.push_back(group.pending.first());
@@ -86,8 +87,8 @@ class PendingMerge {
 
 // The group that has the entry stays first in the queue. So a run of entries that are pending in
 // many groups moves only one cursor.
-bool PendingMerge::is_pending(EntryId id) {
-  const std::string row = id.row();
+bool PendingListMerger::is_pending(EntryId id) {
+  const std::string row = id.row_name();
   while (!queue_.empty() && queue_.begin()->first <= id) {
     const size_t group = queue_.begin()->second;
     CollectionRows::Cursor& at = cursors_[group];
@@ -102,7 +103,7 @@ bool PendingMerge::is_pending(EntryId id) {
     }
     queue_.erase(queue_.begin());
     if (at.valid()) {
-      queue_.emplace(EntryId::of_row(at.name()), group);
+      queue_.emplace(EntryId::from_row_name(at.name()), group);
     }
   }
   return false;
@@ -129,7 +130,7 @@ class TrimOptions {
   [[nodiscard]] bool is_by_id() const { return min_id_ != kSmallestId; }
   [[nodiscard]] bool may_stop_early() const { return is_approximate_ && limit_ != 0; }
 
-  bool is_given_ = false;
+  bool has_strategy_ = false;
   bool is_approximate_ = false;
   uint64_t count_max_ = UINT64_MAX;
   EntryId min_id_;
@@ -139,7 +140,7 @@ class TrimOptions {
 
 bool TrimOptions::read(const Call& call, size_t& at) {
   if (call.context.level >= kLevel2.number() && at < call.size() && !policy_.has_value()) {
-    policy_ = reference_policy_named(call[at]);
+    policy_ = parse_reference_policy(call[at]);
     if (policy_.has_value()) {
       ++at;
       return true;
@@ -155,9 +156,9 @@ bool TrimOptions::read(const Call& call, size_t& at) {
     limit_ = static_cast<uint64_t>(call.integer(at++));
     return true;
   }
-  Call::require(!is_given_,
+  Call::require(!has_strategy_,
                 "ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
-  is_given_ = true;
+  has_strategy_ = true;
   if (at + 1 < call.size() && (call[at] == "~" || call[at] == "=")) {
     is_approximate_ = call[at++] == "~";
   }
@@ -165,15 +166,15 @@ bool TrimOptions::read(const Call& call, size_t& at) {
     Call::require(call.integer(at) >= 0, "ERR The MAXLEN argument must be >= 0.");
     count_max_ = static_cast<uint64_t>(call.integer(at++));
   } else {
-    min_id_ = id_of(call[at++]);
+    min_id_ = parse_id(call[at++]);
   }
   return true;
 }
 
 void TrimOptions::check(bool is_required) const {
-  Call::require(is_given_ || limit_.value_or(0) == 0,
+  Call::require(has_strategy_ || limit_.value_or(0) == 0,
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
-  Call::require(is_given_ || !is_required,
+  Call::require(has_strategy_ || !is_required,
                 "ERR syntax error, XTRIM must be called with a trimming strategy");
   Call::require(is_approximate_ || !limit_.has_value(),
                 "ERR syntax error, LIMIT cannot be used without the special ~ option");
@@ -191,35 +192,35 @@ uint64_t TrimOptions::run(Call& call, Stream& stream) const {
 }
 
 uint64_t TrimOptions::run_with_policy(Call& call, Stream& stream, uint64_t max) const {
-  using Choice = CollectionRows::Choice;
+  using Decision = CollectionRows::FilterDecision;
   const ReferringGroups groups(call, stream, *policy_);
-  PendingMerge pending(groups.all);
-  const WorkAllowance work(call);
+  PendingListMerger pending(groups.consumer_groups);
+  const IncrementalWorkBudget work_budget(call);
   uint64_t removed = 0;
-  stream.erase_chosen([&](EntryId id) {
+  stream.erase_filtered([&](EntryId id) {
     if (removed == max || (is_by_id() && id >= min_id_) ||
-        (may_stop_early() && work.is_used_up())) {
-      return Choice::kStop;
+        (may_stop_early() && work_budget.is_exhausted())) {
+      return Decision::kStop;
     }
     if (policy_ == ReferencePolicy::kDelete) {
       pending.acknowledge_in_all_groups(id);
-    } else if (id > groups.read_by_all) {
-      return Choice::kStop;
+    } else if (id > groups.min_last_delivered_id) {
+      return Decision::kStop;
     } else if (pending.is_pending(id)) {
-      return Choice::kKeep;
+      return Decision::kKeep;
     }
     ++removed;
-    return Choice::kErase;
+    return Decision::kErase;
   });
   return removed;
 }
 
 // Returns the format level of the options of XADD or XTRIM. It stops at the id of XADD, because a
 // field may have the name of an option.
-uint8_t trim_level(Arguments arguments) {
+uint8_t trim_options_format_level(Arguments arguments) {
   for (size_t at = 2; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
-    if (reference_policy_named(word).has_value()) {
+    if (parse_reference_policy(word).has_value()) {
       return kLevel2.number();
     }
     if (equals_ignore_case(word, "maxlen") || equals_ignore_case(word, "minid") ||
@@ -236,11 +237,11 @@ uint8_t trim_level(Arguments arguments) {
 
 void xadd(Call& call) {
   TrimOptions trim;
-  bool creates = true;
+  bool creates_stream = true;
   size_t at = 2;
   for (bool is_option = true; is_option;) {
     for (; call.is_keyword(at, "nomkstream"); ++at) {
-      creates = false;
+      creates_stream = false;
     }
     is_option = trim.read(call, at);
   }
@@ -249,16 +250,16 @@ void xadd(Call& call) {
   const bool has_millis = text != "*";
   const bool has_sequence =
       has_millis && !(text.ends_with("-*") && text.find('-') == text.size() - 2);
-  EntryId id = has_millis ? id_of(text.substr(0, text.size() - (has_sequence ? 0 : 2)))
+  EntryId id = has_millis ? parse_id(text.substr(0, text.size() - (has_sequence ? 0 : 2)))
                           : EntryId{static_cast<uint64_t>(call.now().millis()), 0};
   trim.check(false);
   if (at + 2 >= call.size() || (call.size() - at) % 2 == 0) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
   Call::require(!has_sequence || id != kSmallestId,
                 "ERR The ID specified in XADD must be greater than 0-0");
   Stream stream(call, call[1]);
-  if (!stream.found() && !creates) {
+  if (!stream.found() && !creates_stream) {
     return call.reply.null();
   }
   Call::require(stream.last_id != kLargestId,
@@ -270,7 +271,7 @@ void xadd(Call& call) {
                 "ERR The ID specified in XADD is equal or smaller than the target stream top item");
   stream.add(id, call.arguments.subspan(at + 1));
   const uint64_t trimmed = trim.run(call, stream);
-  finish_stream(call, stream, "xadd");
+  save_stream_and_notify(call, stream, "xadd");
   if (trimmed > 0) {
     call.notify(KeyspaceEventClass::kStream, "xtrim", stream.key());
   }
@@ -286,7 +287,7 @@ void xtrim(Call& call) {
   Stream stream(call, call[1]);
   const uint64_t count = trim.run(call, stream);
   if (count > 0) {
-    finish_stream(call, stream, "xtrim");
+    save_stream_and_notify(call, stream, "xtrim");
   }
   write_count(call, count);
 }
@@ -295,10 +296,10 @@ void xdel(Call& call) {
   Stream stream(call, call[1]);
   const uint64_t count_before = stream.count;
   for (size_t at = 2; stream.found() && at < call.size(); ++at) {
-    stream.erase(id_of(call[at]));
+    stream.erase(parse_id(call[at]));
   }
   if (stream.count != count_before) {
-    finish_stream(call, stream, "xdel");
+    save_stream_and_notify(call, stream, "xdel");
   }
   write_count(call, count_before - stream.count);
 }
@@ -323,7 +324,7 @@ DeletionArguments read_deletion_arguments(const Call& call, size_t at) {
       at += count;
     } else {
       Call::require(!policy.has_value(), kSyntaxError);
-      policy = reference_policy_named(call[at++]);
+      policy = parse_reference_policy(call[at++]);
       Call::require(policy.has_value(), kSyntaxError);
     }
   }
@@ -331,31 +332,31 @@ DeletionArguments read_deletion_arguments(const Call& call, size_t at) {
 }
 
 // The reply of XDELEX and XACKDEL for one id.
-enum class Deletion : int8_t { kNotFound = -1, kDeleted = 1, kStillReferenced = 2 };
+enum class DeletionResult : int8_t { kNotFound = -1, kDeleted = 1, kStillReferenced = 2 };
 
-Deletion delete_entry(Stream& stream, EntryId id, ReferencePolicy policy,
-                      const ReferringGroups& groups) {
-  if (policy == ReferencePolicy::kAcked && id > groups.read_by_all) {
-    return Deletion::kStillReferenced;
+DeletionResult delete_entry(Stream& stream, EntryId id, ReferencePolicy policy,
+                            const ReferringGroups& groups) {
+  if (policy == ReferencePolicy::kAcked && id > groups.min_last_delivered_id) {
+    return DeletionResult::kStillReferenced;
   }
-  for (const ConsumerGroup& group : groups.all) {
+  for (const ConsumerGroup& group : groups.consumer_groups) {
     if (policy == ReferencePolicy::kDelete) {
       group.acknowledge(id);
     } else if (group.find(id).has_value()) {
-      return Deletion::kStillReferenced;
+      return DeletionResult::kStillReferenced;
     }
   }
-  return stream.erase(id) ? Deletion::kDeleted : Deletion::kNotFound;
+  return stream.erase(id) ? DeletionResult::kDeleted : DeletionResult::kNotFound;
 }
 
-// Runs XDELEX, or XACKDEL if `acknowledging` is not null.
+// Runs XDELEX, or XACKDEL if `ack_group` is not null.
 void delete_entries(Call& call, Stream& stream, const DeletionArguments& arguments,
-                    const ConsumerGroup* acknowledging) {
+                    const ConsumerGroup* ack_group) {
   call.reply.array(arguments.ids.size());
-  if (!stream.found() || (acknowledging != nullptr && !acknowledging->found())) {
+  if (!stream.found() || (ack_group != nullptr && !ack_group->found())) {
     for (size_t left = arguments.ids.size(); left > 0; --left) {
       call.maybe_yield();
-      call.reply.integer(static_cast<int64_t>(Deletion::kNotFound));
+      call.reply.integer(static_cast<int64_t>(DeletionResult::kNotFound));
     }
     return;
   }
@@ -363,13 +364,14 @@ void delete_entries(Call& call, Stream& stream, const DeletionArguments& argumen
   const uint64_t count_before = stream.count;
   for (const std::string_view text : arguments.ids) {
     call.maybe_yield();
-    const EntryId id = id_of(text);
-    Deletion result = Deletion::kNotFound;
-    if (acknowledging == nullptr) {
+    const EntryId id = parse_id(text);
+    DeletionResult result = DeletionResult::kNotFound;
+    if (ack_group == nullptr) {
       result = delete_entry(stream, id, arguments.policy, groups);
-    } else if (acknowledging->acknowledge(id)) {
+    } else if (ack_group->acknowledge(id)) {
       // An acknowledged entry counts as deleted even if it had been deleted before.
-      result = std::max(delete_entry(stream, id, arguments.policy, groups), Deletion::kDeleted);
+      result =
+          std::max(delete_entry(stream, id, arguments.policy, groups), DeletionResult::kDeleted);
     }
     call.reply.integer(static_cast<int64_t>(result));
   }
@@ -385,25 +387,25 @@ void xdelex(Call& call) {
 }
 
 void xackdel(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   delete_entries(call, stream, read_deletion_arguments(call, 3), &group);
 }
 
 void xsetid(Call& call) {
-  const EntryId id = id_of(call[2]);
-  std::optional<uint64_t> added;
-  EntryId deleted;
+  const EntryId id = parse_id(call[2]);
+  std::optional<uint64_t> entries_added;
+  EntryId max_deleted_id;
   for (size_t at = 3; at < call.size(); at += 2) {
     if (call.is_keyword(at, "entriesadded")) {
       Call::require(call.integer(at + 1) >= 0, "ERR entries_added must be positive");
-      added = static_cast<uint64_t>(call.integer(at + 1));
+      entries_added = static_cast<uint64_t>(call.integer(at + 1));
     } else {
       Call::require(call.is_keyword(at, "maxdeletedid"), kSyntaxError);
-      deleted = id_of(call[at + 1]);
+      max_deleted_id = parse_id(call[at + 1]);
       Call::require(
-          deleted <= id,
+          max_deleted_id <= id,
           "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
     }
   }
@@ -411,17 +413,17 @@ void xsetid(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   Call::require(id >= stream.max_deleted_id,
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
-  Call::require(id >= stream.id_at(SequenceSide::kLast),
+  Call::require(id >= stream.id_at_side(SequenceSide::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
   Call::require(
-      added.value_or(stream.count) >= stream.count,
+      entries_added.value_or(stream.count) >= stream.count,
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
   stream.last_id = id;
-  stream.entries_added = added.value_or(stream.entries_added);
-  if (deleted != kSmallestId) {
-    stream.max_deleted_id = deleted;
+  stream.entries_added = entries_added.value_or(stream.entries_added);
+  if (max_deleted_id != kSmallestId) {
+    stream.max_deleted_id = max_deleted_id;
   }
-  finish_stream(call, stream, "xsetid");
+  save_stream_and_notify(call, stream, "xsetid");
   call.reply.ok();
 }
 
@@ -429,8 +431,10 @@ void xlen(Call& call) { write_count(call, Stream(call, call[1]).count); }
 
 template <SequenceSide kFrom>
 void xrange(Call& call) {
-  const EntryId first = bound_of(call[kFrom == SequenceSide::kFirst ? 2 : 3], SequenceSide::kFirst);
-  const EntryId last = bound_of(call[kFrom == SequenceSide::kFirst ? 3 : 2], SequenceSide::kLast);
+  const EntryId first =
+      parse_range_bound(call[kFrom == SequenceSide::kFirst ? 2 : 3], SequenceSide::kFirst);
+  const EntryId last =
+      parse_range_bound(call[kFrom == SequenceSide::kFirst ? 3 : 2], SequenceSide::kLast);
   int64_t max = INT64_MAX;
   for (size_t at = 4; at < call.size(); at += 2) {
     Call::require(call.is_keyword(at, "count"), kSyntaxError);
@@ -498,14 +502,14 @@ void xgroup_create_or_setid(Call& call) {
   if (call[4] == "$") {
     group.last_id = stream.last_id;
   } else if (kCreates) {
-    group.last_id = id_of(call[4]);
+    group.last_id = parse_id(call[4]);
   } else {
-    group.last_id = id_or_bound_of(call[4]);
+    group.last_id = parse_id_or_min_max(call[4]);
   }
   group.entries_read = entries_read < 0 ? Stream::kUnknown : static_cast<uint64_t>(entries_read);
   Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
   group.save();
-  finish_stream(call, stream, kCreates ? "xgroup-create" : "xgroup-setid");
+  save_stream_and_notify(call, stream, kCreates ? "xgroup-create" : "xgroup-setid");
   call.reply.ok();
 }
 
@@ -513,7 +517,7 @@ void xgroup_destroy(Call& call) {
   auto [stream, group] = ConsumerGroupLookup(call, ConsumerGroupLookup::kStream);
   if (group.found()) {
     group.destroy();
-    finish_stream(call, stream, "xgroup-destroy");
+    save_stream_and_notify(call, stream, "xgroup-destroy");
   }
   call.reply.integer(group.found() ? 1 : 0);
 }
@@ -533,8 +537,8 @@ void xgroup_delconsumer(Call& call) {
   if (!group.consumers.find(call[4]).has_value()) {
     return call.reply.integer(0);
   }
-  write_count(call, group.remove(call[4]));
-  finish_stream(call, stream, "xgroup-delconsumer");
+  write_count(call, group.remove_consumer(call[4]));
+  save_stream_and_notify(call, stream, "xgroup-delconsumer");
 }
 
 // ---- XINFO --------------------------------------------------------------------------------------
@@ -543,10 +547,10 @@ void xgroup_delconsumer(Call& call) {
 void write_rows(Call& call, const CollectionRows& rows, uint64_t max, const auto& write) {
   const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);
-  walk(rows, SequenceSide::kFirst, {0, count}, write);
+  for_each_row(rows, SequenceSide::kFirst, {0, count}, write);
 }
 
-void write_progress(Call& call, const ConsumerGroup& group) {
+void write_group_offsets_and_lag(Call& call, const ConsumerGroup& group) {
   call.reply.field("last-delivered-id", group.last_id.text());
   call.reply.bulk("entries-read");
   if (group.entries_read == Stream::kUnknown) {
@@ -571,7 +575,7 @@ void write_pending(Call& call, const ConsumerGroup& group, std::optional<std::st
   call.reply.field("pel-count", rows.size());
   call.reply.bulk("pending");
   write_rows(call, rows, max, [&](const CollectionRows::Cursor& at) {
-    const EntryId id = EntryId::of_row(at.name());
+    const EntryId id = EntryId::from_row_name(at.name());
     const PendingEntry pending = group.find(id).value();
     call.reply.array(consumer.has_value() ? 3 : 4);
     call.reply.bulk(id.text());
@@ -587,11 +591,11 @@ void write_full_group(Call& call, Stream& stream, std::string_view name, uint64_
   const ConsumerGroup group(stream, name);
   call.reply.map(7);
   call.reply.field("name", name);
-  write_progress(call, group);
+  write_group_offsets_and_lag(call, group);
   write_pending(call, group, std::nullopt, max);
   call.reply.bulk("consumers");
   write_rows(call, group.consumers, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
-    const ConsumerTimes times = ConsumerTimes::of_row(at.value());
+    const ConsumerTimes times = ConsumerTimes::from_row_value(at.value());
     call.reply.map(5);
     call.reply.field("name", at.name());
     call.reply.field("seen-time", times.seen_millis);
@@ -606,13 +610,13 @@ void xinfo_stream(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   const bool is_full = call.is_keyword(3, "full");
   const bool has_count = is_full && call.is_keyword(4, "count");
-  size_t words = 3;
+  size_t expected_words = 3;
   if (has_count) {
-    words = 6;
+    expected_words = 6;
   } else if (is_full) {
-    words = 4;
+    expected_words = 4;
   }
-  require_syntax(call, call.size() == words);
+  require_syntax(call, call.size() == expected_words);
   const int64_t count = has_count ? call.integer(5) : kXinfoDefaultCount;
   const uint64_t max =
       count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kXinfoDefaultCount : count);
@@ -625,7 +629,7 @@ void xinfo_stream(Call& call) {
   reply.field("last-generated-id", stream.last_id.text());
   reply.field("max-deleted-entry-id", stream.max_deleted_id.text());
   reply.field("entries-added", stream.entries_added);
-  reply.field("recorded-first-entry-id", stream.id_at(SequenceSide::kFirst).text());
+  reply.field("recorded-first-entry-id", stream.id_at_side(SequenceSide::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
     stream.write_entries(kSmallestId, kLargestId, max);
@@ -637,7 +641,7 @@ void xinfo_stream(Call& call) {
   reply.field("groups", stream.groups.size());
   for (const SequenceSide end : {SequenceSide::kFirst, SequenceSide::kLast}) {
     reply.bulk(end == SequenceSide::kFirst ? "first-entry" : "last-entry");
-    if (!stream.write_entry(stream.id_at(end))) {
+    if (!stream.write_entry(stream.id_at_side(end))) {
       reply.null();
     }
   }
@@ -652,7 +656,7 @@ void xinfo_groups(Call& call) {
     call.reply.field("name", at.name());
     call.reply.field("consumers", group.consumers.size());
     call.reply.field("pending", group.pending.size());
-    write_progress(call, group);
+    write_group_offsets_and_lag(call, group);
   });
 }
 
@@ -665,7 +669,7 @@ void xinfo_consumers(Call& call) {
     return time == ConsumerTimes::kNever ? time : std::max<int64_t>(call.now().millis() - time, 0);
   };
   write_rows(call, group.consumers, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
-    const ConsumerTimes times = ConsumerTimes::of_row(at.value());
+    const ConsumerTimes times = ConsumerTimes::from_row_value(at.value());
     call.reply.map(4);
     call.reply.field("name", at.name());
     call.reply.field("pending", group.pending_of(at.name()).size());
@@ -675,22 +679,22 @@ void xinfo_consumers(Call& call) {
 }
 
 void stream_help(Call& call) {
-  help(call, upper_case(call[0]), find_command(call[0])->subcommands);
+  write_help_reply(call, upper_case(call[0]), find_command(call[0])->subcommands);
 }
 
 constexpr KeyPositions kKeyOfSubcommand = {2, 2, 1};
-constexpr KeyPositions kReadStreams = {.find = xread_keys};
+constexpr KeyPositions kXreadKeys = {.find_keys = xread_keys};
 
 constexpr Command kXgroupCommands[] = {
-    {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
+    {"create", -5, kWriteDenyOom | kBlindWrite, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Creates a group of consumers.", xgroup_create_or_setid<true>},
-    {"setid", -5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
+    {"setid", -5, kWrite | kBlindWrite, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Sets the last delivered id of a group.", xgroup_create_or_setid<false>},
-    {"destroy", 4, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
+    {"destroy", 4, kWrite | kBlindWrite, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Removes a group.", xgroup_destroy},
-    {"createconsumer", 5, kStore | kBlind, kKeyOfSubcommand, "stream", "6.2.0", kLevel1,
+    {"createconsumer", 5, kWriteDenyOom | kBlindWrite, kKeyOfSubcommand, "stream", "6.2.0", kLevel1,
      "Adds a consumer to a group.", xgroup_createconsumer},
-    {"delconsumer", 5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
+    {"delconsumer", 5, kWrite | kBlindWrite, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Removes a consumer and its pending entries.", xgroup_delconsumer},
     {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", kLevel1, "Prints this help.",
      stream_help},
@@ -708,17 +712,18 @@ constexpr Command kXinfoCommands[] = {
 };
 
 constexpr Command kStreamCommands[] = {
-    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1.with(trim_level),
-     "Appends an entry to a stream.", xadd},
-    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel1.with(trim_level),
+    {"xadd", -5, kWriteDenyOomFast | kBlindWrite, kOneKey, "stream", "5.0.0",
+     kLevel1.with_option_levels(trim_options_format_level), "Appends an entry to a stream.", xadd},
+    {"xtrim", -4, kWrite | kBlindWrite, kOneKey, "stream", "5.0.0",
+     kLevel1.with_option_levels(trim_options_format_level),
      "Removes the oldest entries of a stream.", xtrim},
-    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
+    {"xdel", -3, kWrite | kFast | kBlindWrite, kOneKey, "stream", "5.0.0", kLevel1,
      "Removes entries from a stream by their IDs.", xdel},
-    {"xdelex", -5, kWrite | kFast | kBlind, kOneKey, "stream", "8.2.0", kLevel2,
+    {"xdelex", -5, kWrite | kFast | kBlindWrite, kOneKey, "stream", "8.2.0", kLevel2,
      "Removes entries from a stream, with a policy for those that groups still need.", xdelex},
-    {"xackdel", -6, kWrite | kFast | kBlind, kOneKey, "stream", "8.2.0", kLevel2,
+    {"xackdel", -6, kWrite | kFast | kBlindWrite, kOneKey, "stream", "8.2.0", kLevel2,
      "Acknowledges entries for a consumer group, and removes them from the stream.", xackdel},
-    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
+    {"xsetid", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "stream", "5.0.0", kLevel1,
      "Sets the last generated ID of a stream.", xsetid},
     {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the number of entries in a stream.", xlen},
@@ -726,18 +731,18 @@ constexpr Command kStreamCommands[] = {
      "Returns the stream entries in a range of IDs.", xrange<SequenceSide::kFirst>},
     {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the stream entries in a range of IDs, newest first.", xrange<SequenceSide::kLast>},
-    {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0", kLevel1,
+    {"xread", -4, kReadOnly | kBlocking, kXreadKeys, "stream", "5.0.0", kLevel1,
      "Returns the stream entries after the given IDs. Can block until there are any.", xread},
-    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0",
-     kLevel1.with(xreadgroup_level),
+    {"xreadgroup", -7, kWrite | kBlocking, kXreadKeys.using_memory_reserve(), "stream", "5.0.0",
+     kLevel1.with_option_levels(xreadgroup_level),
      "Reads stream entries as a member of a consumer group. Can block until there are any.", xread},
-    {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
+    {"xack", -4, kWrite | kFast | kBlindWrite, kOneKey, "stream", "5.0.0", kLevel1,
      "Acknowledges entries, which removes them from a consumer group's pending list.", xack},
     {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
      "Lists the entries that a consumer group has received but not acknowledged.", xpending},
-    {"xclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "5.0.0", kLevel1,
+    {"xclaim", -6, kWrite | kFast, kOneKey.using_memory_reserve(), "stream", "5.0.0", kLevel1,
      "Transfers the ownership of pending stream entries to a consumer.", xclaim},
-    {"xautoclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "6.2.0", kLevel1,
+    {"xautoclaim", -6, kWrite | kFast, kOneKey.using_memory_reserve(), "stream", "6.2.0", kLevel1,
      "Finds pending stream entries that have been idle, and transfers them to a consumer.",
      xautoclaim},
     {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel1,

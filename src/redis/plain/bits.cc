@@ -42,9 +42,9 @@ void setbit(Call& call) {
   const KeyEntry key = call.peek_string(call[1]);
   call.reply.integer(bit_at(key.value, offset));
   if (offset / 8 >= key.value.size() || bit_at(key.value, offset) != bit) {
-    const int old = offset / 8 < key.value.size() ? key.value[offset / 8] : 0;
+    const int old_byte = offset / 8 < key.value.size() ? key.value[offset / 8] : 0;
     const int mask = 0x80 >> offset % 8;
-    const auto byte = static_cast<char>(bit ? old | mask : old & ~mask);
+    const auto byte = static_cast<char>(bit ? old_byte | mask : old_byte & ~mask);
     (void)overwrite(call, key, offset / 8, {&byte, 1});
     call.notify(KeyspaceEventClass::kString, "setbit", call[1]);
   }
@@ -60,7 +60,7 @@ uint64_t parse_unit(const Call& call, size_t at) {
 }
 
 IndexRange bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value) {
-  const IndexRange span = span_of(first, last, value.size() * 8 / unit);
+  const IndexRange span = normalize_range(first, last, value.size() * 8 / unit);
   return {span.begin * unit, span.end * unit};
 }
 
@@ -72,7 +72,7 @@ uint64_t word_at(const char* at) {
 
 // Returns the first whole bytes of a range of bits, and charges for reading them. The result is
 // empty if the range does not begin with a whole byte.
-std::string_view first_block(Call& call, std::string_view value, IndexRange span) {
+std::string_view leading_whole_bytes(Call& call, std::string_view value, IndexRange span) {
   constexpr uint64_t kBlockBytesMax = 4 * 1024;
   if (span.begin % 8 != 0) {
     return {};
@@ -112,7 +112,7 @@ int64_t popcount_bytes(std::string_view bytes) {
 }
 
 // Returns how many bytes at the beginning consist only of the bit `bit`.
-size_t leading_bytes_of(std::string_view bytes, bool bit) {
+size_t count_leading_bytes(std::string_view bytes, bool bit) {
   const uint64_t word = bit ? UINT64_MAX : 0;
   size_t at = 0;
   while (at + 8 <= bytes.size() && word_at(bytes.data() + at) == word) {
@@ -134,7 +134,7 @@ void bitcount(Call& call) {
       first < 0 && first > last ? IndexRange() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
   while (span.begin < span.end) {
-    if (const std::string_view block = first_block(call, key.value, span); !block.empty()) {
+    if (const std::string_view block = leading_whole_bytes(call, key.value, span); !block.empty()) {
       count += popcount_bytes(block);
       span.begin += block.size() * 8;
     } else {
@@ -145,8 +145,8 @@ void bitcount(Call& call) {
 }
 
 void bitpos(Call& call) {
-  const int64_t wanted = call.integer(2);
-  Call::require(wanted == 0 || wanted == 1, "ERR The bit argument must be 1 or 0.");
+  const int64_t target_bit = call.integer(2);
+  Call::require(target_bit == 0 || target_bit == 1, "ERR The bit argument must be 1 or 0.");
   const bool has_last = call.size() > 4;
   Call::require(call.size() <= 6, kSyntaxError);
   const int64_t first = call.size() > 3 ? call.integer(3) : 0;
@@ -154,14 +154,15 @@ void bitpos(Call& call) {
   const int64_t last = has_last ? call.integer(4) : -1;
   const KeyEntry key = call.peek_string(call[1]);
   if (!key.found) {
-    return call.reply.integer(-wanted);
+    return call.reply.integer(-target_bit);
   }
   IndexRange span = bit_span(first, last, unit, key.value);
   // If the client gave no end position, the string is treated as if zeros followed it. A search for
   // a 0 bit then succeeds just past the end at the latest.
-  const bool may_match_past_end = wanted == 0 && !has_last && span.begin < span.end;
-  while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
-    const size_t skipped = leading_bytes_of(first_block(call, key.value, span), wanted == 0);
+  const bool may_match_past_end = target_bit == 0 && !has_last && span.begin < span.end;
+  while (span.begin < span.end && bit_at(key.value, span.begin) != (target_bit == 1)) {
+    const size_t skipped =
+        count_leading_bytes(leading_whole_bytes(call, key.value, span), target_bit == 0);
     span.begin += std::max<uint64_t>(skipped * 8, 1);
   }
   call.reply.integer(span.begin < span.end || may_match_past_end ? static_cast<int64_t>(span.begin)
@@ -185,8 +186,8 @@ enum class BitOperator : uint8_t { kAnd, kOr, kXor, kNot, kDiff, kDiff1, kAndOr,
 std::optional<BitOperator> find_bit_operator(std::string_view word) {
   constexpr std::array<std::string_view, 8> kNames = {"and",  "or",    "xor",   "not",
                                                       "diff", "diff1", "andor", "one"};
-  const auto name =
-      std::ranges::find_if(kNames, [&](auto each) { return equals_ignore_case(word, each); });
+  const auto name = std::ranges::find_if(
+      kNames, [&](auto candidate) { return equals_ignore_case(word, candidate); });
   if (name == kNames.end()) {
     return std::nullopt;
   }
@@ -200,7 +201,7 @@ uint8_t level_of_bitop(Arguments arguments) {
 constexpr auto kAndNot = [](auto kept, auto cleared) { return kept & ~cleared; };
 
 std::string_view source_bits(Call& call, std::string_view key) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   return call.find_string(key).value;
 }
 
@@ -211,14 +212,14 @@ std::string fold_bits(Call& call, BitOperator operation, Arguments keys) {
   Call::require(!is_not || keys.size() == 1,
                 "ERR BITOP NOT must be called with a single source key.");
   std::string result;
-  size_t longest = 0;
+  size_t max_size = 0;
   for (size_t at = 0; at < keys.size(); ++at) {
     const std::string_view value = source_bits(call, keys[at]);
-    longest = std::max(longest, value.size());
+    max_size = std::max(max_size, value.size());
     // AND gives zeros beyond the shortest source, so those bytes need not be computed. NOT is
     // computed as an XOR with 0xff bytes.
     const bool shrinks = is_and && at > 0;
-    result.resize(shrinks ? std::min(result.size(), value.size()) : longest,
+    result.resize(shrinks ? std::min(result.size(), value.size()) : max_size,
                   is_and || is_not ? '\xff' : '\0');
     const std::string_view source = value.substr(0, result.size());
     if (is_and) {
@@ -230,7 +231,7 @@ std::string fold_bits(Call& call, BitOperator operation, Arguments keys) {
     }
     call.maybe_yield(source.size() / 32);
   }
-  result.resize(longest);
+  result.resize(max_size);
   return result;
 }
 
@@ -241,7 +242,7 @@ std::string combine_first_with_others(Call& call, BitOperator operation, Argumen
                " must be called with at least two source keys.");
   }
   std::string first(source_bits(call, keys.front()));
-  call.maybe_yield_for(first.size());
+  call.maybe_yield_for_bytes(first.size());
   std::string others = fold_bits(call, BitOperator::kOr, keys.subspan(1));
   first.resize(std::max(first.size(), others.size()));
   others.resize(first.size());
@@ -258,7 +259,7 @@ std::string combine_first_with_others(Call& call, BitOperator operation, Argumen
 }
 
 // Computes ONE: the bits that are set in exactly one source.
-std::string unique_bits(Call& call, Arguments keys) {
+std::string bits_set_in_exactly_one(Call& call, Arguments keys) {
   std::string seen;
   std::string repeated;
   std::string overlap;
@@ -281,7 +282,7 @@ std::string bitop_result(Call& call, BitOperator operation, Arguments keys) {
     case BitOperator::kDiff:
     case BitOperator::kDiff1:
     case BitOperator::kAndOr: return combine_first_with_others(call, operation, keys);
-    case BitOperator::kOne: return unique_bits(call, keys);
+    case BitOperator::kOne: return bits_set_in_exactly_one(call, keys);
     default: return fold_bits(call, operation, keys);
   }
 }
@@ -302,23 +303,23 @@ void bitop(Call& call) {
 
 // ---- fields -------------------------------------------------------------------------------------
 
-using Wide = __int128;
+using Int128 = __int128;
 
 struct BitfieldOperation {
-  enum class Verb : uint8_t { kGet, kSet, kAdd };
+  enum class Kind : uint8_t { kGet, kSet, kAdd };
   enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
 
-  [[nodiscard]] Wide min() const { return is_signed ? -(Wide{1} << (width - 1)) : 0; }
-  [[nodiscard]] Wide max() const { return min() + (Wide{1} << width) - 1; }
-  [[nodiscard]] int64_t wrapped(Wide number) const {
+  [[nodiscard]] Int128 min() const { return is_signed ? -(Int128{1} << (width - 1)) : 0; }
+  [[nodiscard]] Int128 max() const { return min() + (Int128{1} << width) - 1; }
+  [[nodiscard]] int64_t wrap_to_width(Int128 number) const {
     return static_cast<int64_t>(min() + ((number - min()) & (max() - min())));
   }
   [[nodiscard]] uint64_t end_bit() const { return offset + static_cast<uint64_t>(width); }
   [[nodiscard]] uint64_t end_byte() const { return (end_bit() + 7) / 8; }
   // The number of bits that follow the field in its last byte.
-  [[nodiscard]] uint64_t shift() const { return end_byte() * 8 - end_bit(); }
+  [[nodiscard]] uint64_t trailing_bits() const { return end_byte() * 8 - end_bit(); }
 
-  Verb verb = Verb::kGet;
+  Kind kind = Kind::kGet;
   Overflow overflow = Overflow::kWrap;
   bool is_signed = false;
   int64_t width = 0;
@@ -327,7 +328,7 @@ struct BitfieldOperation {
 };
 
 std::vector<BitfieldOperation> parse_bitfield_operations(Call& call) {
-  using enum BitfieldOperation::Verb;
+  using enum BitfieldOperation::Kind;
   using enum BitfieldOperation::Overflow;
   std::vector<BitfieldOperation> operations;
   BitfieldOperation field_op;
@@ -347,15 +348,15 @@ std::vector<BitfieldOperation> parse_bitfield_operations(Call& call) {
       continue;
     }
     if (call.is_keyword(at, "set")) {
-      field_op.verb = kSet;
+      field_op.kind = kSet;
     } else if (call.is_keyword(at, "incrby")) {
-      field_op.verb = kAdd;
+      field_op.kind = kAdd;
     } else {
-      field_op.verb = kGet;
+      field_op.kind = kGet;
     }
-    const size_t words = field_op.verb == kGet ? 3 : 4;
+    const size_t words = field_op.kind == kGet ? 3 : 4;
     Call::require(
-        (field_op.verb != kGet || call.is_keyword(at, "get")) && at + words <= call.size(),
+        (field_op.kind != kGet || call.is_keyword(at, "get")) && at + words <= call.size(),
         kSyntaxError);
     const std::string_view type = call[at + 1];
     field_op.is_signed = type.starts_with('i');
@@ -365,7 +366,7 @@ std::vector<BitfieldOperation> parse_bitfield_operations(Call& call) {
                   "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
                   "supported but i64 is.");
     field_op.offset = bit_offset(call[at + 2], field_op.width);
-    field_op.operand = field_op.verb == kGet ? 0 : call.integer(at + 3);
+    field_op.operand = field_op.kind == kGet ? 0 : call.integer(at + 3);
     operations.push_back(field_op);
     at += words;
   }
@@ -373,8 +374,8 @@ std::vector<BitfieldOperation> parse_bitfield_operations(Call& call) {
 }
 
 // Returns the bytes that contain the field, as a big-endian number.
-Wide read_field_bytes(const StringEditor& value, const BitfieldOperation& field_op) {
-  Wide bytes = 0;
+Int128 read_field_bytes(const StringEditor& value, const BitfieldOperation& field_op) {
+  Int128 bytes = 0;
   for (uint64_t at = field_op.offset / 8; at < field_op.end_byte(); ++at) {
     bytes = bytes << 8 | value.get(at);
   }
@@ -383,21 +384,21 @@ Wide read_field_bytes(const StringEditor& value, const BitfieldOperation& field_
 
 // Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
 std::optional<int64_t> write_field(StringEditor& value, const BitfieldOperation& field_op,
-                                   int64_t old) {
-  Wide wanted = field_op.operand;
-  if (field_op.verb == BitfieldOperation::Verb::kAdd) {
-    wanted += old;
+                                   int64_t old_value) {
+  Int128 exact_value = field_op.operand;
+  if (field_op.kind == BitfieldOperation::Kind::kAdd) {
+    exact_value += old_value;
   } else if (!field_op.is_signed) {
-    wanted = static_cast<uint64_t>(field_op.operand);
+    exact_value = static_cast<uint64_t>(field_op.operand);
   }
-  const Wide nearest = std::clamp(wanted, field_op.min(), field_op.max());
-  if (nearest != wanted && field_op.overflow == BitfieldOperation::Overflow::kFail) {
+  const Int128 clamped_value = std::clamp(exact_value, field_op.min(), field_op.max());
+  if (clamped_value != exact_value && field_op.overflow == BitfieldOperation::Overflow::kFail) {
     return std::nullopt;
   }
-  const int64_t number =
-      field_op.wrapped(field_op.overflow == BitfieldOperation::Overflow::kWrap ? wanted : nearest);
-  const Wide flipped = (number ^ old) & (field_op.max() - field_op.min());
-  Wide bytes = read_field_bytes(value, field_op) ^ (flipped << field_op.shift());
+  const int64_t number = field_op.wrap_to_width(
+      field_op.overflow == BitfieldOperation::Overflow::kWrap ? exact_value : clamped_value);
+  const Int128 changed_bits = (number ^ old_value) & (field_op.max() - field_op.min());
+  Int128 bytes = read_field_bytes(value, field_op) ^ (changed_bits << field_op.trailing_bits());
   for (uint64_t at = field_op.end_byte(); at > field_op.offset / 8; bytes >>= 8) {
     value.set(--at, static_cast<uint8_t>(bytes));
   }
@@ -408,13 +409,13 @@ void bitfield(Call& call) {
   const std::vector<BitfieldOperation> operations = parse_bitfield_operations(call);
   uint64_t written_bytes = 0;
   for (const BitfieldOperation& field_op : operations) {
-    if (field_op.verb != BitfieldOperation::Verb::kGet) {
+    if (field_op.kind != BitfieldOperation::Kind::kGet) {
       written_bytes = std::max(written_bytes, field_op.end_byte());
     }
   }
-  Call::require(written_bytes == 0 || call.command.may_change(),
+  Call::require(written_bytes == 0 || call.command.may_change_state(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
-  call.count_lookups(written_bytes == 0 ? 1 : 0);
+  call.set_lookups_to_count(written_bytes == 0 ? 1 : 0);
   const KeyEntry key = call.peek_string(call[1]);
   const bool grows = written_bytes > key.value.size();
   Call::require_string_size(written_bytes);
@@ -423,12 +424,13 @@ void bitfield(Call& call) {
   call.reply.array(operations.size());
   for (const BitfieldOperation& field_op : operations) {
     call.maybe_yield(written_bytes > 0 ? 16 : 2);
-    const int64_t old = field_op.wrapped(read_field_bytes(value, field_op) >> field_op.shift());
-    if (field_op.verb == BitfieldOperation::Verb::kGet) {
-      call.reply.integer(old);
-    } else if (const std::optional<int64_t> number = write_field(value, field_op, old)) {
-      call.reply.integer(field_op.verb == BitfieldOperation::Verb::kSet ? old : *number);
-      has_changed = has_changed || grows || *number != old;
+    const int64_t old_value =
+        field_op.wrap_to_width(read_field_bytes(value, field_op) >> field_op.trailing_bits());
+    if (field_op.kind == BitfieldOperation::Kind::kGet) {
+      call.reply.integer(old_value);
+    } else if (const std::optional<int64_t> number = write_field(value, field_op, old_value)) {
+      call.reply.integer(field_op.kind == BitfieldOperation::Kind::kSet ? old_value : *number);
+      has_changed = has_changed || grows || *number != old_value;
     } else {
       call.reply.null();
     }
@@ -444,16 +446,17 @@ void bitfield(Call& call) {
 constexpr Command kBitCommands[] = {
     {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel1,
      "Returns the bit at an offset in a string.", getbit},
-    {"setbit", 4, kStore, kOneKey.with_copy_estimator(copied_up_to_bit), "bitmap", "2.2.0", kLevel1,
+    {"setbit", 4, kWriteDenyOom, kOneKey.with_copy_estimator(setbit_padding_bytes), "bitmap",
+     "2.2.0", kLevel1,
      "Sets or clears the bit at an offset in a string, and returns its old value.", setbit},
     {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel1,
      "Counts the bits that are set in a string.", bitcount},
     {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel1,
      "Returns the position of the first set or clear bit in a string.", bitpos},
-    {"bitop", -4, kStore, KeyPositions{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0",
-     kLevel1.with(level_of_bitop), "Stores the result of a bitwise operation on strings in a key.",
-     bitop},
-    {"bitfield", -2, kStore, kOneKey.with_copy_estimator(nothing_copied), "bitmap", "3.2.0",
+    {"bitop", -4, kWriteDenyOom, KeyPositions{2, -1, 1, find_target_and_source_keys<2>}, "bitmap",
+     "2.6.0", kLevel1.with_option_levels(level_of_bitop),
+     "Stores the result of a bitwise operation on strings in a key.", bitop},
+    {"bitfield", -2, kWriteDenyOom, kOneKey.with_copy_estimator(nothing_copied), "bitmap", "3.2.0",
      kLevel1, "Reads, sets or increments integer bit fields in a string.", bitfield},
     {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel1,
      "Reads integer bit fields from a string.", bitfield},

@@ -31,27 +31,29 @@ Stamp decode_time(std::string_view bytes) {
 }  // namespace
 
 Hash::Hash(Call& call, std::string_view name)
-    : Collection(call, name, Type::kHash), is_small_(count == 0 || !fields.empty()) {}
+    : Collection(call, name, Type::kHash), is_small_(count == 0 || !header_payload.empty()) {}
 
 Hash::Field Hash::locate(std::string_view name) const {
   call().maybe_yield(1 + count / 16);
-  for (Reader reader(fields); reader.ok() && reader.remaining() > 0;) {
-    const size_t left = reader.remaining();
-    const bool is_wanted = reader.bytes() == name;
+  for (Reader reader(header_payload); reader.ok() && reader.remaining() > 0;) {
+    const size_t remaining_before = reader.remaining();
+    const bool is_match = reader.bytes() == name;
     const std::string_view value = reader.bytes();
-    if (is_wanted) {
-      return {value, fields.size() - left, left - reader.remaining()};
+    if (is_match) {
+      return {value, header_payload.size() - remaining_before,
+              remaining_before - reader.remaining()};
     }
   }
-  return {{}, fields.size(), 0};
+  return {{}, header_payload.size(), 0};
 }
 
-Value Hash::find(std::string_view name) {
+OptionalValue Hash::find(std::string_view name) {
   if (has_expired(name)) {
     return std::nullopt;
   }
-  const Value value = is_small_ ? locate(name).value : rows(kMemberTag).find(member_row(name));
-  call().maybe_yield_for(value.value_or("").size());
+  const OptionalValue value =
+      is_small_ ? locate(name).value : rows(kMemberTag).find(member_row(name));
+  call().maybe_yield_for_bytes(value.value_or("").size());
   return value;
 }
 
@@ -75,15 +77,15 @@ bool Hash::put_stored(std::string_view name, std::string_view value) {
     writer.bytes(name.substr(0, kSmallBytesMax));
     writer.bytes(value.substr(0, kSmallBytesMax));
     if (count + is_new <= kSmallFieldsMax &&
-        fields.size() - old.size + pair.size() <= kSmallBytesMax) {
-      fields.replace(old.offset, old.size, pair);
+        header_payload.size() - old.size + pair.size() <= kSmallBytesMax) {
+      header_payload.replace(old.offset, old.size, pair);
       count += is_new;
       return is_new;
     }
     for_each_stored([this](auto field, auto field_value) {
       rows(kMemberTag).put(member_row(field), field_value);
     });
-    fields.clear();
+    header_payload.clear();
     is_small_ = false;
   }
   const bool is_new = rows(kMemberTag).put(member_row(name), value);
@@ -99,7 +101,7 @@ bool Hash::erase_stored(std::string_view name) {
   if (is_small_) {
     const Field old = locate(name);
     was_found = old.value.has_value();
-    fields.erase(old.offset, old.size);
+    header_payload.erase(old.offset, old.size);
   } else {
     was_found = rows(kMemberTag).erase(member_row(name));
   }
@@ -126,51 +128,53 @@ void Hash::for_each_stored(const MemberReplyCallback& visit) {
     return;
   }
   call().maybe_yield(count / 2);
-  for (Reader reader(fields); reader.ok() && reader.remaining() > 0;) {
+  for (Reader reader(header_payload); reader.ok() && reader.remaining() > 0;) {
     const std::string_view name = reader.bytes();
     visit(name, reader.bytes());
   }
 }
 
-// Fills gaps_ with the positions of the fields that have expired but are still stored, so that
-// visit_at() can skip them. A hash whose fields expire steadily nearly always has a few such
-// fields, so this function runs often. For a large hash it therefore uses the index by expiry time,
-// and avoids a full scan.
-void Hash::find_gaps() {
-  call().allocate((count - size()) * sizeof(uint64_t));
+// Fills expired_positions_ with the positions of the fields that have expired but are still stored,
+// so that visit_at() can skip them. A hash whose fields expire steadily nearly always has a few
+// such fields, so this function runs often. For a large hash it therefore uses the index by expiry
+// time, and avoids a full scan.
+void Hash::find_expired_positions() {
+  call().charge_memory((count - size()) * sizeof(uint64_t));
   if (is_small_) {
     uint64_t rank = 0;
     for_each_stored([&](std::string_view name, std::string_view) {
-      gaps_.insert(gaps_.end(), has_expired(name) ? 1 : 0, rank++);
+      expired_positions_.insert(expired_positions_.end(), has_expired(name) ? 1 : 0, rank++);
     });
   } else {
     for (CollectionRows::Cursor at = rows(kExpiryOrderTag).first();
          at.valid() && decode_time(at.name()) <= call().now(); at.next()) {
-      gaps_.push_back(rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
-      std::ranges::push_heap(gaps_);
+      expired_positions_.push_back(
+          rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
+      std::ranges::push_heap(expired_positions_);
     }
     // Unlike std::sort, a heapsort can yield to the event loop between its steps.
-    for (auto end = gaps_.end(); end != gaps_.begin(); --end) {
+    for (auto end = expired_positions_.end(); end != expired_positions_.begin(); --end) {
       call().maybe_yield(1);
-      std::pop_heap(gaps_.begin(), end);
+      std::pop_heap(expired_positions_.begin(), end);
     }
   }
-  for (size_t earlier = 0; earlier < gaps_.size(); ++earlier) {
-    gaps_[earlier] -= earlier;
+  for (size_t i = 0; i < expired_positions_.size(); ++i) {
+    expired_positions_[i] -= i;
   }
 }
 
 void Hash::visit_at(uint64_t rank, const MemberReplyCallback& visit) {
-  if (has_expired_fields() && gaps_.empty()) {
-    find_gaps();
+  if (has_expired_fields() && expired_positions_.empty()) {
+    find_expired_positions();
   }
-  rank += static_cast<uint64_t>(std::ranges::upper_bound(gaps_, rank) - gaps_.begin());
+  rank += static_cast<uint64_t>(std::ranges::upper_bound(expired_positions_, rank) -
+                                expired_positions_.begin());
   if (!is_small_) {
     const CollectionRows::Cursor at = rows(kMemberTag).at_rank(rank);
     return visit(member_of(at.name()), at.value());
   }
   call().maybe_yield(1 + rank / 16);
-  Reader reader(fields);
+  Reader reader(header_payload);
   for (uint64_t skipped = 0; skipped < 2 * rank; ++skipped) {
     reader.bytes();
   }
@@ -188,7 +192,8 @@ uint64_t Hash::size() {
 }
 
 Stamp Hash::expiry_of(std::string_view name) {
-  const Value time = field_expiry == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
+  const OptionalValue time =
+      field_expiry == Stamp::never() ? OptionalValue() : rows(kFieldTtlTag).find(name);
   if (!time.has_value()) {
     return Stamp::never();
   }
@@ -227,7 +232,7 @@ bool Hash::remove_expired() {
   return removed > 0;
 }
 
-void Hash::encode_fields() {
+void Hash::encode_header_payload() {
   if (!std::exchange(has_changed_ttls_, false)) {
     return;
   }

@@ -37,7 +37,7 @@ class Hash : public Collection {
   bool remove_expired();
 
   // The string_views that the functions below provide are valid until the next change.
-  [[nodiscard]] Value find(std::string_view name);
+  [[nodiscard]] OptionalValue find(std::string_view name);
   void for_each(const MemberReplyCallback& visit);
   // Visits the field at this zero-based position, not counting expired fields. REQUIRES: rank <
   // size(), and the hash has not changed since the first call of visit_at().
@@ -52,10 +52,11 @@ class Hash : public Collection {
   [[nodiscard]] bool is_small() const { return is_small_; }
 
  private:
-  // A field of a small hash, with the byte range that it occupies in Collection::fields. If the
-  // field does not exist, the range is empty and lies at the end, where a new field is appended.
+  // A field of a small hash, with the byte range that it occupies in Collection::header_payload. If
+  // the field does not exist, the range is empty and lies at the end, where a new field is
+  // appended.
   struct Field {
-    Value value;
+    OptionalValue value;
     size_t offset;
     size_t size;
   };
@@ -66,14 +67,14 @@ class Hash : public Collection {
   bool put_stored(std::string_view name, std::string_view value);
   bool erase_stored(std::string_view name);
   void for_each_stored(const MemberReplyCallback& visit);
-  void find_gaps();
-  void encode_fields() override;
+  void find_expired_positions();
+  void encode_header_payload() override;
 
   bool is_small_;
   bool has_changed_ttls_ = false;
   // visit_at() must skip the expired fields that are still stored. For each of them, this has the
   // number of live fields before it, in ascending order.
-  std::vector<uint64_t> gaps_;
+  std::vector<uint64_t> expired_positions_;
 };
 
 }  // namespace quorate::redis::plain

@@ -29,15 +29,15 @@ Stamp parse_field_expiry(const Call& call, size_t at, ExpiryFormat format) {
     call.require_accurate_clock();
   }
   const int64_t base = is_absolute(format) ? 0 : call.now().millis();
-  if (number > (kFieldExpiryMillisMax - base) / millis_of(format)) {
+  if (number > (kFieldExpiryMillisMax - base) / millis_per_unit(format)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
   }
-  return Stamp::from_millis(base + number * millis_of(format));
+  return Stamp::from_millis(base + number * millis_per_unit(format));
 }
 
 // Fails with an error that quotes `word`. As in Redis, the quote is cut at the first zero byte, and
 // has no trailing line breaks.
-[[noreturn]] void fail_as_unknown(std::string_view word) {
+[[noreturn]] void fail_unknown_argument(std::string_view word) {
   word = word.substr(0, std::min<size_t>(word.find('\0'), 128));
   word = word.substr(0, word.find_last_not_of("\r\n") + 1);
   Call::fail("ERR unknown argument: " + std::string(word));
@@ -79,29 +79,29 @@ struct FieldListParser {
 
 // The arguments of HGETEX and HSETEX.
 struct FieldExpiryOptions : FieldListParser {
-  FieldExpiryOptions(const Call& call, bool is_set) {
+  FieldExpiryOptions(const Call& call, bool is_hsetex) {
     constexpr std::array<std::string_view, 4> kExpiryKeywords = {"ex", "px", "exat", "pxat"};
     for (size_t at = 2; at < call.size(); ++at) {
-      const auto time = std::ranges::find_if(kExpiryKeywords,
-                                             [&](auto each) { return call.is_keyword(at, each); });
+      const auto expiry_keyword = std::ranges::find_if(
+          kExpiryKeywords, [&](auto keyword) { return call.is_keyword(at, keyword); });
       if (call.is_keyword(at, "fields")) {
-        at = read(call, at, is_set ? 2 : 1, "ERR invalid number of fields");
-      } else if (is_set && (call.is_keyword(at, "fnx") || call.is_keyword(at, "fxx"))) {
+        at = read(call, at, is_hsetex ? 2 : 1, "ERR invalid number of fields");
+      } else if (is_hsetex && (call.is_keyword(at, "fnx") || call.is_keyword(at, "fxx"))) {
         Call::require(!must_exist.has_value(),
                       "ERR Only one of FXX or FNX arguments can be specified");
         must_exist = call.is_keyword(at, "fxx");
-      } else if (time == kExpiryKeywords.end() &&
-                 !call.is_keyword(at, is_set ? "keepttl" : "persist")) {
-        fail_as_unknown(call[at]);
+      } else if (expiry_keyword == kExpiryKeywords.end() &&
+                 !call.is_keyword(at, is_hsetex ? "keepttl" : "persist")) {
+        fail_unknown_argument(call[at]);
       } else if (expiry.has_value() || is_keep_or_persist) {
         Call::fail(std::string("ERR Only one of EX, PX, EXAT, PXAT or ") +
-                   (is_set ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
-      } else if (time == kExpiryKeywords.end()) {
+                   (is_hsetex ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
+      } else if (expiry_keyword == kExpiryKeywords.end()) {
         is_keep_or_persist = true;
       } else {
         Call::require(++at < call.size(), "ERR missing expire time");
-        expiry =
-            parse_field_expiry(call, at, static_cast<ExpiryFormat>(time - kExpiryKeywords.begin()));
+        expiry = parse_field_expiry(
+            call, at, static_cast<ExpiryFormat>(expiry_keyword - kExpiryKeywords.begin()));
       }
     }
     Call::require(!words.empty(), "ERR missing FIELDS argument");
@@ -157,10 +157,10 @@ class FieldExpiryUpdater {
 
 // ---- commands -----------------------------------------------------------------------------------
 
-template <ExpiryFormat kForm>
+template <ExpiryFormat kFormat>
 void hexpire(Call& call) {
   Hash hash(call, call[1]);
-  const Stamp expiry = parse_field_expiry(call, 2, kForm);
+  const Stamp expiry = parse_field_expiry(call, 2, kFormat);
   FieldListParser fields;
   std::string condition;
   for (size_t at = 3; at < call.size(); ++at) {
@@ -174,17 +174,17 @@ void hexpire(Call& call) {
                     "ERR Multiple condition flags specified");
       condition = lower_case(call[at]);
     } else {
-      fail_as_unknown(call[at]);
+      fail_unknown_argument(call[at]);
     }
   }
   Call::require(!fields.words.empty(), "ERR missing FIELDS argument");
   FieldExpiryUpdater updater(call, hash, expiry);
   call.reply.array(fields.words.size());
   for (const std::string_view field : fields.words) {
-    const Stamp old = hash.expiry_of(field);
-    const bool is_refused = condition == (old == Stamp::never() ? "xx" : "nx") ||
-                            (condition == "gt" && expiry <= old) ||
-                            (condition == "lt" && expiry >= old);
+    const Stamp old_expiry = hash.expiry_of(field);
+    const bool is_refused = condition == (old_expiry == Stamp::never() ? "xx" : "nx") ||
+                            (condition == "gt" && expiry <= old_expiry) ||
+                            (condition == "lt" && expiry >= old_expiry);
     if (!hash.find(field).has_value()) {
       call.reply.integer(kNoSuchField);
     } else if (is_refused) {
@@ -209,11 +209,11 @@ void hpersist(Call& call) {
 
 // Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Results in seconds are rounded up, unlike
 // the result of the TTL command.
-template <ExpiryFormat kForm>
+template <ExpiryFormat kFormat>
 void httl(Call& call) {
   Hash hash(call, call[1]);
   const Arguments fields = parse_field_list(call);
-  const int64_t base = is_absolute(kForm) ? 0 : call.now().millis();
+  const int64_t base = is_absolute(kFormat) ? 0 : call.now().millis();
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
     const Stamp expiry = hash.expiry_of(field);
@@ -222,7 +222,8 @@ void httl(Call& call) {
     } else if (expiry == Stamp::never()) {
       call.reply.integer(kFieldHasNoTtl);
     } else {
-      call.reply.integer((expiry.millis() - base + millis_of(kForm) - 1) / millis_of(kForm));
+      call.reply.integer((expiry.millis() - base + millis_per_unit(kFormat) - 1) /
+                         millis_per_unit(kFormat));
     }
   }
 }
@@ -231,7 +232,7 @@ void get_and_expire(Call& call, Hash& hash, Arguments fields, std::optional<Stam
   FieldExpiryUpdater updater(call, hash, expiry.value_or(Stamp::never()));
   call.reply.array(fields.size());
   for (const std::string_view field : fields) {
-    const Value value = hash.find(field);
+    const OptionalValue value = hash.find(field);
     write_value(call.reply, value);
     if (value.has_value() && expiry.has_value()) {
       updater.apply(field);
@@ -290,20 +291,20 @@ void hexpired(Call& call) {
 
 // Like EXPIRE, HEXPIRE and its variants are still accepted at the memory limit. Storing a TTL takes
 // a little memory, but frees more later.
-constexpr KeyPositions kKeyWithReserve = kOneKey.using_reserve();
+constexpr KeyPositions kOneKeyUsingMemoryReserve = kOneKey.using_memory_reserve();
 
 constexpr Command kHashTtlCommands[] = {
-    {"hexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the TTL of hash fields in seconds.", hexpire<ExpiryFormat::kEx>},
-    {"hpexpire", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the TTL of hash fields in milliseconds.", hexpire<ExpiryFormat::kPx>},
-    {"hexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the expiry time of hash fields, as a Unix time in seconds.",
+    {"hexpire", -6, kWriteDenyOomFast | kBlindWrite, kOneKeyUsingMemoryReserve, "hash", "7.4.0",
+     kLevel1, "Sets the TTL of hash fields in seconds.", hexpire<ExpiryFormat::kEx>},
+    {"hpexpire", -6, kWriteDenyOomFast | kBlindWrite, kOneKeyUsingMemoryReserve, "hash", "7.4.0",
+     kLevel1, "Sets the TTL of hash fields in milliseconds.", hexpire<ExpiryFormat::kPx>},
+    {"hexpireat", -6, kWriteDenyOomFast | kBlindWrite, kOneKeyUsingMemoryReserve, "hash", "7.4.0",
+     kLevel1, "Sets the expiry time of hash fields, as a Unix time in seconds.",
      hexpire<ExpiryFormat::kExAt>},
-    {"hpexpireat", -6, kStoreFast | kBlind, kKeyWithReserve, "hash", "7.4.0", kLevel1,
-     "Sets the expiry time of hash fields, as a Unix time in milliseconds.",
+    {"hpexpireat", -6, kWriteDenyOomFast | kBlindWrite, kOneKeyUsingMemoryReserve, "hash", "7.4.0",
+     kLevel1, "Sets the expiry time of hash fields, as a Unix time in milliseconds.",
      hexpire<ExpiryFormat::kPxAt>},
-    {"hpersist", -5, kWrite | kFast | kBlind, kOneKey, "hash", "7.4.0", kLevel1,
+    {"hpersist", -5, kWrite | kFast | kBlindWrite, kOneKey, "hash", "7.4.0", kLevel1,
      "Removes the TTLs of fields.", hpersist},
     {"httl", -5, kReadFast, kOneKey, "hash", "7.4.0", kLevel1,
      "Returns the TTLs of fields in seconds.", httl<ExpiryFormat::kEx>},
@@ -317,9 +318,9 @@ constexpr Command kHashTtlCommands[] = {
      httl<ExpiryFormat::kPxAt>},
     {"hgetdel", -5, kWrite | kFast, kOneKey, "hash", "8.0.0", kLevel1,
      "Returns the values of fields, and deletes the fields.", hgetdel},
-    {"hgetex", -5, kWrite | kFast, kKeyWithReserve, "hash", "8.0.0", kLevel1,
+    {"hgetex", -5, kWrite | kFast, kOneKeyUsingMemoryReserve, "hash", "8.0.0", kLevel1,
      "Returns the values of fields, and sets or removes their TTLs.", hgetex},
-    {"hsetex", -6, kStoreFast | kBlind, kOneKey, "hash", "8.0.0", kLevel1,
+    {"hsetex", -6, kWriteDenyOomFast | kBlindWrite, kOneKey, "hash", "8.0.0", kLevel1,
      "Sets fields of a hash, optionally with a condition and a TTL.", hsetex},
     {kExpireFieldsCommand, 2, kInternal | kWrite, kOneKey, "hash", "", kLevel1, "", hexpired},
 };

@@ -7,10 +7,10 @@
 namespace quorate::redis::plain {
 namespace {
 
-template <bool kCounts>
+template <bool kRepliesWithCount>
 void hset(Call& call) {
   if (call.size() % 2 != 0) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
   Hash hash(call, call[1]);
   int64_t added = 0;
@@ -18,7 +18,7 @@ void hset(Call& call) {
     added += hash.put(call[at], call[at + 1]);
   }
   save_and_notify_change(call, hash, KeyspaceEventClass::kHash, "hset");
-  if (kCounts) {
+  if (kRepliesWithCount) {
     call.reply.integer(added);
   } else {
     call.reply.ok();
@@ -55,7 +55,7 @@ void hincrby(Call& call) {
 }
 
 void hincrbyfloat(Call& call) {
-  Call::require(decimal_of(call[3], kNotAFloat).has_value(), "ERR value is NaN or Infinity");
+  Call::require(parse_decimal(call[3], kNotAFloat).has_value(), "ERR value is NaN or Infinity");
   Hash hash(call, call[1]);
   const std::string sum =
       add_decimal(call, hash.find(call[2]), call[3], "ERR hash value is not a float");
@@ -88,11 +88,11 @@ void hgetall(Call& call) {
   hash.for_each([&](auto name, auto value) { call.reply.field(name, value); });
 }
 
-template <bool kNames>
+template <bool kReturnsNames>
 void hkeys(Call& call) {
   Hash hash(call, call[1]);
   call.reply.array(hash.size());
-  hash.for_each([&](auto name, auto value) { call.reply.bulk(kNames ? name : value); });
+  hash.for_each([&](auto name, auto value) { call.reply.bulk(kReturnsNames ? name : value); });
 }
 
 bool has_novalues(Arguments arguments) {
@@ -104,7 +104,7 @@ bool has_novalues(Arguments arguments) {
 }
 
 void hscan(Call& call) {
-  (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
+  (void)parse_scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Hash hash(call, call[1]);
   const bool has_values = !has_novalues(call.arguments);
   const auto write = [&](std::string_view name, std::string_view value) -> size_t {
@@ -120,7 +120,7 @@ void hscan(Call& call) {
   if (!hash.found() || !hash.is_small()) {
     return scan_members(call, hash, write);
   }
-  const ScanOptions options = scan_options(call, 3, false);
+  const ScanOptions options = parse_scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
@@ -135,7 +135,7 @@ void hscan(Call& call) {
 
 void hrandfield(Call& call) {
   const bool has_count = call.size() > 2;
-  const int64_t count = has_count ? integer_between(call, 2, -INT64_MAX, INT64_MAX) : 1;
+  const int64_t count = has_count ? parse_integer_in_range(call, 2, -INT64_MAX, INT64_MAX) : 1;
   const bool with_values = call.size() == 4 && call.is_keyword(3, "withvalues");
   Call::require(call.size() <= 3 || with_values, kSyntaxError);
   Call::require(!with_values || std::abs(count) <= INT64_MAX / 2, "ERR value is out of range");
@@ -162,17 +162,17 @@ void hrandfield(Call& call) {
 }
 
 constexpr Command kHashCommands[] = {
-    {"hset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
+    {"hset", -4, kWriteDenyOomFast | kBlindWrite, kOneKey, "hash", "2.0.0", kLevel1,
      "Sets fields of a hash, and returns the number of new fields.", hset<true>},
-    {"hmset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1, "Sets fields of a hash.",
-     hset<false>},
-    {"hsetnx", 4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
+    {"hmset", -4, kWriteDenyOomFast | kBlindWrite, kOneKey, "hash", "2.0.0", kLevel1,
+     "Sets fields of a hash.", hset<false>},
+    {"hsetnx", 4, kWriteDenyOomFast | kBlindWrite, kOneKey, "hash", "2.0.0", kLevel1,
      "Sets a field of a hash, only if the field does not exist.", hsetnx},
-    {"hdel", -3, kWrite | kFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
+    {"hdel", -3, kWrite | kFast | kBlindWrite, kOneKey, "hash", "2.0.0", kLevel1,
      "Deletes fields of a hash.", hdel},
-    {"hincrby", 4, kStoreFast, kOneKey, "hash", "2.0.0", kLevel1,
+    {"hincrby", 4, kWriteDenyOomFast, kOneKey, "hash", "2.0.0", kLevel1,
      "Increments the value of a hash field by an integer.", hincrby},
-    {"hincrbyfloat", 4, kStoreFast, kOneKey, "hash", "2.6.0", kLevel1,
+    {"hincrbyfloat", 4, kWriteDenyOomFast, kOneKey, "hash", "2.6.0", kLevel1,
      "Increments the value of a hash field by a decimal number.", hincrbyfloat},
     {"hget", 3, kReadFast, kOneKey, "hash", "2.0.0", kLevel1, "Returns the value of a field.",
      hget},

@@ -27,10 +27,10 @@ namespace quorate::redis::plain {
 namespace {
 
 constexpr int kIndexBits = 14;
-constexpr uint32_t kRegisters = 1 << kIndexBits;
+constexpr uint32_t kRegisterCount = 1 << kIndexBits;
 constexpr uint8_t kRankMax = 64 - kIndexBits + 1;
 constexpr size_t kHeaderBytes = 16;
-constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
+constexpr size_t kDenseBytes = kHeaderBytes + kRegisterCount * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
 // How much one pass over all registers counts towards a command's work limit (WorkBudget).
@@ -38,7 +38,7 @@ constexpr uint64_t kStepsPerSketch = 512;
 // PFADD searches a sparse value once for each element. With more elements than this, decoding all
 // registers is faster.
 constexpr size_t kSparseSearchesMax = 8;
-constexpr uint8_t kStaleCount = 0x80;  // a flag in the last byte of the header
+constexpr uint8_t kStaleCountFlag = 0x80;  // a flag in the last byte of the header
 constexpr char kCorruptedSketch[] = "INVALIDOBJ Corrupted HLL object detected";
 
 // MurmurHash64A with Redis's seed.
@@ -64,24 +64,24 @@ struct HllRegister {
 };
 
 HllRegister register_of(Call& call, std::string_view element) {
-  call.maybe_yield_for(element.size());
+  call.maybe_yield_for_bytes(element.size());
   const uint64_t hash = murmur(element);
   const int zeros = std::countr_zero(hash >> kIndexBits);
-  return {hash % kRegisters, static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax))};
+  return {hash % kRegisterCount, static_cast<uint8_t>(std::min<int>(zeros + 1, kRankMax))};
 }
 
 // ---- the dense form -----------------------------------------------------------------------------
 
 // Raises a register of the dense value to `update.rank`. Returns true if the value has changed.
-bool raise_dense(StringEditor& value, HllRegister update) {
+bool raise_dense_register(StringEditor& value, HllRegister update) {
   const size_t offset = kHeaderBytes + update.index * 6 / 8;
   const size_t shift = update.index * 6 % 8;
   int bytes = value.get(offset) | value.get(offset + 1) << 8;
-  const int old = bytes >> shift & 63;
-  if (update.rank <= old) {
+  const int old_rank = bytes >> shift & 63;
+  if (update.rank <= old_rank) {
     return false;
   }
-  bytes += (update.rank - old) << shift;
+  bytes += (update.rank - old_rank) << shift;
   value.set(offset, static_cast<uint8_t>(bytes));
   if (shift + 6 > 8) {
     value.set(offset + 1, static_cast<uint8_t>(bytes >> 8));
@@ -131,7 +131,7 @@ struct SparseRun {
 void append_run(SparseRun run, std::string& value) {
   while (run.length > 0) {
     const size_t length_minus_one =
-        std::min<size_t>(run.length, run.rank == 0 ? kRegisters : 4) - 1;
+        std::min<size_t>(run.length, run.rank == 0 ? kRegisterCount : 4) - 1;
     if (length_minus_one >= 64) {
       value.push_back(static_cast<char>(0x40 | length_minus_one >> 8));
     }
@@ -141,38 +141,38 @@ void append_run(SparseRun run, std::string& value) {
   }
 }
 
-// Like raise_dense(). It splits the register's run, and joins the register with neighbouring runs
-// of the same rank. REQUIRES: the rank is at most kSparseRankMax.
-bool raise_sparse(std::string& value, HllRegister update) {
+// Like raise_dense_register(). It splits the register's run, and joins the register with
+// neighbouring runs of the same rank. REQUIRES: the rank is at most kSparseRankMax.
+bool raise_sparse_register(std::string& value, HllRegister update) {
   size_t begin = kHeaderBytes;
   size_t end = begin;
-  size_t before = update.index;
+  size_t registers_before = update.index;
   SparseRun previous;
   SparseRun run = read_run(value, end);
-  while (before >= run.length) {
-    before -= run.length;
+  while (registers_before >= run.length) {
+    registers_before -= run.length;
     begin = end;
     previous = std::exchange(run, read_run(value, end));
   }
   if (update.rank <= run.rank) {
     return false;
   }
-  const size_t after = run.length - before - 1;
-  SparseRun raised{update.rank, 1};
-  if (before == 0 && previous.rank == update.rank) {
-    raised.length += previous.length;
+  const size_t registers_after = run.length - registers_before - 1;
+  SparseRun new_run{update.rank, 1};
+  if (registers_before == 0 && previous.rank == update.rank) {
+    new_run.length += previous.length;
     --begin;
   }
-  if (size_t next_end = end; after == 0 && end < value.size()) {
+  if (size_t next_end = end; registers_after == 0 && end < value.size()) {
     if (const SparseRun next = read_run(value, next_end); next.rank == update.rank) {
-      raised.length += next.length;
+      new_run.length += next.length;
       end = next_end;
     }
   }
   std::string runs;
-  append_run({run.rank, before}, runs);
-  append_run(raised, runs);
-  append_run({run.rank, after}, runs);
+  append_run({run.rank, registers_before}, runs);
+  append_run(new_run, runs);
+  append_run({run.rank, registers_after}, runs);
   value.replace(begin, end - begin, runs);
   return true;
 }
@@ -193,7 +193,7 @@ KeyEntry find_sketch(Call& call, std::string_view name) {
 bool is_dense(const KeyEntry& key) { return key.found && key.value[4] == 0; }
 
 void put_sketch(Call& call, std::string value, Stamp expires) {
-  value[kHeaderBytes - 1] |= static_cast<char>(kStaleCount);
+  value[kHeaderBytes - 1] |= static_cast<char>(kStaleCountFlag);
   call.put_string(call[1], value, expires);
   call.notify(KeyspaceEventClass::kString, "pfadd", call[1]);
 }
@@ -220,14 +220,14 @@ class HyperLogLog {
   [[nodiscard]] int64_t count(Call& call) const {
     call.maybe_yield(kStepsPerSketch);
     std::array<uint32_t, 64> histogram{};
-    for (size_t index = 0; index < kRegisters; index += 8) {
+    for (size_t index = 0; index < kRegisterCount; index += 8) {
       for (uint64_t registers = load_eight_registers(index); registers != 0; registers >>= 8) {
         ++histogram[registers & 63];
       }
     }
     // The loop has skipped most zeros.
-    histogram[0] = kRegisters - std::accumulate(histogram.begin() + 1, histogram.end(), 0u);
-    return estimate_count(std::span(histogram).first(kRankMax + 1), kRegisters);
+    histogram[0] = kRegisterCount - std::accumulate(histogram.begin() + 1, histogram.end(), 0u);
+    return estimate_count(std::span(histogram).first(kRankMax + 1), kRegisterCount);
   }
 
   [[nodiscard]] std::string value(Call& call) const {
@@ -235,7 +235,7 @@ class HyperLogLog {
     std::string bytes = sparse_header();
     if (is_dense_ || !append_sparse(bytes)) {
       bytes.assign("HYLL").resize(kDenseBytes);
-      for (size_t index = 0; index < kRegisters; index += 8) {
+      for (size_t index = 0; index < kRegisterCount; index += 8) {
         const uint64_t registers = pack_registers(load_eight_registers(index));
         std::memcpy(&bytes[kHeaderBytes + index / 8 * 6], &registers, 6);
       }
@@ -251,15 +251,15 @@ class HyperLogLog {
   }
 
   void merge_dense(std::string_view value) {
-    std::array<uint8_t, kRegisters> other;
-    for (size_t index = 0; index < kRegisters; index += 8) {
+    std::array<uint8_t, kRegisterCount> other;
+    for (size_t index = 0; index < kRegisterCount; index += 8) {
       // The word begins two bytes early, so that the last one ends within the value.
       uint64_t registers = 0;
       std::memcpy(&registers, &value[kHeaderBytes + index / 8 * 6 - 2], sizeof(registers));
       registers = unpack_registers(registers >> 16);
       std::memcpy(&other[index], &registers, sizeof(registers));
     }
-    for (size_t index = 0; index < kRegisters; ++index) {
+    for (size_t index = 0; index < kRegisterCount; ++index) {
       ranks_[index] = std::max(ranks_[index], other[index]);
     }
   }
@@ -268,13 +268,13 @@ class HyperLogLog {
     size_t index = 0;
     for (size_t at = kHeaderBytes; at < value.size();) {
       const SparseRun run = read_run(value, at);
-      Call::require(index + run.length <= kRegisters, kCorruptedSketch);
-      for (size_t each = 0; run.rank > 0 && each < run.length; ++each) {
-        raise_register({index + each, run.rank});
+      Call::require(index + run.length <= kRegisterCount, kCorruptedSketch);
+      for (size_t i = 0; run.rank > 0 && i < run.length; ++i) {
+        raise_register({index + i, run.rank});
       }
       index += run.length;
     }
-    Call::require(index == kRegisters, kCorruptedSketch);
+    Call::require(index == kRegisterCount, kCorruptedSketch);
   }
 
   // Appends the registers to `value` in the sparse encoding. Returns false if they do not fit that
@@ -293,7 +293,7 @@ class HyperLogLog {
     return value.size() <= kSparseBytesMax;
   }
 
-  std::array<uint8_t, kRegisters> ranks_{};
+  std::array<uint8_t, kRegisterCount> ranks_{};
   bool is_dense_ = false;
 };
 
@@ -302,13 +302,13 @@ bool add_to_dense(Call& call, const KeyEntry& key) {
   StringEditor value(key.value);
   bool has_changed = false;
   for (const std::string_view element : call.arguments.subspan(2)) {
-    has_changed |= raise_dense(value, register_of(call, element));
+    has_changed |= raise_dense_register(value, register_of(call, element));
   }
   if (!has_changed) {
     return false;
   }
-  if (const uint8_t flags = value.get(kHeaderBytes - 1); (flags & kStaleCount) == 0) {
-    value.set(kHeaderBytes - 1, flags | kStaleCount);
+  if (const uint8_t flags = value.get(kHeaderBytes - 1); (flags & kStaleCountFlag) == 0) {
+    value.set(kHeaderBytes - 1, flags | kStaleCountFlag);
   }
   value.save(call, kDenseBytes);
   call.notify(KeyspaceEventClass::kString, "pfadd", call[1]);
@@ -335,7 +335,7 @@ bool add_to_sparse(Call& call, const KeyEntry& key) {
   std::string value(key.value);
   if (!key.found) {
     value = sparse_header();
-    append_run({0, kRegisters}, value);
+    append_run({0, kRegisterCount}, value);
   }
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
@@ -344,7 +344,7 @@ bool add_to_sparse(Call& call, const KeyEntry& key) {
     if (update.rank > kSparseRankMax) {
       return add_to_decoded(call, key);
     }
-    has_changed |= raise_sparse(value, update);
+    has_changed |= raise_sparse_register(value, update);
   }
   if (value.size() > kSparseBytesMax) {
     return add_to_decoded(call, key);
@@ -363,7 +363,7 @@ void pfadd(Call& call) {
 HyperLogLog merge_all(Call& call) {
   HyperLogLog sketch;
   for (const std::string_view name : call.arguments.subspan(1)) {
-    call.count_lookups(1);
+    call.set_lookups_to_count(1);
     sketch.merge(call, find_sketch(call, name));
   }
   return sketch;
@@ -375,13 +375,13 @@ void pfcount(Call& call) {
     return call.reply.integer(merge_all(call).count(call));
   }
   const KeyEntry key = find_sketch(call, call[1]);
-  CardinalityCache& cache = call.context.view.cardinalities();
-  std::optional<int64_t> count = cache.find(key.modified);
+  CardinalityCache& cache = call.context.view.cardinality_cache();
+  std::optional<int64_t> count = cache.find(key.mod_revision);
   if (!count.has_value()) {
     HyperLogLog sketch;
     sketch.merge(call, key);
     count = sketch.count(call);
-    cache.add(key.modified, *count);
+    cache.add(key.mod_revision, *count);
   }
   call.reply.integer(*count);
 }
@@ -393,12 +393,12 @@ void pfmerge(Call& call) {
 }
 
 constexpr Command kHyperLogLogCommands[] = {
-    {"pfadd", -2, kStoreFast | kBlind, kOneKey.with_copy_estimator(nothing_copied), "hyperloglog",
-     "2.8.9", kLevel1, "Adds elements to a HyperLogLog.", pfadd},
+    {"pfadd", -2, kWriteDenyOomFast | kBlindWrite, kOneKey.with_copy_estimator(nothing_copied),
+     "hyperloglog", "2.8.9", kLevel1, "Adds elements to a HyperLogLog.", pfadd},
     {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel1,
      "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
-    {"pfmerge", -2, kStore, KeyPositions{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9",
-     kLevel1, "Merges HyperLogLogs into a destination key.", pfmerge},
+    {"pfmerge", -2, kWriteDenyOom, KeyPositions{1, -1, 1, find_target_and_source_keys<1>},
+     "hyperloglog", "2.8.9", kLevel1, "Merges HyperLogLogs into a destination key.", pfmerge},
 };
 
 }  // namespace

@@ -13,7 +13,7 @@
 namespace quorate::redis::plain {
 namespace {
 
-constexpr char kSameKey[] = "ERR source and destination objects are the same";
+constexpr char kSameKeyError[] = "ERR source and destination objects are the same";
 // The memory that is charged for a key in a page of SCAN, in addition to its length.
 constexpr size_t kCollectedKeyBytes = 32;
 
@@ -34,7 +34,7 @@ void key_type(Call& call) {
 
 // ---- expiry -------------------------------------------------------------------------------------
 
-template <ExpiryFormat kForm>
+template <ExpiryFormat kFormat>
 void expire(Call& call) {
   const Arguments options = call.arguments.subspan(3);
   for (const std::string_view word : options) {
@@ -51,22 +51,22 @@ void expire(Call& call) {
                 "ERR NX and XX, GT or LT options at the same time are not compatible");
   Call::require(!(has_option("gt") && has_option("lt")),
                 "ERR GT and LT options at the same time are not compatible");
-  const Stamp expires = parse_expiry(call, 2, kForm, false);
-  const Stamp old = call.find(call[1]).expires;
-  const bool is_refused = has_option(old == Stamp::never() ? "xx" : "nx") ||
-                          (has_option("gt") && expires.millis() <= old.millis()) ||
-                          (has_option("lt") && expires.millis() >= old.millis());
+  const Stamp expires = parse_expiry(call, 2, kFormat, false);
+  const Stamp old_expiry = call.find(call[1]).expires;
+  const bool is_refused = has_option(old_expiry == Stamp::never() ? "xx" : "nx") ||
+                          (has_option("gt") && expires.millis() <= old_expiry.millis()) ||
+                          (has_option("lt") && expires.millis() >= old_expiry.millis());
   call.reply.integer(!is_refused && expire_key(call, call[1], expires));
 }
 
-template <ExpiryFormat kForm>
+template <ExpiryFormat kFormat>
 void ttl(Call& call) {
   const KeyEntry key = call.find(call[1]);
   if (!key.found || key.expires == Stamp::never()) {
     return call.reply.integer(key.found ? -1 : -2);
   }
-  const int64_t millis = key.expires.millis() - (is_absolute(kForm) ? 0 : call.now().millis());
-  call.reply.integer((millis + millis_of(kForm) / 2) / millis_of(kForm));
+  const int64_t millis = key.expires.millis() - (is_absolute(kFormat) ? 0 : call.now().millis());
+  call.reply.integer((millis + millis_per_unit(kFormat) / 2) / millis_per_unit(kFormat));
 }
 
 void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
@@ -74,16 +74,16 @@ void persist(Call& call) { call.reply.integer(persist_key(call, call[1])); }
 // ---- moving and copying -------------------------------------------------------------------------
 
 DbIndex parse_database(const Call& call, size_t at) {
-  const int64_t db = integer_between(call, at, INT32_MIN, INT32_MAX);
-  Call::require(db >= 0 && db < kDatabases, "ERR DB index is out of range");
+  const int64_t db = parse_integer_in_range(call, at, INT32_MIN, INT32_MAX);
+  Call::require(db >= 0 && db < kDatabaseCount, "ERR DB index is out of range");
   return static_cast<DbIndex>(db);
 }
 
 template <bool kReplaces>
 void rename_key(Call& call) {
   Call::require(call.find(call[1]).found, kNoSuchKey);
-  const bool moves = call[1] != call[2] && (kReplaces || !call.find(call[2]).found);
-  if (moves) {
+  const bool should_move = call[1] != call[2] && (kReplaces || !call.find(call[2]).found);
+  if (should_move) {
     call.move(call.db_key(call[1]), call.db_key(call[2]));
     call.notify(KeyspaceEventClass::kGeneric, "rename_from", call[1]);
     call.notify(KeyspaceEventClass::kGeneric, "rename_to", call[2]);
@@ -91,20 +91,20 @@ void rename_key(Call& call) {
   if (kReplaces) {
     call.reply.ok();
   } else {
-    call.reply.integer(moves);
+    call.reply.integer(should_move);
   }
 }
 
 void move_key(Call& call) {
   const DbKey target{parse_database(call, 2), call[1]};
-  Call::require(target.db != call.context.db, kSameKey);
-  const bool moves = call.find(call[1]).found && !call.find(target).found;
-  if (moves) {
+  Call::require(target.db != call.context.db, kSameKeyError);
+  const bool should_move = call.find(call[1]).found && !call.find(target).found;
+  if (should_move) {
     call.move(call.db_key(call[1]), target);
     call.notify(KeyspaceEventClass::kGeneric, "move_from", call[1]);
     call.notify(KeyspaceEventClass::kGeneric, "move_to", target);
   }
-  call.reply.integer(moves);
+  call.reply.integer(should_move);
 }
 
 void copy_key(Call& call) {
@@ -118,14 +118,14 @@ void copy_key(Call& call) {
       target.db = parse_database(call, ++at);
     }
   }
-  Call::require(target.db != call.context.db || call[1] != call[2], kSameKey);
-  call.count_lookups(1);
-  const bool copies = call.find(call[1]).found && (replaces || !call.find(target).found);
-  if (copies) {
+  Call::require(target.db != call.context.db || call[1] != call[2], kSameKeyError);
+  call.set_lookups_to_count(1);
+  const bool should_copy = call.find(call[1]).found && (replaces || !call.find(target).found);
+  if (should_copy) {
     call.copy(call.db_key(call[1]), target);
     call.notify(KeyspaceEventClass::kGeneric, "copy_to", target);
   }
-  call.reply.integer(copies);
+  call.reply.integer(should_copy);
 }
 
 // ---- OBJECT and MEMORY --------------------------------------------------------------------------
@@ -144,16 +144,16 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
     return "raw";
   }
   if (key.type == Type::kSet) {
-    return Set(call, name).integers().empty() ? "hashtable" : "intset";
+    return Set(call, name).sorted_intset_members().empty() ? "hashtable" : "intset";
   }
   if (key.type == Type::kList || key.type == Type::kStream) {
     return key.type == Type::kList ? "quicklist" : "stream";
   }
   Collection collection(call, name, key.type);
-  bool fits = is_packed(collection);
-  if (!collection.fields.empty() && key.type == Type::kHash) {
+  bool fits = fits_in_listpack(collection);
+  if (!collection.header_payload.empty() && key.type == Type::kHash) {
     Hash(call, name).for_each([&fits](std::string_view field, std::string_view value) {
-      fits = fits && std::max(field.size(), value.size()) <= kPackedBytesMax;
+      fits = fits && std::max(field.size(), value.size()) <= kListpackValueBytesMax;
     });
   }
   if (fits) {
@@ -166,7 +166,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
 }
 
 void object_encoding(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   const KeyEntry key = call.peek(call.db_key(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
@@ -193,7 +193,7 @@ void object_idletime(Call& call) {
 // fails in a transaction that every replica executes, because the results would differ.
 void object_freq(Call& call) {
   const StoreView& view = call.context.view;
-  const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
+  const bool is_lfu = setting_of(view, kEvictionPolicySetting).ends_with("lfu");
   if (is_lfu && (call.context.store == nullptr || call.context.effects != nullptr) &&
       key_error(call[2]).empty()) {
     call.maybe_yield(kSeekSteps + call[2].size() / 128);
@@ -218,7 +218,7 @@ void memory_usage(Call& call) {
   for (size_t at = 3; at < call.size(); at += 2) {
     Call::require(call.is_keyword(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
-  call.count_lookups(0);
+  call.set_lookups_to_count(0);
   const KeyEntry key = call.find(call[2]);
   if (!key.found) {
     return call.reply.null();
@@ -229,7 +229,7 @@ void memory_usage(Call& call) {
 }
 
 void list_subcommands(Call& call) {
-  help(call, upper_case(call[0]), find_command(call[0])->subcommands);
+  write_help_reply(call, upper_case(call[0]), find_command(call[0])->subcommands);
 }
 
 // ---- all keys -----------------------------------------------------------------------------------
@@ -238,7 +238,7 @@ void list_subcommands(Call& call) {
 // the key.
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey& visit) {
-  call.count_lookups(0);
+  call.set_lookups_to_count(0);
   const StoreView& view = call.context.view;
   if (view.key_count(db) == 0) {
     return true;  // the table may still have millions of flushed keys
@@ -248,10 +248,13 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
   state::Table::Cursor at = view.table().at_or_after(start_key);
   // Each lookup is a cache miss in a large table. A second cursor runs ahead and prefetches them.
   constexpr size_t kPrefetchAheadKeys = 4;
-  state::Table::Cursor ahead = at;
-  for (size_t wanted = kPrefetchAheadKeys; at.valid() && at.key().starts_with(prefix); ++wanted) {
-    for (; wanted > 0 && ahead.valid() && ahead.key().starts_with(prefix); --wanted, ahead.next()) {
-      (void)view.table().prefetch(ahead.key());
+  state::Table::Cursor prefetch_cursor = at;
+  for (size_t prefetch_count = kPrefetchAheadKeys; at.valid() && at.key().starts_with(prefix);
+       ++prefetch_count) {
+    for (;
+         prefetch_count > 0 && prefetch_cursor.valid() && prefetch_cursor.key().starts_with(prefix);
+         --prefetch_count, prefetch_cursor.next()) {
+      (void)view.table().prefetch(prefetch_cursor.key());
     }
     start_key = at.key();
     const std::string_view name = std::string_view(start_key).substr(prefix.size());
@@ -263,7 +266,7 @@ bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey
       at.next();
     } else {
       at = view.table().at_or_after(start_key + '\0');  // the change has invalidated the cursors
-      ahead = {};
+      prefetch_cursor = {};
     }
   }
   return true;
@@ -277,7 +280,7 @@ IndexRange ranks_of_keys(const Call& call) {
   return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
 }
 
-bool is_selected(const ScanOptions& options, std::string_view name, Type type) {
+bool matches_scan_filters(const ScanOptions& options, std::string_view name, Type type) {
   return (!options.type.has_value() || equals_ignore_case(*options.type, name_of(type))) &&
          options.pattern.matches(name);
 }
@@ -286,7 +289,7 @@ void write_keys(Call& call, const ScanOptions& options) {
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   size_t count = 0;
   for_each_key(call, call.context.db, {}, [&](std::string_view name, Type type) {
-    if (is_selected(options, name, type)) {
+    if (matches_scan_filters(options, name, type)) {
       call.reply.bulk(name);
       ++count;
     }
@@ -302,11 +305,11 @@ void match_keys(Call& call) { write_keys(call, {GlobPattern(call, call[1])}); }
 // its writes, so they never depend on these cursors.
 void write_scan_page(Call& call, uint64_t cursor, const ScanOptions& options) {
   ScanCursors& cursors = *call.context.script_cursors;
-  const std::string database = call.context.view.keys_prefix(call.context.db);
-  const std::string position = cursor == 0 ? database : cursors.find(cursor).value_or("");
-  Call::require(position.starts_with(database), "ERR invalid cursor");
+  const std::string db_prefix = call.context.view.keys_prefix(call.context.db);
+  const std::string position = cursor == 0 ? db_prefix : cursors.use_cursor(cursor).value_or("");
+  Call::require(position.starts_with(db_prefix), "ERR invalid cursor");
   const std::string_view first = std::max<std::string_view>(
-      std::string_view(position).substr(database.size()), options.prefix);
+      std::string_view(position).substr(db_prefix.size()), options.prefix);
   std::vector<std::string> keys;
   uint64_t keys_left = options.count;
   uint64_t next = 0;
@@ -315,11 +318,11 @@ void write_scan_page(Call& call, uint64_t cursor, const ScanOptions& options) {
       return false;
     }
     if (keys_left-- == 0) {
-      next = cursors.remember(call.context.view.keyspace(), database + std::string(name));
+      next = cursors.create_cursor(call.context.view.keyspace(), db_prefix + std::string(name));
       return false;
     }
-    if (is_selected(options, name, type)) {
-      call.allocate(name.size() + kCollectedKeyBytes);
+    if (matches_scan_filters(options, name, type)) {
+      call.charge_memory(name.size() + kCollectedKeyBytes);
       keys.emplace_back(name);
     }
     return true;
@@ -335,8 +338,8 @@ void write_scan_page(Call& call, uint64_t cursor, const ScanOptions& options) {
 // Implements SCAN inside a script or a transaction. Any other SCAN is handled by the connection
 // layer. Every replica may run a transaction, so its SCAN has no cursors, and returns all keys.
 void scan_keys(Call& call) {
-  const uint64_t cursor = scan_cursor(call, 1);
-  const ScanOptions options = scan_options(call, 2, true);
+  const uint64_t cursor = parse_scan_cursor(call, 1);
+  const ScanOptions options = parse_scan_options(call, 2, true);
   if (call.context.level >= kLevel3.number()) {
     if (call.context.is_nested) {
       return write_scan_page(call, cursor, options);
@@ -378,7 +381,7 @@ void flush(Call& call) {
   Call::require(call.size() == 1 || (call.size() == 2 &&
                                      (call.is_keyword(1, "sync") || call.is_keyword(1, "async"))),
                 kSyntaxError);
-  for (DbIndex db = 0; db < kDatabases; ++db) {
+  for (DbIndex db = 0; db < kDatabaseCount; ++db) {
     if (kEveryDatabase || db == call.context.db) {
       for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(DbKey{db, name}); });
     }
@@ -387,8 +390,8 @@ void flush(Call& call) {
 }
 
 constexpr KeyPositions kSecondKey = {2, 2, 1};
-constexpr KeyPositions kRenameKeys = {1, 2, 1, source_and_target<kReadWrite>};
-constexpr uint32_t kFastBlindWriteFlags = kWrite | kFast | kBlind;
+constexpr KeyPositions kRenameKeys = {1, 2, 1, find_source_and_target_keys<kReadWrite>};
+constexpr uint32_t kFastBlindWriteFlags = kWrite | kFast | kBlindWrite;
 
 constexpr Command kObjectCommands[] = {
     {"encoding", 3, kReadOnly, kSecondKey, "generic", "2.2.3", kLevel1,
@@ -411,8 +414,8 @@ constexpr Command kMemoryCommands[] = {
 };
 
 constexpr Command kKeyCommands[] = {
-    {"del", -2, kWrite | kBlind, kEachKey.with_copy_estimator(nothing_copied), "generic", "1.0.0",
-     kLevel1, "Deletes keys.", del},
+    {"del", -2, kWrite | kBlindWrite, kEachKey.with_copy_estimator(nothing_copied), "generic",
+     "1.0.0", kLevel1, "Deletes keys.", del},
     {"unlink", -2, kFastBlindWriteFlags, kEachKey.with_copy_estimator(nothing_copied), "generic",
      "4.0.0", kLevel1, "Deletes keys.", del},
     {"exists", -2, kReadFast, kEachKey, "generic", "1.0.0", kLevel1,
@@ -441,14 +444,14 @@ constexpr Command kKeyCommands[] = {
      "Returns the Unix time of a key's expiry in milliseconds.", ttl<ExpiryFormat::kPxAt>},
     {"persist", 2, kFastBlindWriteFlags, kOneKey.with_copy_estimator(nothing_copied), "generic",
      "2.2.0", kLevel1, "Removes a key's expiry.", persist},
-    {"rename", 3, kWrite, kRenameKeys.using_reserve(), "generic", "1.0.0", kLevel1,
+    {"rename", 3, kWrite, kRenameKeys.using_memory_reserve(), "generic", "1.0.0", kLevel1,
      "Renames a key.", rename_key<true>},
-    {"renamenx", 3, kWrite | kFast, kRenameKeys.using_reserve(), "generic", "1.0.0", kLevel1,
+    {"renamenx", 3, kWrite | kFast, kRenameKeys.using_memory_reserve(), "generic", "1.0.0", kLevel1,
      "Renames a key, only if no key with the new name exists.", rename_key<false>},
     {"move", 3, kWrite | kFast, kOneKey, "generic", "1.0.0", kLevel1,
      "Moves a key to another database.", move_key},
-    {"copy", -3, kStore, KeyPositions{1, 2, 1, source_and_target<rights::kRead>}, "generic",
-     "6.2.0", kLevel1, "Copies a key.", copy_key},
+    {"copy", -3, kWriteDenyOom, KeyPositions{1, 2, 1, find_source_and_target_keys<rights::kRead>},
+     "generic", "6.2.0", kLevel1, "Copies a key.", copy_key},
     {"object", -2, 0, kNoKey, "generic", "2.2.3", kLevel1, "Shows how a key is stored and used.",
      nullptr, kObjectCommands},
     {"memory", -2, 0, kNoKey, "server", "4.0.0", kLevel1, "A container for memory commands.",
@@ -461,10 +464,10 @@ constexpr Command kKeyCommands[] = {
      dbsize},
     {"randomkey", 1, kReadOnly | kAllKeys, kNoKey, "generic", "1.0.0", kLevel1,
      "Returns a random key.", randomkey},
-    {"flushdb", -1, kWrite | kBlind | kAllKeys | kDangerous, kNoKey, "server", "1.0.0", kLevel1,
-     "Deletes all keys of the database.", flush<false>},
-    {"flushall", -1, kWrite | kBlind | kAllKeys | kDangerous, kNoKey, "server", "1.0.0", kLevel1,
-     "Deletes all keys of all databases.", flush<true>},
+    {"flushdb", -1, kWrite | kBlindWrite | kAllKeys | kDangerous, kNoKey, "server", "1.0.0",
+     kLevel1, "Deletes all keys of the database.", flush<false>},
+    {"flushall", -1, kWrite | kBlindWrite | kAllKeys | kDangerous, kNoKey, "server", "1.0.0",
+     kLevel1, "Deletes all keys of all databases.", flush<true>},
 };
 
 }  // namespace

@@ -48,8 +48,8 @@ void write_internal_item(const KeyEntry& key, bool with_value, ReplyWriter& repl
   reply.map(8);
   reply.field("value", with_value ? key.value : std::string_view());
   reply.field("version", key.version);
-  reply.field("created", key.created);
-  reply.field("revision", key.modified);
+  reply.field("created", key.create_revision);
+  reply.field("revision", key.mod_revision);
   reply.field("expires", key.expires.micros());
   reply.field("bytes", key.bytes);
   reply.field("type", static_cast<uint8_t>(key.type));
@@ -68,14 +68,16 @@ void write_previous(Call& call, const KeyEntry& previous) {
 // ---- one key ------------------------------------------------------------------------------------
 
 // Looks up the key that is about to be written, and fails if the write's condition does not hold.
-// With the option GET, the old value is copied into `copy`, so that it stays valid after the write.
-KeyEntry find_for_write(Call& call, const KvCommandOptions& options, std::string& copy) {
+// With the option GET, the old value is copied into `old_value_buffer`, so that it stays valid
+// after the write.
+KeyEntry find_for_write(Call& call, const KvCommandOptions& options,
+                        std::string& old_value_buffer) {
   const bool with_value =
       options.with_previous || options.condition.kind == WriteCondition::Kind::kValue;
   KeyEntry key = call.find(call.db_key(call[1]), with_value);
   Call::require(!options.with_previous || key.type == Type::kString, kWrongType);
   Call::require_ok(options.condition.check(key));
-  key.value = copy.assign(options.with_previous ? key.value : std::string_view());
+  key.value = old_value_buffer.assign(options.with_previous ? key.value : std::string_view());
   return key;
 }
 
@@ -89,7 +91,7 @@ uint64_t notify_write(Call& call, std::string_view key, std::string_view event,
   }
   const KeyEntry written = call.find(key);  // missing if its expiry time has passed
   if (written.found) {
-    return written.modified;
+    return written.mod_revision;
   }
   return call.context.view.revision();
 }
@@ -99,9 +101,9 @@ void kv_put(Call& call) {
   const KvCommandOptions options =
       parse_options(call, 3,
                     KvCommandOptions::kTtl | KvCommandOptions::kIfAbsent |
-                        KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
-  std::string copy;
-  const KeyEntry old = find_for_write(call, options, copy);
+                        KvCommandOptions::kIfMatches | KvCommandOptions::kReturnPrevious);
+  std::string old_value_buffer;
+  const KeyEntry old = find_for_write(call, options, old_value_buffer);
   call.put_string(call[1], call[2], expiry_of(call, options.ttl, old.expires));
   const uint64_t revision = notify_write(call, call[1], "set", options.ttl);
   call.reply.map(2 + (is_internal(call) ? 1 : 0) + (options.with_previous ? 1 : 0));
@@ -131,9 +133,9 @@ void kv_get(Call& call) {
 // KV.DEL key [options]
 void kv_del(Call& call) {
   const KvCommandOptions options =
-      parse_options(call, 2, KvCommandOptions::kIfMatches | KvCommandOptions::kPrevious);
-  std::string copy;
-  const KeyEntry old = find_for_write(call, options, copy);
+      parse_options(call, 2, KvCommandOptions::kIfMatches | KvCommandOptions::kReturnPrevious);
+  std::string old_value_buffer;
+  const KeyEntry old = find_for_write(call, options, old_value_buffer);
   const bool was_deleted = delete_key(call, call[1]);
   call.reply.map(options.with_previous ? 3 : 2);
   call.reply.field("count", was_deleted ? 1 : 0);
@@ -179,7 +181,7 @@ void kv_append(Call& call) {
 
 // _KV.SETRANGE key offset value. It writes the key even if `value` is empty; SETRANGE does not.
 void kv_setrange(Call& call) {
-  const auto offset = static_cast<uint64_t>(integer_between(call, 2, 0, INT64_MAX));
+  const auto offset = static_cast<uint64_t>(parse_integer_in_range(call, 2, 0, INT64_MAX));
   overwrite_range(call, call.find_string(call[1]), offset, "setrange");
 }
 
@@ -198,15 +200,15 @@ void kv_touch(Call& call) {
   const RequestedTtl ttl = parse_options(call, 3, KvCommandOptions::kTtl).ttl;
   const KeyEntry key = call.find(call[1]);
   Call::require_ok(WriteCondition{WriteCondition::Kind::kPresent}.check(key));
-  const Stamp old = key.expires;
-  const Stamp expires = expiry_of(call, ttl, old);
-  const bool is_refused = call.is_keyword(2, old == Stamp::never() ? "xx" : "nx") ||
-                          (call.is_keyword(2, "gt") && expires <= old) ||
-                          (call.is_keyword(2, "lt") && expires >= old);
+  const Stamp old_expiry = key.expires;
+  const Stamp expires = expiry_of(call, ttl, old_expiry);
+  const bool is_refused = call.is_keyword(2, old_expiry == Stamp::never() ? "xx" : "nx") ||
+                          (call.is_keyword(2, "gt") && expires <= old_expiry) ||
+                          (call.is_keyword(2, "lt") && expires >= old_expiry);
   const bool is_set = !is_refused && set_expiry(call, call[1], expires);
   call.reply.map(2);
   call.reply.field("count", is_set ? 1 : 0);
-  call.reply.field("expires", (is_set ? expires : old).micros());
+  call.reply.field("expires", (is_set ? expires : old_expiry).micros());
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -262,10 +264,10 @@ void kv_mtouch(Call& call) {
 // needs read permission.
 template <size_t kOptionsAt>
 void keys_of_conditional_write(Arguments arguments, KeyUses& uses) {
-  const bool reads = std::ranges::any_of(arguments.subspan(kOptionsAt), [](auto word) {
+  const bool needs_read_right = std::ranges::any_of(arguments.subspan(kOptionsAt), [](auto word) {
     return equals_ignore_case(word, "get") || equals_ignore_case(word, "ifvalue");
   });
-  uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
+  uses.push_back({arguments[1], needs_read_right ? kReadWrite : rights::kWrite});
 }
 
 void keys_of_mput(Arguments arguments, KeyUses& uses) {
@@ -282,11 +284,11 @@ uint64_t copied_unless_no_value(Arguments arguments, uint64_t size) {
   return has_option(arguments, 2, "novalue") ? 0 : size;
 }
 
-constexpr KeyPositions kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>, copied_with_get<3>};
-constexpr KeyPositions kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_with_get<2>};
+constexpr KeyPositions kKeyOfPut = {1, 1, 1, keys_of_conditional_write<3>, copied_if_get_option<3>};
+constexpr KeyPositions kKeyOfDel = {1, 1, 1, keys_of_conditional_write<2>, copied_if_get_option<2>};
 
 constexpr Command kVersionedCommands[] = {
-    {"kv.put", -3, kStoreFast, kKeyOfPut, "kv", "0.1.0", kLevel1,
+    {"kv.put", -3, kWriteDenyOomFast, kKeyOfPut, "kv", "0.1.0", kLevel1,
      "Sets a key, and returns its version. Options: a TTL (EX, PX, EXAT, PXAT or KEEPTTL), a "
      "condition (NX, XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
      kv_put},
@@ -297,31 +299,33 @@ constexpr Command kVersionedCommands[] = {
     {"kv.del", -2, kWrite | kFast, kKeyOfDel, "kv", "0.1.0", kLevel1,
      "Deletes a key. Options: a condition (XX, IFVERSION, IFREVISION or IFVALUE), and GET.",
      kv_del},
-    {"kv.incr", -3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "kv", "0.1.0", kLevel1,
+    {"kv.incr", -3, kWriteDenyOomFast, kOneKey.with_copy_estimator(nothing_copied), "kv", "0.1.0",
+     kLevel1,
      "Increments an integer, and returns its new value and version. Options: EX, PX, EXAT, PXAT.",
      kv_incr},
-    {"kv.mput", -4, kStore, KeyPositions{0, 0, 0, keys_of_mput}.with_copy_estimator(nothing_copied),
-     "kv", "0.1.0", kLevel1,
+    {"kv.mput", -4, kWriteDenyOom,
+     KeyPositions{0, 0, 0, keys_of_mput}.with_copy_estimator(nothing_copied), "kv", "0.1.0",
+     kLevel1,
      "Sets several keys: KV.MPUT count key value [key value ...]. Options: EX, PX, EXAT, PXAT, NX.",
      kv_mput},
     {"kv.mget", -2, kReadOnly, kEachKey.with_copy_estimator(all_copied), "kv", "0.1.0", kLevel1,
      "Returns several keys with their versions and revisions.", kv_mget},
-    {"kv.mdel", -2, kWrite | kBlind, kEachKey.with_copy_estimator(nothing_copied), "kv", "0.1.0",
-     kLevel1, "Deletes several keys.", kv_mdel},
-    {"kv.mtouch", -3, kWrite | kBlind, KeyPositions{2, -1, 1}.with_copy_estimator(nothing_copied),
-     "kv", "0.1.0", kLevel1,
+    {"kv.mdel", -2, kWrite | kBlindWrite, kEachKey.with_copy_estimator(nothing_copied), "kv",
+     "0.1.0", kLevel1, "Deletes several keys.", kv_mdel},
+    {"kv.mtouch", -3, kWrite | kBlindWrite,
+     KeyPositions{2, -1, 1}.with_copy_estimator(nothing_copied), "kv", "0.1.0", kLevel1,
      "Sets or removes the TTL of several keys: KV.MTOUCH milliseconds|PERSIST key [key ...].",
      kv_mtouch},
-    {"_kv.put", -3, kInternal | kStore, kKeyOfPut, "kv", "", kLevel1, "", kv_put},
+    {"_kv.put", -3, kInternal | kWriteDenyOom, kKeyOfPut, "kv", "", kLevel1, "", kv_put},
     {"_kv.get", -2, kInternal | kReadOnly, kOneKey.with_copy_estimator(copied_unless_no_value),
      "kv", "", kLevel1, "", kv_get},
     {"_kv.del", -2, kInternal | kWrite, kKeyOfDel, "kv", "", kLevel1, "", kv_del},
-    {"_kv.incr", -3, kInternal | kStore, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
-     kLevel1, "", kv_incr},
-    {"_kv.append", 3, kInternal | kStore, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
-     kLevel1, "", kv_append},
-    {"_kv.setrange", 4, kInternal | kStore, kOneKey.with_copy_estimator(copied_up_to_byte), "kv",
-     "", kLevel1, "", kv_setrange},
+    {"_kv.incr", -3, kInternal | kWriteDenyOom, kOneKey.with_copy_estimator(nothing_copied), "kv",
+     "", kLevel1, "", kv_incr},
+    {"_kv.append", 3, kInternal | kWriteDenyOom, kOneKey.with_copy_estimator(nothing_copied), "kv",
+     "", kLevel1, "", kv_append},
+    {"_kv.setrange", 4, kInternal | kWriteDenyOom,
+     kOneKey.with_copy_estimator(setrange_padding_bytes), "kv", "", kLevel1, "", kv_setrange},
     {"_kv.touch", -3, kInternal | kWrite, kOneKey.with_copy_estimator(nothing_copied), "kv", "",
      kLevel1, "", kv_touch},
 };

@@ -21,7 +21,7 @@ bool is_infinite(std::string_view text) {
 
 }  // namespace
 
-int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max) {
+int64_t parse_integer_in_range(const Call& call, size_t at, int64_t min, int64_t max) {
   const int64_t number = call.integer(at);
   if (number < min || number > max) {
     Call::fail("ERR value is out of range, value must between " + std::to_string(min) + " and " +
@@ -37,7 +37,7 @@ Stamp parse_expiry(const Call& call, size_t at, ExpiryFormat format, bool must_b
   }
   const Stamp base = is_absolute(format) ? Stamp() : call.now();
   int64_t millis = 0;
-  if (__builtin_mul_overflow(number, millis_of(format), &millis) ||
+  if (__builtin_mul_overflow(number, millis_per_unit(format), &millis) ||
       millis > INT64_MAX - base.millis() || (must_be_positive && number <= 0)) {
     Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
   }
@@ -49,7 +49,7 @@ Stamp parse_expiry(const Call& call, size_t at, ExpiryFormat format, bool must_b
   return Stamp::from_micros(base.micros() + millis * 1'000);
 }
 
-IndexRange span_of(int64_t first, int64_t last, uint64_t size) {
+IndexRange normalize_range(int64_t first, int64_t last, uint64_t size) {
   const auto resolve_index = [size](int64_t position) {
     const int64_t from_start = position < 0 ? position + static_cast<int64_t>(size) : position;
     return static_cast<uint64_t>(std::max<int64_t>(from_start, 0));
@@ -58,7 +58,7 @@ IndexRange span_of(int64_t first, int64_t last, uint64_t size) {
   return {std::min(resolve_index(first), end), end};
 }
 
-int64_t add_integer(Value value, int64_t delta, std::string_view error) {
+int64_t add_integer(OptionalValue value, int64_t delta, std::string_view error) {
   const Result<int64_t> sum = state::add_to_integer_text(value.value_or("0"), delta, error);
   if (!sum.ok()) {
     Call::fail("ERR " + sum.status().message());
@@ -68,7 +68,7 @@ int64_t add_integer(Value value, int64_t delta, std::string_view error) {
 
 // Parses a decimal number. Returns nothing for infinity. Fails the command with `error` if the text
 // is not a number, and with TOOLARGE if the number is valid in Redis but does not fit a Decimal.
-std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view error) {
+std::optional<state::Decimal> parse_decimal(std::string_view text, std::string_view error) {
   if (state::Decimal number; state::Decimal::parse(text, number)) {
     return number;
   }
@@ -78,17 +78,18 @@ std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view
   return std::nullopt;
 }
 
-std::string add_decimal(Call& call, Value value, std::string_view delta, std::string_view error) {
+std::string add_decimal(Call& call, OptionalValue value, std::string_view delta,
+                        std::string_view error) {
   call.maybe_yield(Score::steps_to_parse(value.value_or("")));
-  std::optional<state::Decimal> sum = decimal_of(value.value_or("0"), error);
-  const std::optional<state::Decimal> added = decimal_of(delta, kNotAFloat);
-  Call::require(sum.has_value() && added.has_value(),
+  std::optional<state::Decimal> sum = parse_decimal(value.value_or("0"), error);
+  const std::optional<state::Decimal> increment = parse_decimal(delta, kNotAFloat);
+  Call::require(sum.has_value() && increment.has_value(),
                 "ERR increment would produce NaN or Infinity");
-  Call::require(sum->add(*added), kFloatTooLarge);
+  Call::require(sum->add(*increment), kFloatTooLarge);
   return sum->text();
 }
 
-void write_value(ReplyWriter& reply, Value value) {
+void write_value(ReplyWriter& reply, OptionalValue value) {
   if (value.has_value()) {
     reply.bulk(*value);
   } else {
@@ -103,12 +104,12 @@ uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset, std::string
 }
 
 void StringEditor::set(uint64_t offset, uint8_t byte) {
-  const uint64_t begin = offset - offset % kPieceBytes;
-  const auto [piece, is_new] = pieces_.try_emplace(begin);
+  const uint64_t begin = offset - offset % kChunkBytes;
+  const auto [chunk, is_new] = dirty_chunks_.try_emplace(begin);
   if (is_new && begin < value_.size()) {
-    value_.copy(piece->second.data(), kPieceBytes, begin);
+    value_.copy(chunk->second.data(), kChunkBytes, begin);
   }
-  piece->second[offset - begin] = static_cast<char>(byte);
+  chunk->second[offset - begin] = static_cast<char>(byte);
 }
 
 void StringEditor::save(Call& call, uint64_t size) const {
@@ -116,15 +117,16 @@ void StringEditor::save(Call& call, uint64_t size) const {
   if (size > value_.size()) {
     patches.push_back({size, {}});
   }
-  for (const auto& [begin, bytes] : pieces_) {
-    patches.push_back({begin, {bytes.data(), std::min<size_t>(kPieceBytes, size - begin)}});
+  for (const auto& [begin, bytes] : dirty_chunks_) {
+    patches.push_back({begin, {bytes.data(), std::min<size_t>(kChunkBytes, size - begin)}});
   }
   call.patch_string(call[1], patches);
 }
 
 uint8_t StringEditor::get(uint64_t offset) const {
-  if (const auto piece = pieces_.find(offset - offset % kPieceBytes); piece != pieces_.end()) {
-    return static_cast<uint8_t>(piece->second[offset % kPieceBytes]);
+  if (const auto chunk = dirty_chunks_.find(offset - offset % kChunkBytes);
+      chunk != dirty_chunks_.end()) {
+    return static_cast<uint8_t>(chunk->second[offset % kChunkBytes]);
   }
   if (offset >= value_.size()) {
     return 0;

@@ -14,26 +14,26 @@
 
 namespace quorate::redis::plain {
 
-// ---- for KeyPositions::find ---------------------------------------------------------------------
+// ---- for KeyPositions::find_keys ---------------------------------------------------------------------
 template <size_t kTargetAt>
-void target_and_sources(Arguments arguments, KeyUses& uses) {
+void find_target_and_source_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[kTargetAt], rights::kWrite});
   for (const std::string_view source : arguments.subspan(kTargetAt + 1)) {
     uses.push_back({source, rights::kRead});
   }
 }
 template <uint8_t kSourceRights>
-void source_and_target(Arguments arguments, KeyUses& uses) {
+void find_source_and_target_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[1], kSourceRights});
   uses.push_back({arguments[2], rights::kWrite});
 }
 
 // ---- arguments ----------------------------------------------------------------------------------
-[[nodiscard]] int64_t integer_between(const Call& call, size_t at, int64_t min, int64_t max);
+[[nodiscard]] int64_t parse_integer_in_range(const Call& call, size_t at, int64_t min, int64_t max);
 
 // The forms of an expiry time, named after the options of SET.
 enum class ExpiryFormat : uint8_t { kEx, kPx, kExAt, kPxAt };
-[[nodiscard]] constexpr int64_t millis_of(ExpiryFormat format) {
+[[nodiscard]] constexpr int64_t millis_per_unit(ExpiryFormat format) {
   return format == ExpiryFormat::kEx || format == ExpiryFormat::kExAt ? 1'000 : 1;
 }
 [[nodiscard]] constexpr bool is_absolute(ExpiryFormat format) {
@@ -50,29 +50,29 @@ struct IndexRange {
 };
 // Converts the inclusive positions `first` and `last`, as in GETRANGE, to a range within `size`.
 // Negative positions count from the end.
-[[nodiscard]] IndexRange span_of(int64_t first, int64_t last, uint64_t size);
+[[nodiscard]] IndexRange normalize_range(int64_t first, int64_t last, uint64_t size);
 
 // ---- sums ---------------------------------------------------------------------------------------
 // add_integer() and add_decimal() return `value` plus `delta`. A missing value counts as 0. If the
 // value is not a number, the command fails with `error`.
-using Value = std::optional<std::string_view>;
-[[nodiscard]] int64_t add_integer(Value value, int64_t delta,
+using OptionalValue = std::optional<std::string_view>;
+[[nodiscard]] int64_t add_integer(OptionalValue value, int64_t delta,
                                   std::string_view error = state::kNotAnIntegerError);
-[[nodiscard]] std::string add_decimal(Call& call, Value value, std::string_view delta,
+[[nodiscard]] std::string add_decimal(Call& call, OptionalValue value, std::string_view delta,
                                       std::string_view error);
 // Parses a decimal number. Returns nullopt for an infinity. Fails with `error` if the text is not a
 // number.
-[[nodiscard]] std::optional<state::Decimal> decimal_of(std::string_view text,
-                                                       std::string_view error);
+[[nodiscard]] std::optional<state::Decimal> parse_decimal(std::string_view text,
+                                                          std::string_view error);
 
 // ---- changes and replies ------------------------------------------------------------------------
-[[nodiscard]] inline Value value_of(const KeyEntry& key) {
+[[nodiscard]] inline OptionalValue value_of(const KeyEntry& key) {
   if (!key.found) {
-    return Value();
+    return OptionalValue();
   }
-  return Value(key.value);
+  return OptionalValue(key.value);
 }
-void write_value(ReplyWriter& reply, Value value);
+void write_value(ReplyWriter& reply, OptionalValue value);
 // Writes `part` into a string at `offset`, and returns the string's new size. The string's key is
 // the command's first argument, and `key` must be the result of looking it up.
 [[nodiscard]] uint64_t overwrite(Call& call, const KeyEntry& key, uint64_t offset,
@@ -92,10 +92,10 @@ class StringEditor {
   [[nodiscard]] uint8_t get(uint64_t offset) const;
 
  private:
-  static constexpr size_t kPieceBytes = 64;
+  static constexpr size_t kChunkBytes = 64;
 
   std::string_view value_;
-  std::map<uint64_t, std::array<char, kPieceBytes>> pieces_;  // the changed ones, by offset
+  std::map<uint64_t, std::array<char, kChunkBytes>> dirty_chunks_;  // the changed ones, by offset
 };
 
 // These change a key and send the keyspace notifications. The first three return true if the key

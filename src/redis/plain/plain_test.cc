@@ -44,7 +44,7 @@ TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
   harness("sadd s 1");
   harness("set secret1 v");
   EXPECT_EQ(harness("sort s get secret*"), "*1 v");
-  harness.access = {.is_limited = true, .grants = {{"s", kReadWrite}}};
+  harness.access = {.is_restricted_to_grants = true, .grants = {{"s", kReadWrite}}};
   EXPECT_EQ(harness("sort s by nosort get #"), "*1 1");
   EXPECT_EQ(harness("sort s get secret*"),
             "-ERR GET option of SORT denied due to insufficient ACL permissions.");

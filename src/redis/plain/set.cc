@@ -9,7 +9,7 @@
 
 #include "redis/families.h"
 #include "redis/plain/parts.h"
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 #include "state/decimal.h"
 
 namespace quorate::redis::plain {
@@ -30,9 +30,9 @@ bool Set::erase(std::string_view member) {
   return is_found;
 }
 
-std::vector<int64_t> Set::integers() {
+std::vector<int64_t> Set::sorted_intset_members() {
   std::vector<int64_t> numbers;
-  for (CollectionRows::Cursor at = members.first(); count <= kOrderedIntegersMax && at.valid();
+  for (CollectionRows::Cursor at = members.first(); count <= kIntsetEntriesMax && at.valid();
        at.next()) {
     if (!state::parse_int64(member_of(at.name()), numbers.emplace_back())) {
       return {};
@@ -48,7 +48,7 @@ namespace {
 
 // A callback for each member of a union, intersection or difference. `row` is the name under which
 // a set stores the member: its hash, followed by the member. The callback returns false to stop.
-using TakeRow = std::function<bool(std::string_view row)>;
+using RowCallback = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
 // Frees the sets one by one. For a million keys, the destructor would block the event loop.
@@ -61,16 +61,16 @@ void close_sets(Call& call, Sets& sets) {
 // Opens each key only once, even if the command repeats it. As in Redis, every repetition still
 // counts as a keyspace hit or miss in INFO.
 void open_sets(Call& call, Arguments keys, Sets& sets) {
-  std::map<std::string_view, bool> is_found;
+  std::map<std::string_view, bool> exists_by_key;
   for (const std::string_view key : keys) {
     call.maybe_yield(kSeekSteps);
-    if (const auto [seen, is_new] = is_found.try_emplace(key); is_new) {
+    if (const auto [seen, is_new] = exists_by_key.try_emplace(key); is_new) {
       seen->second = sets.emplace_back(call, key).count > 0;
     } else {
       ++(seen->second ? call.context.lookups.hits : call.context.lookups.misses);
     }
   }
-  for (; !is_found.empty(); is_found.erase(is_found.begin())) {
+  for (; !exists_by_key.empty(); exists_by_key.erase(exists_by_key.begin())) {
     call.maybe_yield_prepaid(1);
   }
 }
@@ -81,8 +81,8 @@ class SetMerger {
  public:
   SetMerger(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
-    for (Set& each : sets_) {
-      push(inputs_.emplace_back(MergeInput{inputs_.size(), &each, each.members.first()}));
+    for (Set& input_set : sets_) {
+      push(inputs_.emplace_back(MergeInput{inputs_.size(), &input_set, input_set.members.first()}));
     }
   }
 
@@ -94,15 +94,16 @@ class SetMerger {
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
   [[nodiscard]] std::string_view row() const { return heap_.front()->at.name(); }
-  // Advances every set to the first member whose stored name (hash, then member) is >= `wanted`.
-  void skip_to(std::string_view wanted) {
-    while (valid() && row() < wanted) {
+  // Advances every set to the first member whose stored name (hash, then member) is >=
+  // `target_row`.
+  void skip_to(std::string_view target_row) {
+    while (valid() && row() < target_row) {
       std::ranges::pop_heap(heap_, is_later);
       MergeInput& source = *heap_.back();
       heap_.pop_back();
       source.at.next();
-      if (source.at.valid() && source.at.name() < wanted) {
-        source.at = source.set->members.at_or_after(wanted);
+      if (source.at.valid() && source.at.name() < target_row) {
+        source.at = source.set->members.at_or_after(target_row);
       }
       push(source);
     }
@@ -132,34 +133,34 @@ class SetMerger {
   std::vector<MergeInput*> heap_;
 };
 
-void unite(Call& call, Arguments keys, const TakeRow& take) {
+void unite(Call& call, Arguments keys, const RowCallback& emit) {
   SetMerger merger(call, keys);
-  for (std::string next; merger.valid() && take(merger.row()); merger.skip_to(next)) {
+  for (std::string next; merger.valid() && emit(merger.row()); merger.skip_to(next)) {
     next.assign(merger.row()).push_back('\0');
   }
   merger.close();
 }
 
-void subtract(Call& call, Arguments keys, const TakeRow& take) {
+void subtract(Call& call, Arguments keys, const RowCallback& emit) {
   Set first(call, keys[0]);
   SetMerger others(call, keys.subspan(1));
   for (CollectionRows::Cursor at = first.members.first(); at.valid(); at.next()) {
     others.skip_to(at.name());
-    if (!(others.valid() && others.row() == at.name()) && !take(at.name())) {
+    if (!(others.valid() && others.row() == at.name()) && !emit(at.name())) {
       break;
     }
   }
   others.close();
 }
 
-void intersect(Call& call, Arguments keys, const TakeRow& take) {
+void intersect(Call& call, Arguments keys, const RowCallback& emit) {
   Sets sets;
   open_sets(call, keys, sets);
   Set& smallest = *std::ranges::min_element(sets, {}, &Set::count);
   std::vector<std::pair<const Set*, AscendingLookup>> others;
-  for (const Set& each : sets) {
-    if (&each != &smallest) {
-      others.emplace_back(&each, AscendingLookup(smallest.count, each.count));
+  for (const Set& input_set : sets) {
+    if (&input_set != &smallest) {
+      others.emplace_back(&input_set, AscendingLookup(smallest.count, input_set.count));
     }
   }
   for (CollectionRows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
@@ -167,14 +168,14 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
       auto& [set, lookup] = other;
       return lookup.find(set->members, at.name()).has_value();
     };
-    if (std::ranges::all_of(others, contains_member) && !take(at.name())) {
+    if (std::ranges::all_of(others, contains_member) && !emit(at.name())) {
       break;
     }
   }
   close_sets(call, sets);
 }
 
-using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
+using Combine = void (*)(Call& call, Arguments keys, const RowCallback& emit);
 
 void write_set(Call& call, Combine combine, Arguments keys) {
   ReplyWriter& reply = call.reply;
@@ -183,7 +184,7 @@ void write_set(Call& call, Combine combine, Arguments keys) {
   std::vector<int64_t> numbers;
   combine(call, keys, [&](std::string_view row) {
     int64_t number = 0;
-    if (++count <= kOrderedIntegersMax && state::parse_int64(member_of(row), number)) {
+    if (++count <= kIntsetEntriesMax && state::parse_int64(member_of(row), number)) {
       numbers.push_back(number);
     }
     reply.bulk(member_of(row));
@@ -207,36 +208,37 @@ template <Combine kCombine>
 void store_combined(Call& call) {
   Set result(call, call[1], Set::kReplace);
   MemberLoader loader(result);
-  call.count_lookups();
+  call.set_lookups_to_count();
   kCombine(call, call.arguments.subspan(2), [&](std::string_view row) {
     loader.add(member_of(row), {});
     return true;
   });
   loader.flush();
-  call.count_lookups(0);  // an empty result looks up the destination to delete it
+  call.set_lookups_to_count(0);  // an empty result looks up the destination to delete it
   save_result(call, result, KeyspaceEventClass::kSet, call.command.name);
 }
 
 void sintercard(Call& call) {
-  constexpr char kNoKeys[] = "ERR numkeys should be greater than 0";
+  constexpr char kInvalidNumkeysError[] = "ERR numkeys should be greater than 0";
   constexpr char kNegativeLimitError[] = "ERR LIMIT can't be negative";
-  const int64_t given = call.integer(1, kNoKeys);
-  Call::require(given > 0, kNoKeys);
-  const auto keys = static_cast<size_t>(given);
-  Call::require(keys <= call.size() - 2, "ERR Number of keys can't be greater than number of args");
+  const int64_t numkeys = call.integer(1, kInvalidNumkeysError);
+  Call::require(numkeys > 0, kInvalidNumkeysError);
+  const auto key_count = static_cast<size_t>(numkeys);
+  Call::require(key_count <= call.size() - 2,
+                "ERR Number of keys can't be greater than number of args");
   int64_t limit = 0;
-  for (size_t at = 2 + keys; at < call.size(); at += 2) {
+  for (size_t at = 2 + key_count; at < call.size(); at += 2) {
     Call::require(call.is_keyword(at, "limit"), kSyntaxError);
     limit = call.integer(at + 1, kNegativeLimitError);
     Call::require(limit >= 0, kNegativeLimitError);
   }
   int64_t count = 0;
-  intersect(call, call.arguments.subspan(2, keys), [&](auto) { return ++count != limit; });
+  intersect(call, call.arguments.subspan(2, key_count), [&](auto) { return ++count != limit; });
   call.reply.integer(count);
 }
 
 void keys_of_sintercard(Arguments arguments, KeyUses& uses) {
-  add_counted_keys(arguments, 1, rights::kRead, uses);
+  add_numkeys_keys(arguments, 1, rights::kRead, uses);
 }
 
 // ---- one set ------------------------------------------------------------------------------------
@@ -273,12 +275,12 @@ void smove(Call& call) {
 uint64_t pop_random_members(Call& call, Set& source, uint64_t max) {
   // A million short members would fit into the reply, but not into the work budget.
   constexpr size_t kMemberBytesMin = 32;
-  ReplyAllowance allowance;
+  ReplyBudget reply_budget;
   uint64_t count = 0;
   for (; count < max; ++count) {
     const CollectionRows::Cursor at = source.members.at_rank(call.random() % source.count);
     const std::string_view member = member_of(at.name());
-    if (!allowance.try_add(std::max(bulk_bytes(member), kMemberBytesMin))) {
+    if (!reply_budget.try_add(std::max(bulk_bytes(member), kMemberBytesMin))) {
       break;
     }
     call.reply.bulk(member);
@@ -290,14 +292,15 @@ uint64_t pop_random_members(Call& call, Set& source, uint64_t max) {
 void spop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const bool has_count = call.size() == 3;
-  const int64_t wanted = has_count ? call.integer(2, kNotPositive) : 1;
-  Call::require(wanted >= 0, kNotPositive);
+  const int64_t requested_count = has_count ? call.integer(2, kNotPositive) : 1;
+  Call::require(requested_count >= 0, kNotPositive);
   Set source(call, call[1]);
-  const uint64_t count = std::min(static_cast<uint64_t>(wanted), source.count);
+  const uint64_t count = std::min(static_cast<uint64_t>(requested_count), source.count);
   constexpr uint64_t kFramingBytesMax = 12;
   if (has_count && count == source.count &&
-      source.bytes() + count * kFramingBytesMax <= ReplyAllowance::kWriteBytes) {
-    call.count_lookups(count > 0 ? 1 : 0);  // Redis counts a hit only if it pops the whole set
+      source.bytes() + count * kFramingBytesMax <= ReplyBudget::kWriteReplyBytesMax) {
+    call.set_lookups_to_count(count > 0 ? 1
+                                        : 0);  // Redis counts a hit only if it pops the whole set
     write_set(call, intersect, call.arguments.subspan(1, 1));
     source.count = 0;  // removes the key and its rows
   } else if (has_count) {
@@ -314,7 +317,7 @@ void spop(Call& call) {
 void srandmember(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const bool has_count = call.size() == 3;
-  const int64_t count = has_count ? integer_between(call, 2, -INT64_MAX, INT64_MAX) : 1;
+  const int64_t count = has_count ? parse_integer_in_range(call, 2, -INT64_MAX, INT64_MAX) : 1;
   Set source(call, call[1]);
   const std::vector<uint64_t> ranks = random_ranks(call, source.count, count);
   if (has_count) {
@@ -342,16 +345,16 @@ void smismember(Call& call) {
 }
 
 void sscan(Call& call) {
-  (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
+  (void)parse_scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Set source(call, call[1]);
-  std::vector<int64_t> numbers = source.integers();
+  std::vector<int64_t> numbers = source.sorted_intset_members();
   if (numbers.empty()) {
     return scan_members(call, source, [&](auto member, auto) -> size_t {
       call.reply.bulk(member);
       return 1;
     });
   }
-  const GlobPattern pattern = scan_options(call, 3, false).pattern;
+  const GlobPattern pattern = parse_scan_options(call, 3, false).pattern;
   std::erase_if(numbers, [&](int64_t number) { return !pattern.matches(std::to_string(number)); });
   call.reply.array(2);
   call.reply.bulk("0");
@@ -361,16 +364,16 @@ void sscan(Call& call) {
   }
 }
 
-constexpr KeyPositions kTargetAndSourceSets = {1, -1, 1, target_and_sources<1>};
+constexpr KeyPositions kTargetAndSourceSets = {1, -1, 1, find_target_and_source_keys<1>};
 
 constexpr Command kSetCommands[] = {
-    {"sadd", -3, kStoreFast | kBlind, kOneKey, "set", "1.0.0", kLevel1, "Adds members to a set.",
-     change_members<&Set::add>},
-    {"srem", -3, kWrite | kFast | kBlind, kOneKey, "set", "1.0.0", kLevel1,
+    {"sadd", -3, kWriteDenyOomFast | kBlindWrite, kOneKey, "set", "1.0.0", kLevel1,
+     "Adds members to a set.", change_members<&Set::add>},
+    {"srem", -3, kWrite | kFast | kBlindWrite, kOneKey, "set", "1.0.0", kLevel1,
      "Removes members from a set.", change_members<&Set::erase>},
     {"smove", 4, kWrite | kFast,
-     KeyPositions{1, 2, 1, source_and_target<kReadWrite>}.using_reserve(), "set", "1.0.0", kLevel1,
-     "Moves a member to another set.", smove},
+     KeyPositions{1, 2, 1, find_source_and_target_keys<kReadWrite>}.using_memory_reserve(), "set",
+     "1.0.0", kLevel1, "Moves a member to another set.", smove},
     {"spop", -2, kWrite | kFast, kOneKey, "set", "1.0.0", kLevel1,
      "Removes and returns random members of a set.", spop},
     {"srandmember", -2, kReadOnly, kOneKey, "set", "1.0.0", kLevel1,
@@ -391,14 +394,14 @@ constexpr Command kSetCommands[] = {
      write_combined<unite>},
     {"sdiff", -2, kReadOnly, kEachKey, "set", "1.0.0", kLevel1, "Returns the difference of sets.",
      write_combined<subtract>},
-    {"sinterstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
+    {"sinterstore", -3, kWriteDenyOom, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
      "Stores the intersection of sets.", store_combined<intersect>},
-    {"sunionstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
+    {"sunionstore", -3, kWriteDenyOom, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
      "Stores the union of sets.", store_combined<unite>},
-    {"sdiffstore", -3, kStore, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
+    {"sdiffstore", -3, kWriteDenyOom, kTargetAndSourceSets, "set", "1.0.0", kLevel1,
      "Stores the difference of sets.", store_combined<subtract>},
-    {"sintercard", -3, kReadOnly, KeyPositions{.find = keys_of_sintercard}, "set", "7.0.0", kLevel1,
-     "Returns the number of members in the intersection of sets.", sintercard},
+    {"sintercard", -3, kReadOnly, KeyPositions{.find_keys = keys_of_sintercard}, "set", "7.0.0",
+     kLevel1, "Returns the number of members in the intersection of sets.", sintercard},
 };
 
 }  // namespace

@@ -12,12 +12,12 @@
 namespace quorate::redis::plain {
 
 // Redis keeps a set of up to this many integers sorted (an intset), and applications rely on that.
-inline constexpr uint64_t kOrderedIntegersMax = 512;
+inline constexpr uint64_t kIntsetEntriesMax = 512;
 
 class Set : public MemberCollection {
  public:
-  Set(Call& call, std::string_view name, OpenMode open = kAsItIs)
-      : MemberCollection(call, name, Type::kSet, open) {}
+  Set(Call& call, std::string_view name, OpenMode mode = kKeepExisting)
+      : MemberCollection(call, name, Type::kSet, mode) {}
 
   // Both return true if the set has changed.
   bool add(std::string_view member);
@@ -26,7 +26,7 @@ class Set : public MemberCollection {
   [[nodiscard]] bool has(std::string_view member) const { return find(member).has_value(); }
   // Redis returns a small set of integers (an intset) in ascending order, and clients rely on that.
   // Returns the sorted members if this is such a set, and otherwise an empty vector.
-  [[nodiscard]] std::vector<int64_t> integers();
+  [[nodiscard]] std::vector<int64_t> sorted_intset_members();
 };
 
 }  // namespace quorate::redis::plain

@@ -30,30 +30,30 @@ class SortCommand {
       } else if (call.is_keyword(at, "limit") && at + 2 < call.size()) {
         offset_ = call.integer(++at);
         limit_ = call.integer(++at);
-      } else if (call.is_keyword(at, "store") && call.command.may_change()) {
+      } else if (call.is_keyword(at, "store") && call.command.may_change_state()) {
         target_ = call[++at];
       } else if (call.is_keyword(at, "by")) {
-        by_ = pattern_at(++at);
-        keeps_order_ = keeps_order_ || !has_star(*by_);
+        by_pattern_ = pattern_at(++at);
+        skips_sorting_ = skips_sorting_ || !has_star(*by_pattern_);
       } else {
         Call::require(call.is_keyword(at, "get"), kSyntaxError);
-        gets_.push_back(pattern_at(++at));
+        get_patterns_.push_back(pattern_at(++at));
       }
     }
-    if (gets_.empty()) {
-      gets_.emplace_back("#");
+    if (get_patterns_.empty()) {
+      get_patterns_.emplace_back("#");
     }
   }
 
   void run() {
     const Type type = load();
-    if (type == Type::kSet && keeps_order_ &&
+    if (type == Type::kSet && skips_sorting_ &&
         (target_.has_value() || call_.context.interpreter != nullptr)) {
-      keeps_order_ = false;  // as in Redis, sort the set to get a deterministic order
+      skips_sorting_ = false;  // as in Redis, sort the set to get a deterministic order
       is_alpha_ = true;
-      by_.reset();
+      by_pattern_.reset();
     }
-    if (!keeps_order_) {
+    if (!skips_sorting_) {
       sort_items();
     } else if (descends_ && type != Type::kSet) {
       std::ranges::reverse(items_);
@@ -92,23 +92,23 @@ class SortCommand {
     return call_[at];
   }
 
-  std::string_view charged(std::string_view text) {
-    call_.maybe_yield_for(text.size());
+  std::string_view charge_and_return(std::string_view text) {
+    call_.maybe_yield_for_bytes(text.size());
     return text;
   }
 
   // Loads the elements in their natural order, and returns the key's type.
   Type load() {
-    call_.count_lookups(1);
+    call_.set_lookups_to_count(1);
     const KeyEntry key = call_.find(call_[1]);
     const Type type = key.found ? key.type : Type::kList;
     Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
                   kWrongType);
-    call_.allocate(key.count * kSortItemBytes);
+    call_.charge_memory(key.count * kSortItemBytes);
     items_.reserve(key.count);
     const auto add = [this](std::string_view element) {
-      call_.allocate(element.size());
-      items_.push_back({std::string(charged(element))});
+      call_.charge_memory(element.size());
+      items_.push_back({std::string(charge_and_return(element))});
     };
     if (type == Type::kList) {
       ordered::List list(call_, call_[1]);
@@ -116,12 +116,13 @@ class SortCommand {
       return type;
     }
     if (type == Type::kSet) {
-      for (const int64_t number : Set(call_, call_[1]).integers()) {
+      for (const int64_t number : Set(call_, call_[1]).sorted_intset_members()) {
         add(std::to_string(number));
       }
     }
     const MemberCollection source(call_, call_[1], type);
-    for (CollectionRows::Cursor at = (type == Type::kSet ? source.members : source.order).first();
+    for (CollectionRows::Cursor at =
+             (type == Type::kSet ? source.members : source.score_index).first();
          at.valid() && items_.size() < source.count; at.next()) {
       add(type == Type::kSet ? member_of(at.name()) : at.name().substr(Score::kBytes));
     }
@@ -130,41 +131,42 @@ class SortCommand {
 
   // Resolves a BY or GET pattern. "#" is the element itself. Otherwise the element replaces the
   // star: "a*b" names a string, and "a*b->field" a field of a hash.
-  std::optional<std::string> fetch(std::string_view pattern, std::string_view element) {
-    const size_t star = charged(pattern).find('*');
+  std::optional<std::string> lookup_by_pattern(std::string_view pattern, std::string_view element) {
+    const size_t star = charge_and_return(pattern).find('*');
     if (star == std::string_view::npos) {
       if (pattern != "#") {
         return std::nullopt;
       }
-      return std::string(charged(element));
+      return std::string(charge_and_return(element));
     }
     const size_t arrow = pattern.find("->", star);
     const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
     std::string name(has_field ? pattern.substr(0, arrow) : pattern);
-    name.replace(star, 1, charged(element));
-    call_.count_lookups(1);
+    name.replace(star, 1, charge_and_return(element));
+    call_.set_lookups_to_count(1);
     const KeyEntry key = call_.find(call_.db_key(name), true);
     if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
       return std::nullopt;
     }
     if (!has_field) {
-      return std::string(charged(key.value));
+      return std::string(charge_and_return(key.value));
     }
     Hash hash(call_, name);
-    const Value value = hash.find(pattern.substr(arrow + 2));
+    const OptionalValue value = hash.find(pattern.substr(arrow + 2));
     if (!value.has_value()) {
       return std::nullopt;
     }
-    return std::string(charged(*value));
+    return std::string(charge_and_return(*value));
   }
 
   void sort_items() {
     uint64_t steps_per_pass = 0;
     for (Item& item : items_) {
-      item.text = by_.has_value() ? fetch(*by_, item.element) : std::nullopt;
-      call_.allocate(item.text.has_value() ? item.text->size() : 0);
+      item.text =
+          by_pattern_.has_value() ? lookup_by_pattern(*by_pattern_, item.element) : std::nullopt;
+      call_.charge_memory(item.text.has_value() ? item.text->size() : 0);
       steps_per_pass += item.steps_to_compare();
-      if (!is_alpha_ && (item.text.has_value() || !by_.has_value())) {
+      if (!is_alpha_ && (item.text.has_value() || !by_pattern_.has_value())) {
         const std::string& text = item.text.has_value() ? *item.text : item.element;
         call_.maybe_yield(Score::steps_to_parse(text));
         const auto number = Score::parse(text, Score::kSortKey);
@@ -182,7 +184,7 @@ class SortCommand {
 
   [[nodiscard]] bool is_less(const Item& a, const Item& b) const {
     call_.maybe_yield_prepaid(a.steps_to_compare());
-    if (is_alpha_ && by_.has_value()) {
+    if (is_alpha_ && by_pattern_.has_value()) {
       return a.text < b.text;
     }
     if (a.number == b.number) {
@@ -192,10 +194,10 @@ class SortCommand {
   }
 
   void write_reply(std::span<const Item> page) {
-    call_.reply.array(page.size() * gets_.size());
+    call_.reply.array(page.size() * get_patterns_.size());
     for (const Item& item : page) {
-      for (const std::string_view pattern : gets_) {
-        write_value(call_.reply, fetch(pattern, item.element));
+      for (const std::string_view pattern : get_patterns_) {
+        write_value(call_.reply, lookup_by_pattern(pattern, item.element));
       }
     }
   }
@@ -203,8 +205,9 @@ class SortCommand {
   void store(std::span<const Item> page) {
     ordered::List list(call_, *target_, Collection::kReplace);
     for (const Item& item : page) {
-      for (const std::string_view pattern : gets_) {
-        list.push(ordered::SequenceSide::kLast, fetch(pattern, item.element).value_or(""));
+      for (const std::string_view pattern : get_patterns_) {
+        list.push(ordered::SequenceSide::kLast,
+                  lookup_by_pattern(pattern, item.element).value_or(""));
       }
     }
     save_result(call_, list, KeyspaceEventClass::kList, "sortstore");
@@ -213,11 +216,11 @@ class SortCommand {
   Call& call_;
   bool descends_ = false;
   bool is_alpha_ = false;
-  bool keeps_order_ = false;
+  bool skips_sorting_ = false;
   int64_t offset_ = 0;
   int64_t limit_ = -1;
-  std::optional<std::string_view> by_;
-  std::vector<std::string_view> gets_;
+  std::optional<std::string_view> by_pattern_;
+  std::vector<std::string_view> get_patterns_;
   std::optional<std::string_view> target_;
   std::vector<Item> items_;
 };
@@ -246,8 +249,9 @@ void keys_of_sort(Arguments arguments, KeyUses& uses) {
 }
 
 constexpr Command kSortCommands[] = {
-    {"sort", -2, kStore | kDangerous, KeyPositions{1, 1, 1, keys_of_sort}, "generic", "1.0.0",
-     kLevel1, "Sorts a list, set or sorted set, and returns or stores the result.", sort_key},
+    {"sort", -2, kWriteDenyOom | kDangerous, KeyPositions{1, 1, 1, keys_of_sort}, "generic",
+     "1.0.0", kLevel1, "Sorts a list, set or sorted set, and returns or stores the result.",
+     sort_key},
     {"sort_ro", -2, kReadOnly | kReadsOtherKeys | kDangerous, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the sorted elements of a list, set or sorted set.", sort_key},
 };

@@ -91,34 +91,34 @@ struct SetOptions {
   bool if_present = false;
   const ValueCondition* condition = nullptr;
   std::string_view operand = {};  // of the condition
-  bool with_old = false;
+  bool returns_old_value = false;
   bool is_keep_or_persist = false;  // KEEPTTL or PERSIST
-  std::optional<ExpiryFormat> time = {};
-  size_t time_at = 0;
+  std::optional<ExpiryFormat> expiry_format = {};
+  size_t expiry_arg_index = 0;
 
   [[nodiscard]] bool checks_existence() const { return if_absent || if_present; }
   // True if NX or XX forbids writing this key.
-  [[nodiscard]] bool excludes(const KeyEntry& key) const {
+  [[nodiscard]] bool forbids_write(const KeyEntry& key) const {
     return key.found ? if_absent : if_present;
   }
   [[nodiscard]] Stamp expiry(const Call& call) const {
-    if (!time.has_value()) {
+    if (!expiry_format.has_value()) {
       return Stamp::never();
     }
-    return parse_expiry(call, time_at, *time, true);
+    return parse_expiry(call, expiry_arg_index, *expiry_format, true);
   }
 };
 
-SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
+SetOptions parse_set_options(const Call& call, SetSyntax syntax, size_t first) {
   constexpr std::array<std::string_view, 4> kExpiryOptionNames = {"ex", "px", "exat", "pxat"};
   const bool is_set = syntax == SetSyntax::kSet;
-  const bool stores = syntax != SetSyntax::kGetex;
+  const bool stores_value = syntax != SetSyntax::kGetex;
   SetOptions options;
   size_t conditions = 0;
   for (size_t at = first; at < call.size(); ++at) {
-    if (stores && call.is_keyword(at, "nx")) {
+    if (stores_value && call.is_keyword(at, "nx")) {
       options.if_absent = true;
-    } else if (stores && call.is_keyword(at, "xx")) {
+    } else if (stores_value && call.is_keyword(at, "xx")) {
       options.if_present = true;
     } else if (const ValueCondition* const condition = find_value_condition(call[at])) {
       Call::require(is_set && condition->level.number() <= call.context.level, kSyntaxError);
@@ -127,18 +127,18 @@ SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
       options.condition = condition;
       options.operand = call[++at];
     } else if (is_set && call.is_keyword(at, "get")) {
-      options.with_old = true;
-    } else if (call.is_keyword(at, stores ? "keepttl" : "persist")) {
+      options.returns_old_value = true;
+    } else if (call.is_keyword(at, stores_value ? "keepttl" : "persist")) {
       options.is_keep_or_persist = true;
     } else {
-      const auto word = std::ranges::find_if(kExpiryOptionNames,
-                                             [&](auto each) { return call.is_keyword(at, each); });
+      const auto word = std::ranges::find_if(
+          kExpiryOptionNames, [&](auto option_name) { return call.is_keyword(at, option_name); });
       const auto format = static_cast<ExpiryFormat>(word - kExpiryOptionNames.begin());
-      options.time_at = ++at;
-      Call::require(word != kExpiryOptionNames.end() && options.time.value_or(format) == format &&
-                        at < call.size(),
+      options.expiry_arg_index = ++at;
+      Call::require(word != kExpiryOptionNames.end() &&
+                        options.expiry_format.value_or(format) == format && at < call.size(),
                     kSyntaxError);
-      options.time = format;
+      options.expiry_format = format;
     }
   }
   // Redis lets a condition be repeated, or followed by NX or XX. Level 1 does not.
@@ -146,7 +146,7 @@ SetOptions set_options(const Call& call, SetSyntax syntax, size_t first) {
     Call::require(conditions + options.checks_existence() <= 1, kSyntaxError);
   }
   Call::require(!(options.if_absent && options.if_present), kSyntaxError);
-  Call::require(!(options.is_keep_or_persist && options.time.has_value()), kSyntaxError);
+  Call::require(!(options.is_keep_or_persist && options.expiry_format.has_value()), kSyntaxError);
   return options;
 }
 
@@ -159,14 +159,15 @@ void set_string(Call& call, std::string_view key, std::string_view value,
 void get(Call& call) { write_value(call.reply, value_of(call.find_string(call[1]))); }
 
 void set(Call& call) {
-  const SetOptions options = set_options(call, SetSyntax::kSet, 3);
+  const SetOptions options = parse_set_options(call, SetSyntax::kSet, 3);
   const Stamp expires = options.expiry(call);
-  const bool compares = options.condition != nullptr;
-  call.count_lookups(options.with_old ? 1 : 0);
-  const KeyEntry old = call.find(call.db_key(call[1]), options.with_old || compares);
-  Call::require(!options.with_old || old.type == Type::kString, kWrongType);
-  bool is_refused = options.excludes(old);
-  if (compares && !is_refused) {
+  const bool has_value_condition = options.condition != nullptr;
+  call.set_lookups_to_count(options.returns_old_value ? 1 : 0);
+  const KeyEntry old =
+      call.find(call.db_key(call[1]), options.returns_old_value || has_value_condition);
+  Call::require(!options.returns_old_value || old.type == Type::kString, kWrongType);
+  bool is_refused = options.forbids_write(old);
+  if (has_value_condition && !is_refused) {
     Call::require(old.type == Type::kString, kWrongType);
     is_refused = !options.condition->holds(call, old, options.operand);
     // Redis counts a hit here. The counters are stored with the reply, so level 1 keeps its own.
@@ -174,7 +175,7 @@ void set(Call& call) {
       ++call.context.lookups.hits;
     }
   }
-  if (options.with_old) {
+  if (options.returns_old_value) {
     write_value(call.reply, value_of(old));
   } else if (is_refused) {
     call.reply.null();
@@ -183,7 +184,7 @@ void set(Call& call) {
   }
   if (!is_refused) {
     set_string(call, call[1], call[2], options.is_keep_or_persist ? old.expires : expires);
-    if (options.time.has_value()) {
+    if (options.expiry_format.has_value()) {
       call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
     }
   }
@@ -192,8 +193,9 @@ void set(Call& call) {
 // With GET or a condition, SET reveals something about the old value, so it also needs the
 // right to read the key.
 void keys_of_set(Arguments arguments, KeyUses& uses) {
-  const bool reads = has_option(arguments, 3, "get") || condition_of_set(arguments) != nullptr;
-  uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
+  const bool needs_read_right =
+      has_option(arguments, 3, "get") || condition_of_set(arguments) != nullptr;
+  uses.push_back({arguments[1], needs_read_right ? kReadWrite : rights::kWrite});
 }
 
 uint8_t level_of_set(Arguments arguments) {
@@ -206,9 +208,9 @@ void delex(Call& call) {
     return call.reply.integer(delete_key(call, call[1]));
   }
   if (call.size() != 4) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   const KeyEntry key = call.peek(call.db_key(call[1]), true);
   if (!key.found) {
     return call.reply.integer(0);
@@ -228,31 +230,31 @@ void delifeq(Call& call) {
   call.reply.integer(value_of(call.find_string(call[1])) == call[2] && delete_key(call, call[1]));
 }
 
-template <ExpiryFormat kForm>
+template <ExpiryFormat kFormat>
 void setex(Call& call) {
-  set_string(call, call[1], call[3], parse_expiry(call, 2, kForm, true));
+  set_string(call, call[1], call[3], parse_expiry(call, 2, kFormat, true));
   call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
   call.reply.ok();
 }
 
 void getset(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   get(call);
   set_string(call, call[1], call[2]);
 }
 
 void getdel(Call& call) {
-  call.count_lookups(1);
+  call.set_lookups_to_count(1);
   get(call);
   delete_key(call, call[1]);
 }
 
 void getex(Call& call) {
-  call.count_lookups(1);
-  const SetOptions options = set_options(call, SetSyntax::kGetex, 2);
+  call.set_lookups_to_count(1);
+  const SetOptions options = parse_set_options(call, SetSyntax::kGetex, 2);
   const KeyEntry key = call.find_string(call[1]);
   write_value(call.reply, value_of(key));
-  if (key.found && options.time.has_value()) {
+  if (key.found && options.expiry_format.has_value()) {
     expire_key(call, call[1], options.expiry(call));
   } else if (options.is_keep_or_persist) {
     persist_key(call, call[1]);
@@ -263,14 +265,14 @@ void mget(Call& call) {
   call.reply.array(call.size() - 1);
   for (const std::string_view name : call.arguments.subspan(1)) {
     const KeyEntry key = call.find(call.db_key(name), true);
-    write_value(call.reply, key.type == Type::kString ? value_of(key) : Value());
+    write_value(call.reply, key.type == Type::kString ? value_of(key) : OptionalValue());
   }
 }
 
 template <bool kIfAbsent>
 void mset(Call& call) {
   if (call.size() % 2 == 0) {
-    Call::fail(wrong_arity(call.command.name));
+    Call::fail(wrong_arity_error(call.command.name));
   }
   for (size_t at = 1; kIfAbsent && at < call.size(); at += 2) {
     if (call.find(call[at]).found) {
@@ -303,10 +305,10 @@ void msetex(Call& call) {
   Call::require(count > 0 && count <= INT32_MAX, kInvalidCount);
   const Arguments pairs = pairs_of_msetex(call.arguments);
   Call::require(!pairs.empty(), "ERR wrong number of key-value pairs");
-  const SetOptions options = set_options(call, SetSyntax::kMsetex, 2 + pairs.size());
+  const SetOptions options = parse_set_options(call, SetSyntax::kMsetex, 2 + pairs.size());
   const Stamp expires = options.expiry(call);
   for (size_t at = 0; options.checks_existence() && at < pairs.size(); at += 2) {
-    if (options.excludes(call.find(pairs[at]))) {
+    if (options.forbids_write(call.find(pairs[at]))) {
       return call.reply.integer(0);
     }
   }
@@ -315,7 +317,7 @@ void msetex(Call& call) {
     call.put_string(key, pairs[at + 1],
                     options.is_keep_or_persist ? call.find(key).expires : expires);
     // Redis sends these two events in the opposite order for SET.
-    if (options.time.has_value()) {
+    if (options.expiry_format.has_value()) {
       call.notify(KeyspaceEventClass::kGeneric, "expire", key);
     }
     call.notify(KeyspaceEventClass::kString, "set", key);
@@ -386,18 +388,18 @@ void getrange(Call& call) {
   const int64_t last = call.integer(3);
   const std::string_view value = call.peek_string(call[1]).value;
   const IndexRange span =
-      first < 0 && first > last ? IndexRange() : span_of(first, last, value.size());
+      first < 0 && first > last ? IndexRange() : normalize_range(first, last, value.size());
   call.charge_read(span.end - span.begin);
   call.reply.bulk(value.substr(span.begin, span.end - span.begin));
 }
 
-uint64_t range_copied(Arguments arguments, uint64_t size) {
+uint64_t getrange_copied_bytes(Arguments arguments, uint64_t size) {
   int64_t first = 0;
   int64_t last = 0;
   if (!state::parse_int64(arguments[2], first) || !state::parse_int64(arguments[3], last)) {
     return 0;
   }
-  const IndexRange span = span_of(first, last, size);
+  const IndexRange span = normalize_range(first, last, size);
   return span.end - span.begin;
 }
 
@@ -497,8 +499,9 @@ void lcs(Call& call) {
     }
     return call.reply.bulk(common);
   }
-  std::erase_if(matches,
-                [&](const LcsMatch& each) { return std::cmp_less(each.length, match_length_min); });
+  std::erase_if(matches, [&](const LcsMatch& candidate) {
+    return std::cmp_less(candidate.length, match_length_min);
+  });
   call.reply.map(2);
   call.reply.bulk("matches");
   write_matches(call.reply, matches, with_lengths);
@@ -508,8 +511,9 @@ void lcs(Call& call) {
 constexpr KeyPositions kKeysOfPairs = {1, -1, 2};
 
 constexpr Command kStringCommands[] = {
-    {"set", -3, kStore | kPut, KeyPositions{1, 1, 1, keys_of_set, copied_with_get<3>}, "string",
-     "1.0.0", kLevel1.with(level_of_set),
+    {"set", -3, kWriteDenyOom | kConvertibleToPut,
+     KeyPositions{1, 1, 1, keys_of_set, copied_if_get_option<3>}, "string", "1.0.0",
+     kLevel1.with_option_levels(level_of_set),
      "Sets the value of a key, optionally with a condition and a TTL.", set},
     {"delex", -2, kWrite | kFast, KeyPositions{1, 1, 1, keys_of_delex, nothing_copied}, "string",
      "8.4.0", kLevel2, "Deletes a key, optionally with a condition on its value or its digest.",
@@ -518,15 +522,16 @@ constexpr Command kStringCommands[] = {
      "Returns the XXH3 hash of the value of a key.", string_digest},
     {"delifeq", 3, kWrite | kFast, kOneKey.with_copy_estimator(nothing_copied), "string", "9.0.0",
      kLevel1, "Deletes a key, only if it has the given value.", delifeq},
-    {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel1,
+    {"setnx", 3, kWriteDenyOomFast | kBlindWrite, kOneKey, "string", "1.0.0", kLevel1,
      "Sets the value of a key, only if the key does not exist.", mset<true>},
-    {"setex", 4, kStore | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string", "2.0.0",
-     kLevel1, "Sets the value of a key, with a TTL in seconds.", setex<ExpiryFormat::kEx>},
-    {"psetex", 4, kStore | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string", "2.6.0",
-     kLevel1, "Sets the value of a key, with a TTL in milliseconds.", setex<ExpiryFormat::kPx>},
+    {"setex", 4, kWriteDenyOom | kBlindWrite, kOneKey.with_copy_estimator(nothing_copied), "string",
+     "2.0.0", kLevel1, "Sets the value of a key, with a TTL in seconds.", setex<ExpiryFormat::kEx>},
+    {"psetex", 4, kWriteDenyOom | kBlindWrite, kOneKey.with_copy_estimator(nothing_copied),
+     "string", "2.6.0", kLevel1, "Sets the value of a key, with a TTL in milliseconds.",
+     setex<ExpiryFormat::kPx>},
     {"get", 2, kReadFast, kOneKey.with_copy_estimator(all_copied), "string", "1.0.0", kLevel1,
      "Returns the value of a key.", get},
-    {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", kLevel1,
+    {"getset", 3, kWriteDenyOomFast, kOneKey, "string", "1.0.0", kLevel1,
      "Sets a key and returns its old value.", getset},
     {"getdel", 2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel1,
      "Deletes a key and returns its value.", getdel},
@@ -534,33 +539,34 @@ constexpr Command kStringCommands[] = {
      "Returns the value of a key and sets its expiry.", getex},
     {"mget", -2, kReadFast, kEachKey.with_copy_estimator(all_copied), "string", "1.0.0", kLevel1,
      "Returns the values of keys.", mget},
-    {"mset", -3, kStore | kBlind, kKeysOfPairs.with_copy_estimator(nothing_copied), "string",
-     "1.0.1", kLevel1, "Sets several keys at once.", mset<false>},
-    {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", kLevel1,
+    {"mset", -3, kWriteDenyOom | kBlindWrite, kKeysOfPairs.with_copy_estimator(nothing_copied),
+     "string", "1.0.1", kLevel1, "Sets several keys at once.", mset<false>},
+    {"msetnx", -3, kWriteDenyOom | kBlindWrite, kKeysOfPairs, "string", "1.0.1", kLevel1,
      "Sets several keys if none of them exists.", mset<true>},
-    {"msetex", -4, kStore | kBlind,
-     KeyPositions{.find = keys_of_msetex, .copy_estimator = nothing_copied}, "string", "8.4.0",
+    {"msetex", -4, kWriteDenyOom | kBlindWrite,
+     KeyPositions{.find_keys = keys_of_msetex, .copy_estimator = nothing_copied}, "string", "8.4.0",
      kLevel2, "Sets several keys at once, optionally with a condition and a TTL.", msetex},
-    {"incr", 2, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0", kLevel1,
-     "Adds 1 to the integer that a key holds.", incrby<1>},
-    {"decr", 2, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0", kLevel1,
-     "Subtracts 1 from the integer that a key holds.", incrby<-1>},
-    {"incrby", 3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+    {"incr", 2, kWriteDenyOomFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+     kLevel1, "Adds 1 to the integer that a key holds.", incrby<1>},
+    {"decr", 2, kWriteDenyOomFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+     kLevel1, "Subtracts 1 from the integer that a key holds.", incrby<-1>},
+    {"incrby", 3, kWriteDenyOomFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
      kLevel1, "Increments the integer value of a key by a given amount.", incrby<1>},
-    {"decrby", 3, kStoreFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
+    {"decrby", 3, kWriteDenyOomFast, kOneKey.with_copy_estimator(nothing_copied), "string", "1.0.0",
      kLevel1, "Decrements the integer value of a key by a given amount.", incrby<-1>},
-    {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", kLevel1,
+    {"incrbyfloat", 3, kWriteDenyOomFast, kOneKey, "string", "2.6.0", kLevel1,
      "Increments the value of a key by a decimal number.", incrbyfloat},
-    {"append", 3, kStoreFast | kBlind, kOneKey.with_copy_estimator(nothing_copied), "string",
-     "2.0.0", kLevel1, "Adds bytes at the end of a string value.", append},
+    {"append", 3, kWriteDenyOomFast | kBlindWrite, kOneKey.with_copy_estimator(nothing_copied),
+     "string", "2.0.0", kLevel1, "Adds bytes at the end of a string value.", append},
     {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel1, "Returns the length of a value.",
      string_length},
-    {"getrange", 4, kReadOnly, kOneKey.with_copy_estimator(range_copied), "string", "2.4.0",
-     kLevel1, "Returns a substring of the value of a key.", getrange},
-    {"substr", 4, kReadOnly, kOneKey.with_copy_estimator(range_copied), "string", "1.0.0", kLevel1,
-     "Returns a substring of the value of a key, like GETRANGE.", getrange},
-    {"setrange", 4, kStore | kBlind, kOneKey.with_copy_estimator(copied_up_to_byte), "string",
-     "2.2.0", kLevel1, "Overwrites part of a string, starting at an offset.", setrange},
+    {"getrange", 4, kReadOnly, kOneKey.with_copy_estimator(getrange_copied_bytes), "string",
+     "2.4.0", kLevel1, "Returns a substring of the value of a key.", getrange},
+    {"substr", 4, kReadOnly, kOneKey.with_copy_estimator(getrange_copied_bytes), "string", "1.0.0",
+     kLevel1, "Returns a substring of the value of a key, like GETRANGE.", getrange},
+    {"setrange", 4, kWriteDenyOom | kBlindWrite,
+     kOneKey.with_copy_estimator(setrange_padding_bytes), "string", "2.2.0", kLevel1,
+     "Overwrites part of a string, starting at an offset.", setrange},
     {"lcs", -3, kReadOnly, KeyPositions{1, 2, 1}, "string", "7.0.0", kLevel1,
      "Finds the longest common subsequence of two values.", lcs},
 };

@@ -12,13 +12,13 @@ namespace {
 constexpr int kResp3 = 3;
 // Each error counts as this many bytes towards the size limit of a reply. All replicas must compute
 // the same size, but error texts may differ between releases.
-constexpr size_t kErrorWeight = 64;
+constexpr size_t kErrorChargedBytes = 64;
 constexpr size_t kObserverIntervalBytes = 256 * 1024;
 
 }  // namespace
 
-void ReplyWriter::set_limit(size_t weight_max, GrowthObserver* observer) {
-  weight_max_ = weight_max;
+void ReplyWriter::set_limit(size_t charged_bytes_max, GrowthObserver* observer) {
+  charged_bytes_max_ = charged_bytes_max;
   observer_ = observer;
 }
 
@@ -32,13 +32,13 @@ void ReplyWriter::write_header(char kind, size_t size) {
 }
 
 void ReplyWriter::append(std::string_view bytes) {
-  weight_ += bytes.size();
+  charged_bytes_ += bytes.size();
   out_.append(bytes);
 }
 
 void ReplyWriter::roll_back_to(Savepoint savepoint) {
   out_.resize(savepoint.bytes);
-  weight_ = savepoint.weight;
+  charged_bytes_ = savepoint.charged_bytes;
 }
 
 void ReplyWriter::insert_array_header(Savepoint savepoint, size_t size) {
@@ -58,11 +58,11 @@ void ReplyWriter::simple(std::string_view text) {
   out_ += '+';
   append(text);
   append("\r\n");
-  ++weight_;
+  ++charged_bytes_;
 }
 
 void ReplyWriter::error(std::string_view text) {
-  weight_ += kErrorWeight;
+  charged_bytes_ += kErrorChargedBytes;
   out_ += '-';
   const size_t begin = out_.size();
   out_.append(text);
@@ -82,11 +82,12 @@ void ReplyWriter::integer(int64_t value) {
 }
 
 void ReplyWriter::bulk(std::string_view bytes) {
-  weight_ += bytes.size();
-  if (observer_ != nullptr && weight_ > observed_weight_ + kObserverIntervalBytes && !is_full()) {
-    observed_weight_ = weight_;
-    if (!observer_->allow_growth(weight_)) {
-      weight_max_ = 0;
+  charged_bytes_ += bytes.size();
+  if (observer_ != nullptr && charged_bytes_ > observed_bytes_ + kObserverIntervalBytes &&
+      !is_full()) {
+    observed_bytes_ = charged_bytes_;
+    if (!observer_->allow_growth(charged_bytes_)) {
+      charged_bytes_max_ = 0;
     }
   }
   if (!is_full()) {

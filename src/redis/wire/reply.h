@@ -26,13 +26,14 @@ class ReplyWriter {
     ~GrowthObserver() = default;
   };
 
-  // Appends to `out`. `weight_max` limits the size of the reply (see weight()). Bulk strings beyond
-  // the limit are left out, so the caller must check is_full() and discard such a reply.
-  ReplyWriter(std::string& out, int protocol, size_t weight_max = SIZE_MAX)
-      : out_(out), protocol_(protocol), weight_max_(weight_max) {}
+  // Appends to `out`. `charged_bytes_max` limits the size of the reply (see charged_bytes()). Bulk
+  // strings beyond the limit are left out, so the caller must check is_full() and discard such a
+  // reply.
+  ReplyWriter(std::string& out, int protocol, size_t charged_bytes_max = SIZE_MAX)
+      : out_(out), protocol_(protocol), charged_bytes_max_(charged_bytes_max) {}
 
   // Changes the size limit. `observer` may be null.
-  void set_limit(size_t weight_max, GrowthObserver* observer);
+  void set_limit(size_t charged_bytes_max, GrowthObserver* observer);
 
   void ok() { append("+OK\r\n"); }
   // A simple string, which must not contain line breaks.
@@ -66,9 +67,9 @@ class ReplyWriter {
   // A saved position in the reply. roll_back_to() discards everything that was written after it.
   struct Savepoint {
     size_t bytes;
-    size_t weight;
+    size_t charged_bytes;
   };
-  [[nodiscard]] Savepoint savepoint() const { return {out_.size(), weight_}; }
+  [[nodiscard]] Savepoint savepoint() const { return {out_.size(), charged_bytes_}; }
   void roll_back_to(Savepoint savepoint);
   // Inserts an array header at `savepoint`, for the `size` elements that were written after it.
   void insert_array_header(Savepoint savepoint, size_t size);
@@ -76,10 +77,10 @@ class ReplyWriter {
   // The approximate size of the reply so far, in bytes. It decides whether a command fails with
   // TOOLARGE, so all replicas must compute the same value. Error texts may differ between releases,
   // so each error counts as a fixed number of bytes.
-  [[nodiscard]] size_t weight() const { return weight_; }
-  [[nodiscard]] size_t weight_max() const { return weight_max_; }
+  [[nodiscard]] size_t charged_bytes() const { return charged_bytes_; }
+  [[nodiscard]] size_t charged_bytes_max() const { return charged_bytes_max_; }
   // True if the reply is over its limit, and so incomplete.
-  [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }
+  [[nodiscard]] bool is_full() const { return charged_bytes_ > charged_bytes_max_; }
 
   [[nodiscard]] int protocol() const { return protocol_; }
   [[nodiscard]] std::string& out() { return out_; }
@@ -90,10 +91,10 @@ class ReplyWriter {
 
   std::string& out_;
   const int protocol_;
-  size_t weight_max_;
-  size_t weight_ = 0;
+  size_t charged_bytes_max_;
+  size_t charged_bytes_ = 0;
   GrowthObserver* observer_ = nullptr;
-  size_t observed_weight_ = 0;  // at the last call of the observer
+  size_t observed_bytes_ = 0;  // at the last call of the observer
 };
 
 }  // namespace quorate::redis

@@ -19,13 +19,13 @@ struct ReplyElement {
 // Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if that
 // part is incomplete or malformed.
 [[nodiscard]] inline bool consume_element(std::string_view& bytes, ReplyElement& element) {
-  constexpr std::string_view kEnd = "\r\n";
-  const size_t line = bytes.find(kEnd);
-  if (line == std::string_view::npos || line == 0) {
+  constexpr std::string_view kCrlf = "\r\n";
+  const size_t line_end = bytes.find(kCrlf);
+  if (line_end == std::string_view::npos || line_end == 0) {
     return false;
   }
-  element = {.kind = bytes.front(), .text = bytes.substr(1, line - 1)};
-  size_t size = line + kEnd.size();
+  element = {.kind = bytes.front(), .text = bytes.substr(1, line_end - 1)};
+  size_t size = line_end + kCrlf.size();
   if (std::string_view(":$=*%~>|").find(element.kind) != std::string_view::npos &&
       !parse_whole_number(element.text, element.number)) {
     return false;
@@ -33,11 +33,11 @@ struct ReplyElement {
   if (element.kind != ':' && element.number < 0) {
     element = {.kind = '_'};
   } else if (element.kind == '$' || element.kind == '=') {
-    if (bytes.size() - size < static_cast<uint64_t>(element.number) + kEnd.size()) {
+    if (bytes.size() - size < static_cast<uint64_t>(element.number) + kCrlf.size()) {
       return false;
     }
     element.text = bytes.substr(size, static_cast<size_t>(element.number));
-    size += element.text.size() + kEnd.size();
+    size += element.text.size() + kCrlf.size();
   }
   bytes.remove_prefix(size);
   return true;

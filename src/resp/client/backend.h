@@ -60,10 +60,12 @@ struct Backend {
   // True on the Sentinel port, which has no data commands, and whose channels are local to the
   // node.
   bool is_sentinel = false;
-  // For SLOWLOG: on_slow is called for each request that took at least `slow_threshold`. It gets
-  // the encoded commands (redis::append_command), of which the group has run the first `count`.
+  // For SLOWLOG: on_slow_request is called for each request that took at least `slow_threshold`. It
+  // gets the encoded commands (redis::append_command), of which the group has run the first
+  // `count`.
   Duration slow_threshold = Duration::millis(10);
-  std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
+  std::function<void(Connection&, Duration, std::string_view commands, size_t count)>
+      on_slow_request = {};
   // Called when a request has failed for a temporary cause; see
   // node::RequestDispatcher::report_timeout(). May be empty.
   using OnTimeout = std::function<void(GroupId group, Instant started_at, const Caller* caller,

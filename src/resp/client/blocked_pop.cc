@@ -49,8 +49,8 @@ BlockedPop::BlockedPop(const Dependencies& deps, const redis::Command& command,
       done_(std::move(done)) {}
 
 void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot) {
-  ASSERT(state_ == State::kFirstAttempt && words_.empty());
-  redis::append_command(arguments, words_);
+  ASSERT(state_ == State::kFirstAttempt && encoded_command_.empty());
+  redis::append_command(arguments, encoded_command_);
   slot_ = slot;
   started_at_ = deps_.backend.clock.now();
   positions_ = deps_.queues.join(*this, deps_.login.database(), uses);
@@ -59,12 +59,12 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   // have received the previous reply yet. In that case, start a new series.
   if (!deps_.connection.has_delivered(deps_.pop_state.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
-    ++deps_.pop_state.series;
+    ++deps_.pop_state.ack_chain_id;
   }
   if (is_behind_waiting_command()) {
     return send(AttemptKind::kProbe);
   }
-  send(deps_.pop_state.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
+  send(deps_.pop_state.last_pop_did_not_block ? AttemptKind::kWrite : AttemptKind::kQuery);
 }
 
 bool BlockedPop::is_behind_waiting_command() const {
@@ -81,17 +81,17 @@ void BlockedPop::pop_after_earlier_commands(Revision revision) {
   // Send the command when the local replica reaches `revision`, or after kCatchUpTimeout at the
   // latest. Both events call this lambda, and the second call does nothing.
   struct DeferredAttempt {
-    std::shared_ptr<Connection> owner;
+    std::shared_ptr<Connection> connection_ref;
     std::shared_ptr<BlockedPop> self;
   };
-  const auto pop = [pending = std::make_shared<DeferredAttempt>(
-                        DeferredAttempt{deps_.connection.shared_from_this(), shared_from_this()})] {
+  const auto send_once = [pending = std::make_shared<DeferredAttempt>(DeferredAttempt{
+                              deps_.connection.shared_from_this(), shared_from_this()})] {
     if (const DeferredAttempt deferred = std::exchange(*pending, {}); deferred.self != nullptr) {
       deferred.self->send(AttemptKind::kWrite);
     }
   };
-  deps_.queues.catch_up(group(), revision, pop);
-  deps_.backend.run_after(kCatchUpTimeout, pop);
+  deps_.queues.catch_up(group(), revision, send_once);
+  deps_.backend.run_after(kCatchUpTimeout, send_once);
 }
 
 void BlockedPop::retry(bool expects_element) {
@@ -103,7 +103,8 @@ void BlockedPop::retry(bool expects_element) {
     // connection calls end(), which wakes that command only after a key change, so fake one here.
     // Close from a timer, so that a long queue of disconnected clients causes no deep recursion.
     record_change(Revision(UINT64_MAX));
-    deps_.backend.run_after({}, [owner = deps_.connection.shared_from_this()] { owner->close(); });
+    deps_.backend.run_after(
+        {}, [connection_ref = deps_.connection.shared_from_this()] { connection_ref->close(); });
     return;
   }
   state_ = State::kRetrying;
@@ -113,18 +114,19 @@ void BlockedPop::retry(bool expects_element) {
   }
   // Check the user's rights again, because they may have been revoked during the wait.
   deps_.login.when_rights_current([this, self = shared_from_this(), attempt] {
-    Reader reader(words_);
+    Reader reader(encoded_command_);
     std::vector<std::string_view> words;
     Status status;
     if (redis::read_command(reader, words)) {
-      status = kv::Api::permit(deps_.login.caller(), deps_.login.keyspace(), command_, words);
+      status =
+          kv::Api::check_permission(deps_.login.caller(), deps_.login.keyspace(), command_, words);
     } else {
       status = Status(Code::kInternal, "cannot decode the blocked command");
     }
     if (status.ok()) {
       send(attempt);
     } else {
-      on_answer(status, {});
+      on_attempt_result(status, {});
     }
   });
 }
@@ -133,31 +135,32 @@ void BlockedPop::send(AttemptKind attempt) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
   pop_id_ = deps_.pop_state.next_id();
   deps_.pipeline.start(
-      {.commands = words_,
+      {.commands = encoded_command_,
        .slot = slot_,
        .writes = attempt == AttemptKind::kWrite && (command_.flags & redis::kWrite) != 0,
        .done = [self = shared_from_this()](
                    const Status& status,
-                   const kv::RedisBatchResult& result) { self->on_answer(status, result); },
+                   const kv::RedisBatchResult& result) { self->on_attempt_result(status, result); },
        .batch = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
        .is_probe = attempt == AttemptKind::kProbe});
 }
 
-void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& result) {
+void BlockedPop::on_attempt_result(const Status& status, const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying,
          "a command must not end or wait while its attempt is in flight");
-  if (status.ok() && result.end == kv::RedisBatchResult::Outcome::kWrites) {
+  if (status.ok() && result.outcome == kv::RedisBatchResult::Outcome::kNeedsWrite) {
     return pop_after_earlier_commands(result.revision);
   }
-  const bool found_nothing = status.ok() && result.end == kv::RedisBatchResult::Outcome::kBlocked;
-  deps_.pop_state.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
+  const bool found_nothing =
+      status.ok() && result.outcome == kv::RedisBatchResult::Outcome::kBlocked;
+  deps_.pop_state.last_pop_did_not_block = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {
     return wait(result);
   }
   const bool key_was_replaced =
       status.ok() && state_ == State::kRetrying &&
       (result.replies.starts_with("-WRONGTYPE") || result.replies.starts_with("-NOGROUP"));
-  if (key_was_replaced && awaited_type_ == redis::Type::kStream && command_.may_change()) {
+  if (key_was_replaced && awaited_type_ == redis::Type::kStream && command_.may_change_state()) {
     state_ = State::kWaiting;
     return unblock(result.replies.starts_with("-WRONGTYPE")
                        ? redis::kWrongType
@@ -171,12 +174,12 @@ void BlockedPop::on_answer(const Status& status, const kv::RedisBatchResult& res
     return wait(result);
   }
   if (result.has_unacked_pop &&
-      (stop_ == StopRequest::kAbandoned || deps_.connection.is_closed())) {
+      (stop_request_ == StopRequest::kAbandoned || deps_.connection.is_closed())) {
     deps_.unacked.requeue(group(), pop_id_);
     return end(Status(Code::kUnavailable, "the client has disconnected"), {});
   }
   // end() may close the connection, which drops the server's reference to it.
-  const std::shared_ptr<Connection> owner = deps_.connection.shared_from_this();
+  const std::shared_ptr<Connection> connection_ref = deps_.connection.shared_from_this();
   end(status, result.replies);
   if (result.has_unacked_pop) {
     deps_.unacked.add(deps_.connection, deps_.pop_state, group(), pop_id_);
@@ -189,35 +192,36 @@ void BlockedPop::wait(const kv::RedisBatchResult& result) {
     begin_timeout(result.timeout_millis);
     on_blocked_();
   }
-  if (!result.again.empty()) {
-    words_ = result.again;  // XREAD replaces "$" by the id that it stood for
+  if (!result.retry_command.empty()) {
+    encoded_command_ = result.retry_command;  // XREAD replaces "$" by the id that it stood for
   }
-  if (stop_ != StopRequest::kNone) {
+  if (stop_request_ != StopRequest::kNone) {
     return end_if_waiting();
   }
   set_retry_timer(result.retry_millis);
   // The attempt found no element at `result.revision`. Retry at once if a key has changed since
   // then. Also retry if our subscription to changes starts after that revision and may have missed
   // some.
-  const Revision followed_after = deps_.queues.follow(group(), result.revision);
-  if (std::max(std::exchange(changed_at_, {}), followed_after) > result.revision) {
+  const Revision subscribed_after = deps_.queues.subscribe_to_changes(group(), result.revision);
+  if (std::max(std::exchange(last_change_revision_, {}), subscribed_after) > result.revision) {
     retry(false);
   }
 }
 
 // The command waits forever if the timeout is zero or exceeds the maximum TTL.
 void BlockedPop::begin_timeout(uint64_t millis) {
-  ASSERT(timer_ == env::TimerId::kNone);
+  ASSERT(timeout_timer_ == env::TimerId::kNone);
   if (millis == 0 || millis > limits::kTtlMillisMax) {
     return;
   }
   const Instant due = started_at_ + Duration::millis(static_cast<int64_t>(millis));
-  timer_ = deps_.backend.run_after(due - deps_.backend.clock.now(), [weak = weak_from_this()] {
-    if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
-      self->timer_ = env::TimerId::kNone;
-      self->unblock();
-    }
-  });
+  timeout_timer_ =
+      deps_.backend.run_after(due - deps_.backend.clock.now(), [weak = weak_from_this()] {
+        if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
+          self->timeout_timer_ = env::TimerId::kNone;
+          self->unblock();
+        }
+      });
 }
 
 // Replaces the previous timer; 0 only cancels it. A timer that fires during an attempt does
@@ -239,13 +243,13 @@ void BlockedPop::set_retry_timer(uint64_t millis) {
 }
 
 void BlockedPop::unblock(std::string_view error) {
-  stop_ = std::max(stop_, StopRequest::kUnblocked);
+  stop_request_ = std::max(stop_request_, StopRequest::kUnblocked);
   error_reply_ = error.empty() ? "" : "-" + std::string(error) + "\r\n";
   end_if_waiting();
 }
 
 void BlockedPop::abandon() {
-  stop_ = StopRequest::kAbandoned;
+  stop_request_ = StopRequest::kAbandoned;
   end_if_waiting();
 }
 
@@ -259,16 +263,16 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   ASSERT(state_ != State::kDone);
   // The callback done_ may drop the last other references to this object and to the connection.
   const std::shared_ptr<BlockedPop> self = shared_from_this();
-  const std::shared_ptr<Connection> owner = deps_.connection.shared_from_this();
+  const std::shared_ptr<Connection> connection_ref = deps_.connection.shared_from_this();
   state_ = State::kDone;
-  if (timer_ != env::TimerId::kNone) {
-    deps_.backend.timer.cancel(timer_);
+  if (timeout_timer_ != env::TimerId::kNone) {
+    deps_.backend.timer.cancel(timeout_timer_);
   }
   set_retry_timer(0);
   // Each new element wakes only one blocked command. This command may have been woken for an
   // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.
-  const bool wakes_others = stop_ == StopRequest::kNone || !changed_at_.none();
+  const bool wakes_others = stop_request_ == StopRequest::kNone || !last_change_revision_.none();
   const WaitQueues::Pops successors = deps_.queues.leave(group(), positions_, wakes_others);
   done_(status, reply);
   for (const std::shared_ptr<BlockedPop>& successor : successors) {
@@ -280,7 +284,7 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
 
 WaitQueues::~WaitQueues() {
   for (const auto& [group, waiting] : groups_) {
-    feed_.leave(group, *this);
+    feed_.unfollow(group, *this);
   }
 }
 
@@ -297,15 +301,15 @@ WaitQueues::Positions WaitQueues::join(BlockedPop& pop, kv::KeyspaceId keyspace,
       positions.emplace_back(entry, queue.insert(queue.end(), &pop));
     }
   }
-  ++groups_[pop.group()].pops;
-  positions_ += positions.size();
+  ++groups_[pop.group()].blocked_count;
+  position_count_ += positions.size();
   return positions;
 }
 
 WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bool wakes_others) {
-  ASSERT(groups_.contains(group) && positions_ >= positions.size());
+  ASSERT(groups_.contains(group) && position_count_ >= positions.size());
   Pops successors;
-  positions_ -= positions.size();
+  position_count_ -= positions.size();
   for (const auto& [entry, position] : positions) {
     Queue& queue = entry->second;
     queue.erase(position);
@@ -319,22 +323,22 @@ WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bo
       queues_.erase(entry);
     }
   }
-  ASSERT(queues_.empty() == (positions_ == 0));
-  if (--groups_[group].pops == 0) {
+  ASSERT(queues_.empty() == (position_count_ == 0));
+  if (--groups_[group].blocked_count == 0) {
     groups_.erase(group);
-    feed_.leave(group, *this);
+    feed_.unfollow(group, *this);
   }
   return successors;
 }
 
-Revision WaitQueues::follow(GroupId group, Revision after) {
+Revision WaitQueues::subscribe_to_changes(GroupId group, Revision after) {
   ASSERT(groups_.contains(group), "invariant 1: a command must join its queues before it waits");
-  std::optional<Revision>& followed_after = groups_[group].followed_after;
-  if (!followed_after.has_value()) {
-    followed_after = after;
+  std::optional<Revision>& subscribed_after = groups_[group].subscribed_after;
+  if (!subscribed_after.has_value()) {
+    subscribed_after = after;
     feed_.follow(group, after, *this);
   }
-  return *followed_after;
+  return *subscribed_after;
 }
 
 // Wakes the commands that are blocked on the changed key. For a list or sorted set, one command is
@@ -342,7 +346,8 @@ Revision WaitQueues::follow(GroupId group, Revision after) {
 // are collected before any is woken, because a woken command may complete at once and change the
 // queue.
 void WaitQueues::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
-  if (change.kind == kv::Change::Kind::kFlush || change.kind == kv::Change::Kind::kDrop) {
+  if (change.kind == kv::Change::Kind::kFlush ||
+      change.kind == kv::Change::Kind::kKeyspaceDropped) {
     return on_gap(group);
   }
   const auto entry = change.kind > kv::Change::Kind::kExpire
@@ -400,8 +405,8 @@ void WaitQueues::on_gap(GroupId group) {
 std::string ConnectionPopState::next_id() {
   std::string id;
   Writer writer(id);
-  writer.u64(client + series);
-  writer.u64(process);
+  writer.u64(client_id + ack_chain_id);
+  writer.u64(process_id);
   writer.varint(++attempts);
   return id;
 }
@@ -413,7 +418,7 @@ bool UnackedPops::Pop::is_delivered() const {
 }
 
 bool UnackedPops::Pop::must_requeue(Instant now) const {
-  return now > due + kProcessPauseThreshold || !is_delivered();
+  return now > ack_due_at + kProcessPauseThreshold || !is_delivered();
 }
 
 // Records a pop that this node must acknowledge later, or the Raft group will put its element back.
@@ -423,59 +428,60 @@ void UnackedPops::add(Connection& connection, ConnectionPopState& pop_state, Gro
                       std::string pop_id) {
   ASSERT(has_timer_ || pops_.empty(), "invariant 3: each pop must be acknowledged or put back");
   pop_state.last_reply_end = connection.total_output_bytes();
-  pops_[{pop_state.client, pop_state.series, group}] = {
+  pops_[{pop_state.client_id, pop_state.ack_chain_id, group}] = {
       std::move(pop_id), connection.weak_from_this(), pop_state.last_reply_end,
       backend_.clock.now() + kAckDelay};
   if (!std::exchange(has_timer_, true)) {
-    backend_.run_after(kAckDelay, [this] { release_due(); });
+    backend_.run_after(kAckDelay, [this] { ack_or_requeue_due(); });
   }
 }
 
 void UnackedPops::on_closed(const ConnectionPopState& pop_state) {
-  for (auto at = pops_.lower_bound({pop_state.client, 0, GroupId()});
-       at != pops_.end() && std::get<0>(at->first) == pop_state.client;) {
+  for (auto at = pops_.lower_bound({pop_state.client_id, 0, GroupId()});
+       at != pops_.end() && std::get<0>(at->first) == pop_state.client_id;) {
     const auto pop = pops_.extract(at++);
-    send_release(std::get<GroupId>(pop.key()), {pop.mapped().id},
-                 pop.mapped().must_requeue(backend_.clock.now()));
+    send_ack_or_requeue(std::get<GroupId>(pop.key()), {pop.mapped().id},
+                        pop.mapped().must_requeue(backend_.clock.now()));
   }
 }
 
-void UnackedPops::release_due() {
+void UnackedPops::ack_or_requeue_due() {
   ASSERT(has_timer_);
   const Instant now = backend_.clock.now();
-  std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
+  std::map<std::pair<GroupId, bool>, std::vector<std::string>> due_pop_ids;
   for (auto at = pops_.begin(); at != pops_.end();) {
     Pop& pop = at->second;
-    if (pop.due <= now && !pop.connection.expired() && !pop.is_delivered()) {
-      pop.due = now + kAckDelay;  // the reply is still on its way
+    if (pop.ack_due_at <= now && !pop.connection.expired() && !pop.is_delivered()) {
+      pop.ack_due_at = now + kAckDelay;  // the reply is still on its way
     }
-    if (pop.due > now) {
+    if (pop.ack_due_at > now) {
       ++at;
       continue;
     }
-    due[{std::get<GroupId>(at->first), pop.must_requeue(now)}].push_back(std::move(pop.id));
+    due_pop_ids[{std::get<GroupId>(at->first), pop.must_requeue(now)}].push_back(std::move(pop.id));
     at = pops_.erase(at);
   }
   has_timer_ = !pops_.empty();
   if (has_timer_) {
-    backend_.run_after(kAckInterval, [this] { release_due(); });
+    backend_.run_after(kAckInterval, [this] { ack_or_requeue_due(); });
   }
-  for (const auto& [kind, pop_ids] : due) {
-    send_release(kind.first, pop_ids, kind.second);
+  for (const auto& [group_and_requeue, pop_ids] : due_pop_ids) {
+    send_ack_or_requeue(group_and_requeue.first, pop_ids, group_and_requeue.second);
   }
 }
 
 // Sends an AcknowledgePops command, which makes the pops final or, if `requeues` is true, puts
 // their elements back. If the command does not arrive in time, the group puts the elements back
 // after a timeout. An element may then be delivered twice, but is never lost.
-void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
-                               bool requeues) {
+void UnackedPops::send_ack_or_requeue(GroupId group, const std::vector<std::string>& pop_ids,
+                                      bool requeues) {
   for (auto at = pop_ids.begin(); at != pop_ids.end();) {
     const auto begin = at;
     at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
-    backend_.kv.send_control(group, kv::AcknowledgePops{{begin, at}, requeues},
-                             {.session = state::kOwnSession, .is_internal = true},
-                             [](const Result<kv::AdminResult>&, const state::AnswerOrigin&) {});
+    backend_.kv.send_internal_command(
+        group, kv::AcknowledgePops{{begin, at}, requeues},
+        {.session = state::kOwnSession, .is_internal = true},
+        [](const Result<kv::AdminResult>&, const state::AnswerOrigin&) {});
   }
 }
 

@@ -52,20 +52,20 @@ class BlockedPop;
 struct ConnectionPopState {
   // Returns the id of a new pop (kv::RedisBatch::pop_id). This node must acknowledge each pop once
   // the client has the reply, or the element is put back. When the Raft group applies a pop, it
-  // treats the previous pop with the same `client` and `series` as acknowledged. So a worker that
-  // pops in a loop needs no separate acknowledgements.
+  // treats the previous pop with the same `client_id` and `ack_chain_id` as acknowledged. So a
+  // worker that pops in a loop needs no separate acknowledgements.
   [[nodiscard]] std::string next_id();
 
-  uint64_t client = 0;   // a random id of the connection
-  uint64_t process = 0;  // keeps ids unique if two nodes draw the same random id
-  uint64_t series = 0;
+  uint64_t client_id = 0;   // a random id of the connection
+  uint64_t process_id = 0;  // keeps ids unique if two nodes draw the same random id
+  uint64_t ack_chain_id = 0;
   uint64_t attempts = 0;
   // The offset in the connection's output at which the last pop's reply ends. The reply counts as
   // delivered once the client's machine has received that many bytes.
   uint64_t last_reply_end = 0;
   // True if the last pop found an element without waiting. The next pop will probably succeed too,
   // so it skips the read-only query that checks for data, and goes straight to the Raft log.
-  bool last_was_immediate = false;
+  bool last_pop_did_not_block = false;
 };
 
 class UnackedPops {
@@ -78,7 +78,9 @@ class UnackedPops {
   void add(Connection& connection, ConnectionPopState& pop_state, GroupId group,
            std::string pop_id);
   // Tells the group to put the elements of this pop back, because the client has disconnected.
-  void requeue(GroupId group, const std::string& pop_id) { send_release(group, {pop_id}, true); }
+  void requeue(GroupId group, const std::string& pop_id) {
+    send_ack_or_requeue(group, {pop_id}, true);
+  }
   // Handles the unacknowledged pops of a closed connection. A pop is acknowledged if its reply is
   // known to have arrived. Otherwise its elements are put back.
   void on_closed(const ConnectionPopState& pop_state);
@@ -88,14 +90,14 @@ class UnackedPops {
     std::string id;
     std::weak_ptr<Connection> connection;
     uint64_t reply_end = 0;  // the offset in the connection's output at which the reply ends
-    Instant due;
+    Instant ack_due_at;
 
     [[nodiscard]] bool is_delivered() const;
     [[nodiscard]] bool must_requeue(Instant now) const;
   };
 
-  void release_due();
-  void send_release(GroupId group, const std::vector<std::string>& pop_ids, bool requeues);
+  void ack_or_requeue_due();
+  void send_ack_or_requeue(GroupId group, const std::vector<std::string>& pop_ids, bool requeues);
 
   Backend& backend_;
   std::map<std::tuple<uint64_t, uint64_t, GroupId>, Pop> pops_;  // by client, series and group
@@ -115,10 +117,10 @@ class WaitQueues final : private ChangeFeed::Listener {
 
   // Returns false if this node has no room for a command with so many keys. A few keys always fit.
   // The limit bounds the memory, and the time for which simultaneous timeouts block the event loop.
-  [[nodiscard]] bool has_room(size_t keys) const {
+  [[nodiscard]] bool has_capacity(size_t keys) const {
     constexpr size_t kAlwaysAdmittedKeys = 64;
     constexpr size_t kPositionsMax = 500'000;
-    return keys <= kAlwaysAdmittedKeys || positions_ + keys <= kPositionsMax;
+    return keys <= kAlwaysAdmittedKeys || position_count_ + keys <= kPositionsMax;
   }
   // Appends the command to the queue of each key that it reads.
   [[nodiscard]] Positions join(BlockedPop& pop, kv::KeyspaceId keyspace,
@@ -129,18 +131,18 @@ class WaitQueues final : private ChangeFeed::Listener {
   // Subscribes to the group's changes after the revision `after`, unless this node is subscribed
   // already. Returns the revision from which the subscription reports changes. If that is later
   // than `after`, the caller may have missed a change, and must retry.
-  [[nodiscard]] Revision follow(GroupId group, Revision after);
+  [[nodiscard]] Revision subscribe_to_changes(GroupId group, Revision after);
   // Calls `done` once the group's changes up to `revision` have been processed, and the commands
   // waiting for them have been woken.
-  // REQUIRES: follow() was called for this group.
+  // REQUIRES: subscribe_to_changes() was called for this group.
   void catch_up(GroupId group, Revision revision, UniqueFunction<void()> done) {
     feed_.wait_for_revision(group, revision, *this, std::move(done));
   }
 
  private:
   struct Group {
-    size_t pops = 0;
-    std::optional<Revision> followed_after;
+    size_t blocked_count = 0;
+    std::optional<Revision> subscribed_after;
   };
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
@@ -148,7 +150,7 @@ class WaitQueues final : private ChangeFeed::Listener {
 
   ChangeFeed& feed_;
   Queues queues_;
-  size_t positions_ = 0;  // the total length of queues_
+  size_t position_count_ = 0;  // the total length of queues_
   std::map<GroupId, Group> groups_;
 };
 
@@ -191,7 +193,9 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   }
 
   // ---- for WaitQueues ---------------------------------------------------------------------------
-  void record_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
+  void record_change(Revision revision) {
+    last_change_revision_ = std::max(last_change_revision_, revision);
+  }
   // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
   // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
   void retry(bool expects_element);
@@ -212,7 +216,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   [[nodiscard]] bool is_behind_waiting_command() const;
   void send(AttemptKind attempt);
   void pop_after_earlier_commands(Revision revision);
-  void on_answer(const Status& status, const kv::RedisBatchResult& result);
+  void on_attempt_result(const Status& status, const kv::RedisBatchResult& result);
   void begin_timeout(uint64_t millis);
   void set_retry_timer(uint64_t millis);
   void wait(const kv::RedisBatchResult& result);
@@ -226,19 +230,19 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   Done done_;
 
   State state_ = State::kFirstAttempt;
-  StopRequest stop_ = StopRequest::kNone;
+  StopRequest stop_request_ = StopRequest::kNone;
   uint16_t slot_ = 0;
-  std::string words_;   // the encoded command
-  std::string pop_id_;  // the kv::RedisBatch::pop_id of the last attempt
+  std::string encoded_command_;  // the encoded command
+  std::string pop_id_;           // the kv::RedisBatch::pop_id of the last attempt
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_
   Instant started_at_;  // the timeout counts from here, not from the arrival of a pipelined command
-  env::TimerId timer_ = env::TimerId::kNone;
+  env::TimerId timeout_timer_ = env::TimerId::kNone;
   env::TimerId retry_timer_ = env::TimerId::kNone;
   // The revision at which one of the command's keys last changed. If an attempt ran at an earlier
   // revision, the command must retry.
-  Revision changed_at_;
+  Revision last_change_revision_;
 };
 
 }  // namespace quorate::resp

@@ -20,7 +20,8 @@ class BlockedPopTest : public ::testing::Test {
         BlockedPop::Dependencies{context, context.wait_queues, context.unacked_pops, connection_,
                                  client_.login(), pipeline_, history_},
         *redis::find_command("blpop"), [this] { ++times_blocked_; },
-        [this, ticket = connection_.begin(nullptr)](const Status& status, std::string_view reply) {
+        [this, ticket = connection_.begin_reply(nullptr)](const Status& status,
+                                                          std::string_view reply) {
           reply_ = status.ok() ? reply : status.message();
           connection_.finish(ticket, [&](ReplyWriter& out) { out.out().append(reply); });
         });

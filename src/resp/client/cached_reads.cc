@@ -23,22 +23,22 @@ bool CachedReads::try_read(const redis::Command& command, kv::KeyspaceId databas
     reply.array(keys.size());
   }
   redis::LookupCounters counters;
-  size_t answered = 0;
-  for (auto key = keys.begin(); key != keys.end() && fetches_ < kFetchesMax && !reply.is_full();
-       ++key) {
+  size_t answered_count = 0;
+  for (auto key = keys.begin();
+       key != keys.end() && pending_fetches_ < kFetchesMax && !reply.is_full(); ++key) {
     Lookup lookup{++last_id_, is_mget, reply, counters};
     lookup_ = &lookup;
-    ++fetches_;
+    ++pending_fetches_;
     kv_.get({database, *key}, {},
             lifetime_.guard(
                 [this, id = lookup.id](const Result<kv::GetResult>& result,
                                        const state::AnswerOrigin&) { on_result(id, result); }));
     lookup_ = nullptr;
     if (lookup.is_answered) {
-      ++answered;
+      ++answered_count;
     }
   }
-  if (answered < keys.size() || reply.is_full()) {
+  if (answered_count < keys.size() || reply.is_full()) {
     reply.roll_back_to(savepoint);
     return false;
   }
@@ -48,7 +48,7 @@ bool CachedReads::try_read(const redis::Command& command, kv::KeyspaceId databas
 
 // The leader words every error, including that of a GET of the wrong type.
 void CachedReads::on_result(uint64_t id, const Result<kv::GetResult>& result) {
-  --fetches_;
+  --pending_fetches_;
   if (lookup_ == nullptr || lookup_->id != id) {
     return;
   }

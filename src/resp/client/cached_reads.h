@@ -43,7 +43,7 @@ class CachedReads {
   kv::Api& kv_;
   Lookup* lookup_ = nullptr;
   uint64_t last_id_ = 0;
-  size_t fetches_ = 0;  // lookups that have not completed
+  size_t pending_fetches_ = 0;  // lookups that have not completed
   ObjectLifetime lifetime_;
 };
 

@@ -26,7 +26,7 @@ constexpr char kScriptDeniedPrefix[] = "ERR The user executing the script can't"
 constexpr char kReplyBuffersFullError[] =
     "BUSY the reply buffers of this node are full because clients do not read their replies; try "
     "again";
-constexpr char kCannotBlock[] =
+constexpr char kCannotBlockError[] =
     "ERR a command after ONCE, FENCE or READ cannot wait for data; use a non-blocking command";
 
 // Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
@@ -41,8 +41,9 @@ void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, Rep
   }
   const Instant started_at = context.clock.now();
   spec.action.run(client, arguments, reply);
-  if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
-    context.slow_log.add(client, time, arguments);
+  if (const Duration elapsed = context.clock.now() - started_at;
+      elapsed >= context.slow_threshold) {
+    context.slow_log.add(client, elapsed, arguments);
   }
 }
 
@@ -68,19 +69,19 @@ Client::Client(Context& context, Connection& connection)
       login_(context, connection),
       transaction_(context.server.reserve_input()),
       subscriber_(connection, login_),
-      pops_{.client = context.random(),
-            .process = mix64(context.process) ^ static_cast<uint64_t>(context.started_at.nanos())} {
-}
+      pop_state_{.client_id = context.random(),
+                 .process_id = mix64(context.process_id) ^
+                               static_cast<uint64_t>(context.started_at.nanos())} {}
 
 // ---- from the arguments to the dispatch ---------------------------------------------------------
 
 Session::AcceptResult Client::accept_command(Arguments arguments) {
-  const KeyUsesTrimmer trimmer{uses_};
+  const KeyUsesTrimmer trimmer{key_uses_};
   if (context_.authenticator != nullptr && must_wait_for_rights()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   std::string error;
-  CommandTable::Entry* const entry = current_ = find(arguments, error);
+  CommandTable::Entry* const entry = current_entry_ = find(arguments, error);
   if (entry == nullptr) {
     return refuse_unknown(arguments, error);
   }
@@ -95,20 +96,20 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
     }
   }
   if (context_.pause.is_active() && must_wait_for_pause(spec)) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   login_.refresh_keyspace();
   if (transaction_.is_open() && (spec.flags & kNotQueued) == 0) {
-    queue(*entry, arguments);
-    return AcceptResult::kYes;
+    queue_in_transaction(*entry, arguments);
+    return AcceptResult::kAccepted;
   }
   // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
-  if (spec.action.routing == ExecutionKind::kPrefix) {
+  if (spec.action.execution_kind == ExecutionKind::kPrefix) {
     return dispatch(*entry, arguments);
   }
   context_.table.ensure_metrics(*entry);
-  if (dispatch(*entry, arguments) == AcceptResult::kLater) {
-    return AcceptResult::kLater;
+  if (dispatch(*entry, arguments) == AcceptResult::kDeferred) {
+    return AcceptResult::kDeferred;
   }
   if (context_.authenticator != nullptr) {
     audit_call(*entry);
@@ -117,8 +118,8 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
     context_.monitors.feed(*this, *entry, arguments);
   }
   context_.count_calls(*entry, connection_.last_active_at());
-  ++commands_;
-  return AcceptResult::kYes;
+  ++command_count_;
+  return AcceptResult::kAccepted;
 }
 
 // Writes destructive and administrative commands to the audit log. The line is written before the
@@ -134,7 +135,7 @@ void Client::audit_call(const CommandTable::Entry& entry) const {
 // Counts errors, and writes denied requests to the audit log. Every error reply passes through
 // here, so the handlers need not do that themselves.
 void Client::on_error(std::string_view command, std::string_view text) {
-  ++context_.errors;
+  ++context_.error_count;
   const std::string_view code = text.substr(0, text.find_first_of(" \r"));
   auto& counts = context_.errors_by_code;
   if (const auto count = counts.find(code); count != counts.end()) {
@@ -150,26 +151,26 @@ void Client::on_error(std::string_view command, std::string_view text) {
 
 Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
   const DispatchSpec& action = entry.spec->action;
-  ExecutionKind routing = action.routing;
+  ExecutionKind execution_kind = action.execution_kind;
   // Without the option BLOCK, XREAD and XREADGROUP can share a batch with other commands.
-  if (routing == ExecutionKind::kBlocking && entry.command->group == "stream" &&
+  if (execution_kind == ExecutionKind::kBlocking && entry.command->group == "stream" &&
       !redis::has_option(arguments, 1, "block")) {
-    routing = ExecutionKind::kPipeline;
+    execution_kind = ExecutionKind::kPipeline;
   }
   // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
-  if (routing == ExecutionKind::kPrefix || routing == ExecutionKind::kConcurrent) {
-    return action.pipelined(*this, arguments);
+  if (execution_kind == ExecutionKind::kPrefix || execution_kind == ExecutionKind::kConcurrent) {
+    return action.run_concurrent(*this, arguments);
   }
   const bool is_pipelined =
-      routing == ExecutionKind::kLocalRead || routing == ExecutionKind::kPipeline;
-  if (!may_begin(is_pipelined ? Ordering::kPipelined : Ordering::kExclusive)) {
-    return AcceptResult::kLater;
+      execution_kind == ExecutionKind::kLocalRead || execution_kind == ExecutionKind::kPipeline;
+  if (!may_begin(is_pipelined ? ConcurrencyClass::kPipelined : ConcurrencyClass::kExclusive)) {
+    return AcceptResult::kDeferred;
   }
   Route route;
-  if (action.runs_in_state_machine() && !prepare(*entry.command, arguments, route)) {
-    return AcceptResult::kYes;
+  if (action.runs_in_state_machine() && !check_and_route(*entry.command, arguments, route)) {
+    return AcceptResult::kAccepted;
   }
-  switch (routing) {
+  switch (execution_kind) {
     case ExecutionKind::kLocalRead:
       if (read_locally(entry, arguments, route.group)) {
         break;
@@ -182,10 +183,10 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       });
       break;
     case ExecutionKind::kExclusive:
-      action.start(*this, arguments, begin(Ordering::kExclusive));
+      action.start(*this, arguments, begin(ConcurrencyClass::kExclusive));
       break;
     case ExecutionKind::kBlocking:
-      if (!context_.wait_queues.has_room(uses_.size())) {
+      if (!context_.wait_queues.has_capacity(key_uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
       } else if (options_.are_default()) {
         block(*entry.command, arguments, route);
@@ -195,15 +196,15 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       break;
     case ExecutionKind::kEveryGroup:
       run_in_groups(context_.kv.groups_of(keyspace(), {}), arguments,
-                    reply_to(begin(Ordering::kExclusive)));
+                    make_reply_callback(begin(ConcurrencyClass::kExclusive)));
       break;
-    case ExecutionKind::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
+    case ExecutionKind::kStopScript: stop_scripts(begin(ConcurrencyClass::kExclusive)); break;
     case ExecutionKind::kContainer:
     case ExecutionKind::kPrefix:
     case ExecutionKind::kConcurrent:
       ASSERT(false, "this kind of command must be resolved before routing");
   }
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 Session::AcceptResult Client::accept_command_with(const CommandOptions& options,
@@ -217,13 +218,13 @@ Session::AcceptResult Client::accept_command_with(const CommandOptions& options,
 // Clients usually repeat the same command with the same spelling, so the last lookup is cached.
 // Commands with subcommands are not cached, because their first word does not identify them.
 CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
-  if (cached_ != nullptr && arguments[0] == cached_name_ &&
-      redis::has_arity(cached_->spec->arity, arguments)) {
-    return cached_;
+  if (cached_entry_ != nullptr && arguments[0] == cached_name_ &&
+      redis::has_arity(cached_entry_->spec->arity, arguments)) {
+    return cached_entry_;
   }
   CommandTable::Entry* const entry = context_.table.find(arguments, error);
   if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
-    cached_ = entry;
+    cached_entry_ = entry;
     cached_name_ = arguments[0];
   }
   return entry;
@@ -233,13 +234,13 @@ CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
 // connection retries a waiting command only when a pending reply completes. If no reply is pending,
 // this function adds an empty dummy reply that completes after the check, to trigger the retry.
 bool Client::must_wait_for_rights() {
-  login_.recheck();
-  if (login_.is_checking() && connection_.in_flight() == 0) {
-    login_.when_rights_current([this, ticket = connection_.begin(nullptr)] {
+  login_.recheck_credentials();
+  if (login_.is_checking_rights() && connection_.in_flight() == 0) {
+    login_.when_rights_current([this, ticket = connection_.begin_reply(nullptr)] {
       connection_.finish(ticket, [](ReplyWriter&) {});
     });
   }
-  return login_.is_checking();
+  return login_.is_checking_rights();
 }
 
 // Returns true if the command must wait for the end of a CLIENT PAUSE. The connection retries a
@@ -253,11 +254,12 @@ bool Client::must_wait_for_pause(const CommandSpec& spec) {
     return false;
   }
   if (connection_.in_flight() == 0) {
-    context_.pause.retry_after_pause(connection_, connection_.begin(nullptr));
+    context_.pause.retry_after_pause(connection_, connection_.begin_reply(nullptr));
     // As in Redis, a paused command never runs if its client disconnects meanwhile.
     begin_wait([this] {
       if (!connection_.is_closed()) {
-        context_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+        context_.timer.defer(
+            [connection_ref = connection_.shared_from_this()] { connection_ref->close(); });
       }
     });
   }
@@ -290,9 +292,9 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
   if (std::string error = rights_error(entry); !error.empty()) {
     return error;
   }
-  if (is_in_push_mode() && (spec.flags & kInPushMode) == 0) {
+  if (is_in_push_mode() && (spec.flags & kAllowedInPushMode) == 0) {
     return "ERR Can't execute '" + entry.name + "': only " +
-           (key_watch != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
+           (key_watch_id != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
            " / PING / QUIT / RESET are allowed in this context";
   }
   // Commands with kNoInline can start programs on other machines, so they must arrive as a RESP
@@ -304,10 +306,10 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
   // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
   // that run in the state machine are exempt, because the state machine limits their work. A prefix
   // such as ONCE is exempt, because the command after it is checked separately.
-  const ExecutionKind routing = spec.action.routing;
+  const ExecutionKind execution_kind = spec.action.execution_kind;
   const bool runs_on_loop =
-      routing == ExecutionKind::kBlocking ||
-      (!spec.action.runs_in_state_machine() && routing != ExecutionKind::kPrefix);
+      execution_kind == ExecutionKind::kBlocking ||
+      (!spec.action.runs_in_state_machine() && execution_kind != ExecutionKind::kPrefix);
   if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
       (spec.flags & kManyArguments) == 0) {
     return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
@@ -319,7 +321,7 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
 Session::AcceptResult Client::refuse(std::string_view error) {
   transaction_.abort();
   connection_.reply_in_order(nullptr, [error](ReplyWriter& reply) { reply.error(error); });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // As in Redis, an EXEC with the wrong number of arguments ends the transaction.
@@ -332,14 +334,14 @@ Session::AcceptResult Client::refuse_unknown(Arguments arguments, const std::str
   return refuse("EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1));
 }
 
-void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
+void Client::queue_in_transaction(CommandTable::Entry& entry, Arguments arguments) {
   // A transaction runs in the state machine of a single Raft group. In a partitioned keyspace, that
   // group has only some of the keys, so it cannot run a command such as KEYS. transaction_.queue()
   // either refuses such a command or queues it to run outside the state machine.
   const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
   const bool runs_in_state_machine =
       entry.command != nullptr &&
-      !(has_partitions && (entry.command->flags & (kAllKeys | kEveryGroup)) != 0);
+      !(has_partitions && (entry.command->flags & (kAllKeys | kRunsInEveryGroup)) != 0);
   std::string error;
   if (runs_in_state_machine) {
     error = command_error(*entry.command, arguments);
@@ -357,57 +359,58 @@ void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
 // ---- tickets for concurrent handlers ------------------------------------------------------------
 
 std::optional<ReplyTicket> Client::begin_read(size_t expected_bytes) {
-  if (!may_begin(Ordering::kReads)) {
+  if (!may_begin(ConcurrencyClass::kReads)) {
     return std::nullopt;
   }
-  return begin(Ordering::kReads, expected_bytes);
+  return begin(ConcurrencyClass::kReads, expected_bytes);
 }
 
 std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                size_t bytes) {
   // A large write runs alone, because later writes could overtake it while the node throttles it.
-  const Ordering ordering =
-      bytes > kPacingThresholdBytes ? Ordering::kExclusive : Ordering::kWrites;
-  if (!may_begin(ordering)) {
+  const ConcurrencyClass concurrency_class =
+      bytes > kPacingThresholdBytes ? ConcurrencyClass::kExclusive : ConcurrencyClass::kWrites;
+  if (!may_begin(concurrency_class)) {
     return std::nullopt;
   }
   if (connection_.in_flight() == 0) {
-    forwarded_slots_.clear();
+    slots_with_remote_writes_.clear();
   }
   // A write that is forwarded to a leader on another node may have to be sent again. So a later
   // write to the same hash slot must wait, or it could overtake the retry.
   const auto is_forwarded = [this](std::string_view key) {
-    return forwarded_slots_.contains(slot_of(key));
+    return slots_with_remote_writes_.contains(slot_of(key));
   };
-  if (!forwarded_slots_.empty() && std::ranges::any_of(keys, is_forwarded)) {
+  if (!slots_with_remote_writes_.empty() && std::ranges::any_of(keys, is_forwarded)) {
     return std::nullopt;
   }
   for (const std::string_view key : keys) {
-    if (!context_.topology.leads(state::raft_group_of(context_.kv.group_of(keyspace, key)))) {
-      forwarded_slots_.insert(slot_of(key));
+    if (!context_.topology.is_leader_of(
+            state::raft_group_of(context_.kv.group_of(keyspace, key)))) {
+      slots_with_remote_writes_.insert(slot_of(key));
     }
   }
-  return begin(ordering);
+  return begin(concurrency_class);
 }
 
 std::optional<ReplyTicket> Client::begin_exclusive() {
-  if (!may_begin(Ordering::kExclusive)) {
+  if (!may_begin(ConcurrencyClass::kExclusive)) {
     return std::nullopt;
   }
-  return begin(Ordering::kExclusive);
+  return begin(ConcurrencyClass::kExclusive);
 }
 
 std::optional<ReplyTicket> Client::begin_subscription_change() {
-  if (!may_begin(Ordering::kSubscriptions)) {
+  if (!may_begin(ConcurrencyClass::kSubscriptions)) {
     return std::nullopt;
   }
-  return begin(Ordering::kSubscriptions);
+  return begin(ConcurrencyClass::kSubscriptions);
 }
 
 // ---- data commands: checks and routes -----------------------------------------------------------
 
 // Checks a data command and finds its route. Returns false if it has refused the command.
-bool Client::prepare(const redis::Command& command, Arguments arguments, Route& route) {
+bool Client::check_and_route(const redis::Command& command, Arguments arguments, Route& route) {
   if (const std::string error = command_error(command, arguments); !error.empty()) {
     refuse(error);
     return false;
@@ -415,10 +418,10 @@ bool Client::prepare(const redis::Command& command, Arguments arguments, Route& 
   if (!add_route(command, arguments, route)) {
     // For an MSET whose last key has no value, Redis reports the wrong arity instead of CROSSSLOT.
     const bool lacks_value = command.keys.step == 2 && arguments.size() % 2 == 0;
-    refuse(lacks_value ? redis::wrong_arity(command.name) : kCrossSlot);
+    refuse(lacks_value ? redis::wrong_arity_error(command.name) : kCrossSlot);
     return false;
   }
-  track_reads(command, uses_);
+  track_reads(command, key_uses_);
   return true;
 }
 
@@ -427,7 +430,7 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
     return error_text(Status(Reason::kKeyspaceDropped));
   }
   if (caller() != nullptr) {
-    if (const Status status = kv::Api::permit(caller(), keyspace(), command, arguments);
+    if (const Status status = kv::Api::check_permission(caller(), keyspace(), command, arguments);
         !status.ok()) {
       return "NOPERM " + status.message();
     }
@@ -439,16 +442,16 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
   }
   // Refuse commands that add data while memory is short. A SET may shrink a value and a script may
   // delete keys, so those are checked later, when their effect is known.
-  if (redis::may_grow(command) && (command.flags & (kSpeculative | kPut)) == 0 &&
+  if (redis::may_grow_state(command) && (command.flags & (kSpeculative | kConvertibleToPut)) == 0 &&
       context_.is_short_of_memory()) {
-    return error_text(context_.kv.proposer().shortage_error(state::ServiceId::kKv));
+    return error_text(context_.kv.proposer().memory_shortage_error(state::ServiceId::kKv));
   }
   return {};
 }
 
 bool Client::add_route(const redis::Command& command, Arguments arguments, Route& route) {
-  uses_.clear();
-  command.add_keys(arguments, uses_);
+  key_uses_.clear();
+  command.add_keys(arguments, key_uses_);
   if (const GroupId only_group = context_.kv.only_group_of(keyspace()); !only_group.none()) {
     route = {.group = only_group, .slot = 0, .has_keys = true};
     return true;
@@ -456,8 +459,9 @@ bool Client::add_route(const redis::Command& command, Arguments arguments, Route
   // PUBLISH goes to the Raft group that owns its channel, so that the channel's messages stay in
   // order. Queries such as PUBSUB NUMSUB can run in any group, because every group knows all
   // subscribers. Their channels may therefore belong to different groups.
-  const bool can_run_anywhere = command.group == redis::kMessageGroup && !command.may_change();
-  for (const redis::KeyUse& use : uses_) {
+  const bool can_run_anywhere =
+      command.group == redis::kPubsubCommandGroup && !command.may_change_state();
+  for (const redis::KeyUse& use : key_uses_) {
     if (!can_run_anywhere && !add_route(use.key, route)) {
       return false;
     }
@@ -499,13 +503,14 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // - The command turns out to write, to take long, or to have a large reply.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
 bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
-  constexpr Duration kReadTimePerTurn = Duration::millis(10);
-  if (options_.need_log() || context_.last_read_at - context_.first_read_at >= kReadTimePerTurn ||
+  constexpr Duration kReadTimePerIteration = Duration::millis(10);
+  if (options_.needs_raft_log() ||
+      context_.last_local_read_at - context_.first_local_read_at >= kReadTimePerIteration ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;
   }
   const state::LocalReadView view =
-      context_.kv.proposer().read_here(group, state::ServiceId::kKv, options_.mode);
+      context_.kv.proposer().read_local(group, state::ServiceId::kKv, options_.mode);
   const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   if (state != nullptr) {
     prefetch_pipelined_keys(*state);
@@ -517,7 +522,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   batch.level = context_.active_level();
   batch.accepts_large_reply = context_.large_replies != nullptr;
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
-    batch.access = context_.kv.access_of(caller(), keyspace(), 0, false);
+    batch.access = context_.kv.client_access_of(caller(), keyspace(), 0, false);
   }
   // Replies must keep the order of their commands, so buffer this one if others are pending.
   const bool is_first_in_order = connection_.in_flight() == 0;
@@ -530,22 +535,22 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
                                         : context_.cached_reads.try_read(*entry.command, database(),
                                                                          arguments.subspan(1),
                                                                          reply, context_.lookups);
-  if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
-    context_.first_read_at = context_.last_read_at;
+  if (std::exchange(context_.last_local_read_at, context_.clock.now()) == Instant()) {
+    context_.first_local_read_at = context_.last_local_read_at;
     context_.timer.defer(context_.lifetime.guard(
-        [&context = context_] { context.first_read_at = context.last_read_at = {}; }));
+        [&context = context_] { context.first_local_read_at = context.last_local_read_at = {}; }));
   }
   if (!is_done) {
     return false;
   }
   if (const size_t bytes = out.size() - begin;
-      bytes > kSmallReplyBytes && !connection_.has_room_for(is_first_in_order ? 0 : bytes)) {
+      bytes > kSmallReplyBytes && !connection_.try_make_room_for(is_first_in_order ? 0 : bytes)) {
     out.resize(begin);
     reply.error(kReplyBuffersFullError);
   }
   ++context_.local_reads;
   if (!is_first_in_order) {
-    connection_.finish(connection_.begin(&entry.stats),
+    connection_.finish(connection_.begin_reply(&entry.stats),
                        [&](ReplyWriter& writer) { writer.out().append(buffer); });
     return true;
   }
@@ -554,7 +559,7 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
     // Pipelined commands arrive together. Measure each read from the end of the previous one, so
     // that its latency does not include the earlier reads.
     const Instant started_at = std::max(connection_.last_active_at(), read_ended_at_);
-    read_ended_at_ = context_.last_read_at;
+    read_ended_at_ = context_.last_local_read_at;
     entry.stats.seconds->record(read_ended_at_ - started_at);
     if (read_ended_at_ - started_at >= context_.slow_threshold) {
       context_.slow_log.add(*this, read_ended_at_ - started_at, arguments);
@@ -566,13 +571,13 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
 // Local reads run one by one as they are parsed, so each would wait for its own cache misses. The
 // first argument of a read is nearly always its key, and a wrong guess does no harm.
 void Client::prefetch_pipelined_keys(const kv::State& state) {
-  if (commands_ < prefetched_until_ || connection_.pipelined_input().empty()) {
+  if (command_count_ < prefetched_until_ || connection_.pipelined_input().empty()) {
     return;
   }
   std::array<std::string_view, kv::kPrefetchedKeysMax> keys;
   const size_t count = peek_first_arguments(connection_.pipelined_input(), keys);
   state.prefetch_keys(database(), std::span(keys).first(count));
-  prefetched_until_ = commands_ + count;
+  prefetched_until_ = command_count_ + count;
 }
 
 Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments arguments,
@@ -580,18 +585,18 @@ Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments a
   // The options of ONCE, FENCE and READ apply to a whole request to the group. So a command with
   // such a prefix cannot be batched with others, and is sent alone.
   if (!options_.are_default()) {
-    if (!may_begin(Ordering::kExclusive)) {
-      return AcceptResult::kLater;
+    if (!may_begin(ConcurrencyClass::kExclusive)) {
+      return AcceptResult::kDeferred;
     }
     send_unbatched(entry, arguments, route);
-    return AcceptResult::kYes;
+    return AcceptResult::kAccepted;
   }
   Pipeline& pipeline = pipeline_of(route.group);
-  if (!pipeline.has_room(*entry.command, arguments, route.slot)) {
-    return AcceptResult::kLater;
+  if (!pipeline.can_add(*entry.command, arguments, route.slot)) {
+    return AcceptResult::kDeferred;
   }
-  pipeline.add(*entry.command, arguments, route.slot, begin(Ordering::kPipelined));
-  return AcceptResult::kYes;
+  pipeline.add(*entry.command, arguments, route.slot, begin(ConcurrencyClass::kPipelined));
+  return AcceptResult::kAccepted;
 }
 
 bool Client::flush_batches() {
@@ -612,14 +617,14 @@ void Client::send_unbatched(const CommandTable::Entry& entry, Arguments argument
   // A blocking command waits by retrying, but after a prefix such as ONCE it gets only one attempt.
   // If that attempt finds no data, the client gets an error. The usual timeout reply would be
   // misleading, since the command has not waited.
-  if (entry.spec->action.routing == ExecutionKind::kBlocking) {
+  if (entry.spec->action.execution_kind == ExecutionKind::kBlocking) {
     batch.batch.kind = kv::RedisBatch::Kind::kBlocking;
   }
   start(route.group, std::move(batch),
-        [done = reply_to(begin(Ordering::kExclusive))](const Status& status,
-                                                       const kv::RedisBatchResult& result) mutable {
-          if (result.end == kv::RedisBatchResult::Outcome::kBlocked) {
-            done(status, "-" + std::string(kCannotBlock) + "\r\n");
+        [done = make_reply_callback(begin(ConcurrencyClass::kExclusive))](
+            const Status& status, const kv::RedisBatchResult& result) mutable {
+          if (result.outcome == kv::RedisBatchResult::Outcome::kBlocked) {
+            done(status, "-" + std::string(kCannotBlockError) + "\r\n");
           } else {
             done(status, result.replies);
           }
@@ -627,24 +632,24 @@ void Client::send_unbatched(const CommandTable::Entry& entry, Arguments argument
 }
 
 void Client::block(const redis::Command& command, Arguments arguments, Route route) {
-  ASSERT(blocked_ == nullptr || connection_.is_closed());
+  ASSERT(blocked_pop_ == nullptr || connection_.is_closed());
   const BlockedPop::Dependencies deps{context_,
                                       context_.wait_queues,
                                       context_.unacked_pops,
                                       connection_,
                                       login_,
                                       pipeline_of(route.group),
-                                      pops_};
+                                      pop_state_};
   const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
-  const auto done = [this, ticket = begin(Ordering::kExclusive)](const Status& status,
-                                                                 std::string_view bytes) {
-    blocked_.reset();
+  const auto done = [this, ticket = begin(ConcurrencyClass::kExclusive)](const Status& status,
+                                                                         std::string_view bytes) {
+    blocked_pop_.reset();
     finish(ticket, status, NoResponsePolicy::kClose,
            [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   };
   const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
-  blocked_ = pop;
-  pop->start(arguments, uses_, route.slot);
+  blocked_pop_ = pop;
+  pop->start(arguments, key_uses_, route.slot);
   if (is_disconnected_) {
     pop->abandon();
   }
@@ -713,7 +718,7 @@ void Client::stop_scripts(ReplyTicket ticket) {
         if (failure->ok()) {
           reply.error("NOTBUSY No scripts in execution right now.");
         } else {
-          write_failure(*failure, reply);
+          write_redis_error(*failure, reply);
         }
       });
     }
@@ -744,9 +749,9 @@ void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {
 }
 
 // Returns the callback that ends the current command with an encoded reply.
-Client::ResponseCallback Client::reply_to(ReplyTicket ticket) {
+Client::ResponseCallback Client::make_reply_callback(ReplyTicket ticket) {
   const NoResponsePolicy policy =
-      options_.need_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
+      options_.needs_raft_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, policy](const Status& status, std::string_view bytes) {
     finish(ticket, status, policy,
            [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
@@ -761,21 +766,21 @@ void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy p
   if (policy == NoResponsePolicy::kClose && is_outcome_unknown(status)) {
     return connection_.close();
   }
-  connection_.finish(ticket, [&](ReplyWriter& reply) { write_refusal(status, reply); });
+  connection_.finish(ticket, [&](ReplyWriter& reply) { write_status_error(status, reply); });
 }
 
 // ---- reset and disconnection --------------------------------------------------------------------
 
 std::string_view Client::last_command() const {
-  if (current_ == nullptr) {
+  if (current_entry_ == nullptr) {
     return std::string_view("NULL");
   }
-  return current_->name;
+  return current_entry_->name;
 }
 
 void Client::end_key_watch() {
-  if (key_watch != 0) {
-    context_.key_watches.loop().stop(std::exchange(key_watch, 0));
+  if (key_watch_id != 0) {
+    context_.key_watches.loop().stop(std::exchange(key_watch_id, 0));
   }
 }
 
@@ -800,7 +805,7 @@ void Client::reset() {
 // The services check a caller's rights only when its wait begins, and a wait can last for days.
 void Client::on_sweep() {
   if (cancel_wait_) {
-    login_.recheck();
+    login_.recheck_credentials();
   }
   if (cancel_wait_ && login_.revocations() != revocations_before_wait_) {
     std::exchange(cancel_wait_, nullptr)();
@@ -809,11 +814,11 @@ void Client::on_sweep() {
 
 void Client::on_disconnect() {
   is_disconnected_ = true;
-  if (blocked_ != nullptr) {
-    blocked_->abandon();
+  if (blocked_pop_ != nullptr) {
+    blocked_pop_->abandon();
   }
   if (connection_.is_closed()) {
-    context_.unacked_pops.on_closed(pops_);
+    context_.unacked_pops.on_closed(pop_state_);
     stop_pushes();
     end_key_watch();
     // Still run the batched commands: a client may disconnect without waiting for its replies.
@@ -824,9 +829,9 @@ void Client::on_disconnect() {
   }
 }
 
-bool Client::is_waiting_for(GroupId group, std::string_view commands) const {
+bool Client::is_waiting_for(GroupId group, std::string_view encoded_commands) const {
   return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
-    return pipeline->group() == group && pipeline->is_waiting_for(commands);
+    return pipeline->group() == group && pipeline->is_waiting_for(encoded_commands);
   });
 }
 

@@ -34,8 +34,8 @@ struct CommandOptions {
   verb::Fence fence = {};  // the lock's name points into the command's arguments
   state::ReadMode mode = state::kUnspecifiedRead;
 
-  [[nodiscard]] bool need_log() const { return !idempotency_key.none() || !fence.none(); }
-  [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
+  [[nodiscard]] bool needs_raft_log() const { return !idempotency_key.none() || !fence.none(); }
+  [[nodiscard]] bool are_default() const { return !needs_raft_log() && mode.allows_minority; }
 };
 
 // Says what the client sees if the cluster did not respond to a command. For a standard Redis
@@ -56,7 +56,7 @@ class Client final : public Session {
     bool no_touch = false;
   };
   // The assumed size of a reply if nothing is known about it.
-  static constexpr size_t kUnknownBytes = 64 * 1024;
+  static constexpr size_t kDefaultReplyBytes = 64 * 1024;
 
   Client(Context& context, Connection& connection);
 
@@ -77,11 +77,11 @@ class Client final : public Session {
   [[nodiscard]] const Caller* caller() const { return login_.caller(); }
   [[nodiscard]] kv::KeyspaceId keyspace() const { return login_.keyspace(); }
   [[nodiscard]] kv::KeyspaceId database() const { return login_.database(); }
-  [[nodiscard]] uint64_t commands() const { return commands_; }
+  [[nodiscard]] uint64_t command_count() const { return command_count_; }
   [[nodiscard]] std::string_view last_command() const;
   // True if this client is waiting for the group to run exactly these encoded commands. It is used
   // to find out which client has sent a running command.
-  [[nodiscard]] bool is_waiting_for(GroupId group, std::string_view commands) const;
+  [[nodiscard]] bool is_waiting_for(GroupId group, std::string_view encoded_commands) const;
   // Implements RESET: returns the connection to the state of a new one.
   void reset();
   // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
@@ -89,7 +89,7 @@ class Client final : public Session {
   void end_key_watch();
 
   Attributes attributes;
-  uint64_t key_watch = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
+  uint64_t key_watch_id = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
 
   // ---- the current command ----------------------------------------------------------------------
   // Like CommandTable::find(), with a cache of the last command.
@@ -115,8 +115,8 @@ class Client final : public Session {
 
   // ---- tickets for kConcurrent handlers ---------------------------------------------------------
   // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
-  // command must wait for earlier ones; the handler must then return AcceptResult::kLater.
-  [[nodiscard]] std::optional<ReplyTicket> begin_read(size_t expected_bytes = kUnknownBytes);
+  // command must wait for earlier ones; the handler must then return AcceptResult::kDeferred.
+  [[nodiscard]] std::optional<ReplyTicket> begin_read(size_t expected_bytes = kDefaultReplyBytes);
   // Like begin_read(), for a write. `bytes` is the size of the command's values. A very large write
   // does not overlap with other commands.
   [[nodiscard]] std::optional<ReplyTicket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
@@ -134,14 +134,16 @@ class Client final : public Session {
   void end_wait() { cancel_wait_ = nullptr; }
   // True if the client has stopped sending, so that a command must not begin an endless wait.
   [[nodiscard]] bool is_disconnected() const { return is_disconnected_; }
-  [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
+  [[nodiscard]] bool is_blocked() const {
+    return blocked_pop_ != nullptr && blocked_pop_->is_blocked();
+  }
   // True if the current command waits for data, a lock, followers, or the end of a CLIENT PAUSE.
   [[nodiscard]] bool is_waiting() const override { return cancel_wait_ || is_blocked(); }
   // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
   // timeout if `error` is empty. REQUIRES: is_blocked().
   void unblock(std::string_view error) {
     ASSERT(is_blocked());
-    blocked_->unblock(error);
+    blocked_pop_->unblock(error);
   }
 
   // ---- for handlers that send data commands -----------------------------------------------------
@@ -156,13 +158,13 @@ class Client final : public Session {
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
   // The keys of the command that was last passed to add_route().
-  [[nodiscard]] const redis::KeyUses& key_uses() const { return uses_; }
+  [[nodiscard]] const redis::KeyUses& key_uses() const { return key_uses_; }
   // Registers the keys for CLIENT TRACKING if the command may read them. The caller must reserve
   // the slot for the command's reply in the same iteration of the event loop, so that an
   // invalidation cannot overtake that reply.
   void track_reads(const redis::Command& command, const redis::KeyUses& uses) {
     if (!context_.tracking.empty() && (command.flags & (kReadOnly | kSpeculative)) != 0) {
-      context_.tracking.before_read(connection_.id(), commands_, uses);
+      context_.tracking.before_read(connection_.id(), command_count_, uses);
     }
   }
   // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
@@ -178,7 +180,7 @@ class Client final : public Session {
               UniqueFunction<void(ReplyWriter&)> write);
 
  private:
-  enum class Ordering : uint8_t {
+  enum class ConcurrencyClass : uint8_t {
     kPipelined,      // data commands; the Pipeline of each group keeps their order
     kReads,          // kConcurrent reads
     kWrites,         // kConcurrent writes
@@ -192,22 +194,23 @@ class Client final : public Session {
   [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {
-    return (key_watch != 0 || !subscriber_.topics().empty()) && connection_.protocol() == 2;
+    return (key_watch_id != 0 || !subscriber_.topics().empty()) && connection_.protocol() == 2;
   }
-  void queue(CommandTable::Entry& entry, Arguments arguments);
+  void queue_in_transaction(CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] AcceptResult dispatch(CommandTable::Entry& entry, Arguments arguments);
 
-  [[nodiscard]] bool may_begin(Ordering ordering) const {
-    return connection_.in_flight() == 0 ||
-           (ordering == ordering_ && ordering != Ordering::kExclusive);
+  [[nodiscard]] bool may_begin(ConcurrencyClass concurrency_class) const {
+    return connection_.in_flight() == 0 || (concurrency_class == in_flight_class_ &&
+                                            concurrency_class != ConcurrencyClass::kExclusive);
   }
-  [[nodiscard]] ReplyTicket begin(Ordering ordering, size_t expected_bytes = 0) {
-    ASSERT(may_begin(ordering), "only commands of the same kind may overlap");
-    ordering_ = ordering;
-    return connection_.begin(&current_->stats, expected_bytes);
+  [[nodiscard]] ReplyTicket begin(ConcurrencyClass concurrency_class, size_t expected_bytes = 0) {
+    ASSERT(may_begin(concurrency_class), "only commands of the same kind may overlap");
+    in_flight_class_ = concurrency_class;
+    return connection_.begin_reply(&current_entry_->stats, expected_bytes);
   }
 
-  [[nodiscard]] bool prepare(const redis::Command& command, Arguments arguments, Route& route);
+  [[nodiscard]] bool check_and_route(const redis::Command& command, Arguments arguments,
+                                     Route& route);
   [[nodiscard]] bool read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group);
   void prefetch_pipelined_keys(const kv::State& state);
   [[nodiscard]] AcceptResult send(const CommandTable::Entry& entry, Arguments arguments,
@@ -215,7 +218,7 @@ class Client final : public Session {
   void send_unbatched(const CommandTable::Entry& entry, Arguments arguments, Route route);
   void block(const redis::Command& command, Arguments arguments, Route route);
   void stop_scripts(ReplyTicket ticket);
-  [[nodiscard]] ResponseCallback reply_to(ReplyTicket ticket);
+  [[nodiscard]] ResponseCallback make_reply_callback(ReplyTicket ticket);
   [[nodiscard]] Pipeline& pipeline_of(GroupId group);
 
   Context& context_;
@@ -224,24 +227,26 @@ class Client final : public Session {
   Transaction transaction_;
   Subscriber subscriber_;
   std::vector<std::unique_ptr<Pipeline>> pipelines_;
-  std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
-  ConnectionPopState pops_;
+  std::shared_ptr<BlockedPop> blocked_pop_;  // null unless a blocking command is in flight
+  ConnectionPopState pop_state_;
   UniqueFunction<void()> cancel_wait_;  // ends the waiting command if the client disconnects
   uint64_t revocations_before_wait_ = 0;
   bool is_disconnected_ = false;  // the client has disconnected, so no command may wait
 
-  Ordering ordering_ = Ordering::kExclusive;  // the kind of the commands in flight
+  ConcurrencyClass in_flight_class_ =
+      ConcurrencyClass::kExclusive;  // the kind of the commands in flight
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
   // writes to these slots wait, so that they cannot overtake a retry of that write.
-  std::set<uint16_t> forwarded_slots_;
+  std::set<uint16_t> slots_with_remote_writes_;
 
-  CommandTable::Entry* current_ = nullptr;  // the last command; null if it was unknown
+  CommandTable::Entry* current_entry_ = nullptr;  // the last command; null if it was unknown
   CommandOptions options_;
-  redis::KeyUses uses_;  // a member, so that its capacity is reused
-  uint64_t commands_ = 0;
-  uint64_t prefetched_until_ = 0;  // the value of commands_ at the first key that is not prefetched
-  Instant read_ended_at_;          // when the last read from the local replica ended
-  CommandTable::Entry* cached_ =
+  redis::KeyUses key_uses_;  // a member, so that its capacity is reused
+  uint64_t command_count_ = 0;
+  uint64_t prefetched_until_ =
+      0;                   // the value of command_count_ at the first key that is not prefetched
+  Instant read_ended_at_;  // when the last read from the local replica ended
+  CommandTable::Entry* cached_entry_ =
       nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;
 };

@@ -50,7 +50,7 @@ TEST(resp, a_watch_ends_as_soon_as_its_connection_closes) {
 TEST(resp, the_command_table_determines_how_a_command_is_routed) {
   Harness harness;
   const auto routing = [&](std::vector<std::string_view> words) {
-    return harness.context().table.find_by_arguments(words)->spec->action.routing;
+    return harness.context().table.find_by_arguments(words)->spec->action.execution_kind;
   };
   EXPECT_EQ(routing({"get"}), ExecutionKind::kLocalRead);
   EXPECT_EQ(routing({"publish"}), ExecutionKind::kLocalRead);
@@ -106,13 +106,15 @@ TEST(resp, client_names_have_a_length_limit) {
 
 TEST(resp, keys_and_command_replies_larger_than_15_mib_are_refused) {
   Harness harness;
-  EXPECT_EQ(harness.peer("a").ask(repeated({"COMMAND", "INFO"}, "client", 30'000)), kReplyTooLarge);
-  EXPECT_EQ(harness.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 30'000)), kReplyTooLarge);
+  EXPECT_EQ(harness.peer("a").round_trip(repeated({"COMMAND", "INFO"}, "client", 30'000)),
+            kReplyTooLarge);
+  EXPECT_EQ(harness.peer("a").round_trip(repeated({"COMMAND", "DOCS"}, "client", 30'000)),
+            kReplyTooLarge);
   put_keys(harness, 4'100, 4'000);
   harness.ask("KEYS *");
   harness.run();
   EXPECT_EQ(
-      harness.peer("a").hear(),
+      harness.peer("a").receive(),
       "-TOOLARGE the response would have more than 15 MiB; read the keys in pages with SCAN\r\n");
   EXPECT_EQ(harness.ask("PING"), "+PONG\r\n");
 }
@@ -122,8 +124,8 @@ TEST(resp, the_commands_of_one_exec_share_one_reply_size_limit) {
   for (int round = 0; round < 2; ++round) {
     harness.ask("MULTI");
     harness.ask("INCR n");
-    harness.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 4'000));
-    harness.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 4'000));
+    harness.peer("a").round_trip(repeated({"COMMAND", "DOCS"}, "client", 4'000));
+    harness.peer("a").round_trip(repeated({"COMMAND", "DOCS"}, "client", 4'000));
     harness.ask("COMMAND DOCS get");
     harness.ask("COMMAND");
     harness.ask("CLIENT SETNAME done");
@@ -141,17 +143,17 @@ TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
   Client& client = harness.client("a");
   for (const CommandTable::Entry* const entry : harness.context().table.commands()) {
     const CommandSpec& spec = *entry->spec;
-    const ExecutionKind routing = spec.action.routing;
+    const ExecutionKind routing = spec.action.execution_kind;
     if (spec.arity < 0 && entry->subcommands.empty() && entry->name != "kv.txn" &&
         entry->name != "watch" && routing != ExecutionKind::kPrefix &&
         (routing == ExecutionKind::kBlocking || !spec.action.runs_in_state_machine())) {
       arguments[0] = entry->name;
-      ASSERT_EQ(client.accept_command(arguments), Session::AcceptResult::kYes);
+      ASSERT_EQ(client.accept_command(arguments), Session::AcceptResult::kAccepted);
       EXPECT_EQ(harness.ask("PING"),
                 "-TOOLARGE '" + entry->name + "' accepts at most 32768 arguments\r\n+PONG\r\n");
     }
   }
-  EXPECT_EQ(harness.peer("a").ask(repeated({"RPUSH", "l"}, "x", kHandlerArgumentsMax)),
+  EXPECT_EQ(harness.peer("a").round_trip(repeated({"RPUSH", "l"}, "x", kHandlerArgumentsMax)),
             ":32768\r\n");
 }
 
@@ -176,7 +178,7 @@ TEST(resp, a_scan_with_a_costly_pattern_lets_other_clients_run) {
   const size_t pages = harness.groups.queries;
   EXPECT_EQ(harness.ask("PING", "b"), "+PONG\r\n");
   harness.run();
-  EXPECT_EQ(harness.peer("a").hear(), "*0\r\n");
+  EXPECT_EQ(harness.peer("a").receive(), "*0\r\n");
   EXPECT_GE(harness.groups.queries, pages + 2);
 }
 
@@ -189,7 +191,7 @@ TEST(resp, a_page_of_a_scan_fits_into_a_reply_whatever_its_count_is) {
   do {
     std::string page = harness.ask("SCAN " + cursor + " COUNT 1000000000");
     harness.run();
-    page += harness.peer("a").hear();
+    page += harness.peer("a").receive();
     ASSERT_TRUE(page.starts_with("*2\r\n$")) << page.substr(0, 100);
     bytes += page.size();
     const size_t begin = page.find('\n', 4) + 1;
@@ -201,7 +203,8 @@ TEST(resp, a_page_of_a_scan_fits_into_a_reply_whatever_its_count_is) {
 TEST(resp, a_page_of_the_largest_values_fits_into_a_reply) {
   Harness harness;
   for (const std::string key : {"{t}a", "{t}b"}) {
-    harness.peer("a").ask(command_of({"SET", key, std::string(limits::kValueBytesMax - 100, 'v')}));
+    harness.peer("a").round_trip(
+        command_of({"SET", key, std::string(limits::kValueBytesMax - 100, 'v')}));
   }
   EXPECT_TRUE(harness.ask("KV.SCAN PREFIX {t}").starts_with("*3\r\n$4\r\n{t}a\r\n"));
 }
@@ -210,7 +213,7 @@ TEST(resp, nothing_is_executed_after_the_start_of_a_tls_handshake) {
   Harness harness;
   EXPECT_EQ(harness.ask("\r\n\x16\x03\x01 hello\r\nSET k stolen"),
             "-ERR Protocol error: control character in the first inline request\r\n");
-  EXPECT_TRUE(harness.peer("a").wire().finished);
+  EXPECT_TRUE(harness.peer("a").socket().is_write_shut_down);
   EXPECT_EQ(harness.ask("GET k", "b"), "$-1\r\n");
   EXPECT_EQ(harness.ask("SET k \x01", "b"), "+OK\r\n");
 }

@@ -31,15 +31,15 @@ namespace quorate::resp {
 // The resource usage of this process, for INFO.
 struct ProcessStats {
   uint64_t resident_bytes = 0;
-  Duration user;  // CPU time
-  Duration system;
+  Duration user_cpu_time;  // CPU time
+  Duration system_cpu_time;
   uint64_t state_bytes = 0;  // the memory that counts against the limit
   uint64_t state_bytes_max = 0;
   uint64_t evicted_keys = 0;
   uint64_t expired_keys = 0;
-  uint64_t flushed_keys = 0;  // deleted by a flush, but not freed yet
+  uint64_t lazyfree_pending_keys = 0;  // deleted by a flush, but not freed yet
   uint64_t state_bytes_peak = 0;
-  uint64_t system_bytes = 0;  // the memory of the machine or control group
+  uint64_t system_memory_bytes = 0;  // the memory of the machine or control group
   uint64_t fences = 0;
   uint64_t fence_bytes = 0;  // part of state_bytes
 };
@@ -60,16 +60,16 @@ class RateCounter {
     advance(now);
     count_ += count;
   }
-  [[nodiscard]] uint64_t last(Instant now) {
+  [[nodiscard]] uint64_t last_second_count(Instant now) {
     advance(now);
-    return last_;
+    return last_second_count_;
   }
 
  private:
   void advance(Instant now) {
     const int64_t second = now.nanos() / 1'000'000'000;
     if (second != second_) {
-      last_ = second == second_ + 1 ? count_ : 0;
+      last_second_count_ = second == second_ + 1 ? count_ : 0;
       count_ = 0;
       second_ = second;
     }
@@ -77,7 +77,7 @@ class RateCounter {
 
   int64_t second_ = 0;
   uint64_t count_ = 0;
-  uint64_t last_ = 0;
+  uint64_t last_second_count_ = 0;
 };
 
 struct Context : Backend {
@@ -97,8 +97,8 @@ struct Context : Backend {
 
   // Adds calls of a command to the statistics of INFO and to the metrics.
   void count_calls(CommandTable::Entry& entry, Instant now, uint64_t count = 1) {
-    commands += count;
-    rate.add(now, count);
+    command_count += count;
+    command_rate.add(now, count);
     entry.calls += count;
     if (!entry.has_metrics) {
       table.ensure_metrics(entry);
@@ -148,7 +148,7 @@ struct Context : Backend {
                                   listener::PollTimer::PollMode::kYielding};
   // The encoded KV.WATCH events of large changes, by group, revision and RESP version. All watchers
   // share one copy, which is freed when the last of them has sent it.
-  std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;
+  std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_change_cache;
   // The values from CONFIG SET for Redis settings that Quorate accepts but ignores.
   std::map<std::string_view, int64_t> ignored_settings;
   SetMemoryLimitCallback set_memory_limit;  // empty if the limit is fixed
@@ -158,18 +158,18 @@ struct Context : Backend {
 
   // When the first and the last direct read of the local replica have ended in this turn of the
   // event loop. Both are zero if there was none.
-  Instant first_read_at = {};
-  Instant last_read_at = {};
+  Instant first_local_read_at = {};
+  Instant last_local_read_at = {};
 
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
   std::string host = "127.0.0.1";  // the listen address
-  uint64_t process = 0;
+  uint64_t process_id = 0;
   std::function<ProcessStats()> process_stats;  // may be empty
   Instant started_at = {};
-  uint64_t commands = 0;
-  RateCounter rate;     // commands per second
-  uint64_t errors = 0;  // error replies
+  uint64_t command_count = 0;
+  RateCounter command_rate;  // commands per second
+  uint64_t error_count = 0;  // error replies
   std::map<std::string, uint64_t, std::less<>> errors_by_code;
   ProcessStats stats_at_reset;  // at the last CONFIG RESETSTAT
   uint64_t local_reads = 0;     // reads that the local replica has served

@@ -27,11 +27,11 @@ constexpr char kNotKeyspaceAdmin[] =
     "NOPERM only administrators of the keyspace may use this command";
 
 // SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
-bool may_inspect(const LoginState& login) {
+bool may_view_diagnostics(const LoginState& login) {
   return login.has_rights(rights::kAdmin | rights::kRead, "");
 }
 
-void append_shortened(std::string_view word, std::string& out) {
+void append_truncated(std::string_view word, std::string& out) {
   out.append(word.substr(0, kSlowlogArgumentBytesMax));
   if (word.size() > kSlowlogArgumentBytesMax) {
     out.append("... (" + std::to_string(word.size() - kSlowlogArgumentBytesMax) + " more bytes)");
@@ -106,23 +106,24 @@ void append_escaped(std::string_view word, std::string& line) {
 
 // ---- SlowLog ------------------------------------------------------------------------------------
 
-SlowLog::Words SlowLog::shorten(Arguments arguments) {
-  const size_t kept =
+SlowLog::EncodedArguments SlowLog::truncate_arguments(Arguments arguments) {
+  const size_t kept_count =
       arguments.size() > kSlowlogArgumentsMax ? kSlowlogArgumentsMax - 1 : arguments.size();
-  Words words;
-  for (const std::string_view word : arguments.first(kept)) {
+  EncodedArguments words;
+  for (const std::string_view word : arguments.first(kept_count)) {
     std::string text;
-    append_shortened(word, text);
+    append_truncated(word, text);
     Writer(words).bytes(text);
   }
-  if (kept < arguments.size()) {
-    Writer(words).bytes("... (" + std::to_string(arguments.size() - kept) + " more arguments)");
+  if (kept_count < arguments.size()) {
+    Writer(words).bytes("... (" + std::to_string(arguments.size() - kept_count) +
+                        " more arguments)");
   }
   return words;
 }
 
-void SlowLog::add_shortened(Client& client, Duration time, Words words) {
-  entries_.push_front({next_id_++, client.context().clock.wall(), time, client.keyspace(),
+void SlowLog::add_truncated(Client& client, Duration duration, EncodedArguments words) {
+  entries_.push_front({next_id_++, client.context().clock.wall(), duration, client.keyspace(),
                        std::move(words), std::string(client.connection().peer()),
                        client.attributes.name});
   set_size_max(size_max_);
@@ -130,31 +131,32 @@ void SlowLog::add_shortened(Client& client, Duration time, Words words) {
 
 // Adds one slow log entry for a whole batch, because the Raft group does not report which command
 // was slow. The entry shows "(batch)", and then the name and first argument of each command.
-void SlowLog::add_batch(Client& client, Duration time, std::string_view commands, size_t count) {
+void SlowLog::add_batch(Client& client, Duration duration, std::string_view commands,
+                        size_t count) {
   Reader reader(commands);
   std::vector<std::string_view> command;
   if (count == 1 && redis::read_command(reader, command) && !command[0].starts_with('_')) {
-    add(client, time, command);
+    add(client, duration, command);
   }
   if (count <= 1) {
     return;
   }
-  Words words;
+  EncodedArguments words;
   words.reserve(std::min(commands.size(), kSlowlogArgumentsMax * 16));
   Writer(words).bytes("(batch)");
   std::string text;
-  for (size_t bytes_left = kSlowlogArgumentsMax - 2;
-       count > 0 && bytes_left > 0 && redis::read_command(reader, command); --count, --bytes_left) {
+  for (size_t words_left = kSlowlogArgumentsMax - 2;
+       count > 0 && words_left > 0 && redis::read_command(reader, command); --count, --words_left) {
     text = command[0];
     if (command.size() > 1) {
-      append_shortened(command[1], text += ' ');
+      append_truncated(command[1], text += ' ');
     }
     Writer(words).bytes(text);
   }
   if (count > 0) {
     Writer(words).bytes("... (" + std::to_string(count) + " more commands)");
   }
-  add_shortened(client, time, std::move(words));
+  add_truncated(client, duration, std::move(words));
 }
 
 void SlowLog::set_size_max(size_t size) {
@@ -180,19 +182,20 @@ void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Argu
   for (const auto& [id, monitor] : clients_) {
     unread_bytes += monitor->connection().output_bytes();
   }
-  const size_t share_bytes =
+  const size_t disconnect_threshold =
       unread_bytes > kMonitorOutputBytesMax ? unread_bytes / clients_.size() : SIZE_MAX;
   for (auto at = clients_.begin(); at != clients_.end();) {
     Client& monitor = *(at++)->second;
     LoginState& login = monitor.login();
     Connection& connection = monitor.connection();
-    login.recheck();
-    if (!may_inspect(login) || !login.stale_rights_error().empty() ||
-        connection.output_bytes() >= share_bytes) {
+    login.recheck_credentials();
+    if (!may_view_diagnostics(login) || !login.stale_rights_error().empty() ||
+        connection.output_bytes() >= disconnect_threshold) {
       remove(monitor);
       // Close the connection later, because it may be the sender's.
-      sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
-    } else if (!login.is_checking() && login.keyspace() == sender.keyspace() &&
+      sender.context().timer.defer(
+          [connection_ref = connection.shared_from_this()] { connection_ref->close(); });
+    } else if (!login.is_checking_rights() && login.keyspace() == sender.keyspace() &&
                (login.is_admin() || is_within_keyspace(entry))) {
       if (line.empty()) {
         line = monitor_line(sender, *entry.spec, arguments);
@@ -204,15 +207,15 @@ void MonitorClients::feed(Client& sender, const CommandTable::Entry& entry, Argu
 
 // ---- ClientPause --------------------------------------------------------------------------------
 
-void ClientPause::set(Duration time, bool blocks_reads) {
+void ClientPause::set(Duration duration, bool blocks_reads) {
   if (is_active_) {
     backend_.timer.cancel(timer_);
   }
-  is_active_ = time > Duration();
+  is_active_ = duration > Duration();
   blocks_reads_ = is_active_ && (blocks_reads_ || blocks_reads);
   if (is_active_) {
     const Instant now = backend_.clock.now();
-    end_ = std::max(end_, now + time);
+    end_ = std::max(end_, now + duration);
     timer_ = backend_.run_after(end_ - now, [this] {
       is_active_ = false;
       set({}, false);
@@ -220,7 +223,7 @@ void ClientPause::set(Duration time, bool blocks_reads) {
     return;
   }
   end_ = {};
-  for (const auto& [weak, ticket] : std::exchange(waiting_, {})) {
+  for (const auto& [weak, ticket] : std::exchange(paused_connections_, {})) {
     if (const std::shared_ptr<Connection> connection = weak.lock();
         connection != nullptr && !connection->is_closed()) {
       Client& client = client_of(*connection);
@@ -232,20 +235,20 @@ void ClientPause::set(Duration time, bool blocks_reads) {
 
 void ClientPause::retry_after_pause(Connection& connection, ReplyTicket ticket) {
   // Before the vector reallocates, try to make room by removing closed connections.
-  if (waiting_.size() == waiting_.capacity()) {
-    std::erase_if(waiting_, [](const auto& each) { return each.first.expired(); });
+  if (paused_connections_.size() == paused_connections_.capacity()) {
+    std::erase_if(paused_connections_, [](const auto& waiter) { return waiter.first.expired(); });
   }
-  waiting_.emplace_back(connection.weak_from_this(), ticket);
+  paused_connections_.emplace_back(connection.weak_from_this(), ticket);
 }
 
 // ---- commands -----------------------------------------------------------------------------------
 
 namespace {
 
-void pause_all_nodes(const ReplyTarget& target, Duration time, bool blocks_reads) {
+void pause_all_nodes(const ReplyTarget& target, Duration duration, bool blocks_reads) {
   Context& context = target.client().context();
-  context.pause.set(time, blocks_reads);
-  context.topology.pause_others(time, blocks_reads, [target](bool is_confirmed) {
+  context.pause.set(duration, blocks_reads);
+  context.topology.pause_other_nodes(duration, blocks_reads, [target](bool is_confirmed) {
     if (!is_confirmed) {
       return target.fail("UNKNOWN another node has not confirmed the command; repeat it");
     }
@@ -261,8 +264,8 @@ bool is_visible_to(const LoginState& login, const SlowLog::Entry& entry) {
 void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
   reply.array(6);
   reply.integer(static_cast<int64_t>(entry.id));
-  reply.integer(entry.at.millis() / 1'000);
-  reply.integer(entry.time.micros());
+  reply.integer(entry.timestamp.millis() / 1'000);
+  reply.integer(entry.duration.micros());
   const ReplyWriter::Savepoint savepoint = reply.savepoint();
   size_t count = 0;
   for (Reader reader(entry.words); reader.remaining() > 0; ++count) {
@@ -273,17 +276,17 @@ void write_slow_entry(const SlowLog::Entry& entry, ReplyWriter& reply) {
 }
 
 void run_slowlog_get(Client& client, Arguments arguments, ReplyWriter& reply) {
-  int64_t wanted = 10;
+  int64_t max_entries = 10;
   if (arguments.size() > 3) {
     return reply.error(kSyntaxError);
   }
-  if (arguments.size() == 3 && (!parse_integer(arguments[2], wanted) || wanted < -1)) {
+  if (arguments.size() == 3 && (!parse_integer(arguments[2], max_entries) || max_entries < -1)) {
     return reply.error("ERR count should be greater than or equal to -1");
   }
   const ReplyWriter::Savepoint start = reply.savepoint();
   int64_t count = 0;
   for (const SlowLog::Entry& entry : client.context().slow_log.entries()) {
-    if (count != wanted && !reply.is_full() && is_visible_to(client.login(), entry)) {
+    if (count != max_entries && !reply.is_full() && is_visible_to(client.login(), entry)) {
       write_slow_entry(entry, reply);
       ++count;
     }
@@ -315,8 +318,8 @@ void run_monitor(Client& client, Arguments, ReplyWriter& reply) {
 }
 
 template <ImmediateHandler kRun>
-void run_if_may_inspect(Client& client, Arguments arguments, ReplyWriter& reply) {
-  if (!may_inspect(client.login())) {
+void run_diagnostic_if_allowed(Client& client, Arguments arguments, ReplyWriter& reply) {
+  if (!may_view_diagnostics(client.login())) {
     return reply.error(kNotKeyspaceAdmin);
   }
   if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
@@ -326,23 +329,24 @@ void run_if_may_inspect(Client& client, Arguments arguments, ReplyWriter& reply)
   kRun(client, arguments, reply);
 }
 
-constexpr CommandSpec kSlowlogRows[] = {
-    {"get", -2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12",
+constexpr CommandSpec kSlowlogSubcommands[] = {
+    {"get", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.2.12",
      "Returns the latest slow commands of this node's clients.",
-     run_if_may_inspect<run_slowlog_get>},
-    {"len", 2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
-     run_if_may_inspect<run_slowlog_len>},
-    {"reset", 2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
-     run_if_may_inspect<run_slowlog_reset>},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
+     run_diagnostic_if_allowed<run_slowlog_get>},
+    {"len", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.2.12",
+     "Counts the entries of the slow log.", run_diagnostic_if_allowed<run_slowlog_len>},
+    {"reset", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.2.12", "Clears the slow log.",
+     run_diagnostic_if_allowed<run_slowlog_reset>},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.",
+     run_help},
 };
 
 constexpr CommandSpec kDiagnosticCommands[] = {
-    {"slowlog", -2, kAnyStateFlags, 0, 0, 0, "server", "2.2.12",
-     "A container for slow log commands.", kSlowlogRows},
-    {"monitor", 1, kAnyStateFlags | kNoMulti, 0, 0, 0, "server", "1.0.0",
+    {"slowlog", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.2.12",
+     "A container for slow log commands.", kSlowlogSubcommands},
+    {"monitor", 1, kLoadingStaleNoScript | kNoMulti, 0, 0, 0, "server", "1.0.0",
      "Streams the commands that this node receives for the current keyspace.",
-     run_if_may_inspect<run_monitor>},
+     run_diagnostic_if_allowed<run_monitor>},
 };
 
 }  // namespace

@@ -20,13 +20,13 @@ class SlowLog {
  public:
   // Each word has a length prefix (Writer::bytes()). An overloaded node logs every batch, so an
   // entry must not need an allocation for each word.
-  using Words = std::string;
+  using EncodedArguments = std::string;
   struct Entry {
     uint64_t id = 0;
-    Stamp at;
-    Duration time;
+    Stamp timestamp;
+    Duration duration;
     kv::KeyspaceId keyspace;
-    Words words;
+    EncodedArguments words;
     std::string peer;
     std::string client_name;
   };
@@ -34,15 +34,15 @@ class SlowLog {
   static constexpr int64_t kEntriesMax = 10'000;
 
   // Copies at most 32 words of 128 bytes each, as Redis does.
-  [[nodiscard]] static Words shorten(Arguments arguments);
+  [[nodiscard]] static EncodedArguments truncate_arguments(Arguments arguments);
 
-  void add(Client& client, Duration time, Arguments arguments) {
-    add_shortened(client, time, shorten(arguments));
+  void add(Client& client, Duration duration, Arguments arguments) {
+    add_truncated(client, duration, truncate_arguments(arguments));
   }
-  void add_shortened(Client& client, Duration time, Words words);
+  void add_truncated(Client& client, Duration duration, EncodedArguments words);
   // Adds one slow log entry for a whole batch. `commands` holds the encoded commands, and only the
   // first `count` of them were executed.
-  void add_batch(Client& client, Duration time, std::string_view commands, size_t count);
+  void add_batch(Client& client, Duration duration, std::string_view commands, size_t count);
   void set_size_max(size_t size);
 
   [[nodiscard]] size_t size_max() const { return size_max_; }
@@ -77,8 +77,8 @@ class ClientPause {
   explicit ClientPause(Backend& backend) : backend_(backend) {}
 
   // Starts or extends a pause. As in Redis, overlapping pauses use the later end time and the
-  // stricter mode. If `time` is zero, the current pause ends at once.
-  void set(Duration time, bool blocks_reads);
+  // stricter mode. If `duration` is zero, the current pause ends at once.
+  void set(Duration duration, bool blocks_reads);
   // Makes a connection that CLIENT PAUSE has blocked retry its command when the pause ends. A
   // connection retries whenever a pending reply completes, so this completes the placeholder reply
   // `ticket` at that time, without any bytes. REQUIRES: is_active().
@@ -93,7 +93,7 @@ class ClientPause {
   bool blocks_reads_ = false;
   Instant end_;
   env::TimerId timer_ = {};
-  std::vector<std::pair<std::weak_ptr<Connection>, ReplyTicket>> waiting_;
+  std::vector<std::pair<std::weak_ptr<Connection>, ReplyTicket>> paused_connections_;
 };
 
 // Appends `word` to `line`, with backslash escapes for quotes and for unprintable bytes.

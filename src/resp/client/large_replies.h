@@ -6,7 +6,7 @@
 //   Pipeline ---- the read -----------------> stops at 15 MiB, and answers kLargeReply
 //            ---- the read, speculative ----> builds the reply in time slices; put()
 //            <--- the id and the size -------
-//   fetch()  ---- id, offset ---------------> read_piece(), until the last piece frees the reply
+//   fetch()  ---- id, offset ---------------> read_chunk(), until the last piece frees the reply
 //   Connection: sends the buffer as fast as the client reads
 //
 // The reply comes from one state of the partition, which is free again once the reply is built. The
@@ -45,17 +45,18 @@ class LargeReplies final : public kv::LargeReplyStore {
     uint64_t id = 0;
     size_t bytes = 0;
   };
-  // Calls read_piece() on another node. `done` gets an empty piece if that fails.
+  // Calls read_chunk() on another node. `done` gets an empty piece if that fails.
   using ReadFromPeer = std::function<void(NodeId, std::string_view request,
-                                          UniqueFunction<void(std::string_view piece)> done)>;
-  using Fetched = UniqueFunction<void(Result<std::string>)>;
+                                          UniqueFunction<void(std::string_view chunk)> done)>;
+  using FetchCallback = UniqueFunction<void(Result<std::string>)>;
 
   // `seed` must differ between nodes and restarts, so that an id never refers to another reply.
-  LargeReplies(const env::Clock& clock, env::Timer& timer, uint64_t seed, ReadFromPeer ask_peer);
-  // Makes replies count against `budget` instead of a budget of their own. `on_shortage` is called
-  // from the event loop after a reply has found no room.
+  LargeReplies(const env::Clock& clock, env::Timer& timer, uint64_t seed,
+               ReadFromPeer read_from_peer);
+  // Makes replies count against `budget` instead of a budget of their own. `on_budget_exhausted` is
+  // called from the event loop after a reply has found no room.
   void share_budget(std::shared_ptr<listener::ByteBudget> budget,
-                    UniqueFunction<void()> on_shortage);
+                    UniqueFunction<void()> on_budget_exhausted);
 
   [[nodiscard]] uint64_t new_id() override { return ++last_id_; }
   [[nodiscard]] bool reserve(uint64_t id, size_t bytes) override;
@@ -65,10 +66,10 @@ class LargeReplies final : public kv::LargeReplyStore {
   // Removes a reply from the node that has it, and passes it to `done`, which must account for its
   // memory from then on. Fails with kUnavailable if the reply is lost, or with
   // out_of_memory_error().
-  void fetch(const Location& location, Fetched done);
+  void fetch(const Location& location, FetchCallback done);
   // Serves another node's fetch(). The request is an id (u64) and an offset (u64). Returns an empty
   // string if the reply is unknown. A request that reaches the end of the reply removes it.
-  [[nodiscard]] std::string read_piece(std::string_view request);
+  [[nodiscard]] std::string read_chunk(std::string_view request);
 
   [[nodiscard]] static Status out_of_memory_error();
 
@@ -80,15 +81,15 @@ class LargeReplies final : public kv::LargeReplyStore {
     Instant used_at = {};
   };
 
-  void fetch_next_piece(const Location& location, uint64_t own_id, Fetched done);
+  void fetch_next_chunk(const Location& location, uint64_t local_id, FetchCallback done);
   [[nodiscard]] std::string extract(uint64_t id);
   void erase_when_idle(uint64_t id);
 
   const env::Clock& clock_;
   env::Timer& timer_;
-  const ReadFromPeer ask_peer_;
+  const ReadFromPeer read_from_peer_;
   std::shared_ptr<listener::ByteBudget> budget_;
-  UniqueFunction<void()> on_shortage_;
+  UniqueFunction<void()> on_budget_exhausted_;
   uint64_t last_id_;
   std::map<uint64_t, Reply> replies_;
   ObjectLifetime lifetime_;

@@ -40,7 +40,7 @@ class LargeRepliesTest : public ::testing::Test {
   const std::shared_ptr<listener::ByteBudget> follower_budget_ = make_budget();
   LargeReplies leader_{clock_, timer_, 1, {}};
   LargeReplies follower_{clock_, timer_, 2, [this](NodeId, std::string_view request, auto done) {
-                           const std::string piece = leader_.read_piece(request);
+                           const std::string piece = leader_.read_chunk(request);
                            clock_.advance(round_trip_);
                            timer_.fire(clock_.now());
                            done(piece);

@@ -43,14 +43,14 @@ void LoginState::log_in(const listener::Credentials& credentials, Done done) {
   ASSERT(backend_.authenticator != nullptr);
   backend_.authenticator->authenticate(
       credentials, connection_.peer(),
-      [this, owner = connection_.shared_from_this(), credentials,
-       done = std::move(done)](Result<CallerRef> admitted) mutable {
-        if (admitted.ok()) {
-          return use_home_keyspace(credentials, *admitted, std::move(done));
+      [this, connection_ref = connection_.shared_from_this(), credentials,
+       done = std::move(done)](Result<CallerRef> auth_result) mutable {
+        if (auth_result.ok()) {
+          return use_home_keyspace(credentials, *auth_result, std::move(done));
         }
         // The user name is not logged: it may be a misplaced password.
         backend_.authenticator->audit("", connection_.peer(), "resp auth", "refused");
-        done(admitted);
+        done(auth_result);
       });
 }
 
@@ -61,81 +61,86 @@ void LoginState::log_in(const listener::Credentials& credentials, Done done) {
 void LoginState::use_home_keyspace(const listener::Credentials& credentials,
                                    const CallerRef& caller, Done done) {
   const std::string home_keyspace = backend_.authenticator->login_keyspace(credentials, *caller);
-  auto on_entered = [this, credentials, caller, has_home_keyspace = !home_keyspace.empty(),
-                     done = std::move(done)](const Status& status) mutable {
+  auto on_keyspace_selected = [this, credentials, caller,
+                               has_home_keyspace = !home_keyspace.empty(),
+                               done = std::move(done)](const Status& status) mutable {
     if (status.ok()) {
       set_caller(caller);
       ++login_generation_;
       credentials_ = credentials;
-      checked_at_ = backend_.clock.now();
+      rights_checked_at_ = backend_.clock.now();
       has_home_keyspace_ = has_home_keyspace;
     }
     done(status);
   };
   if (home_keyspace == keyspace_name_ || (home_keyspace.empty() && !has_home_keyspace_)) {
-    return on_entered({});
+    return on_keyspace_selected({});
   }
   use_keyspace(home_keyspace.empty() ? std::string(kv::kDefaultKeyspace) : home_keyspace,
-               std::move(on_entered));
+               std::move(on_keyspace_selected));
 }
 
-void LoginState::recheck() {
-  if (caller_ == nullptr || is_anonymous() || is_checking()) {
+void LoginState::recheck_credentials() {
+  if (caller_ == nullptr || is_anonymous() || is_checking_rights()) {
     return;
   }
   // Connection::last_active_at() would not do: it stands still while buffered commands wait behind
   // a BLPOP.
   const Instant now = backend_.clock.now();
-  if (now < checked_at_ + Authenticator::kRecheckInterval) {
+  if (now < rights_checked_at_ + Authenticator::kRecheckInterval) {
     return;
   }
-  checked_at_ = now;
+  rights_checked_at_ = now;
   ASSERT(waiting_for_check_.empty());
   state_ = State::kChecking;
   backend_.authenticator->authenticate(
       credentials_, /*peer=*/"",
-      [this, login = login_generation_,
-       owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
-        ASSERT(is_checking());
+      [this, generation = login_generation_,
+       connection_ref = connection_.shared_from_this()](Result<CallerRef> auth_result) {
+        ASSERT(is_checking_rights());
         state_ = State::kCurrent;
-        checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
-        if (login == login_generation_) {    // otherwise the client has logged in again meanwhile
-          end_recheck(admitted);
+        rights_checked_at_ =
+            backend_.clock.now();  // otherwise a slow check would be repeated at once
+        if (generation ==
+            login_generation_) {  // otherwise the client has logged in again meanwhile
+          end_recheck(auth_result);
         }
         for (UniqueFunction<void()>& callback : std::exchange(waiting_for_check_, {})) {
           callback();
         }
       });
-  if (is_checking()) {
-    backend_.run_after(Authenticator::kRecheckTimeout, [this, now,
-                                                        owner = connection_.weak_from_this()] {
-      if (const auto connection = owner.lock(); connection && is_checking() && checked_at_ == now) {
-        connection->close();
-      }
-    });
+  if (is_checking_rights()) {
+    backend_.run_after(Authenticator::kRecheckTimeout,
+                       [this, now, connection_ref = connection_.weak_from_this()] {
+                         if (const auto connection = connection_ref.lock();
+                             connection && is_checking_rights() && rights_checked_at_ == now) {
+                           connection->close();
+                         }
+                       });
   }
 }
 
-void LoginState::end_recheck(const Result<CallerRef>& admitted) {
+void LoginState::end_recheck(const Result<CallerRef>& auth_result) {
   ASSERT(caller_ != nullptr && !is_anonymous(), "a recheck must not undo a logout");
   // If this node cannot read the list of users right now, the client keeps its old rights.
-  if (admitted.status().code() == Code::kUnavailable) {
+  if (auth_result.status().code() == Code::kUnavailable) {
     return;
   }
-  if (!admitted.ok() || !(*admitted)->has_all_grants_of(*caller_)) {
+  if (!auth_result.ok() || !(*auth_result)->has_all_grants_of(*caller_)) {
     ++revocations_;
   }
-  set_caller(admitted.ok() ? *admitted : nullptr);
+  set_caller(auth_result.ok() ? *auth_result : nullptr);
   // The node was too busy to check the password, which may well be right. Close the connection,
   // because connection pools log in again after a disconnection, but not after NOAUTH.
-  if (admitted.status().code() == Code::kResourceExhausted) {
-    backend_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+  if (auth_result.status().code() == Code::kResourceExhausted) {
+    backend_.timer.defer(
+        [connection_ref = connection_.shared_from_this()] { connection_ref->close(); });
   }
 }
 
 void LoginState::when_rights_current(UniqueFunction<void()> callback) {
-  recheck();
-  if (is_checking()) {
+  recheck_credentials();
+  if (is_checking_rights()) {
     waiting_for_check_.push_back(std::move(callback));
   } else {
     callback();
@@ -189,14 +194,14 @@ void LoginState::audit(std::string_view action, std::string_view outcome) const 
 
 void LoginState::use_keyspace(const std::string& keyspace, Done done) {
   backend_.keyspaces.resolve(
-      keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
-                    const Status& status, kv::KeyspaceId found) mutable {
+      keyspace, [this, connection_ref = connection_.shared_from_this(), keyspace,
+                 done = std::move(done)](const Status& status, kv::KeyspaceId found) mutable {
         if (status.ok()) {
           keyspace_ = kv::parent_keyspace(found);
           db_ = kv::db_of(found);
           keyspace_name_ = keyspace_.none() ? "" : kv::parent_name(keyspace);
           is_keyspace_dropped_ = false;
-          resolved_at_ = backend_.clock.now();
+          keyspace_resolved_at_ = backend_.clock.now();
         }
         done(status);
       });
@@ -211,22 +216,22 @@ std::string LoginState::keyspace_name() const {
   return keyspace_name_;
 }
 
-void LoginState::resolve_again() {
+void LoginState::maybe_resolve_keyspace() {
   const Instant now = connection_.last_active_at();
-  if (now < resolved_at_ + kResolveInterval) {
+  if (now < keyspace_resolved_at_ + kResolveInterval) {
     return;
   }
-  resolved_at_ = now;
-  backend_.keyspaces.resolve(
-      keyspace_name_, [this, name = keyspace_name_, owner = connection_.shared_from_this()](
-                          const Status& status, kv::KeyspaceId found) {
-        if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
-          if (status.ok()) {
-            keyspace_ = found;
-          }
-          is_keyspace_dropped_ = status.code() == Code::kNotFound;
-        }
-      });
+  keyspace_resolved_at_ = now;
+  backend_.keyspaces.resolve(keyspace_name_, [this, name = keyspace_name_,
+                                              connection_ref = connection_.shared_from_this()](
+                                                 const Status& status, kv::KeyspaceId found) {
+    if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
+      if (status.ok()) {
+        keyspace_ = found;
+      }
+      is_keyspace_dropped_ = status.code() == Code::kNotFound;
+    }
+  });
 }
 
 }  // namespace quorate::resp

@@ -5,7 +5,7 @@
 // HELLO, that Caller has no rights. The credentials are checked again if the last check is more
 // than a second old, so that deleting or changing a user also affects open connections.
 //
-//               recheck(), at most once a second
+//               recheck_credentials(), at most once a second
 //   kCurrent  ------------------------------------>  kChecking      commands wait in this state
 //             <------------------------------------
 //                      the Authenticator has answered
@@ -41,14 +41,14 @@ class LoginState {
   // REQUIRES: access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
   // Checks the credentials again if the last check is more than a second old. The check may be
-  // asynchronous, for example if the password has changed. is_checking() is true while it runs, and
-  // the connection is closed if it runs for too long.
-  void recheck();
+  // asynchronous, for example if the password has changed. is_checking_rights() is true while it
+  // runs, and the connection is closed if it runs for too long.
+  void recheck_credentials();
   // Calls `callback` as soon as the rights are up to date, which is usually at once.
   void when_rights_current(UniqueFunction<void()> callback);
-  [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
+  [[nodiscard]] bool is_checking_rights() const { return state_ == State::kChecking; }
   // The time of the last login or recheck. The user's rights only change when this time changes.
-  [[nodiscard]] Instant checked_at() const { return checked_at_; }
+  [[nodiscard]] Instant rights_checked_at() const { return rights_checked_at_; }
   // Counts the rechecks that have found the user deleted, or one of its grants removed.
   [[nodiscard]] uint64_t revocations() const { return revocations_; }
   // Grows whenever the client may have lost a right: by a revocation, a login or a logout.
@@ -77,7 +77,7 @@ class LoginState {
   // more than a second old.
   void refresh_keyspace() {
     if (!keyspace_name_.empty()) {
-      resolve_again();
+      maybe_resolve_keyspace();
     }
   }
   void select(redis::DbIndex db) { db_ = db; }
@@ -95,9 +95,9 @@ class LoginState {
 
   void use_home_keyspace(const listener::Credentials& credentials, const CallerRef& caller,
                          Done done);
-  void end_recheck(const Result<CallerRef>& admitted);
+  void end_recheck(const Result<CallerRef>& auth_result);
   void set_caller(CallerRef caller);
-  void resolve_again();
+  void maybe_resolve_keyspace();
 
   Backend& backend_;
   Connection& connection_;
@@ -107,8 +107,9 @@ class LoginState {
   listener::Credentials credentials_;
   bool has_home_keyspace_ =
       false;  // the user's login selects a keyspace other than the default one
-  Instant checked_at_;
-  // Counts logins and resets, so that recheck() can discard a result for an earlier login.
+  Instant rights_checked_at_;
+  // Counts logins and resets, so that recheck_credentials() can discard a result for an earlier
+  // login.
   uint64_t login_generation_ = 0;
   uint64_t revocations_ = 0;
   std::vector<UniqueFunction<void()>> waiting_for_check_;
@@ -117,7 +118,7 @@ class LoginState {
   kv::KeyspaceId keyspace_;
   redis::DbIndex db_ = 0;
   bool is_keyspace_dropped_ = false;
-  Instant resolved_at_;
+  Instant keyspace_resolved_at_;
 };
 
 }  // namespace quorate::resp

@@ -62,63 +62,65 @@ void CommandBatch::add(const redis::Command& command, Arguments arguments) {
   // replicates the effects. A batch of geo reads replicates nothing, so it stays a query.
   has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
   writes = writes || !command.is_plain_read();
-  is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
+  ends_with_simple_set = (command.flags & kConvertibleToPut) != 0 && arguments.size() == 3;
 }
 
 // ---- batching -----------------------------------------------------------------------------------
 
-bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
+bool Pipeline::can_add(const redis::Command& command, Arguments arguments, uint16_t slot) const {
   // A node that is short of memory still accepts a SET that does not enlarge its value. It only
   // checks for this case if the SET is sent alone (as a kv::Put), so do not batch commands then.
   if (!is_idle() && backend_.is_short_of_memory()) {
     return false;
   }
-  if (next_.tickets.empty()) {
+  if (next_batch_.tickets.empty()) {
     return true;
   }
-  size_t bytes = next_.commands.size();
+  size_t bytes = next_batch_.commands.size();
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
   }
   // A script may only use the keys of one partition, and the batch has a single hash slot to
   // identify that partition. So all commands must have the same slot if the batch contains a
   // kSpeculative command, such as a script.
-  const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
-  return next_.tickets.size() < kRequestCommandsMax && bytes <= kBatchedBytesMax &&
-         (!is_speculative || slot == next_.slot);
+  const bool is_speculative = next_batch_.has_speculative || (command.flags & kSpeculative) != 0;
+  return next_batch_.tickets.size() < kRequestCommandsMax && bytes <= kBatchedBytesMax &&
+         (!is_speculative || slot == next_batch_.slot);
 }
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
                    ReplyTicket ticket) {
-  ASSERT(next_.tickets.size() < kRequestCommandsMax);
-  ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
-  if (next_.tickets.empty()) {
-    next_.permitted_at = login_.checked_at();
+  ASSERT(next_batch_.tickets.size() < kRequestCommandsMax);
+  ASSERT(next_batch_.tickets.empty() || next_batch_.tickets.back() < ticket,
+         "commands must keep their order");
+  if (next_batch_.tickets.empty()) {
+    next_batch_.rights_checked_at = login_.rights_checked_at();
   }
-  const bool had_write = next_.writes;
-  next_.add(command, arguments);
+  const bool had_write = next_batch_.writes;
+  next_batch_.add(command, arguments);
   // XREADGROUP is first tried as a read, so that polling an idle stream does not fill the log.
   if ((command.flags & kBlocking) != 0) {
-    next_.writes = had_write;
+    next_batch_.writes = had_write;
   }
-  next_.slot = slot;
-  next_.tickets.push_back(ticket);
+  next_batch_.slot = slot;
+  next_batch_.tickets.push_back(ticket);
 }
 
 bool Pipeline::flush() {
-  if (state_ != State::kIdle || next_.tickets.empty()) {
+  if (state_ != State::kIdle || next_batch_.tickets.empty()) {
     return false;
   }
-  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
+  ASSERT(in_flight_batch_.tickets.empty() && !in_flight_batch_.done,
+         "at most one batch may be in flight");
   // The two batches swap their buffers, so that a steady pipeline allocates nothing.
-  sent_.commands.swap(next_.commands);
-  sent_.tickets.swap(next_.tickets);
-  sent_.slot = next_.slot;
-  sent_.permitted_at = next_.permitted_at;
-  sent_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
-  sent_.is_put = next_.is_put;
-  sent_.writes = std::exchange(next_.writes, false);
-  sent_.has_speculative = std::exchange(next_.has_speculative, false);
+  in_flight_batch_.commands.swap(next_batch_.commands);
+  in_flight_batch_.tickets.swap(next_batch_.tickets);
+  in_flight_batch_.slot = next_batch_.slot;
+  in_flight_batch_.rights_checked_at = next_batch_.rights_checked_at;
+  in_flight_batch_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
+  in_flight_batch_.ends_with_simple_set = next_batch_.ends_with_simple_set;
+  in_flight_batch_.writes = std::exchange(next_batch_.writes, false);
+  in_flight_batch_.has_speculative = std::exchange(next_batch_.has_speculative, false);
   begin_batch();
   return true;
 }
@@ -129,8 +131,9 @@ void Pipeline::start(CommandBatch batch) {
     queued_.push_back(std::move(batch));
     return;
   }
-  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
-  sent_ = std::move(batch);
+  ASSERT(in_flight_batch_.tickets.empty() && !in_flight_batch_.done,
+         "at most one batch may be in flight");
+  in_flight_batch_ = std::move(batch);
   begin_batch();
 }
 
@@ -138,7 +141,7 @@ void Pipeline::start(CommandBatch batch) {
 
 void Pipeline::begin_batch() {
   deadline_ = Instant::never();
-  uses_other_protocol_ = false;
+  uses_other_resp_version_ = false;
   send();
 }
 
@@ -148,33 +151,36 @@ void Pipeline::begin_batch() {
 // user is deleted.
 bool Pipeline::confirm_rights() {
   // The caller of start() has just checked the rights, so only a retry needs a check.
-  const bool is_started = sent_.tickets.empty();
-  if (is_started && deadline_ == Instant::never()) {
-    revocations_ = login_.revocations();
+  const bool is_standalone_batch = in_flight_batch_.tickets.empty();
+  if (is_standalone_batch && deadline_ == Instant::never()) {
+    revocations_at_start_ = login_.revocations();
     return true;
   }
-  login_.recheck();
-  if (login_.is_checking()) {
+  login_.recheck_credentials();
+  if (login_.is_checking_rights()) {
     state_ = State::kPaused;
     login_.when_rights_current([this] { send_later({}); });
     return false;
   }
-  if (is_started && revocations_ != login_.revocations()) {
+  if (is_standalone_batch && revocations_at_start_ != login_.revocations()) {
     connection_.close();
     on_failure(Status(Code::kPermissionDenied, "the user's rights have changed"));
     return false;
   }
-  if (is_started || std::exchange(sent_.permitted_at, login_.checked_at()) == login_.checked_at()) {
+  if (is_standalone_batch ||
+      std::exchange(in_flight_batch_.rights_checked_at, login_.rights_checked_at()) ==
+          login_.rights_checked_at()) {
     return true;
   }
   std::vector<std::string_view> words;
   std::string error;
-  for (Reader reader(sent_.commands); redis::read_command(reader, words);) {
+  for (Reader reader(in_flight_batch_.commands); redis::read_command(reader, words);) {
     const redis::Command& command = *redis::find_command(words, error);
-    const Status status = kv::Api::permit(login_.caller(), login_.keyspace(), command, words);
+    const Status status =
+        kv::Api::check_permission(login_.caller(), login_.keyspace(), command, words);
     if (!status.ok()) {
       login_.audit(command.name, "403");
-      next_ = {};  // these commands must not run without their predecessors
+      next_batch_ = {};  // these commands must not run without their predecessors
       connection_.close();
       on_failure(status);
       return false;
@@ -183,12 +189,12 @@ bool Pipeline::confirm_rights() {
   return true;
 }
 
-// Sends the batch `sent_` to its group. Handing the batch to the Api must be the last step here,
-// because the completion callback may run synchronously and send the next batch.
+// Sends the batch `in_flight_batch_` to its group. Handing the batch to the Api must be the last
+// step here, because the completion callback may run synchronously and send the next batch.
 void Pipeline::send() {
   // Backpressure: produce no more replies until the client has read the earlier ones.
-  if (!sent_.tickets.empty() && !connection_.is_closed() &&
-      connection_.is_congested(sent_.tickets.front())) {
+  if (!in_flight_batch_.tickets.empty() && !connection_.is_closed() &&
+      connection_.is_congested(in_flight_batch_.tickets.front())) {
     state_ = State::kPaused;
     return connection_.notify_on_progress([this] { send_later({}); });
   }
@@ -203,27 +209,27 @@ void Pipeline::send() {
   // The node retries a write internally, for example after a change of leader. The group recognizes
   // those retries by the client's ONCE id if there is one, and otherwise by this node's Raft client
   // session.
-  const bool has_idempotency_key = !sent_.options.key.none();
+  const bool has_idempotency_key = !in_flight_batch_.options.key.none();
   const SessionId session = has_idempotency_key ? SessionId() : state::kOwnSession;
-  if (sent_.is_put && send_as_put(session)) {
+  if (in_flight_batch_.ends_with_simple_set && send_as_put(session)) {
     return;
   }
-  if (sent_.writes && backend_.kv.proposer().is_clock_skewed() &&
+  if (in_flight_batch_.writes && backend_.kv.proposer().is_clock_skewed() &&
       backend_.clock.now() < backend_.created_at + kClockCheckTimeout) {
     return send_later(kRetryPauseMax);
   }
-  kv::WriteOptions options = sent_.options;
+  kv::WriteOptions options = in_flight_batch_.options;
   options.session = session;
   options.caller = login_.caller();
-  const bool writes = sent_.writes || has_idempotency_key || !options.fence.none();
-  kv::RedisBatch& batch = sent_.batch;
+  const bool writes = in_flight_batch_.writes || has_idempotency_key || !options.fence.none();
+  kv::RedisBatch& batch = in_flight_batch_.batch;
   // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
   // the leader runs them, so that a reader cannot occupy every replica.
-  batch.is_speculative = writes && (sent_.has_speculative || is_read_only_user(login_));
+  batch.is_speculative = writes && (in_flight_batch_.has_speculative || is_read_only_user(login_));
   batch.keyspace = login_.keyspace();
   batch.db = login_.db();
   batch.level = backend_.active_level();
-  batch.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
+  batch.is_resp3 = (connection_.protocol() == 3) != uses_other_resp_version_;
   // The seed is for commands such as SPOP. With an idempotency key (ONCE), it must be constant,
   // because the group only recognizes a client's retry if the request has the same bytes.
   batch.seed = has_idempotency_key ? 0 : backend_.random() >> 40;
@@ -237,32 +243,32 @@ void Pipeline::send() {
   }
   // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
   batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
-  batch.commands = sent_.commands;
+  batch.commands = in_flight_batch_.commands;
   // A retry with ONCE has the same user, but may come from another address.
   batch.client =
       batch.is_speculative && !has_idempotency_key ? connection_.peer() : std::string_view();
   batch.user = batch.is_speculative && options.caller ? options.caller->name() : std::string_view();
-  batch.access =
-      backend_.kv.access_of(options.caller, batch.keyspace, sent_.slot, batch.is_speculative);
-  auto done = [this, owner = connection_.shared_from_this()](
+  batch.access = backend_.kv.client_access_of(options.caller, batch.keyspace, in_flight_batch_.slot,
+                                              batch.is_speculative);
+  auto done = [this, connection_ref = connection_.shared_from_this()](
                   const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) {
     on_result(result, origin.node);
   };
   if (writes) {
-    backend_.kv.run(group_, batch, options, std::move(done));
+    backend_.kv.propose_redis_batch(group_, batch, options, std::move(done));
   } else {
-    backend_.kv.run_query(group_, batch, {.mode = sent_.mode, .caller = options.caller},
-                          std::move(done));
+    backend_.kv.query_redis_batch(
+        group_, batch, {.mode = in_flight_batch_.mode, .caller = options.caller}, std::move(done));
   }
 }
 
 // Sends a batch that consists of one plain SET as a kv::Put, for which the state machine has a fast
 // path. Returns false if the batch does not qualify.
 bool Pipeline::send_as_put(SessionId session) {
-  if (sent_.tickets.size() != 1 || sent_.commands.size() > kBatchedBytesMax) {
+  if (in_flight_batch_.tickets.size() != 1 || in_flight_batch_.commands.size() > kBatchedBytesMax) {
     return false;
   }
-  Reader reader(sent_.commands);
+  Reader reader(in_flight_batch_.commands);
   (void)reader.varint();  // the number of words
   (void)reader.bytes();   // the name
   const kv::Put put{.keyspace = login_.database(), .key = reader.bytes(), .value = reader.bytes()};
@@ -271,14 +277,15 @@ bool Pipeline::send_as_put(SessionId session) {
   }
   backend_.kv.write_to_group(
       group_, put, {.session = session},
-      [this, owner = connection_.shared_from_this()](const Result<kv::PutResult>& put_result,
-                                                     const state::AnswerOrigin&) {
+      [this, connection_ref = connection_.shared_from_this()](
+          const Result<kv::PutResult>& put_result, const state::AnswerOrigin&) {
         if (!put_result.ok()) {
           return on_failure(put_result.status());
         }
         report_if_slow(1);
         record_write(put_result->revision, put_result->revision);
-        connection_.finish(sent_.tickets.front(), [](ReplyWriter& reply) { reply.ok(); });
+        connection_.finish(in_flight_batch_.tickets.front(),
+                           [](ReplyWriter& reply) { reply.ok(); });
         end_batch(put_result.status(), {});
       });
   return true;
@@ -287,7 +294,7 @@ bool Pipeline::send_as_put(SessionId session) {
 void Pipeline::send_later(Duration delay) {
   ASSERT(state_ != State::kIdle);
   state_ = State::kPaused;
-  backend_.run_after(delay, [this, owner = connection_.shared_from_this()] {
+  backend_.run_after(delay, [this, connection_ref = connection_.shared_from_this()] {
     ASSERT(state_ == State::kPaused, "a paused batch must be resumed only once");
     send();
   });
@@ -305,7 +312,7 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   const auto audit = [this](std::string_view name, std::string_view outcome) {
     login_.audit(std::string(name) + " " + login_.keyspace_name() + " in a script", outcome);
   };
-  for (const std::string_view name : result.destructive) {
+  for (const std::string_view name : result.destructive_commands) {
     audit(name, "asked");
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
@@ -321,19 +328,19 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
 void Pipeline::on_result(const Result<kv::RedisBatchResult>& result, NodeId node) {
   if (!result.ok()) {
     on_failure(result.status());
-  } else if (result->end == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
+  } else if (result->outcome == kv::RedisBatchResult::Outcome::kNoReplyMemory) {
     wait_for_reply_memory();
   } else if (result->large_reply_id != 0) {
     fetch_large_reply(*result, node);
   } else {
-    on_answer(*result);
+    on_batch_response(*result);
   }
 }
 
 // Only reads have run, so `batch_result` has no views that could dangle, and the batch is safe to
 // repeat.
 void Pipeline::fetch_large_reply(const kv::RedisBatchResult& batch_result, NodeId node) {
-  auto done = [this, owner = connection_.shared_from_this(),
+  auto done = [this, connection_ref = connection_.shared_from_this(),
                result = batch_result](Result<std::string> replies) mutable {
     if (replies.status().reason() == Reason::kOverloaded) {
       return wait_for_reply_memory();
@@ -342,12 +349,12 @@ void Pipeline::fetch_large_reply(const kv::RedisBatchResult& batch_result, NodeI
       return on_failure(replies.status());
     }
     result.replies = *replies;
-    connection_.offer_buffer(&*replies);
-    on_answer(result);
-    connection_.offer_buffer(nullptr);
+    connection_.set_movable_buffer(&*replies);
+    on_batch_response(result);
+    connection_.set_movable_buffer(nullptr);
   };
   const size_t bytes =
-      std::accumulate(batch_result.sizes.begin(), batch_result.sizes.end(), size_t{0});
+      std::accumulate(batch_result.reply_sizes.begin(), batch_result.reply_sizes.end(), size_t{0});
   backend_.large_replies->fetch({node, batch_result.large_reply_id, bytes},
                                 backend_.lifetime.guard(std::move(done)));
 }
@@ -361,52 +368,53 @@ void Pipeline::wait_for_reply_memory() {
   on_failure(LargeReplies::out_of_memory_error());
 }
 
-void Pipeline::on_answer(const kv::RedisBatchResult& result) {
+void Pipeline::on_batch_response(const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kSent && deadline_ != Instant::never());
   record_write(result.first_revision, result.revision);
   record_script_calls(result);
-  if (sent_.is_probe && result.end == kv::RedisBatchResult::Outcome::kWrites) {
+  if (in_flight_batch_.is_probe && result.outcome == kv::RedisBatchResult::Outcome::kNeedsWrite) {
     return end_batch(Status(), result);
   }
-  const bool is_large = result.end == kv::RedisBatchResult::Outcome::kLargeReply;
-  const bool needs_log = is_large || result.end == kv::RedisBatchResult::Outcome::kWrites ||
-                         result.end == kv::RedisBatchResult::Outcome::kTooLong;
-  if (needs_log && result.sizes.empty()) {
+  const bool is_large = result.outcome == kv::RedisBatchResult::Outcome::kLargeReply;
+  const bool needs_log = is_large || result.outcome == kv::RedisBatchResult::Outcome::kNeedsWrite ||
+                         result.outcome == kv::RedisBatchResult::Outcome::kTooLong;
+  if (needs_log && result.reply_sizes.empty()) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
     // then runs it in time slices, and logs only its effects, of which there are none. Blocking
     // commands are the exception, because a speculative pop could not be put back. A read with a
     // large reply takes the same path as a slow one.
-    sent_.writes = true;
-    sent_.has_speculative = sent_.has_speculative || is_large ||
-                            (result.end == kv::RedisBatchResult::Outcome::kTooLong &&
-                             sent_.batch.kind != kv::RedisBatch::Kind::kBlocking);
+    in_flight_batch_.writes = true;
+    in_flight_batch_.has_speculative =
+        in_flight_batch_.has_speculative || is_large ||
+        (result.outcome == kv::RedisBatchResult::Outcome::kTooLong &&
+         in_flight_batch_.batch.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
-    if (sent_.commands.size() > kBatchedBytesMax) {
+    if (in_flight_batch_.commands.size() > kBatchedBytesMax) {
       return send_later(kRetryPauseStep);
     }
     return send();
   }
-  report_if_slow(result.sizes.size());
+  report_if_slow(result.reply_sizes.size());
   backend_.lookups += result.lookups;
-  if (uses_other_protocol_) {
-    ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
+  if (uses_other_resp_version_) {
+    ASSERT(in_flight_batch_.tickets.empty(), "a command with ONCE must be sent alone");
     const std::string replies = convert_replies(result.replies, connection_.protocol());
     kv::RedisBatchResult converted = result;
     converted.replies = replies;
     return end_batch(Status(), converted);
   }
-  if (!sent_.done) {
+  if (!in_flight_batch_.done) {
     deliver(result);
   }
-  if (sent_.tickets.empty()) {
+  if (in_flight_batch_.tickets.empty()) {
     return end_batch(Status(), result);
   }
   // If the connection was closed, for example by CLIENT KILL, drop the rest of the batch, since
   // each command may take seconds. Drop the next batch too: it must not run without its
   // predecessors.
   if (connection_.is_closed()) {
-    next_ = {};
+    next_batch_ = {};
     return end_batch(Status(), result);
   }
   // The group has stopped partway through the batch, for example at a slow command. Send the rest
@@ -418,33 +426,34 @@ void Pipeline::on_answer(const kv::RedisBatchResult& result) {
 // Reports the batch to SLOWLOG if it took too long. `count` is the number of commands that the
 // group has run.
 void Pipeline::report_if_slow(size_t count) {
-  const Duration time = backend_.clock.now() - deadline_ + kLeaderTimeout;
-  if (time >= backend_.slow_threshold && backend_.on_slow) {
-    backend_.on_slow(connection_, time, sent_.commands, count);
+  const Duration elapsed = backend_.clock.now() - deadline_ + kLeaderTimeout;
+  if (elapsed >= backend_.slow_threshold && backend_.on_slow_request) {
+    backend_.on_slow_request(connection_, elapsed, in_flight_batch_.commands, count);
   }
 }
 
 // Writes the replies, and removes their commands from the batch.
 void Pipeline::deliver(const kv::RedisBatchResult& result) {
-  const size_t count = std::min(result.sizes.size(), sent_.tickets.size());
+  const size_t count = std::min(result.reply_sizes.size(), in_flight_batch_.tickets.size());
   std::string_view replies = result.replies;
   for (size_t at = 0; at < count; ++at) {
-    const std::string_view bytes = replies.substr(0, result.sizes[at]);
+    const std::string_view bytes = replies.substr(0, result.reply_sizes[at]);
     replies.remove_prefix(bytes.size());
-    connection_.finish(sent_.tickets[at],
+    connection_.finish(in_flight_batch_.tickets[at],
                        [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   }
-  sent_.tickets.erase(sent_.tickets.begin(), sent_.tickets.begin() + static_cast<ptrdiff_t>(count));
-  if (!sent_.tickets.empty()) {
-    Reader reader(sent_.commands);
+  in_flight_batch_.tickets.erase(in_flight_batch_.tickets.begin(),
+                                 in_flight_batch_.tickets.begin() + static_cast<ptrdiff_t>(count));
+  if (!in_flight_batch_.tickets.empty()) {
+    Reader reader(in_flight_batch_.commands);
     std::vector<std::string_view> words;
     for (size_t at = 0; at < count && redis::read_command(reader, words); ++at) {
     }
-    sent_.commands.erase(0, sent_.commands.size() - reader.remaining());
+    in_flight_batch_.commands.erase(0, in_flight_batch_.commands.size() - reader.remaining());
   }
 }
 
-bool is_timeout_conclusive(const Caller* caller, RequestKind kind) {
+bool is_timeout_cluster_fault(const Caller* caller, RequestKind kind) {
   const auto allows_writes = [kind](const Caller::Grant& grant) {
     const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
     return (grant.rights & rights::kWrite) != 0 &&
@@ -461,15 +470,15 @@ void report_failure(Backend& backend, const LoginState& login, const FailedReque
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
     backend.on_timeout(request.group, request.started_at, login.caller(),
                        status.code() == Code::kResourceExhausted ||
-                           !is_timeout_conclusive(login.caller(), request.kind) ||
+                           !is_timeout_cluster_fault(login.caller(), request.kind) ||
                            (request.kind == RequestKind::kKeys && is_read_only_user(login)));
   }
 }
 
 void Pipeline::on_failure(const Status& status) {
   ASSERT(state_ == State::kSent);
-  if (may_have_other_protocol(sent_.options, status) &&
-      !std::exchange(uses_other_protocol_, true)) {
+  if (may_be_protocol_mismatch(in_flight_batch_.options, status) &&
+      !std::exchange(uses_other_resp_version_, true)) {
     return send();
   }
   const bool was_not_executed =
@@ -484,16 +493,17 @@ void Pipeline::on_failure(const Status& status) {
   report_failure(backend_, login_, {group_, deadline_ - kLeaderTimeout}, status);
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
-  if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {
+  if (status.code() == Code::kUnknownOutcome && runs_lua(in_flight_batch_.commands)) {
     login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "asked");
   }
-  if (is_outcome_unknown(status) && !sent_.done && !MUTANT(pipeline_reports_lost_leader)) {
+  if (is_outcome_unknown(status) && !in_flight_batch_.done &&
+      !MUTANT(pipeline_reports_lost_leader)) {
     connection_.close();
     // Drop the queued commands too: they must not overtake a batch that may still be applied.
-    next_ = {};
+    next_batch_ = {};
   }
-  for (const ReplyTicket ticket : sent_.tickets) {
-    connection_.finish(ticket, [&](ReplyWriter& reply) { write_failure(status, reply); });
+  for (const ReplyTicket ticket : in_flight_batch_.tickets) {
+    connection_.finish(ticket, [&](ReplyWriter& reply) { write_redis_error(status, reply); });
   }
   end_batch(status, {});
 }
@@ -501,14 +511,15 @@ void Pipeline::on_failure(const Status& status) {
 void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& result) {
   ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
-  if (sent_.done) {
-    CommandBatch ended = std::exchange(sent_, {});  // the callback may start another batch
-    ended.done(status, result);
+  if (in_flight_batch_.done) {
+    CommandBatch finished_batch =
+        std::exchange(in_flight_batch_, {});  // the callback may start another batch
+    finished_batch.done(status, result);
   } else {
-    sent_.tickets.clear();
-    sent_.commands.clear();
-    if (sent_.commands.capacity() > kBatchedBytesMax / 16) {
-      shrink_to_fit(sent_.commands);
+    in_flight_batch_.tickets.clear();
+    in_flight_batch_.commands.clear();
+    if (in_flight_batch_.commands.capacity() > kBatchedBytesMax / 16) {
+      shrink_to_fit(in_flight_batch_.commands);
     }
     flush();
   }
@@ -525,7 +536,7 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& resul
 // The same holds for a retry whose id was forgotten.
 bool is_outcome_unknown(const Status& status) {
   return info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
-         status.reason() != Reason::kOverloaded && status.reason() != Reason::kForgotten;
+         status.reason() != Reason::kOverloaded && status.reason() != Reason::kOutsideDedupWindow;
 }
 
 // Re-encodes `replies` in the RESP version `protocol`. Nested values need no recursion, because an

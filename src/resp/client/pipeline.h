@@ -50,21 +50,21 @@ struct CommandBatch {
   uint16_t slot = 0;    // the hash slot of any of the keys, which identifies the partition
   bool writes = false;  // true if it must go through the log, not as a query
   bool has_speculative = false;
-  bool is_put = false;  // its last command is a SET without options
+  bool ends_with_simple_set = false;  // its last command is a SET without options
   // Replies must be sent in command order, so each command has a ticket that reserves its position.
   // Set only for a batch that Pipeline::add() has collected.
   std::vector<ReplyTicket> tickets = {};
-  Instant permitted_at =
-      {};  // LoginState::checked_at() when the first of these commands was accepted
+  Instant rights_checked_at =
+      {};  // LoginState::rights_checked_at() when the first of these commands was accepted
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
-  // data that `run` and `options` point to.
+  // data that `batch` and `options` point to.
   Done done = {};
   kv::RedisBatch batch = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
   // A batch that is sent as a read may turn out to need a write, as when a BLPOP finds an element.
   // Normally the batch is then sent again as a write. If this flag is set, it is not resent, and
-  // `done` gets a result with Outcome::kWrites.
+  // `done` gets a result with Outcome::kNeedsWrite.
   bool is_probe = false;
 };
 
@@ -74,7 +74,7 @@ class Pipeline {
   Pipeline(Backend& backend, Connection& connection, LoginState& login, GroupId group)
       : backend_(backend), connection_(connection), login_(login), group_(group) {}
 
-  // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
+  // Adds a command to the batch that flush() sends next. REQUIRES: can_add().
   void add(const redis::Command& command, Arguments arguments, uint16_t slot, ReplyTicket ticket);
   // Sends the commands that add() has collected, unless a batch is still in flight. Returns true if
   // it has sent them.
@@ -83,13 +83,15 @@ class Pipeline {
   // queued.
   void start(CommandBatch batch);
 
-  [[nodiscard]] bool has_room(const redis::Command& command, Arguments arguments,
-                              uint16_t slot) const;
-  [[nodiscard]] bool is_idle() const { return state_ == State::kIdle && next_.tickets.empty(); }
+  [[nodiscard]] bool can_add(const redis::Command& command, Arguments arguments,
+                             uint16_t slot) const;
+  [[nodiscard]] bool is_idle() const {
+    return state_ == State::kIdle && next_batch_.tickets.empty();
+  }
   [[nodiscard]] GroupId group() const { return group_; }
   // True if the batch in flight consists of exactly these encoded commands.
   [[nodiscard]] bool is_waiting_for(std::string_view commands) const {
-    return state_ == State::kSent && sent_.commands == commands;
+    return state_ == State::kSent && in_flight_batch_.commands == commands;
   }
 
  private:
@@ -103,7 +105,7 @@ class Pipeline {
   void record_write(Revision first, Revision last);
   void record_script_calls(const kv::RedisBatchResult& result);
   void on_result(const Result<kv::RedisBatchResult>& result, NodeId node);
-  void on_answer(const kv::RedisBatchResult& result);
+  void on_batch_response(const kv::RedisBatchResult& result);
   void fetch_large_reply(const kv::RedisBatchResult& result, NodeId node);
   void wait_for_reply_memory();
   void report_if_slow(size_t count);
@@ -117,21 +119,23 @@ class Pipeline {
   const GroupId group_;
 
   State state_ = State::kIdle;
-  CommandBatch sent_;
-  CommandBatch next_;
-  std::vector<CommandBatch> queued_;  // batches from start() that wait until sent_ is answered
+  CommandBatch in_flight_batch_;
+  CommandBatch next_batch_;
+  std::vector<CommandBatch>
+      queued_;  // batches from start() that wait until in_flight_batch_ is answered
   int64_t retries_ = 0;
-  uint64_t revocations_ =
+  uint64_t revocations_at_start_ =
       0;              // LoginState::revocations() at the first attempt of a batch from start()
   Instant deadline_;  // when to stop retrying; never() before the first attempt
-  bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
+  bool uses_other_resp_version_ =
+      false;  // in_flight_batch_ is being retried with the other RESP version
 };
 
 enum class RequestKind : uint8_t { kKeys, kService, kCache };
 // True if a timeout of this request shows a problem of the cluster, whatever else the user is
 // doing. That is not so for a user who may only read the subject, or for the cache, whose backing
 // store may be down. `caller` may be null.
-[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, RequestKind kind);
+[[nodiscard]] bool is_timeout_cluster_fault(const Caller* caller, RequestKind kind);
 struct FailedRequest {
   GroupId group;
   Instant started_at;
@@ -149,8 +153,8 @@ void report_failure(Backend& backend, const LoginState& login, const FailedReque
 // has switched between RESP2 and RESP3 since its first attempt. The RESP version is part of the
 // request, so the group sees a different request with the same key, and rejects it. The caller must
 // then resend the request with the other RESP version, and convert the reply.
-[[nodiscard]] inline bool may_have_other_protocol(const kv::WriteOptions& options,
-                                                  const Status& status) {
+[[nodiscard]] inline bool may_be_protocol_mismatch(const kv::WriteOptions& options,
+                                                   const Status& status) {
   return !options.key.none() && status.code() == Code::kInvalidArgument;
 }
 // Converts complete replies to the RESP version `protocol`. The nesting stays the same. A RESP2

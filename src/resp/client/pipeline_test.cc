@@ -12,12 +12,12 @@ class PipelineTest : public ::testing::Test {
  protected:
   void add(std::vector<std::string_view> words) {
     pipeline_.add(*redis::find_command(words[0]), words, slot_of("t"),
-                  client_.connection().begin(nullptr));
+                  client_.connection().begin_reply(nullptr));
   }
   bool has_room(std::vector<std::string_view> words, uint16_t slot = slot_of("t")) {
-    return pipeline_.has_room(*redis::find_command(words[0]), words, slot);
+    return pipeline_.can_add(*redis::find_command(words[0]), words, slot);
   }
-  std::string received() { return harness_.peer("a").hear(); }
+  std::string received() { return harness_.peer("a").receive(); }
 
   Harness harness_;
   TwoGroups& groups_ = harness_.groups;
@@ -50,25 +50,25 @@ TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after
   listener::ByteReservation others = harness_.frontend.server().reserve_input();
   ASSERT_TRUE(others.try_reserve(listener::ByteBudget::kBytesMax - 300'000));
   groups_.holds = true;
-  harness_.peer("open").say(append_of(100'000));
-  harness_.peer("gone").say(append_of(100'000));
+  harness_.peer("open").send(append_of(100'000));
+  harness_.peer("gone").send(append_of(100'000));
   harness_.peer("gone").hang_up();
-  harness_.peer("broken").say(append_of(100'000) + "*x\r\n");
-  EXPECT_TRUE(harness_.peer("refused").ask(append_of(180'000)).starts_with("-BUSY "));
+  harness_.peer("broken").send(append_of(100'000) + "*x\r\n");
+  EXPECT_TRUE(harness_.peer("refused").round_trip(append_of(180'000)).starts_with("-BUSY "));
   EXPECT_EQ(harness_.ask("PING", "small"), "+PONG\r\n");
   groups_.holds = false;
   groups_.release(3);
   harness_.run();
-  EXPECT_EQ(harness_.peer("later").ask(append_of(280'000)), ":580000\r\n");
+  EXPECT_EQ(harness_.peer("later").round_trip(append_of(280'000)), ":580000\r\n");
 }
 
 TEST_F(PipelineTest, a_pipeline_waits_for_its_replies_if_the_budget_for_input_is_used_up) {
   listener::ByteReservation others = harness_.frontend.server().reserve_input();
   ASSERT_TRUE(
-      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
+      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kUncountedBytes));
   groups_.holds = true;
   for (int count = 0; count < 100; ++count) {
-    harness_.peer("a").say(append_of(1'000));
+    harness_.peer("a").send(append_of(1'000));
   }
   EXPECT_LT(client_.connection().in_flight(), 40u);
   groups_.holds = false;
@@ -101,7 +101,7 @@ TEST_F(PipelineTest, the_size_limits_of_a_batch_do_not_apply_to_its_first_comman
 }
 
 TEST_F(PipelineTest, the_rest_of_a_partly_executed_batch_is_sent_in_a_later_loop_iteration) {
-  harness_.peer("a").ask(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
+  harness_.peer("a").round_trip(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
   add({"get", "{t}k"});
   add({"set", "{t}k", "small"});
   pipeline_.flush();
@@ -127,7 +127,7 @@ TEST_F(PipelineTest, the_connection_is_closed_after_ten_seconds_without_a_leader
   add({"set", "{t}k", "v"});
   pipeline_.flush();
   harness_.run(Duration::seconds(10));
-  EXPECT_TRUE(harness_.peer("a").wire().closed);
+  EXPECT_TRUE(harness_.peer("a").socket().closed);
 }
 
 TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
@@ -137,7 +137,7 @@ TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
   add({"incr", "{t}n"});
   groups_.failure = Status(Code::kUnknownOutcome, "the leader has failed");
   groups_.release(1);
-  EXPECT_TRUE(harness_.peer("a").wire().closed);
+  EXPECT_TRUE(harness_.peer("a").socket().closed);
   EXPECT_EQ(groups_.proposals, 1u);
 }
 

@@ -24,7 +24,7 @@ struct ReplyTarget {
     finish([error](ReplyWriter& reply) { reply.error(error); });
   }
   void fail(const Status& status) const {
-    finish([&status](ReplyWriter& reply) { write_failure(status, reply); });
+    finish([&status](ReplyWriter& reply) { write_redis_error(status, reply); });
   }
   // Lets a failure count for the node's readiness. Call it before finish() with the result of each
   // read that does not block. The node itself reports ordinary writes.

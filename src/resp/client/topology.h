@@ -40,9 +40,9 @@ struct ClusterView {
   std::vector<NodeView> nodes;       // sorted by id
   std::vector<SlotRangeView> slots;  // ascending
   [[nodiscard]] const NodeView* node(NodeId id) const {
-    for (const NodeView& each : nodes) {
-      if (each.id == id) {
-        return &each;
+    for (const NodeView& candidate : nodes) {
+      if (candidate.id == id) {
+        return &candidate;
       }
     }
     return nullptr;
@@ -66,7 +66,7 @@ class Topology {
   [[nodiscard]] virtual ClusterView view() = 0;
   // True if this node leads the group. Writes from this node then need no forwarding, so they are
   // applied in the order in which they were sent.
-  [[nodiscard]] virtual bool leads(GroupId group) = 0;
+  [[nodiscard]] virtual bool is_leader_of(GroupId group) = 0;
   // Asks another node for its part of CLIENT LIST (Frontend::list_clients).
   virtual void request_client_list(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
@@ -81,13 +81,13 @@ class Topology {
   virtual void request_sentinels(UniqueFunction<void(std::vector<NodeView>)> done) { done({}); }
   // Applies a CLIENT PAUSE on the other live nodes. `done` gets false if any node has not confirmed
   // it.
-  virtual void pause_others(Duration, bool /*blocks_reads*/, UniqueFunction<void(bool)> done) {
+  virtual void pause_other_nodes(Duration, bool /*blocks_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
   }
   // Runs a CLIENT KILL or CLIENT UNBLOCK on another node. `done` gets the number of affected
   // clients, or nothing if that node has not confirmed the command.
-  virtual void interrupt_clients(NodeId, std::string_view /*command*/,
-                                 UniqueFunction<void(std::optional<uint64_t> count)> done) {
+  virtual void kill_or_unblock_clients(NodeId, std::string_view /*command*/,
+                                       UniqueFunction<void(std::optional<uint64_t> count)> done) {
     done(std::nullopt);
   }
 };

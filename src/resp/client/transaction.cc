@@ -14,7 +14,7 @@ namespace {
 
 // Each queued argument counts this many bytes more. EXEC checks and routes the arguments without
 // yielding, and this allows about as many as a single command may have.
-constexpr size_t kArgumentBytes = 16;
+constexpr size_t kArgumentOverheadBytes = 16;
 // A command that the connection runs itself counts this many bytes more, for its reply slots and
 // its reply.
 constexpr size_t kHandlerCommandBytes = 1024;
@@ -23,7 +23,7 @@ constexpr size_t kWatchedKeyBytes = 64;
 constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
 // The limit, per transaction, on commands such as INFO that run only after the commit. It is small
 // because EXEC starts them all at the same time.
-constexpr size_t kClusterReadsMax = 16;
+constexpr size_t kPostCommitCommandsMax = 16;
 // The limit, per transaction, on slow commands that the connection runs itself, such as COMMAND
 // DOCS. EXEC runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
@@ -55,63 +55,63 @@ Transaction::QueuedState& Transaction::contents() {
 std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments arguments,
                                     bool runs_in_state_machine) {
   ASSERT(is_open());
-  QueuedState& all = contents();
+  QueuedState& queued_state = contents();
   const uint32_t flags = entry.spec->flags;
-  const bool is_cluster_read = !runs_in_state_machine && (flags & kAfterCommit) != 0;
+  const bool runs_after_commit = !runs_in_state_machine && (flags & kAfterCommit) != 0;
   const bool is_slow = !runs_in_state_machine && (flags & kFast) == 0;
   const bool is_immediate = entry.spec->action.run != nullptr;
-  if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || is_cluster_read || is_immediate)) {
+  if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || runs_after_commit || is_immediate)) {
     ++entry.rejected;
     return "ERR Command not allowed inside a transaction";
   }
   // Commands such as INFO only run after the whole transaction has been committed. They would
   // wrongly see a write that was queued after them, so such a write is refused.
-  if (all.cluster_reads > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
+  if (queued_state.post_commit_command_count > 0 && (flags & (kWrite | kMayReplicate)) != 0) {
     return "ERR inside a transaction, no write may follow INFO and similar commands";
   }
-  if ((is_cluster_read && all.cluster_reads == kClusterReadsMax) ||
-      (is_slow && all.slow_commands == kSlowCommandsMax)) {
+  if ((runs_after_commit && queued_state.post_commit_command_count == kPostCommitCommandsMax) ||
+      (is_slow && queued_state.slow_command_count == kSlowCommandsMax)) {
     return "TOOLARGE the transaction has too many server commands, such as INFO or COMMAND DOCS";
   }
-  size_t bytes = all.command_bytes + (runs_in_state_machine ? 0 : kHandlerCommandBytes);
+  size_t bytes = queued_state.command_bytes + (runs_in_state_machine ? 0 : kHandlerCommandBytes);
   for (const std::string_view argument : arguments) {
-    bytes += argument.size() + kArgumentBytes;
+    bytes += argument.size() + kArgumentOverheadBytes;
   }
-  if (bytes + all.watched_bytes > kTransactionBytesMax) {
+  if (bytes + queued_state.watched_bytes > kTransactionBytesMax) {
     return "TOOLARGE a transaction must have at most 15 MiB; split it, or pipeline the commands "
            "without MULTI";
   }
-  if (!all.reservation.try_reserve(bytes + all.watched_bytes)) {
+  if (!queued_state.reservation.try_reserve(bytes + queued_state.watched_bytes)) {
     return kTransactionsBusy;
   }
-  all.command_bytes = bytes;
-  if (is_cluster_read) {
-    ++all.cluster_reads;
+  queued_state.command_bytes = bytes;
+  if (runs_after_commit) {
+    ++queued_state.post_commit_command_count;
   }
   if (is_slow) {
-    ++all.slow_commands;
+    ++queued_state.slow_command_count;
   }
-  all.commands.push_back(
-      {&entry, static_cast<uint32_t>(all.encoded.size()), runs_in_state_machine});
-  redis::append_command(arguments, all.encoded);
+  queued_state.commands.push_back(
+      {&entry, static_cast<uint32_t>(queued_state.encoded.size()), runs_in_state_machine});
+  redis::append_command(arguments, queued_state.encoded);
   return {};
 }
 
 std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   ASSERT(!is_open(), "MULTI must wait for a WATCH in flight");
-  QueuedState& all = contents();
-  size_t bytes = all.watched_bytes;
-  for (const WatchedKey& watched : keys) {
-    bytes += watched.key.size() + kWatchedKeyBytes;
+  QueuedState& queued_state = contents();
+  size_t bytes = queued_state.watched_bytes;
+  for (const WatchedKey& watched_key : keys) {
+    bytes += watched_key.key.size() + kWatchedKeyBytes;
   }
   if (bytes > kTransactionBytesMax) {
     return kTooManyWatchedBytes;
   }
-  if (!all.reservation.try_reserve(all.command_bytes + bytes)) {
+  if (!queued_state.reservation.try_reserve(queued_state.command_bytes + bytes)) {
     return kTransactionsBusy;
   }
-  all.watched_bytes = bytes;
-  all.watched.insert(all.watched.end(), keys.begin(), keys.end());
+  queued_state.watched_bytes = bytes;
+  queued_state.watched_keys.insert(queued_state.watched_keys.end(), keys.begin(), keys.end());
   return {};
 }
 
@@ -127,13 +127,13 @@ namespace {
 // ---- EXEC ---------------------------------------------------------------------------------------
 
 // An EXEC in flight. The Raft group runs the data commands, and the connection runs the others,
-// such as INFO. The reply is therefore assembled from several slots (`part_tickets`), which
+// such as INFO. The reply is therefore assembled from several slots (`reply_part_tickets`), which
 // alternate between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO],
 // [GET].
 struct PendingExec {
   Client& client;
   std::unique_ptr<Transaction::QueuedState> contents;
-  std::vector<ReplyTicket> part_tickets;
+  std::vector<ReplyTicket> reply_part_tickets;
 };
 
 // Adds the queued data commands and the watched keys to `batch`. Each command is checked again,
@@ -141,35 +141,35 @@ struct PendingExec {
 // or an empty string on success.
 std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route) {
   Client& client = exec.client;
-  for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
-    const Arguments arguments = exec.contents->arguments_of(queued);
-    std::string error = client.rights_error(*queued.entry);
-    if (error.empty() && queued.runs_in_state_machine) {
-      error = client.command_error(*queued.entry->command, arguments);
+  for (const Transaction::QueuedCommand& queued_command : exec.contents->commands) {
+    const Arguments arguments = exec.contents->arguments_of(queued_command);
+    std::string error = client.rights_error(*queued_command.entry);
+    if (error.empty() && queued_command.runs_in_state_machine) {
+      error = client.command_error(*queued_command.entry->command, arguments);
     }
     if (!error.empty()) {
       return "EXECABORT Transaction discarded because of: " + error;
     }
-    if (!queued.runs_in_state_machine) {
+    if (!queued_command.runs_in_state_machine) {
       continue;
     }
-    const redis::Command& command = *queued.entry->command;
+    const redis::Command& command = *queued_command.entry->command;
     if (!client.add_route(command, arguments, route)) {
       return kCrossSlot;
     }
     client.track_reads(command, client.key_uses());
     batch.add(command, arguments);
   }
-  for (const Transaction::WatchedKey& watched : exec.contents->watched) {
+  for (const Transaction::WatchedKey& watched : exec.contents->watched_keys) {
     if (!client.add_route(watched.key, route)) {
       return kCrossSlot;
     }
-    batch.batch.watched.push_back(
-        {watched.db, watched.key, watched.modified, watched.expiry_micros, watched.since});
+    batch.batch.watched.push_back({watched.db, watched.key, watched.mod_revision,
+                                   watched.expiry_micros, watched.watch_revision});
     // A key that was missing at WATCH may since have been created and deleted again. Only the
     // leader's change history reveals that, and applying a log entry must not read the history. So
     // the leader executes this transaction before logging it (speculative execution).
-    batch.has_speculative = batch.has_speculative || watched.modified.none();
+    batch.has_speculative = batch.has_speculative || watched.mod_revision.none();
   }
   batch.slot = route.slot;
   batch.batch.kind = kv::RedisBatch::Kind::kAtomic;
@@ -194,18 +194,19 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
   client.login().select(result.db);
   count_calls(exec);
   std::string_view replies = result.replies;
-  auto size = result.sizes.begin();
-  auto part = exec.part_tickets.begin();
-  const std::vector<Transaction::QueuedCommand>& all = exec.contents->commands;
-  for (auto next = all.begin();; ++next) {
+  auto size = result.reply_sizes.begin();
+  auto part = exec.reply_part_tickets.begin();
+  const std::vector<Transaction::QueuedCommand>& commands = exec.contents->commands;
+  for (auto next = commands.begin();; ++next) {
     size_t bytes = 0;
-    for (; next != all.end() && next->runs_in_state_machine; ++next) {
+    for (; next != commands.end() && next->runs_in_state_machine; ++next) {
       const std::string_view command_reply =
-          replies.substr(bytes, size != result.sizes.end() ? *size++ : 0);
+          replies.substr(bytes, size != result.reply_sizes.end() ? *size++ : 0);
       // Update the error statistics. The reply is sent in parts (see PendingExec), and the
       // connection itself counts an error at the very start of a part, so skip that case. The first
       // part always starts with the array header.
-      if (command_reply.starts_with('-') && (bytes > 0 || part == exec.part_tickets.begin())) {
+      if (command_reply.starts_with('-') &&
+          (bytes > 0 || part == exec.reply_part_tickets.begin())) {
         client.on_error(next->entry->name, command_reply.substr(1));
       }
       if (command_reply.starts_with('-')) {
@@ -215,16 +216,16 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
       }
       bytes += command_reply.size();
     }
-    const std::string_view sequence = replies.substr(0, bytes);
-    replies.remove_prefix(sequence.size());
+    const std::string_view part_replies = replies.substr(0, bytes);
+    replies.remove_prefix(part_replies.size());
     connection.finish(*part, [&](ReplyWriter& reply) {
-      if (part == exec.part_tickets.begin()) {
-        reply.array(all.size());
+      if (part == exec.reply_part_tickets.begin()) {
+        reply.array(commands.size());
       }
-      connection.end_reply_with(sequence, reply);
+      connection.end_reply_with(part_replies, reply);
     });
-    if (next == all.end()) {
-      ASSERT(part + 1 == exec.part_tickets.end(), "each part of the reply must be written");
+    if (next == commands.end()) {
+      ASSERT(part + 1 == exec.reply_part_tickets.end(), "each part of the reply must be written");
       return;
     }
     const Arguments arguments = exec.contents->arguments_of(*next);
@@ -241,20 +242,20 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
 void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& status,
                     const kv::RedisBatchResult& result) {
   Connection& connection = exec.client.connection();
-  if (status.ok() && result.held) {
+  if (status.ok() && result.conditions_met) {
     return write_exec(exec, result);
   }
   if (!is_fenced && is_outcome_unknown(status)) {
     return connection.close();
   }
-  connection.finish(exec.part_tickets.front(), [&](ReplyWriter& reply) {
+  connection.finish(exec.reply_part_tickets.front(), [&](ReplyWriter& reply) {
     if (status.ok()) {
       reply.null_array();  // a watched key has changed
     } else {
-      write_refusal(status, reply);
+      write_status_error(status, reply);
     }
   });
-  for (const ReplyTicket part : std::span(exec.part_tickets).subspan(1)) {
+  for (const ReplyTicket part : std::span(exec.reply_part_tickets).subspan(1)) {
     connection.finish(part, [](ReplyWriter&) {});
   }
 }
@@ -283,8 +284,8 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {
-      exec->part_tickets.push_back(client.connection().begin_part());
-      exec->part_tickets.push_back(client.connection().begin_part());
+      exec->reply_part_tickets.push_back(client.connection().begin_part());
+      exec->reply_part_tickets.push_back(client.connection().begin_part());
     }
   }
   if (route.group.none()) {
@@ -338,7 +339,7 @@ void watch_missing_keys(const ReplyTarget& target, GroupId group,
                                        const state::AnswerOrigin& origin) mutable {
         target.report_if_timed_out(usage, origin);
         for (Transaction::WatchedKey& key : keys) {
-          key.since = usage.ok() ? usage->revision : Revision();
+          key.watch_revision = usage.ok() ? usage->revision : Revision();
         }
         finish_watch(target, usage.status(), keys);
       });
@@ -364,15 +365,15 @@ void read_watched_keys(const ReplyTarget& target, GroupId group,
       return finish_watch(target, items.status(), {});
     }
     for (size_t at = begin; at < end; ++at) {
-      keys[at].modified = items->items[at - begin].modified;
+      keys[at].mod_revision = items->items[at - begin].modified;
       keys[at].expiry_micros = items->items[at - begin].expiry_micros();
     }
     if (end < keys.size()) {
-      target.client().context().run_after({},
-                                          [target, group, end, all = std::move(keys)]() mutable {
-                                            read_watched_keys(target, group, std::move(all), end);
-                                          });
-    } else if (std::ranges::any_of(keys, [](const auto& key) { return key.modified.none(); })) {
+      target.client().context().run_after(
+          {}, [target, group, end, all_keys = std::move(keys)]() mutable {
+            read_watched_keys(target, group, std::move(all_keys), end);
+          });
+    } else if (std::ranges::any_of(keys, [](const auto& key) { return key.mod_revision.none(); })) {
       watch_missing_keys(target, group, std::move(keys));
     } else {
       finish_watch(target, Status(), keys);
@@ -423,19 +424,19 @@ void run_unwatch(Client& client, Arguments, ReplyWriter& reply) {
   reply.ok();
 }
 
-constexpr uint32_t kControlsMulti = kAnyStateFlags | kFast | kAllowBusy;
+constexpr uint32_t kTransactionControlFlags = kLoadingStaleNoScript | kFast | kAllowBusy;
 
 constexpr CommandSpec kTransactionCommands[] = {
-    {"multi", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
+    {"multi", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
      "Starts a transaction.", run_multi},
-    {"exec", 1, kAnyStateFlags | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions", "1.2.0",
-     "Executes the queued commands atomically.", start_exec},
-    {"discard", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
+    {"exec", 1, kLoadingStaleNoScript | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions",
+     "1.2.0", "Executes the queued commands atomically.", start_exec},
+    {"discard", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
      "Drops the queued commands and ends the transaction.", run_discard},
-    {"watch", -2, kControlsMulti | kNotQueued | kManyArguments, 1, -1, 1, "transactions", "2.2.0",
-     "Makes the next EXEC fail if one of the keys changes.", start_watch},
-    {"unwatch", 1, kControlsMulti, 0, 0, 0, "transactions", "2.2.0", "Stops watching all keys.",
-     run_unwatch},
+    {"watch", -2, kTransactionControlFlags | kNotQueued | kManyArguments, 1, -1, 1, "transactions",
+     "2.2.0", "Makes the next EXEC fail if one of the keys changes.", start_watch},
+    {"unwatch", 1, kTransactionControlFlags, 0, 0, 0, "transactions", "2.2.0",
+     "Stops watching all keys.", run_unwatch},
 };
 
 }  // namespace

@@ -35,9 +35,9 @@ class Transaction {
   struct WatchedKey {
     redis::DbIndex db;
     std::string key;
-    Revision modified;       // zero if the key did not exist
-    uint64_t expiry_micros;  // the key's expiry time, as in kv::Item::expiry_micros()
-    Revision since;          // for a missing key, the group's revision at the WATCH
+    Revision mod_revision;    // zero if the key did not exist
+    uint64_t expiry_micros;   // the key's expiry time, as in kv::Item::expiry_micros()
+    Revision watch_revision;  // for a missing key, the group's revision at the WATCH
   };
   struct QueuedState {
     explicit QueuedState(listener::ByteReservation memory) : reservation(std::move(memory)) {}
@@ -45,13 +45,13 @@ class Transaction {
     [[nodiscard]] Arguments arguments_of(const QueuedCommand& command);
 
     std::vector<QueuedCommand> commands;
-    std::vector<WatchedKey> watched;
+    std::vector<WatchedKey> watched_keys;
     std::string encoded;                    // the commands; see redis::append_command()
     std::vector<std::string_view> decoded;  // the last result of arguments_of()
     size_t command_bytes = 0;
     size_t watched_bytes = 0;
-    size_t cluster_reads = 0;  // commands such as INFO, which run after the commit
-    size_t slow_commands = 0;  // commands that the connection runs itself, without kFast
+    size_t post_commit_command_count = 0;  // commands such as INFO, which run after the commit
+    size_t slow_command_count = 0;  // commands that the connection runs itself, without kFast
     listener::ByteReservation reservation;
   };
 
@@ -62,7 +62,7 @@ class Transaction {
 
   // REQUIRES: state() is kNone.
   void begin() {
-    ASSERT(!is_open() && queued() == 0);
+    ASSERT(!is_open() && queued_count() == 0);
     state_ = State::kQueuing;
   }
   // Makes EXEC fail, because a command was rejected after MULTI. Does nothing outside a
@@ -86,8 +86,10 @@ class Transaction {
 
   [[nodiscard]] State state() const { return state_; }
   [[nodiscard]] bool is_open() const { return state_ != State::kNone; }
-  [[nodiscard]] size_t queued() const { return contents_ ? contents_->commands.size() : 0; }
-  [[nodiscard]] size_t watched() const { return contents_ ? contents_->watched.size() : 0; }
+  [[nodiscard]] size_t queued_count() const { return contents_ ? contents_->commands.size() : 0; }
+  [[nodiscard]] size_t watched_count() const {
+    return contents_ ? contents_->watched_keys.size() : 0;
+  }
 
  private:
   QueuedState& contents();

@@ -41,8 +41,8 @@ TEST_F(TransactionTest, arguments_are_copied_and_passed_to_exec_with_the_watched
   value = "other";
   const auto contents = transaction_.extract();
   EXPECT_EQ(contents->arguments_of(contents->commands.at(0))[2], "first");
-  EXPECT_EQ(contents->watched.at(0).key, "w");
-  EXPECT_EQ(transaction_.queued() + transaction_.watched(), 0u);
+  EXPECT_EQ(contents->watched_keys.at(0).key, "w");
+  EXPECT_EQ(transaction_.queued_count() + transaction_.watched_count(), 0u);
 }
 
 TEST_F(TransactionTest, a_write_after_info_in_a_transaction_is_refused) {
@@ -51,7 +51,7 @@ TEST_F(TransactionTest, a_write_after_info_in_a_transaction_is_refused) {
   EXPECT_EQ(queue({"get", "k"}), "");
   EXPECT_TRUE(queue({"incr", "k"}).starts_with("ERR inside a transaction"));
   EXPECT_TRUE(queue({"config", "set", "save", ""}).starts_with("ERR Command not allowed"));
-  EXPECT_EQ(transaction_.queued(), 2u);
+  EXPECT_EQ(transaction_.queued_count(), 2u);
 }
 
 TEST_F(TransactionTest, the_number_of_slow_commands_is_limited_because_exec_does_not_yield) {
@@ -83,7 +83,7 @@ TEST(resp, watched_keys_count_in_the_budget_for_input) {
   Harness harness;
   listener::ByteReservation others = harness.frontend.server().reserve_input();
   ASSERT_TRUE(
-      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
+      others.try_reserve(listener::ByteBudget::kBytesMax + listener::ByteBudget::kUncountedBytes));
   const std::string key = "{t}" + std::string(4'000, 'k');
   for (int i = 0; i < 8; ++i) {
     EXPECT_EQ(harness.ask("WATCH " + key + std::to_string(i)), "+OK\r\n");

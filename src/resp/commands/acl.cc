@@ -105,7 +105,7 @@ struct AclRules {
 AclRules acl_rules_of(const meta::Principal& user, const std::string& keyspace) {
   AclRules rules;
   uint8_t all_rights = 0;
-  uint8_t denied = 0;
+  uint8_t denied_categories = 0;
   for (const meta::Grant& grant : user.grants) {
     const std::string_view scope = grant.scope.empty() ? kv::kDefaultKeyspace : grant.scope;
     if (grant.service != state::ServiceId::kNode &&
@@ -122,7 +122,7 @@ AclRules acl_rules_of(const meta::Principal& user, const std::string& keyspace) 
     rules.keys += separator + std::string(access) + grant.prefix + "*";
     rules.channels += separator + "&" + grant.prefix + "*";
     all_rights |= grant.rights;
-    denied |= grant.denied;
+    denied_categories |= grant.denied_categories;
   }
   if (all_rights == 0) {
     rules.commands = "-@all";
@@ -135,7 +135,7 @@ AclRules acl_rules_of(const meta::Principal& user, const std::string& keyspace) 
   } else {
     rules.commands = "+@all -@admin";
   }
-  if ((denied & rights::kDangerous) != 0) {
+  if ((denied_categories & rights::kDangerous) != 0) {
     rules.commands += " -@dangerous";
   }
   return rules;
@@ -207,14 +207,14 @@ bool admit_user_change(const ReplyTarget& target) {
 
 // The rules of one ACL SETUSER.
 struct AclChange {
-  bool resets = false;
+  bool resets_user = false;
   bool resets_password = false;
-  bool is_on = false;
+  bool is_enabled = false;
   std::string password;
   std::set<std::string> prefixes;
   std::set<std::string> channel_prefixes;
-  uint8_t granted = 0;
-  uint8_t denied = 0;
+  uint8_t granted_rights = 0;
+  uint8_t denied_categories = 0;
 
   // Adds one rule of ACL SETUSER. Returns false if Quorate has no equivalent for the rule, or if it
   // would cancel an earlier rule of the same command.
@@ -222,20 +222,20 @@ struct AclChange {
     const std::string word = lower_case(rule);
     if (word == "reset") {
       *this = {};
-      resets = true;
+      resets_user = true;
     } else if (word == "resetpass") {
       resets_password = true;
       password.clear();
     } else if (word == "on") {
-      is_on = true;
+      is_enabled = true;
     } else if (rule.size() > 1 && rule.front() == '>' && password.empty()) {
       password = rule.substr(1);
-    } else if ((word == "+@all" || word == "allcommands") && denied == 0) {
-      granted = rights::kRead | rights::kWrite;
-    } else if ((word == "+@read" || word == "+@write") && denied == 0) {
-      granted |= word == "+@read" ? rights::kRead : rights::kWrite;
+    } else if ((word == "+@all" || word == "allcommands") && denied_categories == 0) {
+      granted_rights = rights::kRead | rights::kWrite;
+    } else if ((word == "+@read" || word == "+@write") && denied_categories == 0) {
+      granted_rights |= word == "+@read" ? rights::kRead : rights::kWrite;
     } else if (word == "-@dangerous") {
-      denied = rights::kDangerous;
+      denied_categories = rights::kDangerous;
     } else if (word == "allkeys") {
       return add_pattern("~*");
     } else if (word == "allchannels") {
@@ -255,30 +255,31 @@ struct AclChange {
     return is_prefix;
   }
 
-  // Returns the user's grants after this change. `before` is the existing user, or null for a new
-  // one.
-  [[nodiscard]] Result<std::vector<meta::Grant>> grants(const meta::Principal* before,
+  // Returns the user's grants after this change. `existing_user` is the existing user, or null for
+  // a new one.
+  [[nodiscard]] Result<std::vector<meta::Grant>> grants(const meta::Principal* existing_user,
                                                         const std::string& keyspace) const {
     const auto invalid = [](const char* text) { return Status(Code::kInvalidArgument, text); };
-    if (before != nullptr && !resets) {
+    if (existing_user != nullptr && !resets_user) {
       if (!resets_password || password.empty() || !prefixes.empty() || !channel_prefixes.empty() ||
-          granted != 0 || denied != 0) {
+          granted_rights != 0 || denied_categories != 0) {
         return invalid(
             "the rules for an existing user must begin with 'reset', or be 'resetpass >PASSWORD'");
       }
-      return before->grants;
+      return existing_user->grants;
     }
-    if (!is_on || password.empty()) {
+    if (!is_enabled || password.empty()) {
       return invalid("a user must be enabled with the rule 'on', and must have a password");
     }
     if (!channel_prefixes.empty() && channel_prefixes != prefixes) {
       return invalid("the channel patterns must be the same as the key patterns");
     }
-    std::vector<meta::Grant> all;
-    for (const std::string& prefix : granted == 0 ? std::set<std::string>() : prefixes) {
-      all.push_back({state::ServiceId::kKv, prefix, granted, keyspace, denied});
+    std::vector<meta::Grant> new_grants;
+    for (const std::string& prefix : granted_rights == 0 ? std::set<std::string>() : prefixes) {
+      new_grants.push_back(
+          {state::ServiceId::kKv, prefix, granted_rights, keyspace, denied_categories});
     }
-    return all;
+    return new_grants;
   }
 };
 
@@ -288,8 +289,8 @@ void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) 
   for (const std::string_view rule : arguments.subspan(3)) {
     if (!change.add(rule)) {
       // A rule that starts with > or < contains a password, so show only its first character.
-      const std::string shown(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
-      return target.fail("ERR Error in ACL SETUSER modifier '" + shown +
+      const std::string redacted_rule(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
+      return target.fail("ERR Error in ACL SETUSER modifier '" + redacted_rule +
                          "': Quorate's users have no equivalent of this rule");
     }
   }
@@ -342,29 +343,30 @@ void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) 
   }
 }
 
-constexpr CommandSpec kAclRows[] = {
-    {"whoami", 2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
+constexpr CommandSpec kAclSubcommands[] = {
+    {"whoami", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.0.0",
      "Returns the user of this connection.", run_acl_whoami},
-    {"cat", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
+    {"cat", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.0.0",
      "Lists the ACL categories, or the commands in a category.", run_acl_cat},
-    {"genpass", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
+    {"genpass", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.0.0", "Returns a random password.",
      run_acl_genpass},
-    {"users", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"users", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Lists the names of the users.", start_acl_list<false>},
-    {"list", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"list", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Lists the users with their rights in the keyspace.", start_acl_list<true>},
-    {"getuser", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"getuser", 3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Returns the rights of a user in the keyspace.", start_acl_getuser},
-    {"setuser", -3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0",
+    {"setuser", -3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "6.0.0",
      "Creates or replaces a user of the keyspace, or changes a password.", start_acl_setuser},
-    {"deluser", -3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "6.0.0", "Removes users.",
+    {"deluser", -3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "6.0.0", "Removes users.",
      start_acl_deluser},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.",
+     run_help},
 };
 
 constexpr CommandSpec kAclCommands[] = {
-    {"acl", -2, kAnyStateFlags, 0, 0, 0, "server", "6.0.0",
-     "A container for access control commands.", kAclRows},
+    {"acl", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "6.0.0",
+     "A container for access control commands.", kAclSubcommands},
 };
 
 }  // namespace

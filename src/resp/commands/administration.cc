@@ -65,20 +65,21 @@ enum class SettingKind : uint8_t {
 struct ConfigParameter {
   std::string_view name;
   SettingKind kind;
-  std::string_view first = {};                 // the default
-  std::string (*value)(Client& it) = nullptr;  // if not null, computes the value
+  std::string_view default_value = {};             // the default
+  std::string (*value)(Client& client) = nullptr;  // if not null, computes the value
   std::string_view old_name = {};
   void (*set)(Context& context, int64_t number) = nullptr;  // for kNode
   int64_t min = 0;
   int64_t max = INT64_MAX;
 };
 
-constexpr ConfigParameter ignored_parameter(std::string_view name, std::string_view first,
+constexpr ConfigParameter ignored_parameter(std::string_view name, std::string_view default_value,
                                             std::string_view old_name = {}) {
-  return {name, SettingKind::kIgnored, first, nullptr, old_name};
+  return {name, SettingKind::kIgnored, default_value, nullptr, old_name};
 }
 
-constexpr ConfigParameter fixed_parameter(std::string_view name, std::string (*value)(Client& it)) {
+constexpr ConfigParameter fixed_parameter(std::string_view name,
+                                          std::string (*value)(Client& client)) {
   return {name, SettingKind::kFixed, {}, value};
 }
 
@@ -87,15 +88,17 @@ constexpr Duration kSlowlogDisabled = Duration::nanos(INT64_MAX);
 constexpr ConfigParameter kSettings[] = {
     {"appendfsync", SettingKind::kFixed, "always"},
     fixed_parameter("appendonly",
-                    [](Client& it) {
-                      return std::string(it.context().kv.is_volatile(it.keyspace()) ? "no" : "yes");
+                    [](Client& client) {
+                      return std::string(
+                          client.context().kv.is_volatile(client.keyspace()) ? "no" : "yes");
                     }),
     fixed_parameter("cluster-enabled",
-                    [](Client& it) {
-                      return std::string(it.context().is_cluster(it.keyspace()) ? "yes" : "no");
+                    [](Client& client) {
+                      return std::string(client.context().is_cluster(client.keyspace()) ? "yes"
+                                                                                        : "no");
                     }),
     {"databases", SettingKind::kFixed, "16"},
-    {redis::kFenceLifetimeSetting, SettingKind::kKeyspace, "604800"},
+    {redis::kFenceTtlSetting, SettingKind::kKeyspace, "604800"},
     ignored_parameter("hash-max-listpack-entries", "128", "hash-max-ziplist-entries"),
     ignored_parameter("hash-max-listpack-value", "64", "hash-max-ziplist-value"),
     ignored_parameter("hll-sparse-max-bytes", "3000"),
@@ -104,14 +107,14 @@ constexpr ConfigParameter kSettings[] = {
     ignored_parameter("list-max-listpack-size", "-2", "list-max-ziplist-size"),
     fixed_parameter(
         "maxclients",
-        [](Client& it) { return std::to_string(it.context().server.connections_max()); }),
+        [](Client& client) { return std::to_string(client.context().server.connections_max()); }),
     {"maxmemory",
      SettingKind::kMemory,
      {},
-     [](Client& it) { return std::to_string(it.context().memory_limit()); }},
-    {redis::kPolicySetting, SettingKind::kKeyspace, "noeviction"},
+     [](Client& client) { return std::to_string(client.context().memory_limit()); }},
+    {redis::kEvictionPolicySetting, SettingKind::kKeyspace, "noeviction"},
     {redis::kNotifySetting, SettingKind::kKeyspace},
-    {redis::kPopsSetting, SettingKind::kKeyspace, "held"},
+    {redis::kPopDeliverySetting, SettingKind::kKeyspace, "held"},
     fixed_parameter("proto-max-bulk-len",
                     [](Client&) { return std::to_string(limits::kValueBytesMax); }),
     {"save", SettingKind::kFixed},
@@ -121,9 +124,9 @@ constexpr ConfigParameter kSettings[] = {
     {.name = "slowlog-log-slower-than",
      .kind = SettingKind::kNode,
      .value =
-         [](Client& it) {
-           const Duration after = it.context().slow_threshold;
-           return std::to_string(after == kSlowlogDisabled ? -1 : after.micros());
+         [](Client& client) {
+           const Duration threshold = client.context().slow_threshold;
+           return std::to_string(threshold == kSlowlogDisabled ? -1 : threshold.micros());
          },
      .set =
          [](Context& context, int64_t micros) {
@@ -133,18 +136,19 @@ constexpr ConfigParameter kSettings[] = {
      .max = INT64_MAX / 1'000},
     {.name = "slowlog-max-len",
      .kind = SettingKind::kNode,
-     .value = [](Client& it) { return std::to_string(it.context().slow_log.size_max()); },
+     .value = [](Client& client) { return std::to_string(client.context().slow_log.size_max()); },
      .set = [](Context& context,
                int64_t size) { context.slow_log.set_size_max(static_cast<size_t>(size)); },
      .max = SlowLog::kEntriesMax},
     ignored_parameter("stream-node-max-bytes", "4096"),
     ignored_parameter("stream-node-max-entries", "100"),
-    fixed_parameter(
-        "timeout",
-        [](Client& it) { return std::to_string(it.context().idle_timeout.millis() / 1'000); }),
+    fixed_parameter("timeout",
+                    [](Client& client) {
+                      return std::to_string(client.context().idle_timeout.millis() / 1'000);
+                    }),
     {.name = "tracking-table-max-keys",
      .kind = SettingKind::kNode,
-     .value = [](Client& it) { return std::to_string(it.context().tracking.keys_max()); },
+     .value = [](Client& client) { return std::to_string(client.context().tracking.keys_max()); },
      .set = [](Context& context,
                int64_t count) { context.tracking.set_keys_max(static_cast<size_t>(count)); }},
     ignored_parameter("zset-max-listpack-entries", "128", "zset-max-ziplist-entries"),
@@ -152,22 +156,22 @@ constexpr ConfigParameter kSettings[] = {
 };
 
 const ConfigParameter* find_setting(std::string_view name) {
-  const auto* const found = std::ranges::find_if(kSettings, [name](const ConfigParameter& each) {
-    return equals_ignore_case(name, each.name) ||
-           (!name.empty() && equals_ignore_case(name, each.old_name));
+  const auto* const found = std::ranges::find_if(kSettings, [name](const ConfigParameter& entry) {
+    return equals_ignore_case(name, entry.name) ||
+           (!name.empty() && equals_ignore_case(name, entry.old_name));
   });
   return found == std::end(kSettings) ? nullptr : found;
 }
 
 std::string local_value(Client& client, const ConfigParameter& setting) {
-  const auto& changed = client.context().ignored_settings;
+  const auto& ignored_values = client.context().ignored_settings;
   if (setting.value != nullptr) {
     return setting.value(client);
   }
-  if (changed.contains(setting.name)) {
-    return std::to_string(changed.at(setting.name));
+  if (ignored_values.contains(setting.name)) {
+    return std::to_string(ignored_values.at(setting.name));
   }
-  return std::string(setting.first);
+  return std::string(setting.default_value);
 }
 
 // Parses a size with Redis's units, where "k" is 1,000 bytes and "kb" is 1,024.
@@ -198,57 +202,57 @@ struct SettingValue {
   std::string_view name;
   std::string value;
 };
-using Listing = std::vector<SettingValue>;
+using SettingValues = std::vector<SettingValue>;
 
-size_t next_keyspace_setting(const Listing& listing, size_t at) {
-  while (at < listing.size() && listing[at].setting->kind != SettingKind::kKeyspace) {
+size_t next_keyspace_setting(const SettingValues& settings, size_t at) {
+  while (at < settings.size() && settings[at].setting->kind != SettingKind::kKeyspace) {
     ++at;
   }
   return at;
 }
 
-void get_settings(const ReplyTarget& target, Listing listing, size_t from) {
-  const size_t at = next_keyspace_setting(listing, from);
-  if (at == listing.size()) {
-    return target.finish([&listing](ReplyWriter& reply) {
-      reply.map(listing.size());
-      std::ranges::for_each(listing,
-                            [&](const SettingValue& each) { reply.field(each.name, each.value); });
+void get_settings(const ReplyTarget& target, SettingValues settings, size_t from) {
+  const size_t at = next_keyspace_setting(settings, from);
+  if (at == settings.size()) {
+    return target.finish([&settings](ReplyWriter& reply) {
+      reply.map(settings.size());
+      std::ranges::for_each(
+          settings, [&](const SettingValue& entry) { reply.field(entry.name, entry.value); });
     });
   }
-  read_setting(target.client(), listing[at].name,
-               [target, listing, at](const Status& status, std::string_view value) mutable {
+  read_setting(target.client(), settings[at].name,
+               [target, settings, at](const Status& status, std::string_view value) mutable {
                  if (!status.ok()) {
                    return target.fail(status);
                  }
-                 listing[at].value = value;
-                 get_settings(target, std::move(listing), at + 1);
+                 settings[at].value = value;
+                 get_settings(target, std::move(settings), at + 1);
                });
 }
 
-void set_settings(const ReplyTarget& target, const Listing& listing, size_t from) {
-  if (const size_t at = next_keyspace_setting(listing, from); at < listing.size()) {
-    const std::string_view words[] = {"_set", listing[at].name, listing[at].value};
+void set_settings(const ReplyTarget& target, const SettingValues& settings, size_t from) {
+  if (const size_t at = next_keyspace_setting(settings, from); at < settings.size()) {
+    const std::string_view words[] = {"_set", settings[at].name, settings[at].value};
     Client& client = target.client();
     return client.run_in_groups(
         client.context().kv.raft_groups_of(client.keyspace()), words,
-        [target, listing, at](const Status& status, std::string_view bytes) {
+        [target, settings, at](const Status& status, std::string_view bytes) {
           if (!status.ok()) {
             target.fail(status);
           } else if (bytes.starts_with('-')) {
             target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
           } else {
-            set_settings(target, listing, at + 1);
+            set_settings(target, settings, at + 1);
           }
         });
   }
   Context& context = target.client().context();
-  for (const SettingValue& each : listing) {
+  for (const SettingValue& entry : settings) {
     int64_t number = 0;
-    if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
-      context.ignored_settings[each.name] = number;
-    } else if (each.setting->kind == SettingKind::kNode && parse_integer(each.value, number)) {
-      each.setting->set(context, number);
+    if (entry.setting->kind == SettingKind::kIgnored && parse_integer(entry.value, number)) {
+      context.ignored_settings[entry.name] = number;
+    } else if (entry.setting->kind == SettingKind::kNode && parse_integer(entry.value, number)) {
+      entry.setting->set(context, number);
     }
   }
   target.finish([](ReplyWriter& reply) { reply.ok(); });
@@ -256,16 +260,17 @@ void set_settings(const ReplyTarget& target, const Listing& listing, size_t from
 
 // Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
 // then fails without having changed anything.
-void set_memory_and_settings(const ReplyTarget& target, const Listing& listing) {
-  const auto memory = std::ranges::find_if(
-      listing, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
+void set_memory_and_settings(const ReplyTarget& target, const SettingValues& settings) {
+  const auto memory = std::ranges::find_if(settings, [](const SettingValue& entry) {
+    return entry.setting->kind == SettingKind::kMemory;
+  });
   const SetMemoryLimitCallback& set_limit = target.client().context().set_memory_limit;
-  if (memory == listing.end() || !set_limit) {
-    return set_settings(target, listing, 0);
+  if (memory == settings.end() || !set_limit) {
+    return set_settings(target, settings, 0);
   }
-  set_limit(*parse_memory(memory->value), [target, listing](const Status& status) {
+  set_limit(*parse_memory(memory->value), [target, settings](const Status& status) {
     if (status.ok()) {
-      set_settings(target, listing, 0);
+      set_settings(target, settings, 0);
     } else if (status.code() == Code::kInvalidArgument) {
       target.fail(config_set_error("maxmemory", status.message()));
     } else {
@@ -319,7 +324,7 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
     }
     patterns.push_back(std::move(*glob));
   }
-  Listing found;
+  SettingValues found;
   for (const ConfigParameter& setting : kSettings) {
     for (const std::string_view name : {setting.name, setting.old_name}) {
       const auto matches = [name](const Glob& pattern) { return pattern.matches(name); };
@@ -339,7 +344,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (arguments.size() % 2 != 0) {
     return target.fail("ERR wrong number of arguments for 'config|set' command");
   }
-  Listing listing;
+  SettingValues settings;
   for (size_t at = 2; at < arguments.size(); at += 2) {
     const ConfigParameter* const setting = find_setting(arguments[at]);
     const std::string name(arguments[at].substr(0, 128));
@@ -348,30 +353,30 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
                          "'");
     }
     const bool is_duplicate =
-        std::ranges::find(listing, setting, &SettingValue::setting) != listing.end();
+        std::ranges::find(settings, setting, &SettingValue::setting) != settings.end();
     const std::string reason(is_duplicate ? "duplicate parameter"
                                           : value_error(client, *setting, arguments[at + 1]));
     if (!reason.empty()) {
       return target.fail(config_set_error(name, reason));
     }
     if (const uint8_t level = verb::kFenceLifetimeLevel;
-        setting->name == redis::kFenceLifetimeSetting && client.context().active_level() < level) {
+        setting->name == redis::kFenceTtlSetting && client.context().active_level() < level) {
       return target.fail("ERR " + state::not_finalized_error(setting->name, level));
     }
     if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
       return target.fail(error);
     }
-    listing.push_back({setting, setting->name, std::string(arguments[at + 1])});
+    settings.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
-  for (const SettingValue& listed : listing) {
-    client.audit("config|set " + std::string(listed.name), "asked");
+  for (const SettingValue& entry : settings) {
+    client.audit("config|set " + std::string(entry.name), "asked");
   }
-  set_memory_and_settings(target, listing);
+  set_memory_and_settings(target, settings);
 }
 
 void run_config_resetstat(Client& client, Arguments, ReplyWriter& reply) {
   Context& context = client.context();
-  context.commands = context.errors = context.local_reads = 0;
+  context.command_count = context.error_count = context.local_reads = 0;
   context.lookups = {};
   context.errors_by_code.clear();
   if (context.process_stats) {
@@ -397,55 +402,60 @@ void run_lastsave(Client& client, Arguments, ReplyWriter& reply) {
   reply.integer(client.context().clock.wall().millis() / 1'000);
 }
 
-constexpr CommandSpec kModuleRows[] = {
-    {"list", 2, kAnyStateFlags, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
+constexpr CommandSpec kModuleSubcommands[] = {
+    {"list", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.",
      run_empty_array},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.",
+     run_help},
 };
 
-constexpr CommandSpec kMemoryRows[] = {
+constexpr CommandSpec kMemorySubcommands[] = {
     {"stats", 2, kAfterCommit, 0, 0, 0, "server", "4.0.0",
      "Returns the memory usage of this node and the size of the keyspace.", start_memory_stats},
     {"help", 2, kLoading | kStale, 0, 0, 0, "server", "4.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr CommandSpec kLatencyRows[] = {
-    {"latest", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13",
+constexpr CommandSpec kLatencySubcommands[] = {
+    {"latest", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "2.8.13",
      "Always returns an empty list. Use the metrics instead.", run_empty_array},
-    {"history", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13",
+    {"history", 3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "2.8.13",
      "Always returns an empty list.", run_empty_array},
-    {"histogram", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "7.0.0",
+    {"histogram", -2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "7.0.0",
      "Returns the latency histogram of each command.", run_latency_histogram},
-    {"reset", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
+    {"reset", -2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns 0.",
      run_reply_zero},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.",
+     run_help},
 };
 
-constexpr CommandSpec kConfigRows[] = {
-    {"get", -3, kAnyStateFlags | kAfterCommit, 0, 0, 0, "server", "2.0.0",
+constexpr CommandSpec kConfigSubcommands[] = {
+    {"get", -3, kLoadingStaleNoScript | kAfterCommit, 0, 0, 0, "server", "2.0.0",
      "Returns settings that match patterns.", start_config_get},
-    {"set", -4, kAnyStateFlags, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
-    {"resetstat", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.0.0",
+    {"set", -4, kLoadingStaleNoScript, 0, 0, 0, "server", "2.0.0", "Changes settings.",
+     start_config_set},
+    {"resetstat", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "2.0.0",
      "Resets the statistics of INFO.", run_config_resetstat},
-    {"rewrite", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
+    {"rewrite", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "2.8.0", "Not supported.",
      run_config_rewrite},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.",
+     run_help},
 };
 
-constexpr CommandSpec kCommandRows[] = {
-    {"count", 2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
-     run_command_count},
-    {"info", -2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
+constexpr CommandSpec kCommandSubcommands[] = {
+    {"count", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.13",
+     "Returns the number of commands.", run_command_count},
+    {"info", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.13",
      "Returns the arity, flags and key positions of commands.", run_command_info},
-    {"docs", -2, kAnyStateFlags, 0, 0, 0, "server", "7.0.0",
+    {"docs", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "7.0.0",
      "Returns the documentation of commands.", run_command_docs},
-    {"list", -2, kAnyStateFlags, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
+    {"list", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "7.0.0", "Lists the names of commands.",
      run_command_list},
-    {"getkeys", -3, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
+    {"getkeys", -3, kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.13",
      "Extracts the keys from a command.", run_command_getkeys},
-    {"getkeysandflags", -3, kAnyStateFlags, 0, 0, 0, "server", "7.0.0",
+    {"getkeysandflags", -3, kLoadingStaleNoScript, 0, 0, 0, "server", "7.0.0",
      "Extracts the keys and their access flags from a command.", run_command_getkeysandflags},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.",
+     run_help},
 };
 
 constexpr CommandSpec kAdministrationCommands[] = {
@@ -453,20 +463,22 @@ constexpr CommandSpec kAdministrationCommands[] = {
      "Returns server statistics.", start_info},
     {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
      "Returns the time of this node.", run_time},
-    {"role", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "2.8.12",
+    {"role", 1, kFast | kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.12",
      "Reports the role 'master', or 'slave' if this node cannot reach a majority.", run_role},
-    {"replicaof", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "5.0.0",
+    {"replicaof", 3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "5.0.0",
      "Accepts only NO ONE, which confirms that this node is a master.", run_replicaof},
-    {"lastsave", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "1.0.0",
+    {"lastsave", 1, kFast | kLoadingStaleNoScript, 0, 0, 0, "server", "1.0.0",
      "Returns the current time, because every acknowledged write is on disk.", run_lastsave},
-    {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.", kMemoryRows},
-    {"latency", -2, kAnyStateFlags, 0, 0, 0, "server", "2.8.13",
-     "A container for latency commands.", kLatencyRows},
-    {"debug", -2, kAnyStateFlags | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.", run_debug},
-    {"config", -2, kAnyStateFlags, 0, 0, 0, "server", "2.0.0",
-     "A container for configuration commands.", kConfigRows},
-    {"module", -2, kAnyStateFlags, 0, 0, 0, "server", "4.0.0", "A container for module commands.",
-     kModuleRows},
+    {"memory", -2, 0, 0, 0, 0, "server", "4.0.0", "A container for memory commands.",
+     kMemorySubcommands},
+    {"latency", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.13",
+     "A container for latency commands.", kLatencySubcommands},
+    {"debug", -2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "server", "1.0.0", "Not supported.",
+     run_debug},
+    {"config", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "2.0.0",
+     "A container for configuration commands.", kConfigSubcommands},
+    {"module", -2, kLoadingStaleNoScript, 0, 0, 0, "server", "4.0.0",
+     "A container for module commands.", kModuleSubcommands},
     {"command",
      -1,
      kLoading | kStale,
@@ -476,7 +488,7 @@ constexpr CommandSpec kAdministrationCommands[] = {
      "server",
      "2.8.13",
      "Returns the arity, flags and key positions of all commands.",
-     {run_command, kCommandRows}},
+     {run_command, kCommandSubcommands}},
 };
 
 }  // namespace
@@ -485,11 +497,11 @@ void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done) {
   const std::string_view words[] = {"_get", name};
   client.run_in_groups({client.context().kv.group_of_slot(client.keyspace(), 0)}, words,
-                       [first = find_setting(name)->first, done = std::move(done)](
+                       [default_value = find_setting(name)->default_value, done = std::move(done)](
                            const Status& status, std::string_view bulk) mutable {
                          const std::string_view rest = bulk.substr(bulk.find('\n') + 1);
                          const std::string_view value = rest.substr(0, rest.find('\r'));
-                         done(status, value.empty() ? first : value);
+                         done(status, value.empty() ? default_value : value);
                        });
 }
 

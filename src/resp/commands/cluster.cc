@@ -34,7 +34,7 @@ ClusterView view_of(Client& client) {
     if (view.slots.empty() || group != last) {
       const auto group_range =
           std::find_if(groups.begin(), groups.end(),
-                       [&](const SlotRangeView& each) { return each.group == group; });
+                       [&](const SlotRangeView& range) { return range.group == group; });
       view.slots.push_back(group_range == groups.end() ? SlotRangeView() : *group_range);
       view.slots.back().first = number;
       last = group;
@@ -44,7 +44,7 @@ ClusterView view_of(Client& client) {
   return view;
 }
 
-bool is_served(const ClusterView& view, NodeId id) {
+bool has_redis_address(const ClusterView& view, NodeId id) {
   const NodeView* const node = view.node(id);
   return node != nullptr && !node->host.empty();
 }
@@ -53,22 +53,23 @@ bool is_served(const ClusterView& view, NodeId id) {
 // during an election it is another replica. If the chosen node has no Redis port, this node reports
 // itself, so that the slot map has no gaps. That is safe because any node can serve any key.
 NodeId master_of(const ClusterView& view, const SlotRangeView& slots) {
-  if (is_served(view, slots.leader)) {
+  if (has_redis_address(view, slots.leader)) {
     return slots.leader;
   }
-  const auto other = std::find_if(slots.followers.begin(), slots.followers.end(),
-                                  [&](NodeId id) { return is_served(view, id); });
-  if (slots.leader.none() && other != slots.followers.end()) {
-    return *other;
+  const auto fallback = std::find_if(slots.followers.begin(), slots.followers.end(),
+                                     [&](NodeId id) { return has_redis_address(view, id); });
+  if (slots.leader.none() && fallback != slots.followers.end()) {
+    return *fallback;
   }
   return view.self;
 }
 
 std::vector<NodeId> replicas_of(const ClusterView& view, const SlotRangeView& slots) {
-  std::vector<NodeId> rest = slots.followers;
-  std::erase_if(rest,
-                [&](NodeId id) { return !is_served(view, id) || id == master_of(view, slots); });
-  return rest;
+  std::vector<NodeId> replicas = slots.followers;
+  std::erase_if(replicas, [&](NodeId id) {
+    return !has_redis_address(view, id) || id == master_of(view, slots);
+  });
+  return replicas;
 }
 
 // ---- SLOTS --------------------------------------------------------------------------------------
@@ -85,12 +86,12 @@ void write_node(const ClusterView& view, NodeId id, ReplyWriter& reply) {
 void write_slots(const ClusterView& view, ReplyWriter& reply) {
   reply.array(view.slots.size());
   for (const SlotRangeView& slots : view.slots) {
-    const std::vector<NodeId> rest = replicas_of(view, slots);
-    reply.array(3 + rest.size());
+    const std::vector<NodeId> replicas = replicas_of(view, slots);
+    reply.array(3 + replicas.size());
     reply.integer(slots.first);
     reply.integer(slots.last);
     write_node(view, master_of(view, slots), reply);
-    for (const NodeId id : rest) {
+    for (const NodeId id : replicas) {
       write_node(view, id, reply);
     }
   }
@@ -112,14 +113,14 @@ void run_kv_slots(Client& client, Arguments arguments, ReplyWriter& reply) {
 
 // ---- SHARDS -------------------------------------------------------------------------------------
 
-void write_shard_node(const ClusterView& view, NodeId id, bool leads, ReplyWriter& reply) {
+void write_shard_node(const ClusterView& view, NodeId id, bool is_master, ReplyWriter& reply) {
   const NodeView& node = *view.node(id);
   reply.map(7);
   reply.field("id", node_name(view.cluster_id, id));
   reply.field("port", node.port);
   reply.field("ip", node.host);
   reply.field("endpoint", node.host);
-  reply.field("role", leads ? "master" : "replica");
+  reply.field("role", is_master ? "master" : "replica");
   reply.field("replication-offset", 0);
   reply.field("health", node.alive ? "online" : "fail");
 }
@@ -130,10 +131,10 @@ void run_shards(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
   std::vector<NodeId> leaders;
   for (const NodeView& node : view.nodes) {
-    const auto leads = [&](const SlotRangeView& slots) {
+    const auto is_master = [&](const SlotRangeView& slots) {
       return master_of(view, slots) == node.id;
     };
-    if (!node.host.empty() && std::any_of(view.slots.begin(), view.slots.end(), leads)) {
+    if (!node.host.empty() && std::any_of(view.slots.begin(), view.slots.end(), is_master)) {
       leaders.push_back(node.id);
     }
   }
@@ -193,11 +194,11 @@ void run_myid(Client& client, Arguments, ReplyWriter& reply) {
 
 void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
   const ClusterView view = view_of(client);
-  size_t groups_led = 0;
+  size_t slots_with_leader = 0;
   std::vector<NodeId> leaders;
   for (const SlotRangeView& slots : view.slots) {
     if (!slots.leader.none()) {
-      groups_led += size_t{slots.last} - slots.first + 1;
+      slots_with_leader += size_t{slots.last} - slots.first + 1;
       leaders.push_back(slots.leader);
     }
   }
@@ -207,9 +208,10 @@ void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
     return std::string(name) + ":" + std::to_string(value) + "\r\n";
   };
   reply.verbatim(
-      std::string("cluster_enabled:1\r\ncluster_state:") + (groups_led == kSlots ? "ok" : "fail") +
-      "\r\n" + line("cluster_slots_assigned", kSlots) + line("cluster_slots_ok", groups_led) +
-      line("cluster_slots_pfail", 0) + line("cluster_slots_fail", kSlots - groups_led) +
+      std::string("cluster_enabled:1\r\ncluster_state:") +
+      (slots_with_leader == kSlots ? "ok" : "fail") + "\r\n" +
+      line("cluster_slots_assigned", kSlots) + line("cluster_slots_ok", slots_with_leader) +
+      line("cluster_slots_pfail", 0) + line("cluster_slots_fail", kSlots - slots_with_leader) +
       line("cluster_known_nodes", view.nodes.size()) + line("cluster_size", leaders.size()) +
       line("cluster_current_epoch", view.epoch) + line("cluster_my_epoch", view.epoch));
 }
@@ -240,7 +242,7 @@ void run_asking(Client&, Arguments, ReplyWriter& reply) { reply.ok(); }
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
 template <ImmediateHandler kRun>
-void run_in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
+void run_if_cluster_mode(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!client.context().is_cluster(client.keyspace())) {
     return reply.error(kNoCluster);
   }
@@ -248,7 +250,7 @@ void run_in_cluster(Client& client, Arguments arguments, ReplyWriter& reply) {
 }
 
 template <ExclusiveHandler kStart>
-void start_in_cluster(Client& client, Arguments arguments, ReplyTicket ticket) {
+void start_if_cluster_mode(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!client.context().is_cluster(client.keyspace())) {
     return reply_target_of(client, ticket).fail(kNoCluster);
   }
@@ -257,43 +259,45 @@ void start_in_cluster(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 constexpr uint32_t kStaleOkFlags = kLoading | kStale;
 
-constexpr CommandSpec kClusterRows[] = {
+constexpr CommandSpec kClusterSubcommands[] = {
     {"slots", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the ranges of slots with their nodes.", run_in_cluster<run_slots>},
+     "Lists the ranges of slots with their nodes.", run_if_cluster_mode<run_slots>},
     {"shards", 2, kStaleOkFlags, 0, 0, 0, "cluster", "7.0.0",
      "Lists one shard for each node that is a Raft leader, with its hash slots.",
-     run_in_cluster<run_shards>},
+     run_if_cluster_mode<run_shards>},
     {"nodes", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
      "Lists the nodes, and the hash slots for which each is the leader.",
-     run_in_cluster<run_nodes>},
+     run_if_cluster_mode<run_nodes>},
     {"info", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the state of the cluster.",
-     run_in_cluster<run_cluster_info>},
+     run_if_cluster_mode<run_cluster_info>},
     {"myid", 2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the id of this node.",
-     run_in_cluster<run_myid>},
+     run_if_cluster_mode<run_myid>},
     {"myshardid", 2, kStaleOkFlags, 0, 0, 0, "cluster", "7.2.0",
-     "Returns the shard id of this node, which equals its node id.", run_in_cluster<run_myid>},
+     "Returns the shard id of this node, which equals its node id.", run_if_cluster_mode<run_myid>},
     {"keyslot", 3, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0", "Returns the slot of a key.",
-     run_in_cluster<run_keyslot>},
+     run_if_cluster_mode<run_keyslot>},
     {"countkeysinslot", 3, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "Counts the keys in a hash slot.", start_in_cluster<start_countkeysinslot>},
+     "Counts the keys in a hash slot.", start_if_cluster_mode<start_countkeysinslot>},
     {"getkeysinslot", 4, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "Lists the keys in a hash slot.", start_in_cluster<start_getkeysinslot>},
+     "Lists the keys in a hash slot.", start_if_cluster_mode<start_getkeysinslot>},
     {"help", 2, kStaleOkFlags, 0, 0, 0, "cluster", "5.0.0", "Lists the subcommands.",
-     run_in_cluster<run_help>},
+     run_if_cluster_mode<run_help>},
 };
 
 constexpr CommandSpec kClusterCommands[] = {
     {"cluster", -2, kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "A container for Redis Cluster commands.", kClusterRows},
+     "A container for Redis Cluster commands.", kClusterSubcommands},
     {"kv.slots", -1, kStaleOkFlags, 0, 0, 0, "kv", "0.1.0",
      "Like CLUSTER SLOTS, even with one partition. With QUEUES, maps the names of queues.",
      run_kv_slots},
     {"readonly", 1, kFast | kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readonly>},
+     "Accepted for compatibility. Reads are always linearizable.",
+     run_if_cluster_mode<run_readonly>},
     {"readwrite", 1, kFast | kStaleOkFlags, 0, 0, 0, "cluster", "3.0.0",
-     "Accepted for compatibility. Reads are always linearizable.", run_in_cluster<run_readwrite>},
+     "Accepted for compatibility. Reads are always linearizable.",
+     run_if_cluster_mode<run_readwrite>},
     {"asking", 1, kFast, 0, 0, 0, "cluster", "3.0.0",
-     "Does nothing, because slots are never migrated.", run_in_cluster<run_asking>},
+     "Does nothing, because slots are never migrated.", run_if_cluster_mode<run_asking>},
 };
 
 }  // namespace

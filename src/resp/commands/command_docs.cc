@@ -40,12 +40,12 @@ std::vector<std::string_view> key_spec_flags(const CommandSpec& spec, bool is_fi
     }
     return std::vector<std::string_view>{"RO", "access"};
   }
-  struct KeyUseName {
+  struct CommandKeyFlags {
     std::string_view name;
     std::string_view access;
-    std::string_view content;
+    std::string_view operation;
   };
-  static constexpr KeyUseName kUses[] = {
+  static constexpr CommandKeyFlags kKeyFlagsByCommand[] = {
       {"set", "OW", "update"},    {"setex", "OW", "update"}, {"psetex", "OW", "update"},
       {"mset", "OW", "update"},   {"setnx", "OW", "insert"}, {"msetnx", "OW", "insert"},
       {"append", "RW", "insert"}, {"del", "RM", "delete"},   {"unlink", "RM", "delete"},
@@ -54,12 +54,12 @@ std::vector<std::string_view> key_spec_flags(const CommandSpec& spec, bool is_fi
       {"hlen", "RO", ""},         {"hstrlen", "RO", ""},     {"hexists", "RO", ""},
       {"msetex", "OW", "update"}, {"delex", "RW", "delete"},
   };
-  for (const KeyUseName& use : kUses) {
-    if (use.name == spec.name) {
-      if (use.content.empty()) {
-        return std::vector{use.access};
+  for (const CommandKeyFlags& command_flags : kKeyFlagsByCommand) {
+    if (command_flags.name == spec.name) {
+      if (command_flags.operation.empty()) {
+        return std::vector{command_flags.access};
       }
-      return std::vector{use.access, use.content};
+      return std::vector{command_flags.access, command_flags.operation};
     }
   }
   if ((spec.flags & kWrite) != 0) {
@@ -69,10 +69,10 @@ std::vector<std::string_view> key_spec_flags(const CommandSpec& spec, bool is_fi
 }
 
 void write_key_flags(const CommandSpec& spec, bool is_first_key, ReplyWriter& reply) {
-  const std::vector<std::string_view> uses = key_spec_flags(spec, is_first_key);
-  reply.set(uses.size());
-  for (const std::string_view use : uses) {
-    reply.simple(use);
+  const std::vector<std::string_view> key_flags = key_spec_flags(spec, is_first_key);
+  reply.set(key_flags.size());
+  for (const std::string_view key_flag : key_flags) {
+    reply.simple(key_flag);
   }
 }
 
@@ -84,14 +84,14 @@ bool has_movable_keys(const CommandTable::Entry& entry) {
       "georadius",  "georadiusbymember", "sort",       "sort_ro",
       "zdiffstore", "zinterstore",       "zunionstore"};
   return std::ranges::count(kVariableKeyCommands, entry.name) > 0 ||
-         (entry.command != nullptr && entry.command->keys.find != nullptr &&
+         (entry.command != nullptr && entry.command->keys.find_keys != nullptr &&
           entry.spec->first_key == 0 && entry.spec->group != "pubsub");
 }
 
 // Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis.
 uint32_t reported_flags(const CommandTable::Entry& entry) {
   const CommandSpec& spec = *entry.spec;
-  uint32_t flags = spec.action.routing == ExecutionKind::kContainer ? 0 : spec.flags;
+  uint32_t flags = spec.action.execution_kind == ExecutionKind::kContainer ? 0 : spec.flags;
   // Do not report "noscript" if scripts can call the command. A command may be implemented both by
   // the connection and by the state machine (entry.command), and scripts call the latter.
   if (entry.command != nullptr && (entry.command->flags & kNoScript) == 0) {
@@ -100,7 +100,7 @@ uint32_t reported_flags(const CommandTable::Entry& entry) {
   // We only set kWrite for commands that change keys, but Redis also reports FUNCTION LOAD and
   // similar commands as writes.
   if (entry.name.starts_with("function|") && (flags & kMayReplicate) != 0) {
-    flags |= redis::may_grow(*entry.command) ? kStore : uint32_t{kWrite};
+    flags |= redis::may_grow_state(*entry.command) ? kWriteDenyOom : uint32_t{kWrite};
   }
   return flags;
 }
@@ -114,9 +114,9 @@ std::vector<std::string_view> flags_of(const CommandTable::Entry& entry) {
   if (entry.spec->group == "pubsub" && entry.subcommands.empty() && entry.spec->name != "help") {
     names.emplace_back("pubsub");
   }
-  for (const FlagName& each : kFlagNames) {
-    if ((flags & each.flag) != 0) {
-      names.push_back(each.name);
+  for (const FlagName& flag_name : kFlagNames) {
+    if ((flags & flag_name.flag) != 0) {
+      names.push_back(flag_name.name);
     }
   }
   return names;
@@ -284,18 +284,18 @@ void run_command_info(Client& client, Arguments arguments, ReplyWriter& reply) {
 }
 
 void run_command_docs(Client& client, Arguments arguments, ReplyWriter& reply) {
-  std::vector<const CommandTable::Entry*> wanted;
+  std::vector<const CommandTable::Entry*> entries;
   if (arguments.size() == 2) {
     const std::vector<CommandTable::Entry*>& commands = client.context().table.commands();
-    wanted.assign(commands.begin(), commands.end());
+    entries.assign(commands.begin(), commands.end());
   }
   for (const std::string_view name : arguments.subspan(2)) {
     if (const CommandTable::Entry* const entry = find_by_full_name(client.context().table, name)) {
-      wanted.push_back(entry);
+      entries.push_back(entry);
     }
   }
-  reply.map(wanted.size());
-  for (const CommandTable::Entry* entry : wanted) {
+  reply.map(entries.size());
+  for (const CommandTable::Entry* entry : entries) {
     write_docs(*entry, reply);
   }
 }
@@ -310,15 +310,15 @@ void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
     reply.error(kSyntaxError);
     return;
   }
-  std::string wanted;
+  std::string filter_value;
   if (is_filtered) {
-    wanted = lower_case(arguments[4]);
+    filter_value = lower_case(arguments[4]);
   }
-  const std::optional<Glob> pattern = Glob::compile(by_pattern ? wanted : "*");
+  const std::optional<Glob> pattern = Glob::compile(by_pattern ? filter_value : "*");
   if (!pattern.has_value()) {
     return reply.error(redis::kPatternTooLong);
   }
-  const std::string category = "@" + wanted;
+  const std::string category = "@" + filter_value;
   std::vector<std::string_view> names;
   const auto add = [&](const CommandTable::Entry& entry) {
     if (!by_module && pattern->matches(entry.name) &&
@@ -340,15 +340,16 @@ void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
 
 namespace {
 
-// Implements COMMAND GETKEYS: returns the keys in `whole`, which is a command with its arguments,
-// and sets `found` to the command's table row. If the command is invalid or has no keys, it writes
-// the reply and returns an empty list.
-std::vector<std::string_view> keys_of(Client& client, Arguments whole, const CommandSpec*& found,
-                                      ReplyWriter& reply) {
+// Implements COMMAND GETKEYS: returns the keys in `command_words`, which is a command with its
+// arguments, and sets `spec_out` to the command's table row. If the command is invalid or has no
+// keys, it writes the reply and returns an empty list.
+std::vector<std::string_view> extract_keys_or_reply(Client& client, Arguments command_words,
+                                                    const CommandSpec*& spec_out,
+                                                    ReplyWriter& reply) {
   std::string error;
-  const CommandTable::Entry* const entry = client.context().table.find(whole, error);
+  const CommandTable::Entry* const entry = client.context().table.find(command_words, error);
   if (entry == nullptr) {
-    if (client.context().table.find_by_arguments(whole) != nullptr) {
+    if (client.context().table.find_by_arguments(command_words) != nullptr) {
       reply.error("ERR Invalid number of arguments specified for command");
     } else {
       reply.error("ERR Invalid command specified");
@@ -356,18 +357,18 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
     return {};
   }
   const CommandSpec& spec = *entry->spec;
-  found = &spec;
-  redis::Command plain{.name = {},
-                       .arity = 0,
-                       .flags = 0,
-                       .keys = {spec.first_key, spec.last_key, spec.key_step},
-                       .group = {},
-                       .since = {},
-                       .level = redis::kLevel1,
-                       .summary = {}};
+  spec_out = &spec;
+  redis::Command fallback_command{.name = {},
+                                  .arity = 0,
+                                  .flags = 0,
+                                  .keys = {spec.first_key, spec.last_key, spec.key_step},
+                                  .group = {},
+                                  .since = {},
+                                  .level = redis::kLevel1,
+                                  .summary = {}};
   redis::KeyUses uses;
   if (spec.group != "pubsub" || spec.first_key != 0) {
-    (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
+    (entry->command != nullptr ? *entry->command : fallback_command).add_keys(command_words, uses);
   }
   if (uses.empty()) {
     if ((spec.flags & kRunsLua) != 0) {
@@ -389,7 +390,8 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Com
 
 void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply) {
   const CommandSpec* spec = nullptr;
-  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), spec, reply);
+  const std::vector<std::string_view> keys =
+      extract_keys_or_reply(client, arguments.subspan(2), spec, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
   }
@@ -400,7 +402,8 @@ void run_command_getkeys(Client& client, Arguments arguments, ReplyWriter& reply
 
 void run_command_getkeysandflags(Client& client, Arguments arguments, ReplyWriter& reply) {
   const CommandSpec* spec = nullptr;
-  const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), spec, reply);
+  const std::vector<std::string_view> keys =
+      extract_keys_or_reply(client, arguments.subspan(2), spec, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
   }

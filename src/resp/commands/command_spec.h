@@ -58,8 +58,8 @@ using ConcurrentHandler = Session::AcceptResult (*)(Client& client, Arguments ar
 
 using enum redis::CommandFlag;
 using redis::kReadFast;
-using redis::kStore;
-using redis::kStoreFast;
+using redis::kWriteDenyOom;
+using redis::kWriteDenyOomFast;
 // Flags for CommandSpec::flags in addition to those of redis::CommandFlag. The state machine does
 // not know them.
 constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
@@ -67,7 +67,7 @@ constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
 // Marks a read that the connection handles itself, such as INFO. Inside a MULTI, it runs after the
 // data commands have been committed.
 constexpr uint32_t kAfterCommit = kFirstFrontendFlag << 2;
-constexpr uint32_t kInPushMode = kFirstFrontendFlag << 3;  // allowed for a RESP2 subscriber
+constexpr uint32_t kAllowedInPushMode = kFirstFrontendFlag << 3;  // allowed for a RESP2 subscriber
 // The command accepts the prefix ONCE (an idempotency key), although it is not a data command.
 constexpr uint32_t kAcceptsOnce = kFirstFrontendFlag << 4;
 // The command accepts the prefix FENCE (a fencing token), although it does not write keys.
@@ -75,7 +75,7 @@ constexpr uint32_t kAcceptsFence = kFirstFrontendFlag << 5;
 constexpr uint32_t kNoInline = kFirstFrontendFlag << 6;       // must arrive as a RESP array
 constexpr uint32_t kManyArguments = kFirstFrontendFlag << 7;  // exempt from kHandlerArgumentsMax
 static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
-constexpr uint32_t kAnyStateFlags = kLoading | kStale | kNoScript;
+constexpr uint32_t kLoadingStaleNoScript = kLoading | kStale | kNoScript;
 
 // The maximum number of arguments for blocking commands and for commands with a handler. Both kinds
 // process their arguments on the event loop without yielding. The limit is enough for a command
@@ -89,29 +89,32 @@ struct CommandSpec;
 struct DispatchSpec {
   constexpr DispatchSpec() = default;
   constexpr explicit DispatchSpec(ExecutionKind kind, ConcurrentHandler handler = nullptr)
-      : routing(kind), pipelined(handler) {}
+      : execution_kind(kind), run_concurrent(handler) {}
   constexpr DispatchSpec(ImmediateHandler handler)
-      : routing(ExecutionKind::kImmediate), run(handler) {}  // NOLINT
+      : execution_kind(ExecutionKind::kImmediate), run(handler) {}  // NOLINT
   constexpr DispatchSpec(ExclusiveHandler handler)
-      : routing(ExecutionKind::kExclusive), start(handler) {}  // NOLINT
+      : execution_kind(ExecutionKind::kExclusive), start(handler) {}  // NOLINT
   // This constructor is for a command that may wait, except inside a MULTI.
   constexpr DispatchSpec(ExclusiveHandler handler, ImmediateHandler in_transaction)
-      : routing(ExecutionKind::kExclusive), run(in_transaction), start(handler) {}
+      : execution_kind(ExecutionKind::kExclusive), run(in_transaction), start(handler) {}
   constexpr DispatchSpec(ConcurrentHandler handler)
       : DispatchSpec(ExecutionKind::kConcurrent, handler) {}  // NOLINT
   template <size_t kCount>
-  constexpr DispatchSpec(const CommandSpec (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
+  constexpr DispatchSpec(const CommandSpec (&subcommand_specs)[kCount])
+      : subcommands(subcommand_specs) {}  // NOLINT
   // This constructor is for a command that has subcommands but also runs without one.
   template <size_t kCount>
-  constexpr DispatchSpec(ImmediateHandler handler, const CommandSpec (&rows)[kCount])
-      : routing(ExecutionKind::kImmediate), run(handler), subcommands(rows) {}
+  constexpr DispatchSpec(ImmediateHandler handler, const CommandSpec (&subcommand_specs)[kCount])
+      : execution_kind(ExecutionKind::kImmediate), run(handler), subcommands(subcommand_specs) {}
 
-  [[nodiscard]] bool runs_in_state_machine() const { return routing >= ExecutionKind::kLocalRead; }
+  [[nodiscard]] bool runs_in_state_machine() const {
+    return execution_kind >= ExecutionKind::kLocalRead;
+  }
 
-  ExecutionKind routing = ExecutionKind::kContainer;
+  ExecutionKind execution_kind = ExecutionKind::kContainer;
   ImmediateHandler run = nullptr;
   ExclusiveHandler start = nullptr;
-  ConcurrentHandler pipelined = nullptr;
+  ConcurrentHandler run_concurrent = nullptr;
   std::span<const CommandSpec> subcommands = {};
 };
 
@@ -144,9 +147,9 @@ using redis::kWrongType;
 // Writes the error reply for a standard Redis command. The reply normally begins with the error
 // code of `status`. A failed increment (kPreconditionFailed without a Reason) begins with ERR, as
 // in Redis.
-void write_failure(const Status& status, ReplyWriter& reply);
+void write_redis_error(const Status& status, ReplyWriter& reply);
 // Writes the error reply for a transaction or a Quorate-specific command. The reply begins with the
 // error code of `status`.
-void write_refusal(const Status& status, ReplyWriter& reply);
+void write_status_error(const Status& status, ReplyWriter& reply);
 
 }  // namespace quorate::resp

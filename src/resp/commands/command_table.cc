@@ -57,14 +57,14 @@ void append_alternative(Arguments arguments, std::string& error) {
   }
 }
 
-ExecutionKind routing_of(const redis::Command& command) {
+ExecutionKind execution_kind_of(const redis::Command& command) {
   if (command.function == nullptr) {
     return ExecutionKind::kContainer;
   }
   if ((command.flags & kStopsScript) != 0) {
     return ExecutionKind::kStopScript;
   }
-  if ((command.flags & kEveryGroup) != 0) {
+  if ((command.flags & kRunsInEveryGroup) != 0) {
     return ExecutionKind::kEveryGroup;
   }
   if ((command.flags & kBlocking) != 0) {
@@ -80,7 +80,7 @@ ExecutionKind routing_of(const redis::Command& command) {
 
 }  // namespace
 
-void write_failure(const Status& status, ReplyWriter& reply) {
+void write_redis_error(const Status& status, ReplyWriter& reply) {
   // A kPreconditionFailed status without a Reason comes from a failed increment. Its message is
   // already Redis's error text, so it only needs the prefix "ERR".
   const bool has_redis_message =
@@ -88,14 +88,16 @@ void write_failure(const Status& status, ReplyWriter& reply) {
   reply.error(has_redis_message ? "ERR " + status.message() : error_text(status));
 }
 
-void write_refusal(const Status& status, ReplyWriter& reply) { reply.error(error_text(status)); }
+void write_status_error(const Status& status, ReplyWriter& reply) {
+  reply.error(error_text(status));
+}
 
 CommandSpec spec_from(const redis::Command& command) {
   return {command.name,      command.arity,
           command.flags,     command.keys.first,
           command.keys.last, command.keys.step,
           command.group,     command.since,
-          command.summary,   DispatchSpec(routing_of(command))};
+          command.summary,   DispatchSpec(execution_kind_of(command))};
 }
 
 std::vector<std::span<const CommandSpec>> core_families() {
@@ -137,7 +139,9 @@ void CommandTable::add_data_command(const redis::Command& command) {
     entry->command = &command;
   }
   for (const redis::Command& subcommand : command.subcommands) {
-    const auto is_same = [&](const Entry* each) { return each->spec->name == subcommand.name; };
+    const auto is_same = [&](const Entry* existing) {
+      return existing->spec->name == subcommand.name;
+    };
     if (std::ranges::none_of(entry->subcommands, is_same)) {
       entry->subcommands.push_back(&add(subcommand, entry->spec));
     }
@@ -158,7 +162,7 @@ CommandTable::Entry& CommandTable::add(const CommandSpec& spec, const CommandSpe
 }
 
 CommandTable::Entry& CommandTable::add(const redis::Command& command, const CommandSpec* parent) {
-  Entry& entry = add(rows_.emplace_back(spec_from(command)), parent);
+  Entry& entry = add(data_command_specs_.emplace_back(spec_from(command)), parent);
   entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }
@@ -169,7 +173,7 @@ void CommandTable::ensure_metrics(Entry& entry) {
   }
   entry.calls_total = &metrics_->counter("quorate_resp_commands_total",
                                          "Commands of Redis clients.", {{"command", entry.name}});
-  if (entry.spec->action.routing != ExecutionKind::kImmediate) {
+  if (entry.spec->action.execution_kind != ExecutionKind::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "Time from the arrival of a command to its reply.",
                                                HistogramUnit::kNanos, {{"command", entry.name}});
@@ -196,9 +200,10 @@ CommandTable::Entry* CommandTable::find_by_arguments(Arguments arguments) {
   if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
     return entry;
   }
-  const auto found = std::find_if(
-      entry->subcommands.begin(), entry->subcommands.end(),
-      [&](const Entry* each) { return equals_ignore_case(arguments[1], each->spec->name); });
+  const auto found = std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
+                                  [&](const Entry* subcommand) {
+                                    return equals_ignore_case(arguments[1], subcommand->spec->name);
+                                  });
   if (found == entry->subcommands.end()) {
     return nullptr;
   }
@@ -209,17 +214,17 @@ CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error)
   Entry* const entry = find_by_arguments(arguments);
   if (entry == nullptr) {
     if (find(arguments[0]) == nullptr) {
-      error = redis::unknown_command(arguments);
+      error = redis::unknown_command_error(arguments);
     } else {
-      error = redis::unknown_subcommand(arguments);
+      error = redis::unknown_subcommand_error(arguments);
     }
     append_alternative(arguments, error);
     return nullptr;
   }
-  if (entry->spec->action.routing == ExecutionKind::kContainer ||
+  if (entry->spec->action.execution_kind == ExecutionKind::kContainer ||
       !redis::has_arity(entry->spec->arity, arguments)) {
     ++entry->rejected;
-    error = redis::wrong_arity(entry->name);
+    error = redis::wrong_arity_error(entry->name);
     return nullptr;
   }
   return entry;

@@ -62,7 +62,8 @@ class CommandTable {
   Entry& add(const redis::Command& command, const CommandSpec* parent);
 
   Metrics* const metrics_;
-  std::deque<CommandSpec> rows_;  // the rows that were built for the state machine's commands
+  std::deque<CommandSpec>
+      data_command_specs_;  // the rows that were built for the state machine's commands
   std::deque<Entry> entries_;
   std::vector<Entry*> commands_;
   std::unordered_map<std::string_view, Entry*> by_name_;

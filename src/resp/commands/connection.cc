@@ -34,7 +34,7 @@ void run_quit(Client& client, Arguments, ReplyWriter& reply) {
   // Stop push messages now. The connection stays open until the OK is written, and nothing may
   // follow that reply.
   client.stop_pushes();
-  client.connection().end();
+  client.connection().close_after_replies();
 }
 
 void run_reset(Client& client, Arguments, ReplyWriter& reply) {
@@ -47,7 +47,7 @@ void run_select(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (!parse_integer(arguments[1], db)) {
     return reply.error(kNotAnInteger);
   }
-  if (db < 0 || db >= redis::kDatabases) {
+  if (db < 0 || db >= redis::kDatabaseCount) {
     return reply.error("ERR DB index is out of range");
   }
   client.login().select(static_cast<redis::DbIndex>(db));
@@ -69,7 +69,7 @@ void write_auth_result(const Status& status, ReplyWriter& reply) {
   } else if (status.code() == Code::kUnauthenticated) {
     reply.error(kWrongPass);
   } else {
-    write_failure(status, reply);
+    write_redis_error(status, reply);
   }
 }
 
@@ -77,7 +77,7 @@ void write_auth_result(const Status& status, ReplyWriter& reply) {
 // keyspace, in which the user may have no right to read those keys.
 void log_in_unless_watching(Client& client, const listener::Credentials& credentials,
                             LoginState::Done done) {
-  if (client.transaction().watched() != 0) {
+  if (client.transaction().watched_count() != 0) {
     return done(
         Status(Code::kInvalidArgument, "cannot log in while keys are watched; send UNWATCH first"));
   }
@@ -106,7 +106,7 @@ void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 // Returns the error text if a name is invalid, otherwise an empty string. The text begins with
 // `subject`, such as "Client names".
-std::string check_name(const std::string& subject, std::string_view name) {
+std::string name_error(const std::string& subject, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
     return "ERR " + subject + " cannot be longer than " +
            std::to_string(limits::kRespNameBytesMax) + " bytes.";
@@ -119,7 +119,7 @@ std::string check_name(const std::string& subject, std::string_view name) {
   return "ERR " + subject + " cannot contain spaces, newlines or special characters.";
 }
 
-constexpr char kClientNames[] = "Client names";
+constexpr char kClientNameErrorSubject[] = "Client names";
 
 // ---- HELLO --------------------------------------------------------------------------------------
 
@@ -141,14 +141,15 @@ std::string parse_hello(Arguments arguments, HelloArguments& hello) {
     }
   }
   for (size_t at = 2; at < arguments.size(); ++at) {
-    const size_t left = arguments.size() - at - 1;
-    if (equals_ignore_case(arguments[at], "auth") && left >= 2) {
+    const size_t remaining_arguments = arguments.size() - at - 1;
+    if (equals_ignore_case(arguments[at], "auth") && remaining_arguments >= 2) {
       hello.has_credentials = true;
       hello.user = arguments[at + 1];
       hello.secret = arguments[at + 2];
       at += 2;
-    } else if (equals_ignore_case(arguments[at], "setname") && left >= 1) {
-      if (std::string error = check_name(kClientNames, arguments[++at]); !error.empty()) {
+    } else if (equals_ignore_case(arguments[at], "setname") && remaining_arguments >= 1) {
+      if (std::string error = name_error(kClientNameErrorSubject, arguments[++at]);
+          !error.empty()) {
         return error;
       }
       hello.name = arguments[at];
@@ -237,7 +238,7 @@ void run_client_getname(Client& client, Arguments, ReplyWriter& reply) {
 }
 
 void run_client_setname(Client& client, Arguments arguments, ReplyWriter& reply) {
-  if (const std::string error = check_name(kClientNames, arguments[2]); !error.empty()) {
+  if (const std::string error = name_error(kClientNameErrorSubject, arguments[2]); !error.empty()) {
     reply.error(error);
     return;
   }
@@ -249,7 +250,7 @@ void run_client_setinfo(Client& client, Arguments arguments, ReplyWriter& reply)
   const bool is_name = equals_ignore_case(arguments[2], "lib-name");
   if (!is_name && !equals_ignore_case(arguments[2], "lib-ver")) {
     reply.error("ERR Unrecognized option '" + std::string(arguments[2]) + "'");
-  } else if (const std::string error = check_name(lower_case(arguments[2]), arguments[3]);
+  } else if (const std::string error = name_error(lower_case(arguments[2]), arguments[3]);
              !error.empty()) {
     reply.error(error);
   } else {
@@ -281,8 +282,8 @@ void run_client_reply(Client& client, Arguments arguments, ReplyWriter& reply) {
   Connection& connection = client.connection();
   if (equals_ignore_case(arguments[2], "on")) {
     connection.mute(false);
-    ReplyWriter answer = connection.reply();
-    answer.ok();
+    ReplyWriter unmuted_reply = connection.reply();
+    unmuted_reply.ok();
   } else if (equals_ignore_case(arguments[2], "off")) {
     connection.mute(true);
   } else if (equals_ignore_case(arguments[2], "skip")) {
@@ -359,14 +360,14 @@ std::string client_info_line(Connection& connection, Instant now, uint64_t id_of
          subscriptions("sub", redis::SubscriptionKind::kChannel) +
          subscriptions("psub", redis::SubscriptionKind::kPattern) +
          subscriptions("ssub", redis::SubscriptionKind::kShard) +
-         (transaction.is_open() ? number("multi", transaction.queued()) : " multi=-1") +
-         number("watch", transaction.watched()) + number("qbuf", connection.input_bytes()) +
+         (transaction.is_open() ? number("multi", transaction.queued_count()) : " multi=-1") +
+         number("watch", transaction.watched_count()) + number("qbuf", connection.input_bytes()) +
          number("qbuf-free", connection.input_free_bytes()) + " argv-mem=0 multi-mem=0" +
          number("obl", connection.output_bytes()) + " oll=0" +
          number("omem", connection.output_memory_bytes()) +
          number("tot-mem", connection.input_bytes() + connection.output_memory_bytes()) +
-         " events=r" + number("tot-cmds", client.commands()) + field("cmd", client.last_command()) +
-         field("user", user_of(connection)) +
+         " events=r" + number("tot-cmds", client.command_count()) +
+         field("cmd", client.last_command()) + field("user", user_of(connection)) +
          (tracker == nullptr ? " redir=-1" : number("redir", tracker->options().redirect)) +
          field("resp", std::to_string(connection.protocol())) +
          field("lib-name", client.attributes.library_name) +
@@ -390,7 +391,7 @@ bool has_type(Connection& connection, std::optional<std::string_view> type) {
 struct KillFilter {
   std::optional<uint64_t> id;
   std::optional<std::string_view> address;
-  std::optional<std::string_view> local;
+  std::optional<std::string_view> laddr;
   std::optional<std::string_view> user;
   std::optional<std::string_view> type;
   std::optional<Instant> connected_before;  // from MAXAGE
@@ -400,15 +401,15 @@ struct KillFilter {
   // timeout reply. For CLIENT KILL: nullopt.
   std::optional<const char*> unblock_error;
 
-  void set_id(Context& context, int64_t given) {
-    other_node = localize_client_id(context, given);
-    id = static_cast<uint64_t>(given);
+  void set_id(Context& context, int64_t client_id) {
+    other_node = localize_client_id(context, client_id);
+    id = static_cast<uint64_t>(client_id);
   }
 
   [[nodiscard]] bool matches(Connection& connection) const {
     return has_type(connection, type) && (!id || *id == connection.id()) &&
            (!address || *address == connection.peer()) &&
-           (!local || *local == local_address(connection)) &&
+           (!laddr || *laddr == local_address(connection)) &&
            (!user || *user == user_of(connection)) &&
            (!connected_before || connection.connected_at() <= *connected_before);
   }
@@ -428,7 +429,7 @@ std::string parse_filter(Context& context, Arguments words, KillFilter& filter) 
     } else if (equals_ignore_case(words[at], "addr")) {
       filter.address = value;
     } else if (equals_ignore_case(words[at], "laddr")) {
-      filter.local = value;
+      filter.laddr = value;
     } else if (equals_ignore_case(words[at], "type")) {
       if (!is_known_type(value)) {
         return "ERR Unknown client type '" + std::string(value) + "'";
@@ -478,7 +479,7 @@ std::string parse_unblock(Context& context, Arguments arguments, KillFilter& fil
 }
 
 // Parses a whole CLIENT KILL or CLIENT UNBLOCK. Returns an error text, or an empty string.
-std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& filter) {
+std::string parse_kill_or_unblock(Context& context, Arguments arguments, KillFilter& filter) {
   if (equals_ignore_case(arguments[1], "unblock")) {
     return parse_unblock(context, arguments, filter);
   }
@@ -499,21 +500,22 @@ std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& f
 
 // Closes or unblocks the matching connections of this process, and counts them. The connection of
 // the `caller` is closed after the reply, and the others at once.
-uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Connection* caller) {
+uint64_t kill_or_unblock_locally(Context& context, const KillFilter& filter,
+                                 const Connection* caller) {
   uint64_t count = 0;
-  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
-    const bool is_self = each.get() == caller;
-    if (!filter.matches(*each) || (is_self && filter.skip_me) ||
-        (filter.unblock_error && !client_of(*each).is_blocked())) {
+  for (const std::shared_ptr<Connection>& connection : context.server.all_connections()) {
+    const bool is_self = connection.get() == caller;
+    if (!filter.matches(*connection) || (is_self && filter.skip_me) ||
+        (filter.unblock_error && !client_of(*connection).is_blocked())) {
       continue;
     }
     ++count;
     if (filter.unblock_error) {
-      client_of(*each).unblock(*filter.unblock_error);
+      client_of(*connection).unblock(*filter.unblock_error);
     } else if (is_self) {
-      each->end();
+      connection->close_after_replies();
     } else {
-      each->close();
+      connection->close();
     }
   }
   return count;
@@ -522,13 +524,13 @@ uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Con
 // Returns the other nodes to which a CLIENT KILL or UNBLOCK must be forwarded. A machine may run
 // several nodes, each in its own process. They share the Redis port and look like one server, so a
 // filter without a client id applies to all of them.
-std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter) {
+std::vector<NodeId> kill_or_unblock_targets(Client& client, const KillFilter& filter) {
   std::vector<NodeId> nodes;
   if (!filter.other_node.none()) {
     nodes.push_back(filter.other_node);
   } else if (!filter.id && client.connection().id() >= kIdsPerNode) {
     const auto machine_number = [](NodeId node) {
-      return node.value() % limits::kProcessNumberStep;
+      return node.value() % limits::kProcessNodeIdStride;
     };
     const ClusterView view = client.context().topology.view();
     for (const NodeView& node : view.nodes) {
@@ -567,17 +569,17 @@ struct KillOrUnblockReply {
   }
 };
 
-void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket ticket) {
+void start_kill_or_unblock(Client& client, Arguments arguments, ReplyTicket ticket) {
   // Limit the command's size, because it is copied for each process to which it is forwarded. Real
   // filters are far shorter.
   constexpr size_t kForwardedBytesMax = 64 * 1024;
   Context& context = client.context();
   const ReplyTarget target = reply_target_of(client, ticket);
   KillFilter filter;
-  if (const std::string error = parse_interrupt(context, arguments, filter); !error.empty()) {
+  if (const std::string error = parse_kill_or_unblock(context, arguments, filter); !error.empty()) {
     return target.fail(error);
   }
-  const std::vector<NodeId> nodes = nodes_to_interrupt(client, filter);
+  const std::vector<NodeId> nodes = kill_or_unblock_targets(client, filter);
   std::string command;
   for (const std::string_view word : nodes.empty() ? Arguments() : arguments) {
     Writer(command).bytes(word);
@@ -588,10 +590,10 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
   const auto reply = std::make_shared<KillOrUnblockReply>(
       KillOrUnblockReply{target, arguments.size() == 3 && !filter.unblock_error, nodes.size() + 1});
   for (const NodeId node : nodes) {
-    context.topology.interrupt_clients(
+    context.topology.kill_or_unblock_clients(
         node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });
   }
-  reply->add(interrupt_locally(context, filter, &client.connection()));
+  reply->add(kill_or_unblock_locally(context, filter, &client.connection()));
 }
 
 // ---- CLIENT LIST --------------------------------------------------------------------------------
@@ -599,7 +601,7 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
 struct ClientListRequest {
   std::optional<std::string> type;
   std::vector<uint64_t> ids;
-  std::string user;  // a text that each line must contain; empty for an administrator
+  std::string user_filter;  // a text that each line must contain; empty for an administrator
   std::string text;
   size_t pending_nodes = 1;
 
@@ -630,7 +632,7 @@ struct ClientListRequest {
       lines.remove_prefix(line.size());
       const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
       if ((!type || equals_ignore_case(*type, is_subscriber ? "pubsub" : "normal")) &&
-          line.find(user) != std::string_view::npos) {
+          line.find(user_filter) != std::string_view::npos) {
         text += line;
       }
     }
@@ -651,11 +653,11 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   if (client.login().is_admin()) {
     client.audit("client|list", "asked");
   } else {
-    list->user = " user=" + client.caller()->name() + " ";
+    list->user_filter = " user=" + client.caller()->name() + " ";
   }
-  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
-    if (list->ids.empty() || std::ranges::binary_search(list->ids, each->id())) {
-      list->add(client_info_line(*each, context.clock.now()));
+  for (const std::shared_ptr<Connection>& connection : context.server.all_connections()) {
+    if (list->ids.empty() || std::ranges::binary_search(list->ids, connection->id())) {
+      list->add(client_info_line(*connection, context.clock.now()));
     }
   }
   const auto on_node_reply = [list,
@@ -681,65 +683,66 @@ void run_client_info(Client& client, Arguments, ReplyWriter& reply) {
 
 // ---- rows ---------------------------------------------------------------------------------------
 
-constexpr uint32_t kAnyStateNoMultiFlags = kAnyStateFlags | kNoMulti;
+constexpr uint32_t kLoadingStaleNoScriptNoMulti = kLoadingStaleNoScript | kNoMulti;
 constexpr uint32_t kAlwaysAllowedFlags =
-    kAnyStateFlags | kFast | kNoAuth | kNotQueued | kInPushMode;
+    kLoadingStaleNoScript | kFast | kNoAuth | kNotQueued | kAllowedInPushMode;
 
-constexpr CommandSpec kClientRows[] = {
-    {"id", 2, kAnyStateFlags, 0, 0, 0, "connection", "5.0.0", "Returns the id of this connection.",
-     run_client_id},
-    {"getname", 2, kAnyStateFlags, 0, 0, 0, "connection", "2.6.9",
+constexpr CommandSpec kClientSubcommandSpecs[] = {
+    {"id", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "5.0.0",
+     "Returns the id of this connection.", run_client_id},
+    {"getname", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "2.6.9",
      "Returns the name of this connection.", run_client_getname},
-    {"setname", 3, kAnyStateFlags, 0, 0, 0, "connection", "2.6.9",
+    {"setname", 3, kLoadingStaleNoScript, 0, 0, 0, "connection", "2.6.9",
      "Sets the name of this connection.", run_client_setname},
-    {"setinfo", 4, kAnyStateFlags, 0, 0, 0, "connection", "7.2.0",
+    {"setinfo", 4, kLoadingStaleNoScript, 0, 0, 0, "connection", "7.2.0",
      "Sets the name or version of the client library.", run_client_setinfo},
-    {"list", -2, kAnyStateFlags | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
+    {"list", -2, kLoadingStaleNoScript | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
      "Lists the connections of all nodes.", start_client_list},
-    {"info", 2, kAnyStateFlags, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
+    {"info", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "6.2.0", "Describes this connection.",
      run_client_info},
-    {"kill", -3, kAnyStateFlags | kAdmin | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
-     "Closes connections.", start_client_interrupt},
-    {"no-evict", 3, kAnyStateFlags | kAdmin, 0, 0, 0, "connection", "7.0.0",
+    {"kill", -3, kLoadingStaleNoScript | kAdmin | kAfterCommit, 0, 0, 0, "connection", "2.4.0",
+     "Closes connections.", start_kill_or_unblock},
+    {"no-evict", 3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "connection", "7.0.0",
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_evict},
-    {"no-touch", 3, kAnyStateFlags, 0, 0, 0, "connection", "7.2.0",
+    {"no-touch", 3, kLoadingStaleNoScript, 0, 0, 0, "connection", "7.2.0",
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_touch},
-    {"reply", 3, kAnyStateNoMultiFlags, 0, 0, 0, "connection", "3.2.0", "Turns replies on or off.",
-     run_client_reply},
-    {"pause", -3, kAnyStateFlags | kAdmin, 0, 0, 0, "connection", "3.0.0",
+    {"reply", 3, kLoadingStaleNoScriptNoMulti, 0, 0, 0, "connection", "3.2.0",
+     "Turns replies on or off.", run_client_reply},
+    {"pause", -3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "connection", "3.0.0",
      "Suspends the commands of Redis clients on all nodes for the given time.", start_client_pause},
-    {"unpause", 2, kAnyStateFlags | kAdmin, 0, 0, 0, "connection", "6.2.0", "Ends a CLIENT PAUSE.",
-     start_client_unpause},
-    {"getredir", 2, kAnyStateFlags, 0, 0, 0, "connection", "6.0.0",
+    {"unpause", 2, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "connection", "6.2.0",
+     "Ends a CLIENT PAUSE.", start_client_unpause},
+    {"getredir", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "6.0.0",
      "Returns the id of the connection that receives the invalidations.", run_client_getredir},
-    {"unblock", -3, kAnyStateFlags | kAdmin | kAfterCommit, 0, 0, 0, "connection", "5.0.0",
-     "Unblocks a connection that waits in a blocking command.", start_client_interrupt},
-    {"tracking", -3, kAnyStateNoMultiFlags, 0, 0, 0, "connection", "6.0.0",
+    {"unblock", -3, kLoadingStaleNoScript | kAdmin | kAfterCommit, 0, 0, 0, "connection", "5.0.0",
+     "Unblocks a connection that waits in a blocking command.", start_kill_or_unblock},
+    {"tracking", -3, kLoadingStaleNoScriptNoMulti, 0, 0, 0, "connection", "6.0.0",
      "Turns invalidations for client-side caching on or off.", start_client_tracking},
-    {"trackinginfo", 2, kAnyStateFlags, 0, 0, 0, "connection", "6.2.0",
+    {"trackinginfo", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "6.2.0",
      "Returns the tracking options of this connection.", run_client_trackinginfo},
-    {"caching", 3, kAnyStateNoMultiFlags, 0, 0, 0, "connection", "6.0.0",
+    {"caching", 3, kLoadingStaleNoScriptNoMulti, 0, 0, 0, "connection", "6.0.0",
      "Sets whether the next read is tracked.", run_client_caching},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "connection", "5.0.0", "Lists the subcommands.", run_help},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "connection", "5.0.0", "Lists the subcommands.",
+     run_help},
 };
 
 constexpr CommandSpec kConnectionCommands[] = {
-    {"ping", -1, kFast | kAnyStateFlags | kInPushMode, 0, 0, 0, "connection", "1.0.0",
+    {"ping", -1, kFast | kLoadingStaleNoScript | kAllowedInPushMode, 0, 0, 0, "connection", "1.0.0",
      "Returns PONG, or its argument.", run_ping},
-    {"echo", 2, kFast | kAnyStateFlags, 0, 0, 0, "connection", "1.0.0", "Returns its argument.",
-     run_echo},
-    {"select", 2, kFast | kAnyStateFlags, 0, 0, 0, "connection", "1.0.0",
+    {"echo", 2, kFast | kLoadingStaleNoScript, 0, 0, 0, "connection", "1.0.0",
+     "Returns its argument.", run_echo},
+    {"select", 2, kFast | kLoadingStaleNoScript, 0, 0, 0, "connection", "1.0.0",
      "Selects a database, from 0 to 15.", run_select},
-    {"auth", -2, kFast | kAnyStateNoMultiFlags | kNoAuth, 0, 0, 0, "connection", "1.0.0",
+    {"auth", -2, kFast | kLoadingStaleNoScriptNoMulti | kNoAuth, 0, 0, 0, "connection", "1.0.0",
      "Authenticates the connection.", start_auth},
-    {"hello", -1, kFast | kAnyStateNoMultiFlags | kNoAuth, 0, 0, 0, "connection", "6.0.0",
+    {"hello", -1, kFast | kLoadingStaleNoScriptNoMulti | kNoAuth, 0, 0, 0, "connection", "6.0.0",
      "Selects the protocol version, and optionally authenticates.", start_hello},
     {"quit", -1, kAlwaysAllowedFlags, 0, 0, 0, "connection", "1.0.0", "Closes the connection.",
      run_quit},
     {"reset", 1, kAlwaysAllowedFlags, 0, 0, 0, "connection", "6.2.0",
      "Resets the connection to its initial state.", run_reset},
-    {"client", -2, kAnyStateFlags, 0, 0, 0, "connection", "2.4.0",
-     "A container for commands about connections.", kClientRows},
+    {"client", -2, kLoadingStaleNoScript, 0, 0, 0, "connection", "2.4.0",
+     "A container for commands about connections.", kClientSubcommandSpecs},
 };
 
 }  // namespace
@@ -756,32 +759,33 @@ NodeId localize_client_id(Context& context, int64_t& id) {
   }
   // A cluster-wide client id is node * kIdsPerNode + a local number. This node's connections have
   // such ids only if several processes share the port. Otherwise reduce `id` to the local number.
-  if (const auto& all = context.server.all_connections();
-      !all.empty() && all.front()->id() < kIdsPerNode) {
+  if (const auto& connections = context.server.all_connections();
+      !connections.empty() && connections.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
   }
   return {};
 }
 
-std::optional<uint64_t> interrupt_for_peer(Context& context, std::string_view command) {
+std::optional<uint64_t> kill_or_unblock_for_peer(Context& context, std::string_view command) {
   std::vector<std::string_view> words;
   Reader reader(command);
   while (reader.ok() && !reader.done()) {
     words.push_back(reader.bytes());
   }
   KillFilter filter;
-  if (!reader.ok() || words.size() < 3 || !parse_interrupt(context, words, filter).empty()) {
+  if (!reader.ok() || words.size() < 3 || !parse_kill_or_unblock(context, words, filter).empty()) {
     return std::nullopt;
   }
-  return interrupt_locally(context, filter, nullptr);
+  return kill_or_unblock_locally(context, filter, nullptr);
 }
 
-std::string clients_for_peer(Context& context) {
+std::string client_list_for_peer(Context& context) {
   const uint64_t offset = kIdsPerNode * context.topology.view().self.value();
   std::string text;
-  for (const std::shared_ptr<Connection>& each : context.server.all_connections()) {
+  for (const std::shared_ptr<Connection>& connection : context.server.all_connections()) {
     if (text.size() < limits::kValueBytesMax) {  // the list must fit into one network message
-      text += client_info_line(*each, context.clock.now(), each->id() < kIdsPerNode ? offset : 0);
+      text += client_info_line(*connection, context.clock.now(),
+                               connection->id() < kIdsPerNode ? offset : 0);
     }
   }
   return text;

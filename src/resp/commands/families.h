@@ -58,11 +58,11 @@ void run_help(Client& client, Arguments arguments, ReplyWriter& reply);
 // Returns this node's lines for a CLIENT LIST that runs on another node. Each client id includes
 // the id of this node (see kIdsPerNode), so that CLIENT KILL cannot confuse clients of different
 // nodes.
-[[nodiscard]] std::string clients_for_peer(Context& context);
+[[nodiscard]] std::string client_list_for_peer(Context& context);
 // Runs a CLIENT KILL or CLIENT UNBLOCK that another node has forwarded. Returns the number of
 // affected clients, or nothing if the command is invalid.
-[[nodiscard]] std::optional<uint64_t> interrupt_for_peer(Context& context,
-                                                         std::string_view command);
+[[nodiscard]] std::optional<uint64_t> kill_or_unblock_for_peer(Context& context,
+                                                               std::string_view command);
 // Returns the node to which the client `id` is connected; `id` may come from any node's CLIENT
 // LIST. For a client of this node, returns NodeId() and changes `id` to the local connection id.
 [[nodiscard]] NodeId localize_client_id(Context& context, int64_t& id);

@@ -32,14 +32,14 @@ struct InfoSources {
   bool is_cluster = false;
   bool has_majority = true;
   bool is_volatile = false;
-  uint16_t port = 0;        // the port that the client connected to
-  std::string policy = {};  // maxmemory-policy; empty if it is unknown
-  std::array<kv::KeyspaceUsage, redis::kDatabases> usage = {};  // indexed by database
+  uint16_t port = 0;                 // the port that the client connected to
+  std::string eviction_policy = {};  // maxmemory-policy; empty if it is unknown
+  std::array<kv::KeyspaceUsage, redis::kDatabaseCount> usage = {};  // indexed by database
 };
 
 // Returns 40 hexadecimal digits that change with each start of the process.
 std::string run_id_of(const Context& context) {
-  uint64_t state = mix64(context.process) ^ static_cast<uint64_t>(context.started_at.nanos());
+  uint64_t state = mix64(context.process_id) ^ static_cast<uint64_t>(context.started_at.nanos());
   std::string id;
   while (id.size() < 40) {
     state = mix64(state + 1);
@@ -67,7 +67,7 @@ void add_server(const InfoSources& sources, InfoWriter& writer) {
   writer.line("os", "Linux");
   writer.line("arch_bits", 64);
   writer.line("multiplexing_api", "epoll");
-  writer.line("process_id", context.process);
+  writer.line("process_id", context.process_id);
   writer.line("run_id", run_id_of(context));
   const NodeView* const self = view.node(view.self);
   uint64_t port = 0;
@@ -86,13 +86,13 @@ void add_clients(const InfoSources& sources, InfoWriter& writer) {
   writer.line("connected_clients", sources.context.server.connections());
   writer.line("maxclients", sources.context.server.connections_max());
   uint64_t blocked = 0;
-  for (const std::shared_ptr<Connection>& each : sources.context.server.all_connections()) {
-    if (client_of(*each).is_waiting()) {
+  for (const std::shared_ptr<Connection>& connection : sources.context.server.all_connections()) {
+    if (client_of(*connection).is_waiting()) {
       ++blocked;
     }
   }
   writer.line("blocked_clients", blocked);
-  writer.line("pubsub_clients", sources.context.subscribers.clients());
+  writer.line("pubsub_clients", sources.context.subscribers.client_count());
   writer.line("tracking_clients", sources.context.tracking.stats().clients);
 }
 
@@ -129,18 +129,18 @@ void add_memory(const InfoSources& sources, InfoWriter& writer) {
     add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
     writer.line("used_memory_fences", stats.fence_bytes);
     writer.line("fences", stats.fences);
-    writer.line("lazyfree_pending_objects", stats.flushed_keys);
-    add_size("total_system_memory", stats.system_bytes);
+    writer.line("lazyfree_pending_objects", stats.lazyfree_pending_keys);
+    add_size("total_system_memory", stats.system_memory_bytes);
     writer.line("mem_fragmentation_ratio",
                 format_quotient(stats.resident_bytes, std::max<uint64_t>(stats.state_bytes, 1)));
   }
   uint64_t bytes = 0;
   std::ranges::for_each(sources.usage,
-                        [&bytes](const kv::KeyspaceUsage& each) { bytes += each.bytes; });
+                        [&bytes](const kv::KeyspaceUsage& db_usage) { bytes += db_usage.bytes; });
   writer.line("used_memory_dataset", bytes);
   add_size("maxmemory", sources.context.memory_limit());
-  if (!sources.policy.empty()) {
-    writer.line("maxmemory_policy", sources.policy);
+  if (!sources.eviction_policy.empty()) {
+    writer.line("maxmemory_policy", sources.eviction_policy);
   }
 }
 
@@ -158,16 +158,18 @@ void add_persistence(const InfoSources& sources, InfoWriter& writer) {
 }
 
 void add_stats(const InfoSources& sources, InfoWriter& writer) {
-  writer.line("total_connections_received", sources.context.server.accepted());
-  writer.line("rejected_connections", sources.context.server.refused());
-  writer.line("total_commands_processed", sources.context.commands);
-  writer.line("instantaneous_ops_per_sec", sources.context.rate.last(sources.context.clock.now()));
-  writer.line("total_error_replies", sources.context.errors);
+  writer.line("total_connections_received", sources.context.server.accepted_count());
+  writer.line("rejected_connections", sources.context.server.refused_count());
+  writer.line("total_commands_processed", sources.context.command_count);
+  writer.line("instantaneous_ops_per_sec",
+              sources.context.command_rate.last_second_count(sources.context.clock.now()));
+  writer.line("total_error_replies", sources.context.error_count);
   if (sources.context.process_stats) {
-    const ProcessStats now = sources.context.process_stats();
+    const ProcessStats current_stats = sources.context.process_stats();
     for (const auto& [name, count] : {std::pair("expired_keys", &ProcessStats::expired_keys),
                                       std::pair("evicted_keys", &ProcessStats::evicted_keys)}) {
-      writer.line(name, now.*count - std::min(now.*count, sources.context.stats_at_reset.*count));
+      writer.line(name, current_stats.*count -
+                            std::min(current_stats.*count, sources.context.stats_at_reset.*count));
     }
   }
   writer.line("total_net_input_bytes", sources.context.server.received_bytes());
@@ -175,13 +177,13 @@ void add_stats(const InfoSources& sources, InfoWriter& writer) {
   writer.line("keyspace_hits", sources.context.lookups.hits);
   writer.line("keyspace_misses", sources.context.lookups.misses);
   const Subscribers& subscribers = sources.context.subscribers;
-  writer.line("pubsub_channels", subscribers.topics(redis::SubscriptionKind::kChannel));
-  writer.line("pubsub_patterns", subscribers.topics(redis::SubscriptionKind::kPattern));
-  writer.line("pubsubshard_channels", subscribers.topics(redis::SubscriptionKind::kShard));
-  const TrackingTable::Stats tracked = sources.context.tracking.stats();
-  writer.line("tracking_total_keys", tracked.keys);
-  writer.line("tracking_total_items", tracked.items);
-  writer.line("tracking_total_prefixes", tracked.prefixes);
+  writer.line("pubsub_channels", subscribers.topic_count(redis::SubscriptionKind::kChannel));
+  writer.line("pubsub_patterns", subscribers.topic_count(redis::SubscriptionKind::kPattern));
+  writer.line("pubsubshard_channels", subscribers.topic_count(redis::SubscriptionKind::kShard));
+  const TrackingTable::Stats tracking_stats = sources.context.tracking.stats();
+  writer.line("tracking_total_keys", tracking_stats.keys);
+  writer.line("tracking_total_items", tracking_stats.items);
+  writer.line("tracking_total_prefixes", tracking_stats.prefixes);
   writer.line("quorate_reads_here", sources.context.local_reads);
 }
 
@@ -218,8 +220,8 @@ void add_cpu(const InfoSources& sources, InfoWriter& writer) {
       const std::string micros = std::to_string(1'000'000 + time.micros() % 1'000'000).substr(1);
       return std::to_string(time.micros() / 1'000'000) + "." + micros;
     };
-    writer.line("used_cpu_sys", seconds(stats.system));
-    writer.line("used_cpu_user", seconds(stats.user));
+    writer.line("used_cpu_sys", seconds(stats.system_cpu_time));
+    writer.line("used_cpu_user", seconds(stats.user_cpu_time));
     writer.line("used_cpu_sys_children", seconds({}));
     writer.line("used_cpu_user_children", seconds({}));
   }
@@ -304,7 +306,7 @@ constexpr InfoSection kSentinelSections[] = {
     {"sentinel", "Sentinel", true, add_sentinel},
 };
 
-bool is_wanted(const InfoSection& section, const std::vector<std::string>& words) {
+bool is_section_requested(const InfoSection& section, const std::vector<std::string>& words) {
   if (words.empty()) {
     return section.by_default;
   }
@@ -342,14 +344,14 @@ void collect_and_reply(const ReplyTarget& target, bool counts_keys,
   counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {
     ++info->pending_count;
-    read_setting(client, redis::kPolicySetting,
+    read_setting(client, redis::kEvictionPolicySetting,
                  [info](const Status& status, std::string_view value) {
-                   info->sources.policy = status.ok() ? value : "";
+                   info->sources.eviction_policy = status.ok() ? value : "";
                    info->on_part_done();
                  });
   }
   counts_keys = counts_keys && client.login().has_rights(rights::kRead, "");
-  for (redis::DbIndex db = 0; counts_keys && db < redis::kDatabases; ++db) {
+  for (redis::DbIndex db = 0; counts_keys && db < redis::kDatabaseCount; ++db) {
     ++info->pending_count;
     context.kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
                      [info, db](const Result<kv::KeyspaceUsage>& usage, const auto&) {
@@ -386,14 +388,14 @@ void write_memory_stats(const InfoSources& sources, ReplyWriter& reply) {
               stats.resident_bytes - std::min(stats.resident_bytes, stats.state_bytes));
 }
 
-// Adds the command and its subcommands to `all`, except those without recorded latencies.
+// Adds the command and its subcommands to `entries`, except those without recorded latencies.
 void collect_latencies(const CommandTable::Entry& entry,
-                       std::vector<const CommandTable::Entry*>& all) {
+                       std::vector<const CommandTable::Entry*>& entries) {
   if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
-    all.push_back(&entry);
+    entries.push_back(&entry);
   }
   for (const CommandTable::Entry* subcommand : entry.subcommands) {
-    collect_latencies(*subcommand, all);
+    collect_latencies(*subcommand, entries);
   }
 }
 
@@ -404,7 +406,8 @@ void write_latencies(const Histogram& seconds, ReplyWriter& reply) {
   std::vector<std::pair<uint64_t, uint64_t>> buckets;
   for (int bits = kFirstBucketBits; bits <= Histogram::kValueBits; ++bits) {
     const bool is_last = bits == Histogram::kValueBits;
-    const uint64_t cumulative_count = is_last ? seconds.count() : seconds.count_below_power(bits);
+    const uint64_t cumulative_count =
+        is_last ? seconds.count() : seconds.count_below_power_of_two(bits);
     if (cumulative_count > (buckets.empty() ? 0 : buckets.back().second)) {
       buckets.emplace_back((uint64_t{1} << bits) / 1'000, cumulative_count);
     }
@@ -425,10 +428,10 @@ void run_latency_histogram(Client& client, Arguments arguments, ReplyWriter& rep
   CommandTable& table = client.context().table;
   std::vector<const CommandTable::Entry*> found;
   // A repeated name is reported once, because thousands of histograms would block the event loop.
-  std::unordered_set<const CommandTable::Entry*> named;
+  std::unordered_set<const CommandTable::Entry*> seen_commands;
   for (const std::string_view name : arguments.subspan(2)) {
     if (const CommandTable::Entry* const entry = table.find(name);
-        entry != nullptr && named.insert(entry).second) {
+        entry != nullptr && seen_commands.insert(entry).second) {
       collect_latencies(*entry, found);
     }
   }
@@ -456,14 +459,14 @@ void start_info(Client& client, Arguments arguments, ReplyTicket ticket) {
   for (const std::string_view word : arguments.subspan(1)) {
     words.push_back(lower_case(word));
   }
-  std::span<const InfoSection> all = kSections;
+  std::span<const InfoSection> available_sections = kSections;
   if (client.context().is_sentinel) {
-    all = kSentinelSections;
+    available_sections = kSentinelSections;
   }
   std::vector<const InfoSection*> sections;
   bool counts_keys = false;
-  for (const InfoSection& section : all) {
-    if (is_wanted(section, words)) {
+  for (const InfoSection& section : available_sections) {
+    if (is_section_requested(section, words)) {
       sections.push_back(&section);
       counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
     }

@@ -26,15 +26,15 @@ using AcceptResult = Session::AcceptResult;
 struct KvArguments {
   // The options that a command supports; any other one is a syntax error.
   enum OptionFlag : uint32_t {
-    kBare = 1u << 0,    // NOVALUE
-    kPage = 1u << 1,    // COUNT n, REV, AFTER place
-    kKeys = 1u << 2,    // PREFIX key, FROM key, BELOW key
-    kValues = 1u << 3,  // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
-    kCost = 1u << 4,    // COST n
-    kAfter = 1u << 5,   // PREFIX key, AFTER cursor
+    kNoValue = 1u << 0,            // NOVALUE
+    kPagingOptions = 1u << 1,      // COUNT n, REV, AFTER place
+    kKeyRangeOptions = 1u << 2,    // PREFIX key, FROM key, BELOW key
+    kValueRangeOptions = 1u << 3,  // EQUALS value, FROM value, ABOVE value, TO value, BELOW value
+    kCost = 1u << 4,               // COST n
+    kWatchOptions = 1u << 5,       // PREFIX key, AFTER cursor
   };
 
-  bool is_bare = false;
+  bool omits_values = false;
   bool backwards = false;
   uint64_t count = 0;
   uint64_t cost = 1;
@@ -54,34 +54,34 @@ struct KvArguments {
                                  uint32_t allowed_options, std::string& error);
 };
 
-using Text = std::optional<std::string_view>;
+using OptionalText = std::optional<std::string_view>;
 
 struct TextOption {
   std::string_view word;
   uint32_t flag;
-  Text& (*field)(KvArguments& words);
+  OptionalText& (*field)(KvArguments& words);
 };
-constexpr TextOption kTexts[] = {
-    {"after", KvArguments::kPage | KvArguments::kAfter,
-     [](KvArguments& arguments) -> Text& { return arguments.after; }},
-    {"prefix", KvArguments::kKeys | KvArguments::kAfter,
-     [](KvArguments& arguments) -> Text& { return arguments.prefix; }},
-    {"equals", KvArguments::kValues,
-     [](KvArguments& arguments) -> Text& { return arguments.range.equals; }},
-    {"from", KvArguments::kKeys | KvArguments::kValues,
-     [](KvArguments& arguments) -> Text& { return arguments.range.from; }},
-    {"above", KvArguments::kValues,
-     [](KvArguments& arguments) -> Text& { return arguments.range.above; }},
-    {"to", KvArguments::kValues,
-     [](KvArguments& arguments) -> Text& { return arguments.range.to; }},
-    {"below", KvArguments::kKeys | KvArguments::kValues,
-     [](KvArguments& arguments) -> Text& { return arguments.range.below; }},
+constexpr TextOption kTextOptions[] = {
+    {"after", KvArguments::kPagingOptions | KvArguments::kWatchOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.after; }},
+    {"prefix", KvArguments::kKeyRangeOptions | KvArguments::kWatchOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.prefix; }},
+    {"equals", KvArguments::kValueRangeOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.range.equals; }},
+    {"from", KvArguments::kKeyRangeOptions | KvArguments::kValueRangeOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.range.from; }},
+    {"above", KvArguments::kValueRangeOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.range.above; }},
+    {"to", KvArguments::kValueRangeOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.range.to; }},
+    {"below", KvArguments::kKeyRangeOptions | KvArguments::kValueRangeOptions,
+     [](KvArguments& arguments) -> OptionalText& { return arguments.range.below; }},
 };
 
 bool KvArguments::read_flag(std::string_view word, uint32_t allowed_options) {
-  if (equals_ignore_case(word, "novalue") && (allowed_options & kBare) != 0) {
-    is_bare = true;
-  } else if (equals_ignore_case(word, "rev") && (allowed_options & kPage) != 0) {
+  if (equals_ignore_case(word, "novalue") && (allowed_options & kNoValue) != 0) {
+    omits_values = true;
+  } else if (equals_ignore_case(word, "rev") && (allowed_options & kPagingOptions) != 0) {
     backwards = true;
   } else {
     return false;
@@ -91,10 +91,10 @@ bool KvArguments::read_flag(std::string_view word, uint32_t allowed_options) {
 
 bool KvArguments::read_text(std::string_view word, std::string_view text,
                             uint32_t allowed_options) {
-  for (const TextOption& each : kTexts) {
-    if (equals_ignore_case(word, each.word) && (allowed_options & each.flag) != 0 &&
-        !each.field(*this).has_value()) {
-      each.field(*this) = text;
+  for (const TextOption& option : kTextOptions) {
+    if (equals_ignore_case(word, option.word) && (allowed_options & option.flag) != 0 &&
+        !option.field(*this).has_value()) {
+      option.field(*this) = text;
       return true;
     }
   }
@@ -105,7 +105,7 @@ bool KvArguments::read_number(std::string_view word, std::string_view text,
                               uint32_t allowed_options, std::string& error) {
   uint64_t number = 0;
   const bool is_number = parse_whole_number(text, number);
-  if (equals_ignore_case(word, "count") && (allowed_options & kPage) != 0) {
+  if (equals_ignore_case(word, "count") && (allowed_options & kPagingOptions) != 0) {
     count = number;
   } else if (equals_ignore_case(word, "cost") && (allowed_options & kCost) != 0) {
     cost = number;
@@ -147,13 +147,13 @@ int64_t staleness_millis(const state::AnswerOrigin& origin) {
 // Writes the first two of the three elements of a page: the cursor of the next page (empty after
 // the last page) and the items. The caller appends the third, which is the staleness of the read.
 template <class Items, class ItemOf>
-void write_item_page(std::string_view resume, const Items& items, bool with_values, ItemOf item_of,
-                     ReplyWriter& reply) {
+void write_item_page(std::string_view next_cursor, const Items& items, bool with_values,
+                     ItemOf item_of, ReplyWriter& reply) {
   reply.array(3);
-  reply.bulk(resume);
+  reply.bulk(next_cursor);
   reply.array(items.size());
-  for (const auto& each : items) {
-    const kv::Item item = item_of(each);
+  for (const auto& element : items) {
+    const kv::Item item = item_of(element);
     redis::write_kv_item(item.key, item.as_redis_key(), with_values, 0, reply);
   }
 }
@@ -167,7 +167,7 @@ auto reply_callback(Client& client, ReplyTicket ticket, Write write_reply) {
     target.report_if_timed_out(answer, origin);
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
-        write_refusal(answer.status(), reply);
+        write_status_error(answer.status(), reply);
       } else if constexpr (requires { write_reply(*answer, origin, reply); }) {
         write_reply(*answer, origin, reply);
       } else {
@@ -195,7 +195,7 @@ std::optional<ReplyTicket> begin_keyed_write(Client& client, const CommandWithKe
   return client.begin_write(client.database(), command.keys, bytes);
 }
 
-kv::Expiration lifetime_from(const redis::RequestedTtl& ttl) {
+kv::Expiration to_expiration(const redis::RequestedTtl& ttl) {
   switch (ttl.kind) {
     case redis::RequestedTtl::Kind::kNone: break;
     case redis::RequestedTtl::Kind::kKeep: return kv::Expiration::keep_ttl();
@@ -212,40 +212,40 @@ kv::Expiration lifetime_from(const redis::RequestedTtl& ttl) {
 // A KV.* command that is waiting for its group's response. The struct owns copies of the command
 // and the fence, because it may have to be resent. The group only recognizes a client's retry if it
 // has the RESP version of the first attempt, so a rejected retry is resent with the other version
-// (see may_have_other_protocol()).
+// (see may_be_protocol_mismatch()).
 struct PendingKvCommand {
-  ReplyTarget field;
+  ReplyTarget target;
   GroupId group;
   kv::RedisBatch batch;
   kv::WriteOptions options;
   std::string commands = {};
   std::string lock_name = {};  // the lock name that options.fence points to
-  bool uses_other_protocol = false;
+  bool uses_other_resp_version = false;
 };
 
 void propose_keyed(std::unique_ptr<PendingKvCommand> pending) {
-  PendingKvCommand& sent = *pending;
-  sent.field.client().context().kv.run(
-      sent.group, sent.batch, sent.options,
+  PendingKvCommand& request = *pending;
+  request.target.client().context().kv.propose_redis_batch(
+      request.group, request.batch, request.options,
       [pending = std::move(pending)](const Result<kv::RedisBatchResult>& result,
                                      const state::AnswerOrigin& origin) mutable {
-        pending->field.report_if_timed_out(result, origin);
-        if (may_have_other_protocol(pending->options, result.status()) &&
-            !std::exchange(pending->uses_other_protocol, true)) {
+        pending->target.report_if_timed_out(result, origin);
+        if (may_be_protocol_mismatch(pending->options, result.status()) &&
+            !std::exchange(pending->uses_other_resp_version, true)) {
           pending->batch.is_resp3 = !pending->batch.is_resp3;
-          pending->options.caller = pending->field.client().caller();
+          pending->options.caller = pending->target.client().caller();
           return propose_keyed(std::move(pending));
         }
         if (result.ok() && !result->first_revision.none() &&
             result->first_revision <= result->revision) {
-          pending->field.client().context().tracking.record_write(
-              pending->field.connection->id(),
+          pending->target.client().context().tracking.record_write(
+              pending->target.connection->id(),
               {pending->group, result->first_revision, result->revision});
         }
-        pending->field.finish([&](ReplyWriter& reply) {
+        pending->target.finish([&](ReplyWriter& reply) {
           if (!result.ok()) {
-            write_refusal(result.status(), reply);
-          } else if (pending->uses_other_protocol) {
+            write_status_error(result.status(), reply);
+          } else if (pending->uses_other_resp_version) {
             reply.out().append(convert_replies(result->replies, reply.protocol()));
           } else {
             reply.out().append(result->replies);
@@ -262,7 +262,7 @@ AcceptResult send_unbatched(Client& client, const CommandWithKeys& command) {
   }
   const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.track_reads(command.command, command.uses);
   auto pending = std::make_unique<PendingKvCommand>(
@@ -281,7 +281,7 @@ AcceptResult send_unbatched(Client& client, const CommandWithKeys& command) {
   pending->lock_name = pending->options.fence.lock;
   pending->options.fence.lock = pending->lock_name;
   propose_keyed(std::move(pending));
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // ---- reads --------------------------------------------------------------------------------------
@@ -296,7 +296,7 @@ AcceptResult send_get(Client& client, const CommandWithKeys& command) {
   }
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.track_reads(command.command, command.uses);
   client.context().kv.get(
@@ -306,20 +306,20 @@ AcceptResult send_get(Client& client, const CommandWithKeys& command) {
         target.report_if_timed_out(found, origin);
         target.finish([&](ReplyWriter& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
-            return write_refusal(found.status(), reply);
+            return write_status_error(found.status(), reply);
           }
           const redis::KeyEntry key = found.ok() ? found->item.as_redis_key() : redis::KeyEntry();
           redis::write_kv_get_reply(key, with_value, staleness_millis(origin), reply);
         });
       });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // KV.MGET key [key ...]
 AcceptResult send_get_many(Client& client, const CommandWithKeys& command) {
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.track_reads(command.command, command.uses);
   const auto write = [](const kv::GetManyResult& found, const state::AnswerOrigin& origin,
@@ -331,7 +331,7 @@ AcceptResult send_get_many(Client& client, const CommandWithKeys& command) {
   };
   client.context().kv.get_many({client.database(), command.keys}, client.read_options(),
                                reply_callback(client, *ticket, write));
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // ---- batches, which the Api splits by group -----------------------------------------------------
@@ -360,14 +360,14 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
   }
   const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   const auto write = [](const typename Verb::Answer& answer, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
   (client.context().kv.*send)(batch, client.write_options(),
                               reply_callback(client, *ticket, write));
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // KV.MPUT count key value [key value ...] [options]
@@ -380,7 +380,7 @@ AcceptResult send_put_many(Client& client, const CommandWithKeys& command) {
   }
   kv::PutMany batch{client.database(), options.condition.kind == kv::WriteCondition::Kind::kAbsent};
   for (size_t at = 0; at < pairs.size(); at += 2) {
-    batch.items.push_back({pairs[at], pairs[at + 1], lifetime_from(options.ttl)});
+    batch.items.push_back({pairs[at], pairs[at + 1], to_expiration(options.ttl)});
   }
   return send_batch(client, command, batch, &kv::Api::put_many);
 }
@@ -398,7 +398,7 @@ AcceptResult send_touch_many(Client& client, const CommandWithKeys& command) {
     return client.refuse(error);
   }
   return send_batch(client, command,
-                    kv::TouchMany{client.database(), lifetime_from(ttl), command.keys},
+                    kv::TouchMany{client.database(), to_expiration(ttl), command.keys},
                     &kv::Api::touch_many);
 }
 
@@ -420,7 +420,7 @@ AcceptResult check_and_send(Client& client, Arguments arguments) {
   }
   // A read with a fencing token (FENCE) must go through the Raft log, because the group records the
   // token in order to reject earlier holders of the lock.
-  if (!command.command.may_change() && !client.write_options().fence.none()) {
+  if (!command.command.may_change_state() && !client.write_options().fence.none()) {
     return send_unbatched(client, command);
   }
   return kSend(client, command);
@@ -441,11 +441,11 @@ void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
       if (status.ok()) {
         reply.ok();
       } else {
-        write_refusal(status, reply);
+        write_status_error(status, reply);
       }
     });
   };
-  if (client.transaction().watched() != 0) {
+  if (client.transaction().watched_count() != 0) {
     return done(Status(Code::kInvalidArgument, "this connection watches keys of another keyspace"));
   }
   client.login().use_keyspace(std::string(arguments[1]), std::move(done));
@@ -460,97 +460,101 @@ constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
 // reserves enough that only a few such scans can be in flight on one connection.
-size_t expected_reply_bytes(const KvArguments& words) {
-  if (words.is_bare) {
-    return Client::kUnknownBytes;
+size_t expected_reply_bytes(const KvArguments& options) {
+  if (options.omits_values) {
+    return Client::kDefaultReplyBytes;
   }
   return limits::kRespOutputBytesMax / 4;
 }
 
 // KV.SCAN [options]
 AcceptResult scan(Client& client, Arguments arguments) {
-  KvArguments words;
-  const std::string error =
-      words.read(arguments, 1, KvArguments::kPage | KvArguments::kKeys | KvArguments::kBare);
-  const bool has_range = words.range.from.has_value() || words.range.below.has_value();
-  if (!error.empty() || (has_range && words.prefix.has_value())) {
+  KvArguments options;
+  const std::string error = options.read(
+      arguments, 1,
+      KvArguments::kPagingOptions | KvArguments::kKeyRangeOptions | KvArguments::kNoValue);
+  const bool has_range = options.range.from.has_value() || options.range.below.has_value();
+  if (!error.empty() || (has_range && options.prefix.has_value())) {
     return client.refuse(error.empty() ? kSyntaxError : std::string_view(error));
   }
-  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(options));
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
-  const std::string prefix_end = kv::prefix_end(words.prefix.value_or(""));
+  const std::string prefix_end = kv::prefix_end(options.prefix.value_or(""));
   std::string range_storage;
   kv::Scan query{.keyspace = client.database(),
-                 .range = {words.range.from.value_or(""), words.range.below.value_or("")},
-                 .backwards = words.backwards,
-                 .with_values = !words.is_bare,
-                 .limit = words.count == 0 ? kCountDefault : words.count,
+                 .range = {options.range.from.value_or(""), options.range.below.value_or("")},
+                 .backwards = options.backwards,
+                 .with_values = !options.omits_values,
+                 .limit = options.count == 0 ? kCountDefault : options.count,
                  .bytes_max = kKvPageBytesMax};
-  if (words.prefix.has_value()) {
-    query.range = {*words.prefix, prefix_end};
+  if (options.prefix.has_value()) {
+    query.range = {*options.prefix, prefix_end};
   }
-  if (words.after.has_value() && !words.after->empty()) {
-    query.range = kv::remaining_range(query.range, *words.after, query.backwards, range_storage);
+  if (options.after.has_value() && !options.after->empty()) {
+    query.range = kv::remaining_range(query.range, *options.after, query.backwards, range_storage);
   }
   client.context().kv.scan(
       query, client.read_options(),
-      reply_callback(client, *ticket,
-                     [bare = words.is_bare](const kv::ScanPage& page,
-                                            const state::AnswerOrigin& origin, ReplyWriter& reply) {
-                       write_item_page(
-                           page.resume, page.items, !bare,
-                           [](const kv::Item& item) { return item; }, reply);
-                       reply.integer(staleness_millis(origin));
-                     }));
-  return AcceptResult::kYes;
+      reply_callback(
+          client, *ticket,
+          [omits_values = options.omits_values](
+              const kv::ScanPage& page, const state::AnswerOrigin& origin, ReplyWriter& reply) {
+            write_item_page(
+                page.resume, page.items, !omits_values, [](const kv::Item& item) { return item; },
+                reply);
+            reply.integer(staleness_millis(origin));
+          }));
+  return AcceptResult::kAccepted;
 }
 
 // KV.FIND index [options]
 AcceptResult find(Client& client, Arguments arguments) {
-  KvArguments words;
-  const std::string error =
-      words.read(arguments, 2, KvArguments::kPage | KvArguments::kValues | KvArguments::kBare);
+  KvArguments options;
+  const std::string error = options.read(
+      arguments, 2,
+      KvArguments::kPagingOptions | KvArguments::kValueRangeOptions | KvArguments::kNoValue);
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const Result<kv::IndexScanRange> bounds = kv::bounds_of(words.range);
+  const Result<kv::IndexScanRange> bounds = kv::bounds_of(options.range);
   if (!bounds.ok()) {
     return client.refuse("ERR " + bounds.status().message());
   }
-  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(options));
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
-  client.context().kv.find(
+  client.context().kv.find_by_index(
       {.keyspace = client.database(),
        .index = arguments[1],
        .begin = bounds->begin,
        .end = bounds->end,
-       .after = words.after.value_or(""),
-       .backwards = words.backwards,
-       .with_values = !words.is_bare,
-       .limit = words.count == 0 ? kCountDefault : words.count,
+       .after = options.after.value_or(""),
+       .backwards = options.backwards,
+       .with_values = !options.omits_values,
+       .limit = options.count == 0 ? kCountDefault : options.count,
        .bytes_max = kKvPageBytesMax},
       client.read_options(),
-      reply_callback(client, *ticket,
-                     [bare = words.is_bare](const kv::FindResult& hits,
-                                            const state::AnswerOrigin& origin, ReplyWriter& reply) {
-                       const auto item_of = [](const kv::IndexHit& hit) {
-                         kv::Item item = hit.item;
-                         item.key = hit.key();
-                         return item;
-                       };
-                       write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
-                       reply.integer(staleness_millis(origin));
-                     }));
-  return AcceptResult::kYes;
+      reply_callback(
+          client, *ticket,
+          [omits_values = options.omits_values](
+              const kv::FindResult& hits, const state::AnswerOrigin& origin, ReplyWriter& reply) {
+            const auto item_of = [](const kv::IndexHit& hit) {
+              kv::Item item = hit.item;
+              item.key = hit.key();
+              return item;
+            };
+            write_item_page(hits.resume, hits.hits, !omits_values, item_of, reply);
+            reply.integer(staleness_millis(origin));
+          }));
+  return AcceptResult::kAccepted;
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-constexpr auto write_changed = [](const kv::AdminResult& result, ReplyWriter& reply) {
+constexpr auto write_changed_flag = [](const kv::AdminResult& result, ReplyWriter& reply) {
   reply.integer(result.steps > 0 ? 1 : 0);
 };
 
@@ -562,7 +566,7 @@ AcceptResult create_index(Client& client, Arguments arguments) {
   }
   const std::optional<ReplyTicket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
     client.audit("kv.createindex " + std::string(arguments[1]), "asked");
@@ -572,30 +576,30 @@ AcceptResult create_index(Client& client, Arguments arguments) {
                                     .path = arguments[2],
                                     .unique = is_unique},
                                    client.write_options(),
-                                   reply_callback(client, *ticket, write_changed));
-  return AcceptResult::kYes;
+                                   reply_callback(client, *ticket, write_changed_flag));
+  return AcceptResult::kAccepted;
 }
 
 // KV.DROPINDEX index
 AcceptResult drop_index(Client& client, Arguments arguments) {
   const std::optional<ReplyTicket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
     client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
   }
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),
-                                 reply_callback(client, *ticket, write_changed));
-  return AcceptResult::kYes;
+                                 reply_callback(client, *ticket, write_changed_flag));
+  return AcceptResult::kAccepted;
 }
 
 // KV.INDEXES
 AcceptResult indexes(Client& client, Arguments) {
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.context().kv.indexes(
       {.keyspace = client.database()}, client.read_options(),
@@ -610,7 +614,7 @@ AcceptResult indexes(Client& client, Arguments) {
           reply.field("entries", index.entries);
         }
       }));
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // ---- KV.TXN -------------------------------------------------------------------------------------
@@ -618,12 +622,12 @@ AcceptResult indexes(Client& client, Arguments) {
 // KV.TXN [IF ...] ... THEN n command ... [ELSE n command ...]
 AcceptResult txn(Client& client, Arguments arguments) {
   if (client.connection().in_flight() > 0) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
-  const auto words = std::make_shared<TxnArgumentParser>();
-  std::string error = words->read(arguments.subspan(1));
+  const auto parser = std::make_shared<TxnArgumentParser>();
+  std::string error = parser->parse(arguments.subspan(1));
   Route route;
-  for (const TxnArgumentParser::TxnCommand& step : words->steps()) {
+  for (const TxnArgumentParser::TxnCommand& step : parser->steps()) {
     if (error.empty()) {
       if (client.add_route(*step.command, step.arguments, route)) {
         error = client.command_error(*step.command, step.arguments);
@@ -638,10 +642,10 @@ AcceptResult txn(Client& client, Arguments arguments) {
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const kv::RedisBatch batch = words->run();
+  const kv::RedisBatch batch = parser->to_batch();
   // A transaction that only reads stays out of the log, or a reader could occupy every replica.
   const bool writes =
-      std::ranges::any_of(words->steps(), [](const TxnArgumentParser::TxnCommand& step) {
+      std::ranges::any_of(parser->steps(), [](const TxnArgumentParser::TxnCommand& step) {
         return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
       });
   client.start(route.group,
@@ -650,13 +654,13 @@ AcceptResult txn(Client& client, Arguments arguments) {
                 .writes = writes,
                 .has_speculative = batch.is_speculative,
                 .batch = batch},
-               [&client, ticket = *client.begin_exclusive(), words](
+               [&client, ticket = *client.begin_exclusive(), parser](
                    const Status& status, const kv::RedisBatchResult& result) {
                  client.finish(
                      ticket, status, NoResponsePolicy::kReplyWithError,
-                     [&](ReplyWriter& reply) { TxnArgumentParser::write(result, reply); });
+                     [&](ReplyWriter& reply) { TxnArgumentParser::write_reply(result, reply); });
                });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // ---- KV.LIMIT -----------------------------------------------------------------------------------
@@ -672,8 +676,8 @@ void write_limit_result(const kv::RateLimitResult& result, ReplyWriter& reply) {
 // KV.LIMIT name burst tokens milliseconds [COST n]
 AcceptResult limit(Client& client, Arguments arguments) {
   kv::RateLimit command{.keyspace = client.database(), .name = arguments[1]};
-  KvArguments words;
-  std::string error = words.read(arguments, 5, KvArguments::kCost);
+  KvArguments options;
+  std::string error = options.read(arguments, 5, KvArguments::kCost);
   uint64_t millis = 0;
   if (!parse_whole_number(arguments[2], command.burst) ||
       !parse_whole_number(arguments[3], command.tokens) ||
@@ -681,7 +685,7 @@ AcceptResult limit(Client& client, Arguments arguments) {
     return client.refuse(kNotAnInteger);
   }
   command.period = Duration::millis(static_cast<int64_t>(millis));
-  command.cost = words.cost;
+  command.cost = options.cost;
   if (const Status status = verb::check(command); error.empty() && !status.ok()) {
     error = error_text(status);
   }
@@ -691,11 +695,11 @@ AcceptResult limit(Client& client, Arguments arguments) {
   const std::optional<ReplyTicket> ticket =
       client.begin_write(command.keyspace, {&command.name, 1});
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.context().kv.write(command, client.write_options(),
                             reply_callback(client, *ticket, write_limit_result));
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // ---- KV.WATCH -----------------------------------------------------------------------------------
@@ -715,14 +719,14 @@ class WatchSink final : public kv::Watches::Sink {
   WatchSink(Connection& connection, ReplyTicket ticket)
       : connection_(connection.weak_from_this()), ticket_(ticket) {}
 
-  [[nodiscard]] bool is_over() const { return is_finished_; }
+  [[nodiscard]] bool is_finished() const { return is_finished_; }
   [[nodiscard]] bool is_disconnected() const override { return open_connection() == nullptr; }
-  [[nodiscard]] bool has_room() const override {
+  [[nodiscard]] bool is_writable() const override {
     const std::shared_ptr<Connection> connection = open_connection();
-    return connection != nullptr && connection->output_bytes() < kRoomBytes &&
-           connection->has_room_for(limits::kRequestBytesMax);
+    return connection != nullptr && connection->output_bytes() < kUnsentBytesMax &&
+           connection->try_make_room_for(limits::kRequestBytesMax);
   }
-  [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
+  [[nodiscard]] bool notify_when_writable(UniqueFunction<void()> wake) override {
     const std::shared_ptr<Connection> connection = open_connection();
     if (connection == nullptr || connection->output_bytes() == 0) {
       return false;
@@ -733,7 +737,7 @@ class WatchSink final : public kv::Watches::Sink {
   [[nodiscard]] Result<const Caller*> caller() override {
     const std::shared_ptr<Connection> connection = open_connection();
     if (connection != nullptr) {
-      client_of(*connection).login().recheck();
+      client_of(*connection).login().recheck_credentials();
     }
     if (connection == nullptr || client_of(*connection).login().is_anonymous()) {
       return Status(Code::kUnauthenticated, "Authentication required.");
@@ -765,7 +769,7 @@ class WatchSink final : public kv::Watches::Sink {
       }
     });
     if (is_large && connection != nullptr) {
-      connection->push_shared(shared_change(group, change, *connection));
+      connection->push_shared(encode_shared_change(group, change, *connection));
     }
   }
   // Sends a "progress" event if no change was sent since the last heartbeat. It advances the
@@ -786,11 +790,11 @@ class WatchSink final : public kv::Watches::Sink {
       return;
     }
     if (!is_started_) {
-      connection->finish(ticket_, [&](ReplyWriter& reply) { write_refusal(status, reply); });
+      connection->finish(ticket_, [&](ReplyWriter& reply) { write_status_error(status, reply); });
     } else {
       connection->push([&](ReplyWriter& reply) { write_end(status, reply); });
     }
-    client_of(*connection).key_watch = 0;
+    client_of(*connection).key_watch_id = 0;
   }
 
  private:
@@ -816,11 +820,12 @@ class WatchSink final : public kv::Watches::Sink {
     }
   }
   // Encodes a large change once for all watchers.
-  static std::shared_ptr<const std::string> shared_change(GroupId group, const kv::Change& change,
-                                                          Connection& connection) {
+  static std::shared_ptr<const std::string> encode_shared_change(GroupId group,
+                                                                 const kv::Change& change,
+                                                                 Connection& connection) {
     constexpr size_t kFramingBytes = 256;
-    auto& cache = client_of(connection).context().large_changes;
-    std::erase_if(cache, [](const auto& each) { return each.second.expired(); });
+    auto& cache = client_of(connection).context().large_change_cache;
+    std::erase_if(cache, [](const auto& entry) { return entry.second.expired(); });
     std::weak_ptr<const std::string>& cached =
         cache[{group, change.revision, connection.protocol()}];
     if (!cached.expired()) {
@@ -854,7 +859,7 @@ class WatchSink final : public kv::Watches::Sink {
       reply.push(2);
       reply.bulk("error");
     }
-    write_refusal(status, reply);
+    write_status_error(status, reply);
   }
 
   const std::weak_ptr<Connection> connection_;
@@ -866,9 +871,9 @@ class WatchSink final : public kv::Watches::Sink {
 
 // KV.WATCH [PREFIX key] [AFTER cursor]
 void start_kv_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
-  KvArguments words;
-  std::string error = words.read(arguments, 1, KvArguments::kAfter);
-  if (client.key_watch != 0) {
+  KvArguments options;
+  std::string error = options.read(arguments, 1, KvArguments::kWatchOptions);
+  if (client.key_watch_id != 0) {
     error = "ERR this connection already has a watch; end it with KV.UNWATCH";
   }
   if (!error.empty()) {
@@ -876,13 +881,13 @@ void start_kv_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   kv::Watches& watches = client.context().key_watches;
   const auto sink = std::make_shared<WatchSink>(client.connection(), ticket);
-  Result<kv::Watches::WatchSpec> spec =
-      watches.admit(client.caller(), client.database(), words.prefix.value_or(""), words.after);
+  Result<kv::Watches::WatchSpec> spec = watches.validate_request(
+      client.caller(), client.database(), options.prefix.value_or(""), options.after);
   if (!spec.ok()) {
     return sink->on_end(spec.status());
   }
   const uint64_t id = watches.start(std::move(*spec), sink);
-  client.key_watch = sink->is_over() ? 0 : id;  // start() may already have ended it
+  client.key_watch_id = sink->is_finished() ? 0 : id;  // start() may already have ended it
 }
 
 void run_kv_unwatch(Client& client, Arguments, ReplyWriter& reply) {
@@ -893,7 +898,7 @@ void run_kv_unwatch(Client& client, Arguments, ReplyWriter& reply) {
 }  // namespace
 
 std::span<const CommandSpec> kv_specs() {
-  static const std::array kRows = {
+  static const std::array kSpecs = {
       keyed_spec<send_unbatched>("kv.put"),
       keyed_spec<send_get>("kv.get"),
       keyed_spec<send_unbatched>("kv.del"),
@@ -902,7 +907,7 @@ std::span<const CommandSpec> kv_specs() {
       keyed_spec<send_get_many>("kv.mget"),
       keyed_spec<send_delete_many>("kv.mdel"),
       keyed_spec<send_touch_many>("kv.mtouch"),
-      CommandSpec{"kv.use", 2, kAnyStateFlags, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{"kv.use", 2, kLoadingStaleNoScript, 0, 0, 0, "kv", "0.1.0",
                   "Selects the keyspace of this connection.", start_use},
       CommandSpec{
           "kv.scan", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
@@ -930,10 +935,10 @@ std::span<const CommandSpec> kv_specs() {
           limit},
       CommandSpec{"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
                   "Streams the changes of keys. Options: PREFIX, AFTER.", start_kv_watch},
-      CommandSpec{"kv.unwatch", 1, kNoMulti | kInPushMode, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{"kv.unwatch", 1, kNoMulti | kAllowedInPushMode, 0, 0, 0, "kv", "0.1.0",
                   "Stops the change events that KV.WATCH has started.", run_kv_unwatch},
   };
-  return kRows;
+  return kSpecs;
 }
 
 }  // namespace quorate::resp

@@ -17,7 +17,8 @@ constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
 
 bool is_key_command(const CommandSpec& spec) {
   return spec.action.runs_in_state_machine() ||
-         (spec.action.routing == ExecutionKind::kConcurrent && spec.group != redis::kMessageGroup);
+         (spec.action.execution_kind == ExecutionKind::kConcurrent &&
+          spec.group != redis::kPubsubCommandGroup);
 }
 
 // True if the command accepts the prefix ONCE, which is only useful for writes. After FENCE, even a
@@ -69,9 +70,9 @@ Session::AcceptResult run_once(Client& client, Arguments arguments) {
     // The group rejects a retry that is so old that its id may have been discarded. AGE is the time
     // since the client's first attempt. Add the request timeout, because the command may wait at
     // this node for that long before it is applied.
-    const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
+    const auto age_millis = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
     options.idempotency_key = state::key_for_retry(
-        options.idempotency_key, Duration::millis(since) + state::Command().timeout);
+        options.idempotency_key, Duration::millis(age_millis) + state::Command().timeout);
   }
   return client.accept_command_with(options, command);
 }
@@ -115,7 +116,7 @@ Session::AcceptResult run_read(Client& client, Arguments arguments) {
   // In the order of state::Consistency.
   static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
   const auto* const level = std::ranges::find_if(
-      kLevels, [&](std::string_view each) { return equals_ignore_case(arguments[1], each); });
+      kLevels, [&](std::string_view name) { return equals_ignore_case(arguments[1], name); });
   state::ReadMode mode{static_cast<state::Consistency>(level - std::begin(kLevels)), {}};
   Arguments command = arguments.subspan(2);
   bool is_valid = level != std::end(kLevels);

@@ -16,7 +16,7 @@ namespace {
 
 // A scan yields to the event loop after this much work, which takes about 20 ms. One unit is the
 // cost of matching one byte of a key against a simple pattern (see Glob::cost_per_byte()).
-constexpr uint64_t kScanWorkPerTurn = 8 * 1024 * 1024;
+constexpr uint64_t kScanWorkPerYield = 8 * 1024 * 1024;
 constexpr uint64_t kScanWorkPerKey = 512;
 
 // ---- KeyScanner ---------------------------------------------------------------------------------
@@ -31,7 +31,7 @@ class KeyScanner : public std::enable_shared_from_this<KeyScanner> {
     std::string after = {};            // in the first group, the scan starts after this key
     std::string prefix = {};           // only keys with this prefix are read
     uint64_t page_items = 0;           // 0 for the largest page
-    uint64_t random = 0;               // if nonzero, a seed for picking one random key
+    uint64_t random_seed = 0;          // if nonzero, a seed for picking one random key
     size_t cost_per_byte = 1;          // the work for each byte of a key, as for a pattern match
   };
   // Returning false ends the scan. The views in the page are only valid during the call.
@@ -43,8 +43,8 @@ class KeyScanner : public std::enable_shared_from_this<KeyScanner> {
   static void start(const ReplyTarget& target, ScanPlan plan, OnPage on_page,
                     WriteReply write_reply) {
     const std::string end = kv::prefix_end(plan.prefix);
-    const kv::Scan all{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
-    if (const Status status = kv::permit(target.client().caller(), all); !status.ok()) {
+    const kv::Scan full_scan{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
+    if (const Status status = kv::permit(target.client().caller(), full_scan); !status.ok()) {
       return target.fail(status);
     }
     std::make_shared<KeyScanner>(target, std::move(plan), std::move(on_page),
@@ -67,47 +67,47 @@ class KeyScanner : public std::enable_shared_from_this<KeyScanner> {
                                   .range = {begin_, end_},
                                   .with_values = false,
                                   .limit = plan_.page_items,
-                                  .bytes_max = kScanWorkPerTurn / plan_.cost_per_byte,
-                                  .random = plan_.random}),
+                                  .bytes_max = kScanWorkPerYield / plan_.cost_per_byte,
+                                  .random_key_seed = plan_.random_seed}),
                body);
     target_.client().context().kv.proposer().query(
-        {.group = plan_.groups[group_],
+        {.group = plan_.groups[group_index_],
          .service = state::ServiceId::kKv,
          .mode = state::kUnspecifiedRead,
          .body = body,
-         .user = user_hash_of(target_.client().caller())},
+         .user_hash = user_hash_of(target_.client().caller())},
         [self = shared_from_this()](const Status& status, std::string_view answer,
                                     const state::AnswerOrigin& origin) {
           const Result<kv::ScanPage> page = kv::result_of<kv::ScanPage>(status, answer);
           self->target_.report_if_timed_out(page, origin);
-          self->on_answer(page);
+          self->on_scan_result(page);
         });
   }
 
-  void on_answer(const Result<kv::ScanPage>& page) {
+  void on_scan_result(const Result<kv::ScanPage>& page) {
     if (!page.ok()) {
       return target_.fail(page.status());
     }
-    const bool wants_more = on_page_(plan_.groups[group_], *page);
+    const bool wants_more = on_page_(plan_.groups[group_index_], *page);
     if (page->resume.empty()) {
       begin_ = plan_.prefix;
     } else {
       begin_ = std::string(page->resume) + '\0';
     }
     if (page->resume.empty()) {
-      ++group_;
+      ++group_index_;
     }
-    if (!wants_more || group_ == plan_.groups.size() || target_.connection->is_closed()) {
+    if (!wants_more || group_index_ == plan_.groups.size() || target_.connection->is_closed()) {
       return target_.finish(write_reply_);
     }
     // If this node is the leader, query() calls back at once, so the scan would read all pages
     // without returning to the event loop. Count the work, and yield when it reaches
-    // kScanWorkPerTurn. The minimum cost per page also limits the depth of the recursion.
-    work_ += kScanWorkPerTurn / 32;
+    // kScanWorkPerYield. The minimum cost per page also limits the depth of the recursion.
+    work_ += kScanWorkPerYield / 32;
     for (const kv::Item& item : page->items) {
       work_ += kScanWorkPerKey + item.key.size() * plan_.cost_per_byte;
     }
-    if (work_ < kScanWorkPerTurn) {
+    if (work_ < kScanWorkPerYield) {
       return read_page();
     }
     work_ = 0;
@@ -119,14 +119,14 @@ class KeyScanner : public std::enable_shared_from_this<KeyScanner> {
   const ScanPlan plan_;
   OnPage on_page_;
   WriteReply write_reply_;
-  size_t group_ = 0;  // the index of the current group in plan_.groups
+  size_t group_index_ = 0;  // the index of the current group in plan_.groups
   std::string begin_;
   const std::string end_;
   uint64_t work_ = 0;  // since the last yield
 };
 
 // Returns the parameters for a scan of all keys in the selected database.
-KeyScanner::ScanPlan plan_of(Client& client) {
+KeyScanner::ScanPlan full_scan_plan(Client& client) {
   return {client.database(), client.context().kv.groups_of(client.database(), {})};
 }
 
@@ -150,12 +150,13 @@ struct ScanReplyKeys {
 // Wraps `write_reply` so that it also adds the command to SLOWLOG if the scan was slow.
 KeyScanner::WriteReply with_slow_log(Client& client, Arguments arguments,
                                      KeyScanner::WriteReply write_reply) {
-  return [&client, started_at = client.context().clock.now(), words = SlowLog::shorten(arguments),
+  return [&client, started_at = client.context().clock.now(),
+          words = SlowLog::truncate_arguments(arguments),
           write_reply = std::move(write_reply)](ReplyWriter& reply) mutable {
     write_reply(reply);
     Context& context = client.context();
     if (const Duration time = context.clock.now() - started_at; time >= context.slow_threshold) {
-      context.slow_log.add_shortened(client, time, std::move(words));
+      context.slow_log.add_truncated(client, time, std::move(words));
     }
   };
 }
@@ -195,7 +196,7 @@ std::string parse_scan(Arguments arguments, ScanOptions& options) {
 // Encodes the position at which a SCAN continues: the keyspace, a group, and the last key that was
 // scanned in it. If the keyspace has no such group, the scan continues in the group with the next
 // higher id.
-std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view after) {
+std::string encode_scan_position(kv::KeyspaceId keyspace, GroupId group, std::string_view after) {
   std::string position;
   Writer writer(position);
   writer.id(keyspace);
@@ -204,14 +205,14 @@ std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view
   return position;
 }
 
-// Makes `plan` resume a scan at `position`, which comes from position_of(). Returns false if the
-// position is empty, belongs to another keyspace, or lies beyond the plan's last Raft group.
+// Makes `plan` resume a scan at `position`, which comes from encode_scan_position(). Returns false
+// if the position is empty, belongs to another keyspace, or lies beyond the plan's last Raft group.
 bool resume_at(std::string_view position, KeyScanner::ScanPlan& plan) {
   Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
   const auto group = reader.id<GroupId>();
   plan.after = reader.rest();
-  std::erase_if(plan.groups, [group](GroupId each) { return each < group; });
+  std::erase_if(plan.groups, [group](GroupId candidate) { return candidate < group; });
   return !position.empty() && keyspace == plan.keyspace && !plan.groups.empty();
 }
 
@@ -236,12 +237,12 @@ struct ScanCall {
       }
     }
     if (!page.resume.empty()) {
-      position = position_of(keyspace, group, page.resume);
+      position = encode_scan_position(keyspace, group, page.resume);
     } else {
       if (group == last_group) {
         position = "";
       } else {
-        position = position_of(keyspace, group + 1, {});
+        position = encode_scan_position(keyspace, group + 1, {});
       }
     }
     return keys_left > 0 &&
@@ -264,15 +265,16 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!pattern.has_value()) {
     return target.fail(redis::kPatternTooLong);
   }
-  KeyScanner::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = full_scan_plan(client);
   plan.prefix = literal_prefix(options.pattern);
   plan.page_items = std::min<uint64_t>(options.count, limits::kScanItemsMax);
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto call = std::make_shared<ScanCall>(std::move(*pattern), options.type, options.count,
                                                plan.keyspace, plan.groups.back());
-  const auto write_reply = [&context, call, owner = client.connection().id()](ReplyWriter& reply) {
+  const auto write_reply = [&context, call,
+                            connection_id = client.connection().id()](ReplyWriter& reply) {
     const uint64_t next =
-        call->position.empty() ? 0 : context.cursors.remember(owner, call->position);
+        call->position.empty() ? 0 : context.cursors.create_cursor(connection_id, call->position);
     reply.array(2);
     reply.bulk(std::to_string(next));
     call->found.write(reply);
@@ -289,7 +291,7 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
             std::move(write));
       };
   if (const std::optional<std::string> saved_position =
-          cursor == 0 ? "" : context.cursors.find(cursor)) {
+          cursor == 0 ? "" : context.cursors.use_cursor(cursor)) {
     scan_from(*saved_position);
   } else {
     // This node does not know the cursor, so ask the others. Behind a load balancer or a shared
@@ -362,7 +364,7 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!pattern.has_value()) {
     return target.fail(redis::kPatternTooLong);
   }
-  KeyScanner::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = full_scan_plan(client);
   plan.prefix = literal_prefix(arguments[1]);
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto found = std::make_shared<KeysReply>(client.context().large_replies);
@@ -377,10 +379,10 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
 // Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that
 // group's keys with equal probability.
 void start_randomkey(Client& client, Arguments, ReplyTicket ticket) {
-  KeyScanner::ScanPlan plan = plan_of(client);
+  KeyScanner::ScanPlan plan = full_scan_plan(client);
   plan.page_items = 1;
-  plan.random = client.context().random() | 1;
-  const auto first = static_cast<std::ptrdiff_t>((plan.random >> 32) % plan.groups.size());
+  plan.random_seed = client.context().random() | 1;
+  const auto first = static_cast<std::ptrdiff_t>((plan.random_seed >> 32) % plan.groups.size());
   std::rotate(plan.groups.begin(), plan.groups.begin() + first, plan.groups.end());
   const auto found = std::make_shared<std::string>();
   const auto on_page = [found](GroupId, const kv::ScanPage& page) {
@@ -466,31 +468,31 @@ struct FlushCall {
 
 // Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too. The
 // caller's rights are checked only for the first batch; for the others, `caller` is null.
-void flush_in_steps(const std::shared_ptr<FlushCall>& call, redis::DbIndex db,
-                    const Caller* caller) {
+void flush_in_batches(const std::shared_ptr<FlushCall>& call, redis::DbIndex db,
+                      const Caller* caller) {
   Client& client = call->target.client();
   client.context().kv.delete_range(
       {.keyspace = kv::keyspace_of(client.keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
-      [call, db](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
+      [call, db](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
         const ReplyTarget& target = call->target;
-        if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+        if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
           target.client().context().run_after(kFlushRetryPause,
-                                              [call, db] { flush_in_steps(call, db, nullptr); });
-        } else if (removed.ok() && removed->more) {
-          flush_in_steps(call, db, nullptr);
+                                              [call, db] { flush_in_batches(call, db, nullptr); });
+        } else if (result.ok() && result->more) {
+          flush_in_batches(call, db, nullptr);
         } else {
-          call->on_database_done(removed.status());
+          call->on_database_done(result.status());
         }
       });
 }
 
 void flush_sync(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
   const auto call = std::make_shared<FlushCall>(
-      FlushCall{target, command.has_all_databases ? redis::kDatabases : size_t{1}});
-  for (redis::DbIndex db = 0; db < redis::kDatabases; ++db) {
-    if (command.has_all_databases || db == kv::db_of(command.keyspace)) {
-      flush_in_steps(call, db, caller);
+      FlushCall{target, command.include_all_databases ? redis::kDatabaseCount : size_t{1}});
+  for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
+    if (command.include_all_databases || db == kv::db_of(command.keyspace)) {
+      flush_in_batches(call, db, caller);
     }
   }
 }
@@ -499,13 +501,13 @@ void flush_sync(const ReplyTarget& target, const kv::Flush& command, const Calle
 void flush_async(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
   target.client().context().kv.flush(
       command, {.session = state::kOwnSession, .caller = caller},
-      [target, command](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
-        if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+      [target, command](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
+        if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
           target.client().context().run_after(
               kFlushRetryPause, [target, command] { flush_async(target, command, nullptr); });
-        } else if (!removed.ok()) {
-          target.fail(removed.status());
-        } else if (removed->more) {
+        } else if (!result.ok()) {
+          target.fail(result.status());
+        } else if (result->more) {
           flush_sync(target, command, nullptr);
         } else {
           target.finish([](ReplyWriter& reply) { reply.ok(); });
@@ -563,11 +565,11 @@ void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket tick
 void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = reply_target_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
-  int64_t wanted = 0;
-  if (!slot.has_value() || !parse_integer(arguments[3], wanted) || wanted < 0) {
+  int64_t requested_count = 0;
+  if (!slot.has_value() || !parse_integer(arguments[3], requested_count) || requested_count < 0) {
     return target.fail("ERR Invalid slot or number of keys");
   }
-  const size_t count = std::min(static_cast<size_t>(wanted), limits::kBatchItemsMax);
+  const size_t count = std::min(static_cast<size_t>(requested_count), limits::kBatchItemsMax);
   const auto found = std::make_shared<ScanReplyKeys>();
   const auto visit = [found, count](std::string_view key) {
     if (found->keys.size() < count) {

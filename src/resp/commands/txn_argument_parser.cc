@@ -49,13 +49,13 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
     at += 3;
     return {};
   }
-  if (at + 4 >= words.size() || !parse_property(property, compare.what) ||
+  if (at + 4 >= words.size() || !parse_property(property, compare.property) ||
       !parse_relation(words[at + 3], compare.relation)) {
     return kSyntaxError;
   }
   const std::string_view operand = words[at + 4];
   at += 5;
-  if (compare.what == kv::Compare::Property::kValue) {
+  if (compare.property == kv::Compare::Property::kValue) {
     compare.value = operand;
     return {};
   }
@@ -67,8 +67,8 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
 
 }  // namespace
 
-std::string TxnArgumentParser::read(Arguments given) {
-  words_.assign(given.begin(), given.end());
+std::string TxnArgumentParser::parse(Arguments arguments) {
+  words_.assign(arguments.begin(), arguments.end());
   const std::vector<std::string_view> words(words_.begin(), words_.end());
   std::string error = words.empty() ? kSyntaxError : "";
   for (size_t at = 0; at < words.size() && error.empty();) {
@@ -108,29 +108,30 @@ std::string TxnArgumentParser::read_command(Arguments words, size_t& at) {
   if (command == nullptr) {
     return error;
   }
-  if ((command->flags & (kInternal | kAllKeys | kEveryGroup | kSelectsDb)) != 0) {
+  if ((command->flags & (kInternal | kAllKeys | kRunsInEveryGroup | kSelectsDb)) != 0) {
     return "ERR '" + lower_case(arguments[0]) + "' is not allowed in a transaction";
   }
-  redis::append_command(arguments, equals_ignore_case(words[at], "then") ? then_ : otherwise_);
+  redis::append_command(arguments,
+                        equals_ignore_case(words[at], "then") ? then_commands_ : else_commands_);
   steps_.push_back({command, {arguments.begin(), arguments.end()}});
   is_speculative_ = is_speculative_ || (command->flags & kSpeculative) != 0;
   at += 2 + arguments.size();
   return {};
 }
 
-kv::RedisBatch TxnArgumentParser::run() const {
+kv::RedisBatch TxnArgumentParser::to_batch() const {
   return {.is_speculative = is_speculative_,
           .kind = kv::RedisBatch::Kind::kAtomic,
-          .commands = then_,
+          .commands = then_commands_,
           .compares = compares_,
-          .otherwise = otherwise_};
+          .else_commands = else_commands_};
 }
 
-void TxnArgumentParser::write(const kv::RedisBatchResult& result, ReplyWriter& reply) {
+void TxnArgumentParser::write_reply(const kv::RedisBatchResult& result, ReplyWriter& reply) {
   reply.array(3);
-  reply.integer(result.held ? 1 : 0);
+  reply.integer(result.conditions_met ? 1 : 0);
   reply.integer(static_cast<int64_t>(result.revision.value()));
-  reply.array(result.sizes.size());
+  reply.array(result.reply_sizes.size());
   reply.out().append(result.replies);
 }
 

@@ -73,16 +73,16 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
                   const Result<verb::AnyAnswerRef>& answer) {
   if (answer.ok()) {
     target.finish([&](ReplyWriter& reply) {
-      if (verb.verb.page.empty()) {
-        ReplyFieldSink::write(*answer, verb.verb.reply, reply);
+      if (verb.verb.page_field.empty()) {
+        ReplyFieldSink::write(*answer, verb.verb.reply_field, reply);
       } else {
-        ReplyFieldSink::write_page(*answer, verb.verb.page, reply);
+        ReplyFieldSink::write_page(*answer, verb.verb.page_field, reply);
       }
     });
   } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
     target.finish([](ReplyWriter& reply) { reply.null(); });
   } else {
-    target.finish([&](ReplyWriter& reply) { write_refusal(answer.status(), reply); });
+    target.finish([&](ReplyWriter& reply) { write_status_error(answer.status(), reply); });
   }
 }
 
@@ -101,7 +101,7 @@ Session::AcceptResult dispatch_verb(Client& client, Arguments arguments) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const std::optional<ReplyTicket> ticket = begin_write_of(client, arguments[1]);
   if (!ticket.has_value()) {
-    return Session::AcceptResult::kLater;
+    return Session::AcceptResult::kDeferred;
   }
   ArgumentFieldSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
@@ -111,7 +111,7 @@ Session::AcceptResult dispatch_verb(Client& client, Arguments arguments) {
               target.report_if_timed_out(response, origin, RequestKind::kService);
               write_answer(target, verb, response);
             });
-  return Session::AcceptResult::kYes;
+  return Session::AcceptResult::kAccepted;
 }
 
 void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
@@ -130,7 +130,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
     }
   }
   const auto outcome = std::make_shared<std::optional<Code>>();
-  const uint64_t call =
+  const uint64_t call_id =
       api.call(verb, source, options,
                [target, outcome, &verb, blocks = options.wait_until != Instant()](
                    const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
@@ -147,22 +147,23 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
     audit_verb(client, command, arguments);
   }
   if (verb.may_wait && !outcome->has_value()) {
-    client.begin_wait([&api, call, target] {
-      api.cancel(call);
+    client.begin_wait([&api, call_id, target] {
+      api.cancel(call_id);
       target.fail("UNAVAILABLE the wait was cancelled");
     });
   }
 }
 
 CommandSpec spec_of(const VerbCommand& command) {
-  const auto required = std::count_if(command.fields.begin(), command.fields.end(),
-                                      [](const FieldInfo& field) { return field.is_required; });
+  const auto required_count =
+      std::count_if(command.fields.begin(), command.fields.end(),
+                    [](const FieldInfo& field) { return field.is_required; });
   const bool is_variadic =
       std::any_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
         return !field.is_required || field.type == verb::FieldType::kList;
       });
-  const int words = static_cast<int>(required) + 1;
-  const int key = verb::resource_of(command.fields) == nullptr ? 0 : 1;
+  const int words = static_cast<int>(required_count) + 1;
+  const int key_position = verb::resource_of(command.fields) == nullptr ? 0 : 1;
   const VerbInfo& verb = *command.verb;
   uint32_t flags = kNoScript | kNoMulti | (verb.is_query ? kReadOnly : kWrite);
   if (command.service == state::ServiceId::kTask || command.service == state::ServiceId::kStream) {
@@ -181,26 +182,21 @@ CommandSpec spec_of(const VerbCommand& command) {
   if (is_slow_write) {
     flags |= kAcceptsOnce;
   }
-  return {command.name,
-          is_variadic ? -words : words,
-          flags,
-          key,
-          key,
-          key,
-          command.family,
-          kSinceRedis,
-          command.summary,
-          is_exclusive ? DispatchSpec(start_verb) : DispatchSpec(dispatch_verb),
+  return {command.name,    is_variadic ? -words : words,
+          flags,           key_position,
+          key_position,    key_position,
+          command.family,  kSinceRedis,
+          command.summary, is_exclusive ? DispatchSpec(start_verb) : DispatchSpec(dispatch_verb),
           &command};
 }
 
 // True if the command's fields can be given as Redis arguments. For that, each list of structs
-// needs a keyword (Rule::word) that introduces its items. Without that keyword, the command needs a
-// hand-written handler.
+// needs a keyword (Rule::resp_name) that introduces its items. Without that keyword, the command
+// needs a hand-written handler.
 bool is_expressible_in_resp(const VerbCommand& command) {
   return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&
-           !field.items.front().name.empty() && field.rule->word.empty();
+           !field.items.front().name.empty() && field.rule->resp_name.empty();
   });
 }
 
@@ -210,12 +206,12 @@ std::vector<CommandSpec> verb_specs(std::span<const verb::ServiceInfo> services,
                                     CommandTable::Families handwritten) {
   static std::deque<VerbCommand> storage;
   std::unordered_set<std::string_view> names;
-  for (const std::span<const CommandSpec> rows : handwritten) {
-    for (const CommandSpec& spec : rows) {
+  for (const std::span<const CommandSpec> specs : handwritten) {
+    for (const CommandSpec& spec : specs) {
       names.insert(spec.name);
     }
   }
-  std::vector<CommandSpec> rows;
+  std::vector<CommandSpec> specs;
   for (const verb::ServiceInfo& service : services) {
     for (const VerbInfo& verb : service.verbs()) {
       if (!verb::has_command_name(verb.verb)) {
@@ -223,11 +219,11 @@ std::vector<CommandSpec> verb_specs(std::span<const verb::ServiceInfo> services,
       }
       VerbCommand command = make_command(service, verb);
       if (!names.contains(command.name) && is_expressible_in_resp(command)) {
-        rows.push_back(spec_of(storage.emplace_back(std::move(command))));
+        specs.push_back(spec_of(storage.emplace_back(std::move(command))));
       }
     }
   }
-  return rows;
+  return specs;
 }
 
 verb::CallOptions call_options(const Client& client) {

@@ -25,12 +25,12 @@ struct WaitRequest {
 // Returns the error text, or an empty string on success.
 std::string_view parse_wait(Client& client, Arguments arguments, WaitRequest& request) {
   request.is_aof = arguments.size() == 4;
-  int64_t first = 0;
-  if (!parse_integer(arguments[1], first)) {
+  int64_t first_argument = 0;
+  if (!parse_integer(arguments[1], first_argument)) {
     return kNotAnInteger;
   }
-  request.followers = first;
-  if (request.is_aof && (first < 0 || first > 1)) {
+  request.followers = first_argument;
+  if (request.is_aof && (first_argument < 0 || first_argument > 1)) {
     return "ERR value is out of range, value must between 0 and 1";
   }
   if (request.is_aof &&
@@ -85,16 +85,16 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
       : target_(std::move(target)), context_(target_.client().context()), request_(request) {}
 
   void start(int64_t guaranteed_followers) {
-    const auto end = [weak = weak_from_this()] {
+    const auto finish_wait = [weak = weak_from_this()] {
       if (const std::shared_ptr<FollowerWait> self = weak.lock()) {
         self->finish();
       }
     };
-    target_.client().begin_wait(end);
+    target_.client().begin_wait(finish_wait);
     if (request_.timeout_millis > 0 && request_.timeout_millis <= kWaitMillisMax) {
       timer_ =
           context_.timer.start(context_.clock.now() + Duration::millis(request_.timeout_millis),
-                               context_.lifetime.guard(end));
+                               context_.lifetime.guard(finish_wait));
     }
     for (const GroupId group : context_.kv.groups_of(target_.client().keyspace(), {})) {
       groups_.push_back({.id = group, .followers = guaranteed_followers});
@@ -139,12 +139,12 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
         context_.lifetime.guard([self = shared_from_this(), &group](const Status& status,
                                                                     std::string_view answer,
                                                                     const state::AnswerOrigin&) {
-          self->on_count(group, status.ok() ? followers_in(answer) : 0);
+          self->on_count(group, status.ok() ? decode_follower_count(answer) : 0);
         }));
   }
 
   // A leader of an older release does not know the query, and answers with an error.
-  static int64_t followers_in(std::string_view answer) {
+  static int64_t decode_follower_count(std::string_view answer) {
     std::string ok;
     state::encode_status(Status(), ok);
     if (!answer.starts_with(ok)) {

@@ -16,8 +16,8 @@ using verb::FieldType;
 namespace {
 
 // The message has no "ERR " prefix. That is added from the status code when the reply is written.
-Status syntax_error(std::string_view more = {}) {
-  return Status(Code::kInvalidArgument, "syntax error" + std::string(more));
+Status syntax_error(std::string_view detail = {}) {
+  return Status(Code::kInvalidArgument, "syntax error" + std::string(detail));
 }
 
 Status not_an_integer() {
@@ -49,7 +49,7 @@ class ListItemFieldSource final : public verb::FieldSource {
   void list(const Field&, UniqueFunction<void(FieldSource&)>) override {
     record_error(syntax_error());
   }
-  void pairs(const Field&, Pairs) override { record_error(syntax_error()); }
+  void pairs(const Field&, PairVisitor) override { record_error(syntax_error()); }
   Status finish() override { return first_error(); }
 
  private:
@@ -64,7 +64,7 @@ class ListItemFieldSource final : public verb::FieldSource {
 }  // namespace
 
 std::string_view keyword_of(const FieldInfo& field) {
-  return field.rule->word.empty() ? field.name : field.rule->word;
+  return field.rule->resp_name.empty() ? field.name : field.rule->resp_name;
 }
 
 ArgumentFieldSource::ArgumentFieldSource(Arguments arguments, std::span<const FieldInfo> fields)
@@ -76,18 +76,18 @@ ArgumentFieldSource::ArgumentFieldSource(Arguments arguments, std::span<const Fi
     }
     const size_t begin = at;
     if (field.type == FieldType::kList) {
-      while (at < arguments.size() && option(arguments[at]) == nullptr) {
+      while (at < arguments.size() && find_option(arguments[at]) == nullptr) {
         ++at;
       }
     } else {
       at = std::min(at + 1, arguments.size());
     }
-    given_.push_back({field.name, arguments.subspan(begin, at - begin)});
+    field_arguments_.push_back({field.name, arguments.subspan(begin, at - begin)});
   }
   parse_options(arguments.subspan(at));
 }
 
-const FieldInfo* ArgumentFieldSource::option(std::string_view word) const {
+const FieldInfo* ArgumentFieldSource::find_option(std::string_view word) const {
   for (const FieldInfo& field : fields_) {
     if (!field.is_required && equals_ignore_case(word, keyword_of(field))) {
       return &field;
@@ -98,48 +98,50 @@ const FieldInfo* ArgumentFieldSource::option(std::string_view word) const {
 
 void ArgumentFieldSource::parse_options(Arguments arguments) {
   for (size_t at = 0; at < arguments.size(); ++at) {
-    const FieldInfo* const field = option(arguments[at]);
+    const FieldInfo* const field = find_option(arguments[at]);
     if (field == nullptr) {
       return record_error(syntax_error());
     }
-    const bool has_many = field->type == FieldType::kPairs || field->type == FieldType::kList;
-    if (!has_many && find({.name = field->name}) != nullptr) {
+    const bool is_repeatable = field->type == FieldType::kPairs || field->type == FieldType::kList;
+    if (!is_repeatable && find({.name = field->name}) != nullptr) {
       return record_error(syntax_error(", " + std::string(keyword_of(*field)) + " is given twice"));
     }
-    const bool is_bare = field->type == FieldType::kFlag && !field->is_optional;
-    uint64_t values = 1;
-    if (is_bare) {
-      values = 0;
+    const bool is_valueless_flag = field->type == FieldType::kFlag && !field->is_optional;
+    uint64_t value_count = 1;
+    if (is_valueless_flag) {
+      value_count = 0;
     } else if (field->type == FieldType::kPairs) {
-      values = 2;
+      value_count = 2;
     }
-    if (has_structs(*field) && (++at == arguments.size() || !read_count(arguments[at], values))) {
+    if (has_structs(*field) &&
+        (++at == arguments.size() || !read_count(arguments[at], value_count))) {
       return record_error(syntax_error());
     }
-    if (at + values >= arguments.size()) {
+    if (at + value_count >= arguments.size()) {
       return record_error(syntax_error());
     }
-    given_.push_back({field->name, arguments.subspan(at + 1, values)});
-    at += values;
+    field_arguments_.push_back({field->name, arguments.subspan(at + 1, value_count)});
+    at += value_count;
   }
 }
 
 const ArgumentFieldSource::NamedArguments* ArgumentFieldSource::find(const Field& field) const {
-  const auto found =
-      std::find_if(given_.begin(), given_.end(),
-                   [&field](const NamedArguments& given) { return given.name == field.name; });
-  if (found == given_.end()) {
+  const auto found = std::find_if(field_arguments_.begin(), field_arguments_.end(),
+                                  [&field](const NamedArguments& named_arguments) {
+                                    return named_arguments.name == field.name;
+                                  });
+  if (found == field_arguments_.end()) {
     return nullptr;
   }
   return &*found;
 }
 
 std::optional<std::string_view> ArgumentFieldSource::text(const Field& field) {
-  const NamedArguments* const given = find(field);
-  if (given == nullptr || given->words.empty()) {
+  const NamedArguments* const named_arguments = find(field);
+  if (named_arguments == nullptr || named_arguments->words.empty()) {
     return std::nullopt;
   }
-  return given->words.front();
+  return named_arguments->words.front();
 }
 
 std::optional<uint64_t> ArgumentFieldSource::number(const Field& field) {
@@ -167,17 +169,20 @@ std::optional<Duration> ArgumentFieldSource::duration(const Field& field) {
 }
 
 std::optional<bool> ArgumentFieldSource::flag(const Field& field) {
-  const NamedArguments* const given = find(field);
-  if (given == nullptr) {
+  const NamedArguments* const named_arguments = find(field);
+  if (named_arguments == nullptr) {
     return std::nullopt;
   }
-  if (given->words.empty()) {
+  if (named_arguments->words.empty()) {
     return true;
   }
-  const std::string_view choice = field.rule.choice.empty() ? "no|yes" : field.rule.choice;
-  const size_t separator_at = choice.find('|');
-  const bool is_yes = equals_ignore_case(given->words.front(), choice.substr(separator_at + 1));
-  if (!is_yes && !equals_ignore_case(given->words.front(), choice.substr(0, separator_at))) {
+  const std::string_view flag_words =
+      field.rule.resp_flag_words.empty() ? "no|yes" : field.rule.resp_flag_words;
+  const size_t separator_at = flag_words.find('|');
+  const bool is_yes =
+      equals_ignore_case(named_arguments->words.front(), flag_words.substr(separator_at + 1));
+  if (!is_yes &&
+      !equals_ignore_case(named_arguments->words.front(), flag_words.substr(0, separator_at))) {
     record_error(syntax_error());
   }
   return is_yes;
@@ -189,24 +194,24 @@ void ArgumentFieldSource::list(const Field& field, UniqueFunction<void(FieldSour
     read_item(item);
     record_error(item.finish());
   };
-  for (const NamedArguments& given : given_) {
-    if (given.name != field.name) {
+  for (const NamedArguments& named_arguments : field_arguments_) {
+    if (named_arguments.name != field.name) {
       continue;
     }
     if (!info->is_required && has_structs(*info)) {
-      read(ArgumentFieldSource(given.words, info->items));
+      read(ArgumentFieldSource(named_arguments.words, info->items));
       continue;
     }
-    for (const std::string_view word : given.words) {
+    for (const std::string_view word : named_arguments.words) {
       read(ListItemFieldSource(word));
     }
   }
 }
 
-void ArgumentFieldSource::pairs(const Field& field, Pairs each) {
-  for (const NamedArguments& given : given_) {
-    if (given.name == field.name) {
-      each(given.words[0], given.words[1]);
+void ArgumentFieldSource::pairs(const Field& field, PairVisitor on_pair) {
+  for (const NamedArguments& named_arguments : field_arguments_) {
+    if (named_arguments.name == field.name) {
+      on_pair(named_arguments.words[0], named_arguments.words[1]);
     }
   }
 }

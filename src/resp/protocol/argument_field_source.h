@@ -32,7 +32,7 @@ class ArgumentFieldSource final : public verb::FieldSource {
   std::optional<Duration> duration(const verb::Field& field) override;
   std::optional<bool> flag(const verb::Field& field) override;
   void list(const verb::Field& field, UniqueFunction<void(FieldSource&)> read_item) override;
-  void pairs(const verb::Field& field, Pairs each) override;
+  void pairs(const verb::Field& field, PairVisitor on_pair) override;
   [[nodiscard]] Status finish() override { return first_error(); }
 
  private:
@@ -41,13 +41,13 @@ class ArgumentFieldSource final : public verb::FieldSource {
     Arguments words;
   };
 
-  [[nodiscard]] const verb::FieldInfo* option(std::string_view word) const;
+  [[nodiscard]] const verb::FieldInfo* find_option(std::string_view word) const;
   void parse_options(Arguments arguments);
   // Returns the arguments that were given for this field, or null if there are none.
   [[nodiscard]] const NamedArguments* find(const verb::Field& field) const;
 
   std::span<const verb::FieldInfo> fields_;
-  std::vector<NamedArguments> given_;
+  std::vector<NamedArguments> field_arguments_;
 };
 
 // Parses `arguments`, which must not include the command's name, into the request struct `value`.

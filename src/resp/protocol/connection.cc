@@ -86,13 +86,13 @@ bool Connection::process_next_request() {
       dispatch_command(parser_.arguments());
       return !is_command_deferred_;
     case Parser::Outcome::kTooLarge: refuse_oversized(); return true;
-    case Parser::Outcome::kNothing:
+    case Parser::Outcome::kSkipped:
       if (parser_.is_skipping()) {
         start_request_timer();
       }
       consume(parser_.consumed());
       return true;
-    case Parser::Outcome::kMore: start_request_timer(); break;
+    case Parser::Outcome::kNeedMore: start_request_timer(); break;
     case Parser::Outcome::kError: fail("ERR " + parser_.error()); break;
   }
   return false;
@@ -107,7 +107,7 @@ void Connection::start_request_timer() {
 
 void Connection::refuse_oversized() {
   if (skip_ == ReplySkip::kNext) {
-    skip_ = ReplySkip::kThis;
+    skip_ = ReplySkip::kCurrent;
   }
   session_->on_oversized_command();
   reply_in_order(nullptr, [this](ReplyWriter& reply) {
@@ -121,10 +121,10 @@ void Connection::refuse_oversized() {
 void Connection::dispatch_command(Arguments arguments) {
   ASSERT(is_open() && !arguments.empty());
   if (skip_ == ReplySkip::kNext) {
-    skip_ = ReplySkip::kThis;
+    skip_ = ReplySkip::kCurrent;
   }
   const ReplyTicket first = next_;
-  is_command_deferred_ = session_->accept_command(arguments) == Session::AcceptResult::kLater;
+  is_command_deferred_ = session_->accept_command(arguments) == Session::AcceptResult::kDeferred;
   ASSERT(!is_command_deferred_ || in_flight() > 0,
          "a command may be deferred only while an earlier one is in flight");
   if (is_command_deferred_) {
@@ -139,7 +139,7 @@ void Connection::dispatch_command(Arguments arguments) {
 
 void Connection::end_command() {
   set_deadline(Instant::never());
-  if (skip_ == ReplySkip::kThis) {
+  if (skip_ == ReplySkip::kCurrent) {
     skip_ = ReplySkip::kNone;
   }
   consume(parser_.consumed());
@@ -150,17 +150,17 @@ void Connection::end_command() {
 // forever for a client that has left, because the server no longer reads the socket and would not
 // notice.
 void Connection::fail(const std::string& text) {
-  const ReplyTicket ticket = begin(nullptr);
-  end_requests();
+  const ReplyTicket ticket = begin_reply(nullptr);
+  stop_accepting_requests();
   drop_input();
   session_->on_disconnect();
   finish(ticket, [&text](ReplyWriter& reply) { reply.error(text); });
   flush();
 }
 
-void Connection::end() {
+void Connection::close_after_replies() {
   if (is_open()) {
-    end_requests();
+    stop_accepting_requests();
     session_->on_disconnect();
     wake();
   }
@@ -170,14 +170,14 @@ void Connection::end() {
 
 ReplyWriter Connection::reply() {
   ASSERT(in_flight() == 0, "an immediate reply must not overtake a pending one");
-  if (muted_ || skip_ == ReplySkip::kThis) {
+  if (muted_ || skip_ == ReplySkip::kCurrent) {
     discard_buffer_.clear();
     return {discard_buffer_, protocol_, limits::kRedisReplyBytesMax};
   }
-  return {output().end(), protocol_, limits::kRedisReplyBytesMax};
+  return {output().appendable_tail(), protocol_, limits::kRedisReplyBytesMax};
 }
 
-ReplyTicket Connection::begin(CommandStats* stats, size_t expected_bytes) {
+ReplyTicket Connection::begin_reply(CommandStats* stats, size_t expected_bytes) {
   ASSERT(in_flight() <= slots_.size());
   ASSERT(in_flight() > 0 || is_closed() ||
              (pending_request_bytes_ == 0 && pending_response_bytes_ == 0),
@@ -194,7 +194,7 @@ ReplyTicket Connection::begin(CommandStats* stats, size_t expected_bytes) {
   }
   reply_slot.started_at = last_active_at();
   reply_slot.done = false;
-  reply_slot.muted = muted_ || skip_ == ReplySkip::kThis;
+  reply_slot.muted = muted_ || skip_ == ReplySkip::kCurrent;
   reply_slot.is_part = false;
   return next_++;
 }
@@ -211,14 +211,14 @@ ReplyTicket Connection::begin_part() {
   if (in_flight() == 0 || !slot(next_ - 1).is_part) {
     parts_bytes_left_ = limits::kRedisReplyBytesMax;
   }
-  const ReplyTicket ticket = begin(nullptr);
+  const ReplyTicket ticket = begin_reply(nullptr);
   slot(ticket).is_part = true;
   return ticket;
 }
 
 // Push messages are sent even if the client has turned replies off with CLIENT REPLY.
 ReplyTicket Connection::begin_push() {
-  const ReplyTicket ticket = begin(nullptr);
+  const ReplyTicket ticket = begin_reply(nullptr);
   slot(ticket).muted = false;
   return ticket;
 }
@@ -238,15 +238,15 @@ std::string& Connection::buffer_of(ReplyTicket ticket) {
     return discard_buffer_;
   }
   if (ticket == head_) {
-    return output().end();
+    return output().appendable_tail();
   }
   return reply_slot.bytes;
 }
 
 void Connection::end_reply_with(std::string_view bytes, ReplyWriter& reply) {
-  if (offered_buffer_ != nullptr && bytes.data() == offered_buffer_->data() &&
-      bytes.size() == offered_buffer_->size()) {
-    return end_reply_with(std::move(*offered_buffer_));
+  if (movable_buffer_ != nullptr && bytes.data() == movable_buffer_->data() &&
+      bytes.size() == movable_buffer_->size()) {
+    return end_reply_with(std::move(*movable_buffer_));
   }
   append_with_headroom(bytes, reply.out());
 }
@@ -297,7 +297,7 @@ void Connection::record_error(ReplyTicket ticket, std::string_view text) {
 }
 
 void Connection::push_shared(std::shared_ptr<const std::string> bytes) {
-  if (is_within_reply()) {
+  if (is_in_multipart_reply()) {
     push([&bytes](ReplyWriter& reply) { reply.out().append(*bytes); });
   } else if (is_open()) {
     output().add_shared(std::move(bytes));

@@ -61,7 +61,7 @@ class Connection final : public listener::Connection {
   template <class Write>
   void reply_in_order(CommandStats* stats, Write&& write) {
     if (in_flight() > 0) {
-      return finish(begin(stats), std::forward<Write>(write));
+      return finish(begin_reply(stats), std::forward<Write>(write));
     }
     ReplyWriter direct = reply();
     const ReplyWriter::Savepoint start = direct.savepoint();
@@ -82,7 +82,7 @@ class Connection final : public listener::Connection {
   // `expected_bytes` is the estimated size of the reply. These bytes count as unsent output from
   // now on, so that the connection stops accepting commands before their replies use too much
   // memory.
-  [[nodiscard]] ReplyTicket begin(CommandStats* stats, size_t expected_bytes = 0);
+  [[nodiscard]] ReplyTicket begin_reply(CommandStats* stats, size_t expected_bytes = 0);
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
   [[nodiscard]] ReplyTicket begin_part();
@@ -100,7 +100,7 @@ class Connection final : public listener::Connection {
     ReplyWriter reply(buffer, protocol_, is_part ? parts_bytes_left_ : limits::kRedisReplyBytesMax);
     std::forward<Write>(write)(reply);
     if (is_part) {
-      charge_part(reply.weight());
+      charge_part(reply.charged_bytes());
     }
     if (reply.is_full()) {
       replace_by_error(reply, {begin, 0});
@@ -118,21 +118,21 @@ class Connection final : public listener::Connection {
   }
   // These two end a reply with bytes that are already encoded, and that do not count against its
   // limit. They must be the last step of the `write` function of finish(). The first never copies
-  // the bytes, and the second copies them unless they are the buffer of offer_buffer().
+  // the bytes, and the second copies them unless they are the buffer of set_movable_buffer().
   void end_reply_with(std::string&& bytes) { reply_tail_ = std::move(bytes); }
   void end_reply_with(std::string_view bytes, ReplyWriter& reply);
   // Allows end_reply_with() to move from `buffer`, until this is called again with null.
-  void offer_buffer(std::string* buffer) { offered_buffer_ = buffer; }
+  void set_movable_buffer(std::string* buffer) { movable_buffer_ = buffer; }
   // Calls `write` to produce a push message. The message is never sent in the middle of a reply.
   template <class Write>
   void push(Write&& write) {
-    if (is_open() && is_within_reply()) {
+    if (is_open() && is_in_multipart_reply()) {
       std::string bytes;
       ReplyWriter reply(bytes, protocol_);
       std::forward<Write>(write)(reply);
       finish(begin_push(), [&bytes](ReplyWriter& writer) { writer.out().append(bytes); });
     } else if (is_open()) {
-      ReplyWriter reply(output().end(), protocol_);
+      ReplyWriter reply(output().appendable_tail(), protocol_);
       std::forward<Write>(write)(reply);
       on_pushed();
     }
@@ -141,7 +141,7 @@ class Connection final : public listener::Connection {
   // them, which saves memory for large messages.
   void push_shared(std::shared_ptr<const std::string> bytes);
   // Accepts no more commands, and closes the connection when those in flight have been answered.
-  void end();
+  void close_after_replies();
   // Implements CLIENT REPLY ON and OFF. While muted, the replies of new commands are dropped.
   // Unmuting also cancels skip_next().
   void mute(bool muted) {
@@ -175,7 +175,7 @@ class Connection final : public listener::Connection {
   // True if the client has disconnected while its input waits for earlier commands to finish. The
   // socket is not read during that time, so this polls it explicitly.
   [[nodiscard]] bool has_silently_disconnected() {
-    return (is_command_deferred_ || awaits_input_memory()) && has_peer_left();
+    return (is_command_deferred_ || awaits_input_memory()) && is_peer_closed();
   }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
@@ -190,7 +190,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] Session* session() { return session_.get(); }
 
  private:
-  enum class ReplySkip : uint8_t { kNone, kNext, kThis };
+  enum class ReplySkip : uint8_t { kNone, kNext, kCurrent };
   struct ReplySlot {
     std::string bytes;
     size_t expected_bytes = 0;
@@ -218,7 +218,7 @@ class Connection final : public listener::Connection {
   void on_closed() override;
   [[nodiscard]] InputBufferSizes input_buffer_sizes() override;
   [[nodiscard]] size_t request_bytes() const override {
-    return parser_.held_bytes() + pending_request_bytes_;
+    return parser_.memory_bytes() + pending_request_bytes_;
   }
 
   void dispatch_command(Arguments arguments);
@@ -228,7 +228,7 @@ class Connection final : public listener::Connection {
   void append_tail(ReplyTicket ticket);
   void fail(const std::string& text);
   // True if some parts of a multi-part reply are in the output, and the others are still to come.
-  [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
+  [[nodiscard]] bool is_in_multipart_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] ReplyTicket begin_push();
   [[nodiscard]] std::string& buffer_of(ReplyTicket ticket);
   static void replace_by_error(ReplyWriter& reply, ReplyWriter::Savepoint start);
@@ -247,8 +247,8 @@ class Connection final : public listener::Connection {
   ReplySkip skip_ = ReplySkip::kNone;
   bool is_authenticated_ = true;
   bool muted_ = false;
-  // True while the current command must wait for an earlier one to finish (kLater). Its arguments
-  // point into the input buffer, so that buffer must not move.
+  // True while the current command must wait for an earlier one to finish (kDeferred). Its
+  // arguments point into the input buffer, so that buffer must not move.
   bool is_command_deferred_ = false;
 
   std::vector<ReplySlot> slots_;  // a ring; its size is a power of two, or zero
@@ -258,7 +258,7 @@ class Connection final : public listener::Connection {
   size_t parts_bytes_left_ = 0;       // bytes that the remaining parts of a reply may have
   std::string discard_buffer_;        // receives muted replies
   std::string reply_tail_;            // empty outside finish()
-  std::string* offered_buffer_ = nullptr;
+  std::string* movable_buffer_ = nullptr;
 };
 
 }  // namespace quorate::resp

@@ -36,7 +36,7 @@ int hex_digit(char c) {
   return c - 'A' + 10;
 }
 
-char escaped(char c) {
+char unescape(char c) {
   switch (c) {
     case 'n': return '\n';
     case 'r': return '\r';
@@ -53,21 +53,21 @@ class InlineCommandTokenizer {
   explicit InlineCommandTokenizer(std::string_view line) : line_(line) {}
 
   bool skip_blanks() {
-    while (at_ < line_.size() && is_blank(line_[at_])) {
-      ++at_;
+    while (position_ < line_.size() && is_blank(line_[position_])) {
+      ++position_;
     }
-    return at_ < line_.size();
+    return position_ < line_.size();
   }
 
   // Returns false if the quotes are unbalanced.
   bool read(std::string& word) {
-    while (at_ < line_.size() && !is_blank(line_[at_])) {
-      const char c = line_[at_++];
+    while (position_ < line_.size() && !is_blank(line_[position_])) {
+      const char c = line_[position_++];
       if (c == '"' || c == '\'') {
         if (!read_quoted(c, word)) {
           return false;
         }
-        return at_ == line_.size() || is_blank(line_[at_]);
+        return position_ == line_.size() || is_blank(line_[position_]);
       }
       word += c;
     }
@@ -76,12 +76,12 @@ class InlineCommandTokenizer {
 
  private:
   bool read_quoted(char quote, std::string& word) {
-    while (at_ < line_.size()) {
-      const char c = line_[at_++];
+    while (position_ < line_.size()) {
+      const char c = line_[position_++];
       if (c == quote) {
         return true;
       }
-      if (c == '\\' && at_ < line_.size()) {
+      if (c == '\\' && position_ < line_.size()) {
         read_escape(quote, word);
       } else {
         word += c;
@@ -93,21 +93,23 @@ class InlineCommandTokenizer {
   // Reads the character after a backslash. In single quotes, only the quote itself can be escaped.
   void read_escape(char quote, std::string& word) {
     if (quote == '\'') {
-      word += line_[at_] == '\'' ? line_[at_++] : '\\';
+      word += line_[position_] == '\'' ? line_[position_++] : '\\';
       return;
     }
-    const bool is_hex = line_[at_] == 'x' && at_ + 2 < line_.size() &&
-                        hex_digit(line_[at_ + 1]) >= 0 && hex_digit(line_[at_ + 2]) >= 0;
+    const bool is_hex = line_[position_] == 'x' && position_ + 2 < line_.size() &&
+                        hex_digit(line_[position_ + 1]) >= 0 &&
+                        hex_digit(line_[position_ + 2]) >= 0;
     if (is_hex) {
-      word += static_cast<char>(hex_digit(line_[at_ + 1]) * 16 + hex_digit(line_[at_ + 2]));
-      at_ += 3;
+      word +=
+          static_cast<char>(hex_digit(line_[position_ + 1]) * 16 + hex_digit(line_[position_ + 2]));
+      position_ += 3;
     } else {
-      word += escaped(line_[at_++]);
+      word += unescape(line_[position_++]);
     }
   }
 
   std::string_view line_;
-  size_t at_ = 0;
+  size_t position_ = 0;
 };
 
 // The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
@@ -124,8 +126,8 @@ int64_t read_short_header(std::string_view input, size_t& at, char kind, int64_t
   for (; end < last && text[end] >= '0' && text[end] <= '9'; ++end) {
     value = value * 10 + (text[end] - '0');
   }
-  const bool has_zero_first = text[1] == '0' && end > 2;
-  if (end == 1 || text[end] != '\r' || has_zero_first || value > max) {
+  const bool has_leading_zero = text[1] == '0' && end > 2;
+  if (end == 1 || text[end] != '\r' || has_leading_zero || value > max) {
     return -1;
   }
   at += end + 2;
@@ -186,10 +188,10 @@ bool parse_cursor(std::string_view text, uint64_t& value) {
 }
 
 Parser::Outcome Parser::next(std::string_view input) {
-  if (done_) {
-    done_ = false;
-    at_ = 0;
-    scanned_ = 0;
+  if (is_command_done_) {
+    is_command_done_ = false;
+    position_ = 0;
+    scan_offset_ = 0;
     if (!is_skipping_) {
       arguments_left_ = -1;
       bulk_length_ = -1;
@@ -197,7 +199,7 @@ Parser::Outcome Parser::next(std::string_view input) {
     spans_.clear();
     arguments_.clear();
   }
-  ASSERT(at_ <= input.size(), "the caller must pass an incomplete command again");
+  ASSERT(position_ <= input.size(), "the caller must pass an incomplete command again");
   if (arguments_left_ < 0) {
     if (input.empty()) {
       return need_more(1);
@@ -220,13 +222,13 @@ Parser::Outcome Parser::next(std::string_view input) {
   for (const ArgumentSpan& span : spans_) {
     arguments_.push_back(input.substr(span.begin, span.size));
   }
-  return end(spans_.empty() ? Outcome::kNothing : Outcome::kCommand);
+  return end_command(spans_.empty() ? Outcome::kSkipped : Outcome::kCommand);
 }
 
-Parser::Outcome Parser::end(Outcome outcome) {
-  ASSERT(at_ > 0, "the parser must make progress");
-  done_ = true;
-  is_first_ = is_first_ && outcome != Outcome::kCommand;
+Parser::Outcome Parser::end_command(Outcome outcome) {
+  ASSERT(position_ > 0, "the parser must make progress");
+  is_command_done_ = true;
+  is_first_command_ = is_first_command_ && outcome != Outcome::kCommand;
   return outcome;
 }
 
@@ -242,37 +244,37 @@ Parser::Outcome Parser::fail_as_http() {
 
 Parser::Outcome Parser::need_more(size_t bytes_needed) {
   bytes_needed_ = bytes_needed;
-  return Outcome::kMore;
+  return Outcome::kNeedMore;
 }
 
-// Finds the text from at_ to the next CRLF, and moves at_ past it.
+// Finds the text from position_ to the next CRLF, and moves position_ past it.
 Parser::LineStatus Parser::find_line(std::string_view input, std::string_view& line) {
-  scanned_ = std::max(scanned_, at_);
-  const size_t end = input.find('\r', scanned_);
-  if (end != std::string_view::npos && end - at_ > limits_.inline_bytes) {
+  scan_offset_ = std::max(scan_offset_, position_);
+  const size_t end = input.find('\r', scan_offset_);
+  if (end != std::string_view::npos && end - position_ > limits_.inline_bytes) {
     return LineStatus::kTooLong;
   }
   if (end == std::string_view::npos || end + 1 >= input.size()) {
-    scanned_ = end == std::string_view::npos ? input.size() : end;
-    if (input.size() - at_ > limits_.inline_bytes) {
+    scan_offset_ = end == std::string_view::npos ? input.size() : end;
+    if (input.size() - position_ > limits_.inline_bytes) {
       return LineStatus::kTooLong;
     }
-    return LineStatus::kMore;
+    return LineStatus::kNeedMore;
   }
-  line = input.substr(at_, end - at_);
-  at_ = end + 2;  // like Redis, assume that '\n' follows the '\r'
-  return LineStatus::kWhole;
+  line = input.substr(position_, end - position_);
+  position_ = end + 2;  // like Redis, assume that '\n' follows the '\r'
+  return LineStatus::kComplete;
 }
 
 Parser::Outcome Parser::read_count(std::string_view input) {
-  arguments_left_ = read_short_header(input, at_, '*', limits_.arguments);
+  arguments_left_ = read_short_header(input, position_, '*', limits_.arguments);
   if (arguments_left_ >= 0) {
     return Outcome::kCommand;
   }
   std::string_view line;
   const LineStatus found = find_line(input, line);
-  if (found != LineStatus::kWhole) {
-    if (found != LineStatus::kMore) {
+  if (found != LineStatus::kComplete) {
+    if (found != LineStatus::kNeedMore) {
       return fail("too big mbulk count string");
     }
     return need_more(input.size() + 1);
@@ -291,8 +293,8 @@ Parser::Outcome Parser::read_count(std::string_view input) {
 Parser::Outcome Parser::read_length(std::string_view input) {
   std::string_view line;
   const LineStatus found = find_line(input, line);
-  if (found != LineStatus::kWhole) {
-    if (found != LineStatus::kMore) {
+  if (found != LineStatus::kComplete) {
+    if (found != LineStatus::kNeedMore) {
       return fail("too big bulk count string");
     }
     return need_more(input.size() + 1);
@@ -314,13 +316,14 @@ Parser::Outcome Parser::read_length(std::string_view input) {
 
 Parser::Outcome Parser::read_bulk(std::string_view input) {
   if (bulk_length_ < 0) {
-    bulk_length_ = read_short_header(input, at_, '$', static_cast<int64_t>(limits_.request_bytes));
+    bulk_length_ =
+        read_short_header(input, position_, '$', static_cast<int64_t>(limits_.request_bytes));
     if (bulk_length_ < 0) {
       if (const Outcome outcome = read_length(input); outcome != Outcome::kCommand) {
         return outcome;
       }
     }
-    if (at_ + static_cast<size_t>(bulk_length_) + 2 > limits_.request_bytes) {
+    if (position_ + static_cast<size_t>(bulk_length_) + 2 > limits_.request_bytes) {
       if (!limits_.is_authenticated) {
         return fail("the request is over " + std::to_string(limits_.request_bytes) + " bytes");
       }
@@ -329,12 +332,12 @@ Parser::Outcome Parser::read_bulk(std::string_view input) {
     }
   }
   const auto size = static_cast<size_t>(bulk_length_);
-  ASSERT(arguments_left_ > 0 && at_ <= input.size());
-  if (input.size() - at_ < size + 2) {
-    return need_more(at_ + size + 2);
+  ASSERT(arguments_left_ > 0 && position_ <= input.size());
+  if (input.size() - position_ < size + 2) {
+    return need_more(position_ + size + 2);
   }
-  spans_.push_back({at_, size});
-  at_ += size + 2;
+  spans_.push_back({position_, size});
+  position_ += size + 2;
   bulk_length_ = -1;
   --arguments_left_;
   return Outcome::kCommand;
@@ -342,19 +345,19 @@ Parser::Outcome Parser::read_bulk(std::string_view input) {
 
 // Consumes as much of an oversized command as has arrived.
 Parser::Outcome Parser::skip_bulks(std::string_view input) {
-  while (arguments_left_ > 0 && at_ < input.size()) {
+  while (arguments_left_ > 0 && position_ < input.size()) {
     if (bulk_length_ < 0) {
       const Outcome outcome = read_length(input);
       if (outcome == Outcome::kError) {
         return outcome;
       }
-      if (outcome == Outcome::kMore) {
+      if (outcome == Outcome::kNeedMore) {
         break;
       }
     }
     const size_t size = static_cast<size_t>(bulk_length_) + 2;
-    const size_t bytes = std::min(size - skipped_bytes_, input.size() - at_);
-    at_ += bytes;
+    const size_t bytes = std::min(size - skipped_bytes_, input.size() - position_);
+    position_ += bytes;
     skipped_bytes_ += bytes;
     if (skipped_bytes_ == size) {
       skipped_bytes_ = 0;
@@ -362,42 +365,42 @@ Parser::Outcome Parser::skip_bulks(std::string_view input) {
       --arguments_left_;
     }
   }
-  if (at_ == 0) {
+  if (position_ == 0) {
     return need_more(input.size() + 1);
   }
   is_skipping_ = arguments_left_ > 0;
-  return end(is_skipping_ ? Outcome::kNothing : Outcome::kTooLarge);
+  return end_command(is_skipping_ ? Outcome::kSkipped : Outcome::kTooLarge);
 }
 
 Parser::Outcome Parser::next_inline(std::string_view input) {
-  scanned_ = std::max(scanned_, at_);
-  const size_t line_end = input.find('\n', scanned_);
+  scan_offset_ = std::max(scan_offset_, position_);
+  const size_t line_end = input.find('\n', scan_offset_);
   const size_t line_limit = line_end == std::string_view::npos ? input.size() : line_end;
-  if (line_limit - at_ > limits_.inline_bytes) {
+  if (line_limit - position_ > limits_.inline_bytes) {
     return fail("too big inline request");
   }
   if (line_end == std::string_view::npos) {
-    scanned_ = input.size();
+    scan_offset_ = input.size();
     return need_more(input.size() + 1);
   }
   // Defend against cross-protocol attacks. A web page can make a browser send an HTTP request or a
   // TLS handshake to this port, and can put Redis commands into its later lines. So fail as soon as
   // a line looks like such a request, before any of those commands can run.
-  const std::string_view line = input.substr(at_, line_end - at_);
-  if (is_first_ && std::ranges::any_of(line, is_control)) {
+  const std::string_view line = input.substr(position_, line_end - position_);
+  if (is_first_command_ && std::ranges::any_of(line, is_control)) {
     return fail("control character in the first inline request");
   }
   if (!split_words(line)) {
     return fail("unbalanced quotes in request");
   }
   if (!words_.empty() &&
-      ((is_first_ && words_.back().starts_with("HTTP/")) || equals_ignore_case(words_[0], "post") ||
-       equals_ignore_case(words_[0], "host:"))) {
+      ((is_first_command_ && words_.back().starts_with("HTTP/")) ||
+       equals_ignore_case(words_[0], "post") || equals_ignore_case(words_[0], "host:"))) {
     return fail_as_http();
   }
-  at_ = line_end + 1;
+  position_ = line_end + 1;
   arguments_.assign(words_.begin(), words_.end());
-  return end(words_.empty() ? Outcome::kNothing : Outcome::kCommand);
+  return end_command(words_.empty() ? Outcome::kSkipped : Outcome::kCommand);
 }
 
 bool Parser::split_words(std::string_view line) {
@@ -411,13 +414,13 @@ bool Parser::split_words(std::string_view line) {
   return true;
 }
 
-size_t Parser::held_bytes() const {
+size_t Parser::memory_bytes() const {
   return spans_.capacity() * sizeof(ArgumentSpan) +
          arguments_.capacity() * sizeof(std::string_view);
 }
 
 void Parser::shrink() {
-  ASSERT(done_, "the parser must not shrink in the middle of a command");
+  ASSERT(is_command_done_, "the parser must not shrink in the middle of a command");
   if (std::max(spans_.capacity(), arguments_.capacity()) > kReusedArgumentsMax) {
     spans_ = std::vector<ArgumentSpan>();  // assigning {} would keep the memory
     arguments_ = std::vector<std::string_view>();

@@ -42,9 +42,9 @@ class Parser {
   };
   enum class Outcome : uint8_t {
     kCommand,   // arguments() and consumed() are valid
-    kNothing,   // an empty command, or a part of an oversized one, was skipped; see consumed()
+    kSkipped,   // an empty command, or a part of an oversized one, was skipped; see consumed()
     kTooLarge,  // the end of an oversized command was skipped; consumed() is valid
-    kMore,      // call again when more bytes have arrived
+    kNeedMore,  // call again when more bytes have arrived
     kError,     // see error()
   };
 
@@ -52,7 +52,7 @@ class Parser {
   explicit Parser(const SizeLimits& size_limits) : limits_(size_limits) {}
 
   // Parses the next command. `input` must begin where the last command ended. After the outcome
-  // kMore, pass the same bytes again, followed by the new ones.
+  // kNeedMore, pass the same bytes again, followed by the new ones.
   [[nodiscard]] Outcome next(std::string_view input);
 
   // The words of the command, of which there is at least one. They point into `input` or into the
@@ -62,12 +62,12 @@ class Parser {
   [[nodiscard]] bool is_inline() const { return spans_.empty(); }
   [[nodiscard]] bool is_skipping() const { return is_skipping_; }
   // The number of bytes that the command used from the front of the input.
-  [[nodiscard]] size_t consumed() const { return at_; }
-  // After kMore, this is the size that the input must reach before the parser can continue.
+  [[nodiscard]] size_t consumed() const { return position_; }
+  // After kNeedMore, this is the size that the input must reach before the parser can continue.
   [[nodiscard]] size_t bytes_needed() const { return bytes_needed_; }
   [[nodiscard]] const std::string& error() const { return error_; }
   // The memory that the parser uses, not counting the caller's input buffer.
-  [[nodiscard]] size_t held_bytes() const;
+  [[nodiscard]] size_t memory_bytes() const;
   // Changes the size limits, for all input that is not parsed yet.
   void set_limits(const SizeLimits& size_limits) { limits_ = size_limits; }
   // Frees memory that an unusually large command needed.
@@ -78,14 +78,14 @@ class Parser {
     size_t begin;
     size_t size;
   };
-  enum class LineStatus : uint8_t { kWhole, kMore, kTooLong };
+  enum class LineStatus : uint8_t { kComplete, kNeedMore, kTooLong };
 
   Outcome next_inline(std::string_view input);
   Outcome read_count(std::string_view input);
   Outcome read_length(std::string_view input);
   Outcome read_bulk(std::string_view input);
   Outcome skip_bulks(std::string_view input);
-  Outcome end(Outcome outcome);
+  Outcome end_command(Outcome outcome);
   Outcome fail(std::string text);
   Outcome fail_as_http();
   Outcome need_more(size_t bytes_needed);
@@ -93,15 +93,15 @@ class Parser {
   [[nodiscard]] bool split_words(std::string_view line);
 
   SizeLimits limits_;
-  size_t at_ = 0;       // the offset up to which the input has been parsed
-  size_t scanned_ = 0;  // the offset up to which the end of the line has been searched
+  size_t position_ = 0;     // the offset up to which the input has been parsed
+  size_t scan_offset_ = 0;  // the offset up to which the end of the line has been searched
   size_t bytes_needed_ = 0;
-  int64_t arguments_left_ = -1;  // arguments that are missing; -1 before the count
-  int64_t bulk_length_ = -1;     // the length of the next argument; -1 before it is read
-  bool done_ = true;             // the next call starts a new command
-  bool is_first_ = true;         // no command has been parsed yet
-  bool is_skipping_ = false;     // the rest of an oversized command is still to come
-  size_t skipped_bytes_ = 0;     // the part of the current argument that was skipped
+  int64_t arguments_left_ = -1;   // arguments that are missing; -1 before the count
+  int64_t bulk_length_ = -1;      // the length of the next argument; -1 before it is read
+  bool is_command_done_ = true;   // the next call starts a new command
+  bool is_first_command_ = true;  // no command has been parsed yet
+  bool is_skipping_ = false;      // the rest of an oversized command is still to come
+  size_t skipped_bytes_ = 0;      // the part of the current argument that was skipped
   std::vector<ArgumentSpan> spans_;
   std::vector<std::string_view> arguments_;
   std::vector<std::string> words_;  // the unquoted words of an inline command

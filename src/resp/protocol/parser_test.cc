@@ -26,7 +26,7 @@ std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds
     if (outcome == Parser::Outcome::kError) {
       return printed + parser.error();
     }
-    if (outcome == Parser::Outcome::kMore) {
+    if (outcome == Parser::Outcome::kNeedMore) {
       EXPECT_GT(parser.bytes_needed(), input.size());
       if (end == text.size()) {
         return begin == end ? printed : printed + "...";
@@ -124,9 +124,9 @@ TEST(resp_parser, the_memory_for_many_arguments_is_freed_afterwards) {
   for (const std::string& command : {array, line + "\r\n"}) {
     Parser parser(Parser::SizeLimits{});
     ASSERT_EQ(parser.next(command), Parser::Outcome::kCommand);
-    EXPECT_GT(parser.held_bytes(), 100'000u);
+    EXPECT_GT(parser.memory_bytes(), 100'000u);
     parser.shrink();
-    EXPECT_EQ(parser.held_bytes(), 0u);
+    EXPECT_EQ(parser.memory_bytes(), 0u);
   }
 }
 

@@ -15,10 +15,10 @@ namespace {
 // Finds the cursor for the next page. The cursor is the first field of this page's last item.
 class NextCursorFinder final : public verb::NullFieldSink {
  public:
-  void begin_object(const Field&) override { is_new_ = true; }
+  void begin_object(const Field&) override { is_first_field_ = true; }
   void text(const Field&, std::string_view value) override {
-    if (std::exchange(is_new_, false)) {
-      last_ = value;
+    if (std::exchange(is_first_field_, false)) {
+      last_cursor_ = value;
     }
   }
   void flag(const Field& field, bool value) override {
@@ -26,11 +26,13 @@ class NextCursorFinder final : public verb::NullFieldSink {
       has_more_ = value;
     }
   }
-  [[nodiscard]] std::string_view next() const { return has_more_ ? last_ : std::string_view(); }
+  [[nodiscard]] std::string_view next_cursor() const {
+    return has_more_ ? last_cursor_ : std::string_view();
+  }
 
  private:
-  std::string_view last_;
-  bool is_new_ = false;
+  std::string_view last_cursor_;
+  bool is_first_field_ = false;
   bool has_more_ = false;
 };
 
@@ -38,10 +40,10 @@ class NextCursorFinder final : public verb::NullFieldSink {
 
 void ReplyFieldSink::write_page(const verb::AnyAnswerRef& answer, std::string_view list,
                                 ReplyWriter& reply) {
-  NextCursorFinder end;
-  answer.print(end);
+  NextCursorFinder cursor_finder;
+  answer.print(cursor_finder);
   reply.array(2);
-  reply.bulk(end.next());
+  reply.bulk(cursor_finder.next_cursor());
   write(answer, list, reply);
 }
 
@@ -52,7 +54,7 @@ void ReplyFieldSink::write(const verb::AnyAnswerRef& answer, std::string_view on
     return;
   }
   ReplyFieldSink sink(only_field, reply);
-  sink.open();
+  sink.push_level();
   answer.print(sink);
   if (only_field.empty()) {
     sink.close_map();
@@ -71,7 +73,7 @@ void ReplyFieldSink::erase_unwanted_field() {
   }
 }
 
-void ReplyFieldSink::enter(const Field& field, std::string_view suffix) {
+void ReplyFieldSink::begin_field(const Field& field, std::string_view suffix) {
   if (levels_.size() == 1 && !only_field_.empty()) {
     erase_unwanted_field();
     unwanted_offset_ = field.name == only_field_ ? kNone : reply_.out().size();
@@ -82,22 +84,22 @@ void ReplyFieldSink::enter(const Field& field, std::string_view suffix) {
 }
 
 void ReplyFieldSink::text(const Field& field, std::string_view value) {
-  enter(field);
+  begin_field(field);
   reply_.bulk(value);
 }
 
 void ReplyFieldSink::number(const Field& field, uint64_t value) {
-  enter(field);
+  begin_field(field);
   reply_.integer(static_cast<int64_t>(value));
 }
 
 void ReplyFieldSink::duration(const Field& field, Duration value) {
-  enter(field, "_ms");
+  begin_field(field, "_ms");
   reply_.integer(value.millis());
 }
 
 void ReplyFieldSink::stamp(const Field& field, Stamp value) {
-  enter(field, "_ms");
+  begin_field(field, "_ms");
   if (value == Stamp::never()) {
     reply_.null();
   } else {
@@ -106,22 +108,22 @@ void ReplyFieldSink::stamp(const Field& field, Stamp value) {
 }
 
 void ReplyFieldSink::begin_list(const Field& field, size_t size) {
-  enter(field);
+  begin_field(field);
   reply_.array(size);
-  open();
+  push_level();
 }
 
 void ReplyFieldSink::begin_pairs(const Field& field, size_t size) {
-  enter(field);
+  begin_field(field);
   reply_.map(size);
-  open();
+  push_level();
 }
 
 void ReplyFieldSink::begin_object(const Field& field) {
   is_flattened_.push_back(!field.name.empty());
   if (!is_flattened_.back()) {
-    enter(field);
-    open();
+    begin_field(field);
+    push_level();
   }
 }
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // ReplyFieldSink: encodes the result of a service's command, such as QUEUE.EXTEND, as a RESP map.
-// If the command's Verb::reply names a field, only that field is sent. The fields of nested structs
-// are flattened into the map. Fields with default values are included, because clients look them up
-// by name. Durations and timestamps are in milliseconds, and their field names end in "_ms".
+// If the command's Verb::reply_field names a field, only that field is sent. The fields of nested
+// structs are flattened into the map. Fields with default values are included, because clients look
+// them up by name. Durations and timestamps are in milliseconds, and their field names end in
+// "_ms".
 #pragma once
 
 #include <string_view>
@@ -31,12 +32,12 @@ class ReplyFieldSink final : public verb::FieldSink {
   void stamp(const verb::Field& field, Stamp value) override;
   void flag(const verb::Field& field, bool value) override { number(field, value ? 1 : 0); }
   void begin_list(const verb::Field& field, size_t size) override;
-  void end_list() override { leave(); }
+  void end_list() override { pop_level(); }
   void begin_object(const verb::Field& field) override;
   void end_object() override;
   void begin_pairs(const verb::Field& field, size_t size) override;
-  void end_pairs() override { leave(); }
-  [[nodiscard]] bool omits() const override { return false; }
+  void end_pairs() override { pop_level(); }
+  [[nodiscard]] bool omits_defaults() const override { return false; }
 
  private:
   // An object that is being written. A RESP map starts with its number of fields, so the header is
@@ -49,9 +50,9 @@ class ReplyFieldSink final : public verb::FieldSink {
   ReplyFieldSink(std::string_view only_field, ReplyWriter& reply)
       : only_field_(only_field), reply_(reply) {}
 
-  void enter(const verb::Field& field, std::string_view suffix = {});
-  void open() { levels_.push_back({reply_.out().size(), 0}); }
-  void leave() { levels_.pop_back(); }
+  void begin_field(const verb::Field& field, std::string_view suffix = {});
+  void push_level() { levels_.push_back({reply_.out().size(), 0}); }
+  void pop_level() { levels_.pop_back(); }
   void close_map();
   void erase_unwanted_field();
 

@@ -18,7 +18,7 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
   return {.connections_max = options.connections_max,
           .input_bytes_max = options.input_bytes_max,
           .output_bytes_max = options.output_bytes_max,
-          .answer_bytes_max = limits::kRespOutputBytesMax,
+          .pending_response_bytes_max = limits::kRespOutputBytesMax,
           .unread_bytes_max = options.unread_bytes_max,
           .handshake_timeout = kHandshakeTimeout,
           .write_timeout = options.write_timeout,
@@ -29,8 +29,9 @@ listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
 }  // namespace
 
 Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clock,
-                                 ServerOptions limit, Metrics* metrics)
-    : listener::ConnectionSet(std::move(loop), clock, limits_of(limit)), options(std::move(limit)) {
+                                 ServerOptions server_options, Metrics* metrics)
+    : listener::ConnectionSet(std::move(loop), clock, limits_of(server_options)),
+      options(std::move(server_options)) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
     accepted_total_ = &metrics->counter("quorate_resp_connections_accepted_total",
@@ -40,12 +41,12 @@ Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clo
     too_large_total = &metrics->counter("quorate_resp_too_large_total",
                                         "Commands of Redis clients that failed with TOOLARGE.");
     for (const StatusCodeInfo& info : code_table()) {
-      if (info.http >= 500 || info.code == Code::kResourceExhausted) {
+      if (info.http_status >= 500 || info.code == Code::kResourceExhausted) {
         Counter& failed = metrics->counter(
             "quorate_resp_failed_total",
             "Commands of Redis clients that failed in the cluster, or whose outcome is unknown.",
             {{"error", std::string(info.name)}});
-        failed_total.emplace_back(info.resp, &failed);
+        failed_total.emplace_back(info.resp_prefix, &failed);
       }
     }
   }
@@ -61,7 +62,7 @@ void Server::SharedState::record_error(std::string_view text) {
   }
 }
 
-std::shared_ptr<listener::Connection> Server::SharedState::make(
+std::shared_ptr<listener::Connection> Server::SharedState::make_connection(
     std::unique_ptr<listener::Stream> stream, listener::Connection::AcceptInfo accept_info) {
   auto connection = std::make_shared<Connection>(
       std::static_pointer_cast<SharedState>(shared_from_this()), std::move(stream), accept_info);
@@ -71,9 +72,9 @@ std::shared_ptr<listener::Connection> Server::SharedState::make(
 
 Server::Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
                Metrics* metrics) {
-  auto at_end_of_turn = std::move(options.defer_to_end_of_turn);
+  auto defer = std::move(options.defer_to_iteration_end);
   shared_ = std::make_shared<SharedState>(std::move(loop), clock, std::move(options), metrics);
-  shared_->set_end_of_turn(std::move(at_end_of_turn));
+  shared_->set_end_of_turn_scheduler(std::move(defer));
   shared_->start_sweeping();
 }
 
@@ -105,15 +106,15 @@ std::vector<std::shared_ptr<Connection>> Server::all_connections() const {
 
 std::vector<std::shared_ptr<Connection>> Server::active_connections() const {
   std::vector<std::shared_ptr<Connection>> active;
-  for (const auto& [id, connection] : shared_->swept()) {
+  for (const auto& [id, connection] : shared_->sweep_candidates()) {
     active.push_back(std::static_pointer_cast<Connection>(connection));
   }
   return active;
 }
 
 size_t Server::connections() const { return shared_->size(); }
-uint64_t Server::accepted() const { return shared_->accepted(); }
-uint64_t Server::refused() const { return shared_->refused(); }
+uint64_t Server::accepted_count() const { return shared_->accepted_count(); }
+uint64_t Server::refused_count() const { return shared_->refused_count(); }
 uint64_t Server::received_bytes() const { return shared_->traffic.received; }
 uint64_t Server::sent_bytes() const { return shared_->traffic.sent; }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
@@ -127,7 +128,7 @@ std::shared_ptr<listener::ByteBudget> Server::output_budget() const {
 void Server::close_stuck_clients() {
   const Instant now = shared_->now();
   for (const std::shared_ptr<listener::Connection>& connection : shared_->connections()) {
-    if (connection->is_stuck(now)) {
+    if (connection->is_stalled_reader(now)) {
       connection->close();
     }
   }

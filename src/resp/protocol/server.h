@@ -56,7 +56,7 @@ struct ServerOptions {
   // Schedules a callback for the end of the current iteration of the event loop, before the loop
   // blocks. Replies are written then, in one write per connection. If this is empty, they are
   // written in the next iteration.
-  UniqueFunction<void(UniqueFunction<void()>)> defer_to_end_of_turn;
+  UniqueFunction<void(UniqueFunction<void()>)> defer_to_iteration_end;
 };
 
 class Server {
@@ -83,8 +83,8 @@ class Server {
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> all_connections() const;
   // Like all_connections(), but leaves out most of those that have no command in progress.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> active_connections() const;
-  [[nodiscard]] uint64_t accepted() const;
-  [[nodiscard]] uint64_t refused() const;
+  [[nodiscard]] uint64_t accepted_count() const;
+  [[nodiscard]] uint64_t refused_count() const;
   [[nodiscard]] uint64_t received_bytes() const;
   [[nodiscard]] uint64_t sent_bytes() const;
   [[nodiscard]] size_t connections_max() const;

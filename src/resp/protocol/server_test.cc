@@ -30,24 +30,25 @@ class EchoSession final : public Session {
     if (verb == "later" || verb == "much") {
       const size_t expected = verb == "much" ? limits::kRespOutputBytesMax : 0;
       held_[std::string(arguments[1])] = {connection_.shared_from_this(),
-                                          connection_.begin(nullptr, expected)};
-      return AcceptResult::kYes;
+                                          connection_.begin_reply(nullptr, expected)};
+      return AcceptResult::kAccepted;
     }
     if (connection_.in_flight() > 0 && verb == "wait") {
-      return AcceptResult::kLater;
+      return AcceptResult::kDeferred;
     }
     if (verb == "mute" || verb == "unmute") {
       connection_.mute(verb == "mute");
     } else if (verb == "skip") {
       connection_.skip_next();
-      return AcceptResult::kYes;
+      return AcceptResult::kAccepted;
     }
     const std::string text = verb == "big" ? std::string(600'000, 'x') : std::string(verb);
-    connection_.finish(connection_.begin(nullptr), [&](ReplyWriter& reply) { reply.simple(text); });
+    connection_.finish(connection_.begin_reply(nullptr),
+                       [&](ReplyWriter& reply) { reply.simple(text); });
     if (verb == "end") {
-      connection_.end();
+      connection_.close_after_replies();
     }
-    return AcceptResult::kYes;
+    return AcceptResult::kAccepted;
   }
 
   void on_disconnect() override { ++gone_; }
@@ -97,14 +98,14 @@ class RespServer : public ::testing::Test {
 
 TEST_F(RespServer, a_pipeline_is_answered_in_its_order_and_in_one_write) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("a\r\nb\r\nc\r\n"), "+a\r\n+b\r\n+c\r\n");
-  EXPECT_EQ(peer.wire().writes, 1u);
-  EXPECT_EQ(peer.ask("later x\r\nd\r\nlater y\r\ne\r\n"), "");
+  EXPECT_EQ(peer.round_trip("a\r\nb\r\nc\r\n"), "+a\r\n+b\r\n+c\r\n");
+  EXPECT_EQ(peer.socket().writes, 1u);
+  EXPECT_EQ(peer.round_trip("later x\r\nd\r\nlater y\r\ne\r\n"), "");
   release("y");
-  EXPECT_EQ(peer.hear(), "");
+  EXPECT_EQ(peer.receive(), "");
   release("x");
-  EXPECT_EQ(peer.hear(), "+x\r\n+d\r\n+y\r\n+e\r\n");
-  EXPECT_EQ(peer.wire().writes, 2u);
+  EXPECT_EQ(peer.receive(), "+x\r\n+d\r\n+y\r\n+e\r\n");
+  EXPECT_EQ(peer.socket().writes, 2u);
 }
 
 TEST_F(RespServer, replies_stay_in_order_when_commands_complete_out_of_order) {
@@ -116,12 +117,12 @@ TEST_F(RespServer, replies_stay_in_order_when_commands_complete_out_of_order) {
     asked += "later " + name + "\r\n";
     expected += "+" + name + "\r\n";
   }
-  peer.say(asked);
+  peer.send(asked);
   ASSERT_EQ(held_.size(), 500u);
   while (!held_.empty()) {
     release(std::prev(held_.end())->first);
   }
-  EXPECT_EQ(peer.hear(), expected);
+  EXPECT_EQ(peer.receive(), expected);
 }
 
 TEST_F(RespServer, a_long_pipeline_yields_to_other_connections) {
@@ -133,24 +134,24 @@ TEST_F(RespServer, a_long_pipeline_yields_to_other_connections) {
     asked += "a\r\n";
     expected += "+a\r\n";
   }
-  busy.put(asked);
-  other.put("b\r\n");
+  busy.send_without_running(asked);
+  other.send_without_running("b\r\n");
   loop_.restart();
-  while (other.wire().peer_received.empty()) {
+  while (other.socket().peer_received.empty()) {
     ASSERT_GT(loop_.poll_one(), 0u);
   }
-  EXPECT_LT(busy.wire().peer_received.size(), expected.size() / 4);
-  EXPECT_EQ(busy.hear(), expected);
+  EXPECT_LT(busy.socket().peer_received.size(), expected.size() / 4);
+  EXPECT_EQ(busy.receive(), expected);
 }
 
 TEST_F(RespServer, a_deferred_command_is_dispatched_again_after_earlier_replies) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("later x\r\nwait\r\nlater y\r\nwait\r\n"), "");
+  EXPECT_EQ(peer.round_trip("later x\r\nwait\r\nlater y\r\nwait\r\n"), "");
   EXPECT_EQ(held_.size(), 1u);
   release("x");
-  EXPECT_EQ(peer.hear(), "+x\r\n+wait\r\n");
+  EXPECT_EQ(peer.receive(), "+x\r\n+wait\r\n");
   release("y");
-  EXPECT_EQ(peer.hear(), "+y\r\n+wait\r\n");
+  EXPECT_EQ(peer.receive(), "+y\r\n+wait\r\n");
 }
 
 TEST_F(RespServer, a_client_that_does_not_read_gets_backpressure_and_is_then_disconnected) {
@@ -160,21 +161,21 @@ TEST_F(RespServer, a_client_that_does_not_read_gets_backpressure_and_is_then_dis
   for (int i = 0; i < 10; ++i) {
     asked += "big\r\n";
   }
-  peer.say(asked);
+  peer.send(asked);
   const std::vector<std::shared_ptr<Connection>> all = server_->all_connections();
   ASSERT_EQ(all.size(), 1u);
   EXPECT_LE(all.front()->output_bytes(), limits::kRespOutputBytesMax + 600'003);
   EXPECT_GT(all.front()->input_bytes(), 0u);
   peer.set_reading(true);
-  EXPECT_EQ(peer.hear().size(), 10u * 600'003);
+  EXPECT_EQ(peer.receive().size(), 10u * 600'003);
   peer.set_reading(false);
-  peer.say("a\r\n");
+  peer.send("a\r\n");
   clock_.advance(Duration::seconds(59));
   sweep();
-  EXPECT_FALSE(peer.wire().closed);
+  EXPECT_FALSE(peer.socket().closed);
   clock_.advance(Duration::seconds(2));
   sweep();
-  EXPECT_TRUE(peer.wire().closed);
+  EXPECT_TRUE(peer.socket().closed);
 }
 
 // Most clients write their whole pipeline before they read.
@@ -186,29 +187,29 @@ TEST_F(RespServer, a_whole_pipeline_is_processed_before_the_client_reads_any_rep
   for (int i = 0; i < 50; ++i) {
     asked += "big\r\n";
   }
-  peer.say(asked);
+  peer.send(asked);
   EXPECT_EQ(server_->all_connections().front()->input_bytes(), 0u);
   peer.set_reading(true);
-  EXPECT_EQ(peer.hear().size(), 50u * 600'003);
+  EXPECT_EQ(peer.receive().size(), 50u * 600'003);
 }
 
 TEST_F(RespServer, replies_queued_behind_the_last_chunk_of_a_long_reply_are_sent) {
   TestPeer peer(loop_, *server_);
-  peer.take_at_once();
-  EXPECT_EQ(peer.ask("big\r\nbig\r\nbig\r\n").size(), 3u * 600'003);
+  peer.enable_try_write();
+  EXPECT_EQ(peer.round_trip("big\r\nbig\r\nbig\r\n").size(), 3u * 600'003);
 }
 
 TEST_F(RespServer, a_long_reply_counts_against_the_output_budget_before_it_is_built) {
   TestPeer peer(loop_, *server_);
-  peer.say("later a\r\nmuch b\r\nlater c\r\nmuch d\r\n");
+  peer.send("later a\r\nmuch b\r\nlater c\r\nmuch d\r\n");
   EXPECT_EQ(held_.size(), 2u);
   release("b");
-  peer.hear();
+  peer.receive();
   EXPECT_EQ(held_.size(), 3u) << "c and d";
   release("a");
   release("d");
   release("c");
-  EXPECT_EQ(peer.hear(), "+a\r\n+b\r\n+c\r\n+d\r\n");
+  EXPECT_EQ(peer.receive(), "+a\r\n+b\r\n+c\r\n+d\r\n");
 }
 
 TEST_F(RespServer, replies_queued_behind_a_pending_reply_count_against_the_output_budget) {
@@ -217,11 +218,11 @@ TEST_F(RespServer, replies_queued_behind_a_pending_reply_count_against_the_outpu
   for (int i = 0; i < 10; ++i) {
     asked += "big\r\n";
   }
-  peer.say(asked);
+  peer.send(asked);
   EXPECT_LE(server_->all_connections().front()->output_bytes(),
             limits::kRespOutputBytesMax + 600'003);
   release("a");
-  EXPECT_EQ(peer.hear().size(), 4u + 10 * 600'003);
+  EXPECT_EQ(peer.receive().size(), 4u + 10 * 600'003);
 }
 
 TEST_F(RespServer, a_client_that_does_not_read_is_dropped_to_free_memory_for_others) {
@@ -230,14 +231,14 @@ TEST_F(RespServer, a_client_that_does_not_read_is_dropped_to_free_memory_for_oth
   open(std::move(options));
   TestPeer stuck(loop_, *server_);
   stuck.set_reading(false);
-  stuck.say("big\r\n");
+  stuck.send("big\r\n");
   TestPeer early(loop_, *server_);
-  early.say("big\r\n");
-  EXPECT_TRUE(early.wire().closed) << "there is no room, and the other may yet read";
+  early.send("big\r\n");
+  EXPECT_TRUE(early.socket().closed) << "there is no room, and the other may yet read";
   clock_.advance(Duration::seconds(2));
   TestPeer late(loop_, *server_);
-  EXPECT_EQ(late.ask("big\r\n").size(), 600'003u);
-  EXPECT_TRUE(stuck.wire().closed);
+  EXPECT_EQ(late.round_trip("big\r\n").size(), 600'003u);
+  EXPECT_TRUE(stuck.socket().closed);
 }
 
 TEST_F(RespServer, commands_in_flight_have_a_bound) {
@@ -246,28 +247,28 @@ TEST_F(RespServer, commands_in_flight_have_a_bound) {
   for (size_t i = 0; i < limits::kRespInFlightMax + 10; ++i) {
     asked += "later " + std::to_string(i) + "\r\n";
   }
-  peer.say(asked);
+  peer.send(asked);
   EXPECT_EQ(held_.size(), limits::kRespInFlightMax);
   while (!held_.empty()) {
     release(held_.begin()->first);
   }
-  peer.hear();
+  peer.receive();
   EXPECT_EQ(held_.size(), 10u);
 }
 
 TEST_F(RespServer, a_command_must_arrive_in_time_and_an_idle_connection_ends) {
   TestPeer slow(loop_, *server_);
   TestPeer idle(loop_, *server_);
-  slow.say("*1\r\n$4\r\nPI");
+  slow.send("*1\r\n$4\r\nPI");
   clock_.advance(Duration::seconds(50));
-  slow.say("N");
+  slow.send("N");
   clock_.advance(Duration::seconds(11));
   sweep();
-  EXPECT_TRUE(slow.wire().closed);
-  EXPECT_FALSE(idle.wire().closed);
+  EXPECT_TRUE(slow.socket().closed);
+  EXPECT_FALSE(idle.socket().closed);
   clock_.advance(Duration::seconds(40));
   sweep();
-  EXPECT_TRUE(idle.wire().closed);
+  EXPECT_TRUE(idle.socket().closed);
 }
 
 TEST_F(RespServer, a_quiet_connection_is_not_checked_for_timeouts_until_it_reads_or_writes) {
@@ -276,58 +277,58 @@ TEST_F(RespServer, a_quiet_connection_is_not_checked_for_timeouts_until_it_reads
   TestPeer slow_sender(loop_, *server_);
   TestPeer slow_reader(loop_, *server_);
   TestPeer waiting(loop_, *server_);
-  waiting.say("later x\r\n");
+  waiting.send("later x\r\n");
   sweep();
   EXPECT_EQ(server_->active_connections().size(), 1u);
-  slow_sender.say("*1\r\n$4\r\nPI");
+  slow_sender.send("*1\r\n$4\r\nPI");
   slow_reader.set_reading(false);
   server_->all_connections()[2]->push([](ReplyWriter& reply) { reply.simple("news"); });
-  EXPECT_EQ(quiet.ask("a\r\n"), "+a\r\n");
+  EXPECT_EQ(quiet.round_trip("a\r\n"), "+a\r\n");
   sweep();
   clock_.advance(Duration::seconds(61));
   sweep();
-  EXPECT_TRUE(slow_sender.wire().closed);
-  EXPECT_TRUE(slow_reader.wire().closed);
-  EXPECT_FALSE(quiet.wire().closed);
+  EXPECT_TRUE(slow_sender.socket().closed);
+  EXPECT_TRUE(slow_reader.socket().closed);
+  EXPECT_FALSE(quiet.socket().closed);
   EXPECT_EQ(server_->active_connections().size(), 1u);
 }
 
 TEST_F(RespServer, a_protocol_error_gets_a_reply_and_closes_the_connection) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("later x\r\n*1\r\n:1\r\n"), "");
+  EXPECT_EQ(peer.round_trip("later x\r\n*1\r\n:1\r\n"), "");
   release("x");
-  EXPECT_EQ(peer.hear(), "+x\r\n-ERR Protocol error: expected '$', got ':'\r\n");
-  EXPECT_TRUE(peer.wire().finished);
-  EXPECT_FALSE(peer.wire().closed) << "it lingers, so that the peer can read the error";
+  EXPECT_EQ(peer.receive(), "+x\r\n-ERR Protocol error: expected '$', got ':'\r\n");
+  EXPECT_TRUE(peer.socket().is_write_shut_down);
+  EXPECT_FALSE(peer.socket().closed) << "it lingers, so that the peer can read the error";
   peer.hang_up();
-  EXPECT_TRUE(peer.wire().closed);
+  EXPECT_TRUE(peer.socket().closed);
   EXPECT_EQ(server_->connections(), 0u);
 }
 
 TEST_F(RespServer, an_upload_extends_the_lingering_close_but_a_trickle_does_not) {
   TestPeer upload(loop_, *server_);
   TestPeer trickle(loop_, *server_);
-  upload.say("*1\r\n:1\r\n");
-  trickle.say("*1\r\n:1\r\n");
+  upload.send("*1\r\n:1\r\n");
+  trickle.send("*1\r\n:1\r\n");
   for (int second = 1; second <= 10; ++second) {
-    upload.say(std::string(200'000, 'x'));
-    trickle.say("x");
+    upload.send(std::string(200'000, 'x'));
+    trickle.send("x");
     clock_.advance(Duration::seconds(1));
     sweep();
-    ASSERT_FALSE(upload.wire().closed);
-    ASSERT_EQ(trickle.wire().closed, second >= 2);
+    ASSERT_FALSE(upload.socket().closed);
+    ASSERT_EQ(trickle.socket().closed, second >= 2);
   }
   clock_.advance(Duration::seconds(1));
   sweep();
-  EXPECT_TRUE(upload.wire().closed);
+  EXPECT_TRUE(upload.socket().closed);
 }
 
 TEST_F(RespServer, a_request_over_the_bound_is_refused) {
   TestPeer peer(loop_, *server_);
   const std::string longest(99'900, 'x');
-  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$99900\r\n" + longest + "\r\n"), "+hi\r\n");
-  EXPECT_EQ(peer.ask("*2\r\n$2\r\nhi\r\n$199800\r\n" + longest), "");
-  EXPECT_EQ(peer.ask(longest + "\r\nhi\r\n"),
+  EXPECT_EQ(peer.round_trip("*2\r\n$2\r\nhi\r\n$99900\r\n" + longest + "\r\n"), "+hi\r\n");
+  EXPECT_EQ(peer.round_trip("*2\r\n$2\r\nhi\r\n$199800\r\n" + longest), "");
+  EXPECT_EQ(peer.round_trip(longest + "\r\nhi\r\n"),
             "-TOOLARGE a command must have at most 100000 bytes and 1048576 arguments\r\n+hi\r\n");
 }
 
@@ -339,13 +340,14 @@ TEST_F(RespServer, incomplete_commands_share_one_memory_budget) {
   TestPeer first(loop_, *server_);
   TestPeer second(loop_, *server_);
   TestPeer third(loop_, *server_);
-  EXPECT_EQ(first.ask(half), "");
-  EXPECT_TRUE(second.ask(half).starts_with("-BUSY ")) << "it is told, and the server goes on";
-  EXPECT_TRUE(second.wire().finished);
-  EXPECT_EQ(third.ask("small\r\n"), "+small\r\n");
-  EXPECT_EQ(first.ask(std::string(10'000, 'x') + "\r\n"), "+echo\r\n");
-  EXPECT_EQ(first.ask("again\r\n"), "+again\r\n");
-  EXPECT_EQ(third.ask(half), "") << "there is room again";
+  EXPECT_EQ(first.round_trip(half), "");
+  EXPECT_TRUE(second.round_trip(half).starts_with("-BUSY "))
+      << "it is told, and the server goes on";
+  EXPECT_TRUE(second.socket().is_write_shut_down);
+  EXPECT_EQ(third.round_trip("small\r\n"), "+small\r\n");
+  EXPECT_EQ(first.round_trip(std::string(10'000, 'x') + "\r\n"), "+echo\r\n");
+  EXPECT_EQ(first.round_trip("again\r\n"), "+again\r\n");
+  EXPECT_EQ(third.round_trip(half), "") << "there is room again";
 }
 
 TEST_F(RespServer, the_argument_array_counts_against_the_input_budget_and_is_released) {
@@ -361,9 +363,9 @@ TEST_F(RespServer, the_argument_array_counts_against_the_input_budget_and_is_rel
   };
   TestPeer peer(loop_, *server_);
   for (int i = 0; i < 10; ++i) {
-    EXPECT_EQ(peer.ask(command(5'000)), "+echo\r\n");
+    EXPECT_EQ(peer.round_trip(command(5'000)), "+echo\r\n");
   }
-  EXPECT_TRUE(peer.ask(command(60'000)).starts_with("-BUSY "));
+  EXPECT_TRUE(peer.round_trip(command(60'000)).starts_with("-BUSY "));
 }
 
 TEST_F(RespServer, a_connection_over_the_limit_gets_an_error) {
@@ -371,28 +373,28 @@ TEST_F(RespServer, a_connection_over_the_limit_gets_an_error) {
   TestPeer two(loop_, *server_);
   TestPeer three(loop_, *server_);
   TestPeer four(loop_, *server_);
-  EXPECT_EQ(four.hear(), "-ERR max number of clients reached\r\n");
-  EXPECT_TRUE(four.wire().closed);
-  EXPECT_EQ(server_->refused(), 1u);
+  EXPECT_EQ(four.receive(), "-ERR max number of clients reached\r\n");
+  EXPECT_TRUE(four.socket().closed);
+  EXPECT_EQ(server_->refused_count(), 1u);
   one.hang_up();
-  EXPECT_TRUE(one.wire().closed);
+  EXPECT_TRUE(one.socket().closed);
   TestPeer five(loop_, *server_);
-  EXPECT_EQ(five.ask("a\r\n"), "+a\r\n");
+  EXPECT_EQ(five.round_trip("a\r\n"), "+a\r\n");
 }
 
 TEST_F(RespServer, a_client_that_half_closes_still_gets_its_replies) {
   TestPeer peer(loop_, *server_);
-  peer.say("later x\r\n");
+  peer.send("later x\r\n");
   peer.hang_up();
-  EXPECT_FALSE(peer.wire().closed);
+  EXPECT_FALSE(peer.socket().closed);
   release("x");
-  EXPECT_EQ(peer.hear(), "+x\r\n");
-  EXPECT_TRUE(peer.wire().closed);
+  EXPECT_EQ(peer.receive(), "+x\r\n");
+  EXPECT_TRUE(peer.socket().closed);
 }
 
 TEST_F(RespServer, a_disconnect_is_detected_while_a_command_is_deferred) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("later x\r\nwait\r\n"), "");
+  EXPECT_EQ(peer.round_trip("later x\r\nwait\r\n"), "");
   sweep();
   EXPECT_EQ(gone_, 0) << "it is still there";
   peer.hang_up();
@@ -400,51 +402,51 @@ TEST_F(RespServer, a_disconnect_is_detected_while_a_command_is_deferred) {
   sweep();
   EXPECT_EQ(gone_, 1);
   release("x");
-  EXPECT_EQ(peer.hear(), "+x\r\n+wait\r\n");
+  EXPECT_EQ(peer.receive(), "+x\r\n+wait\r\n");
 }
 
 TEST_F(RespServer, a_reply_to_a_closed_connection_is_dropped) {
   TestPeer peer(loop_, *server_);
-  peer.say("later x\r\n");
+  peer.send("later x\r\n");
   server_->all_connections().front()->close();
   EXPECT_EQ(server_->connections(), 0u);
   release("x");
-  EXPECT_EQ(peer.hear(), "");
+  EXPECT_EQ(peer.receive(), "");
 }
 
 TEST_F(RespServer, only_the_first_reply_to_a_command_counts) {
   TestPeer peer(loop_, *server_);
-  peer.say("later x\r\nlater y\r\n");
+  peer.send("later x\r\nlater y\r\n");
   const auto [connection, ticket] = held_.at("y");
   for (const std::string_view text : {"first", "second"}) {
     connection->finish(ticket, [text](ReplyWriter& reply) { reply.simple(text); });
   }
   release("x");
   connection->finish(ticket, [](ReplyWriter& reply) { reply.simple("late"); });
-  EXPECT_EQ(peer.hear(), "+x\r\n+first\r\n");
+  EXPECT_EQ(peer.receive(), "+x\r\n+first\r\n");
 }
 
 TEST_F(RespServer, a_command_that_closes_the_connection_gets_its_reply_first) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("a\r\nend\r\nb\r\n"), "+a\r\n+end\r\n");
-  EXPECT_TRUE(peer.wire().finished);
+  EXPECT_EQ(peer.round_trip("a\r\nend\r\nb\r\n"), "+a\r\n+end\r\n");
+  EXPECT_TRUE(peer.socket().is_write_shut_down);
 }
 
 TEST_F(RespServer, a_muted_connection_drops_replies_and_keeps_later_ones_in_order) {
   TestPeer peer(loop_, *server_);
-  EXPECT_EQ(peer.ask("a\r\nmute\r\nb\r\nlater x\r\nunmute\r\nc\r\n"), "+a\r\n");
+  EXPECT_EQ(peer.round_trip("a\r\nmute\r\nb\r\nlater x\r\nunmute\r\nc\r\n"), "+a\r\n");
   release("x");
-  EXPECT_EQ(peer.hear(), "+unmute\r\n+c\r\n");
+  EXPECT_EQ(peer.receive(), "+unmute\r\n+c\r\n");
 }
 
 TEST_F(RespServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback_behind) {
   auto kept = std::make_shared<int>();
   const std::weak_ptr<int> left = kept;
   ServerOptions options;
-  options.defer_to_end_of_turn = [kept = std::move(kept)](const auto&) {};
+  options.defer_to_iteration_end = [kept = std::move(kept)](const auto&) {};
   open(std::move(options));
   TestPeer peer(loop_, *server_);
-  peer.say("later x\r\n");
+  peer.send("later x\r\n");
   release("x");
   server_.reset();
   loop_.restart();
@@ -455,15 +457,15 @@ TEST_F(RespServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback
 TEST_F(RespServer, draining_waits_for_the_commands_in_flight) {
   TestPeer busy(loop_, *server_);
   TestPeer idle(loop_, *server_);
-  busy.say("later x\r\n");
+  busy.send("later x\r\n");
   bool drained = false;
   server_->drain([&] { drained = true; });
-  EXPECT_TRUE(idle.wire().closed);
+  EXPECT_TRUE(idle.socket().closed);
   EXPECT_FALSE(drained);
   release("x");
-  EXPECT_EQ(busy.hear(), "+x\r\n");
+  EXPECT_EQ(busy.receive(), "+x\r\n");
   busy.hang_up();
-  busy.hear();
+  busy.receive();
   EXPECT_TRUE(drained);
 }
 

@@ -16,12 +16,12 @@ class Connection;
 class Session {
  public:
   enum class AcceptResult : uint8_t {
-    kYes,    // the command has been answered, or its reply slot is reserved
-    kLater,  // nothing was done; the command is offered again when a reply is finished
+    kAccepted,  // the command has been answered, or its reply slot is reserved
+    kDeferred,  // nothing was done; the command is offered again when a reply is finished
   };
   virtual ~Session() = default;
   // Handles one command. The arguments are only valid during the call. The session may postpone the
-  // command (kLater) only while another command is in flight, because that command's completion
+  // command (kDeferred) only while another command is in flight, because that command's completion
   // triggers the retry.
   [[nodiscard]] virtual AcceptResult accept_command(Arguments arguments) = 0;
   // Called instead of accept_command() if the connection has refused a command for its size.

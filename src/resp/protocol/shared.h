@@ -14,10 +14,10 @@
 namespace quorate::resp {
 
 struct Server::SharedState final : listener::ConnectionSet {
-  SharedState(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit,
+  SharedState(listener::EventLoop loop, const env::Clock& clock, ServerOptions server_options,
               Metrics* metrics);
 
-  [[nodiscard]] std::shared_ptr<listener::Connection> make(
+  [[nodiscard]] std::shared_ptr<listener::Connection> make_connection(
       std::unique_ptr<listener::Stream> stream,
       listener::Connection::AcceptInfo accept_info) override;
   // Counts an error reply in the metrics, if the failure is the cluster's and not the client's.

@@ -16,15 +16,15 @@ namespace quorate::resp {
 
 class TestClock final : public env::Clock {
  public:
-  [[nodiscard]] Instant now() const override { return the_now; }
-  [[nodiscard]] Stamp wall() const override { return the_wall; }
+  [[nodiscard]] Instant now() const override { return monotonic_time; }
+  [[nodiscard]] Stamp wall() const override { return wall_time; }
   void advance(Duration by) {
-    the_now = the_now + by;
-    the_wall = the_wall + by;
+    monotonic_time = monotonic_time + by;
+    wall_time = wall_time + by;
   }
 
-  Instant the_now = Instant::from_nanos(1'000'000'000);
-  Stamp the_wall = Stamp::from_millis(1'000'000);
+  Instant monotonic_time = Instant::from_nanos(1'000'000'000);
+  Stamp wall_time = Stamp::from_millis(1'000'000);
 };
 
 // The state of a fake socket: the bytes in both directions, and how the client (the peer) behaves.
@@ -32,88 +32,88 @@ class TestClock final : public env::Clock {
 struct FakeSocket {
   std::string peer_sent;      // bytes that the peer has sent and the server has not read
   std::string peer_received;  // bytes that the peer has received
-  std::string on_the_way;
+  std::string in_transit;
   size_t writes = 0;
-  bool delays = false;    // if true, written bytes stay in on_the_way
-  bool reads = true;      // if false, the peer does not read, so writes never complete
-  bool at_once = false;   // if true, try_write() accepts all bytes
-  bool hung_up = false;   // the peer has closed the connection
-  bool finished = false;  // the server has shut down its sending side
-  bool closed = false;    // the server has closed the connection
+  bool delays_delivery = false;     // if true, written bytes stay in in_transit
+  bool is_peer_reading = true;      // if false, the peer does not read, so writes never complete
+  bool accepts_try_write = false;   // if true, try_write() accepts all bytes
+  bool hung_up = false;             // the peer has closed the connection
+  bool is_write_shut_down = false;  // the server has shut down its sending side
+  bool closed = false;              // the server has closed the connection
 };
 
 class TestStream final : public listener::Stream {
  public:
-  TestStream(boost::asio::io_context& loop, std::shared_ptr<FakeSocket> wire)
-      : loop_(loop), wire_(std::move(wire)) {}
+  TestStream(boost::asio::io_context& loop, std::shared_ptr<FakeSocket> socket)
+      : loop_(loop), socket_(std::move(socket)) {}
 
   void handshake(UniqueFunction<void(const listener::IoError&)> done) override {
     boost::asio::post(loop_, [done = std::move(done)]() mutable { done(listener::IoError()); });
   }
   void read_some(boost::asio::mutable_buffer into, Done done) override {
-    into_ = into;
-    read_ = std::move(done);
+    read_buffer_ = into;
+    on_read_ = std::move(done);
     pump();
   }
   void write(std::vector<boost::asio::const_buffer> pieces, Done done) override {
-    pieces_ = std::move(pieces);
-    written_ = std::move(done);
+    write_buffers_ = std::move(pieces);
+    on_written_ = std::move(done);
     pump();
   }
   [[nodiscard]] size_t try_write(boost::asio::const_buffer bytes) override {
-    if (!wire_->at_once) {
+    if (!socket_->accepts_try_write) {
       return 0;
     }
-    tell(bytes);
+    deliver_to_peer(bytes);
     return bytes.size();
   }
-  void shutdown_write() override { wire_->finished = true; }
+  void shutdown_write() override { socket_->is_write_shut_down = true; }
   void close() override {
-    wire_->closed = true;
+    socket_->closed = true;
     pump();
   }
-  [[nodiscard]] bool is_peer_closed() override { return wire_->hung_up; }
-  [[nodiscard]] size_t unacknowledged_bytes() override { return wire_->on_the_way.size(); }
+  [[nodiscard]] bool is_peer_closed() override { return socket_->hung_up; }
+  [[nodiscard]] size_t unacknowledged_bytes() override { return socket_->in_transit.size(); }
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
   // Completes the server's pending read or write, if possible. Call it after changing the state of
   // the fake socket (FakeSocket).
   void pump() {
-    if (read_ && (wire_->closed || wire_->hung_up || !wire_->peer_sent.empty())) {
-      const size_t size = std::min(into_.size(), wire_->peer_sent.size());
-      std::memcpy(into_.data(), wire_->peer_sent.data(), size);
-      wire_->peer_sent.erase(0, size);
-      end(read_, size);
+    if (on_read_ && (socket_->closed || socket_->hung_up || !socket_->peer_sent.empty())) {
+      const size_t size = std::min(read_buffer_.size(), socket_->peer_sent.size());
+      std::memcpy(read_buffer_.data(), socket_->peer_sent.data(), size);
+      socket_->peer_sent.erase(0, size);
+      post_completion(on_read_, size);
     }
-    if (written_ && (wire_->closed || wire_->reads)) {
+    if (on_written_ && (socket_->closed || socket_->is_peer_reading)) {
       size_t size = 0;
-      for (const boost::asio::const_buffer& piece : pieces_) {
-        tell(piece);
+      for (const boost::asio::const_buffer& piece : write_buffers_) {
+        deliver_to_peer(piece);
         size += piece.size();
       }
-      ++wire_->writes;
-      end(written_, size);
+      ++socket_->writes;
+      post_completion(on_written_, size);
     }
   }
 
  private:
-  void tell(boost::asio::const_buffer bytes) {
-    (wire_->delays ? wire_->on_the_way : wire_->peer_received)
+  void deliver_to_peer(boost::asio::const_buffer bytes) {
+    (socket_->delays_delivery ? socket_->in_transit : socket_->peer_received)
         .append(static_cast<const char*>(bytes.data()), bytes.size());
   }
-  void end(Done& done, size_t size) {
-    const bool failed = wire_->closed || size == 0;
+  void post_completion(Done& done, size_t size) {
+    const bool failed = socket_->closed || size == 0;
     boost::asio::post(loop_, [done = std::exchange(done, nullptr), failed, size]() mutable {
       done(failed ? listener::IoError(boost::asio::error::eof) : listener::IoError(), size);
     });
   }
 
   boost::asio::io_context& loop_;
-  std::shared_ptr<FakeSocket> wire_;
-  boost::asio::mutable_buffer into_;
-  Done read_;
-  std::vector<boost::asio::const_buffer> pieces_;
-  Done written_;
+  std::shared_ptr<FakeSocket> socket_;
+  boost::asio::mutable_buffer read_buffer_;
+  Done on_read_;
+  std::vector<boost::asio::const_buffer> write_buffers_;
+  Done on_written_;
 };
 
 // The client's end of a fake connection, through which a test talks to the server.
@@ -121,49 +121,49 @@ class TestPeer {
  public:
   template <class Server>
   TestPeer(boost::asio::io_context& loop, Server& server)
-      : loop_(loop), wire_(std::make_shared<FakeSocket>()) {
-    auto stream = std::make_unique<TestStream>(loop, wire_);
+      : loop_(loop), socket_(std::make_shared<FakeSocket>()) {
+    auto stream = std::make_unique<TestStream>(loop, socket_);
     stream_ = stream.get();
     server.adopt(std::move(stream), 7001);
     run();
   }
 
   // Sends bytes and returns the replies that come at once.
-  std::string ask(std::string_view bytes) {
-    say(bytes);
-    return hear();
+  std::string round_trip(std::string_view bytes) {
+    send(bytes);
+    return receive();
   }
-  void say(std::string_view bytes) {
-    wire_->peer_sent.append(bytes);
+  void send(std::string_view bytes) {
+    socket_->peer_sent.append(bytes);
     run();
   }
   // Sends bytes without running the server.
-  void put(std::string_view bytes) {
-    wire_->peer_sent.append(bytes);
+  void send_without_running(std::string_view bytes) {
+    socket_->peer_sent.append(bytes);
     stream_->pump();
   }
-  std::string hear() {
+  std::string receive() {
     run();
-    return std::exchange(wire_->peer_received, {});
+    return std::exchange(socket_->peer_received, {});
   }
-  void set_reading(bool reads) {
-    wire_->reads = reads;
+  void set_reading(bool is_peer_reading) {
+    socket_->is_peer_reading = is_peer_reading;
     run();
   }
-  void set_delaying(bool delays) {
-    wire_->delays = delays;
-    wire_->peer_received += std::exchange(wire_->on_the_way, {});
+  void set_delaying(bool delays_delivery) {
+    socket_->delays_delivery = delays_delivery;
+    socket_->peer_received += std::exchange(socket_->in_transit, {});
   }
-  void take_at_once() { wire_->at_once = true; }
+  void enable_try_write() { socket_->accepts_try_write = true; }
   void hang_up() {
-    wire_->hung_up = true;
+    socket_->hung_up = true;
     run();
   }
-  [[nodiscard]] const FakeSocket& wire() const { return *wire_; }
+  [[nodiscard]] const FakeSocket& socket() const { return *socket_; }
 
  private:
   void run() {
-    if (!wire_->closed) {
+    if (!socket_->closed) {
       stream_->pump();
     }
     loop_.restart();
@@ -171,7 +171,7 @@ class TestPeer {
   }
 
   boost::asio::io_context& loop_;
-  std::shared_ptr<FakeSocket> wire_;
+  std::shared_ptr<FakeSocket> socket_;
   TestStream* stream_;
 };
 

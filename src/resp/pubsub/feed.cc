@@ -40,22 +40,22 @@ void ChangeFeed::follow(GroupId group, Revision after, Listener& listener) {
   if (!std::exchange(is_listening_, true)) {
     kv_.proposer().add_listener(*this);
   }
-  FeedCursor* const follower = find(group, listener);
-  if (follower == nullptr) {
-    sources_[group].followers.push_back(std::make_unique<FeedCursor>(&listener, after));
-  } else if (follower->after <= after) {
+  FeedCursor* const cursor = find(group, listener);
+  if (cursor == nullptr) {
+    feeds_[group].cursors.push_back(std::make_unique<FeedCursor>(&listener, after));
+  } else if (cursor->after <= after) {
     return;
-  } else if (follower->after.value() - after.value() <= kPageChanges) {
-    follower->after = after;
+  } else if (cursor->after.value() - after.value() <= kPageChanges) {
+    cursor->after = after;
   } else {
-    follower->has_gap = true;
+    cursor->has_gap = true;
   }
   read_soon(group);
 }
 
-void ChangeFeed::leave(GroupId group, Listener& listener) {
-  if (FeedCursor* const follower = find(group, listener)) {
-    follower->listener = nullptr;
+void ChangeFeed::unfollow(GroupId group, Listener& listener) {
+  if (FeedCursor* const cursor = find(group, listener)) {
+    cursor->listener = nullptr;
   }
 }
 
@@ -69,20 +69,20 @@ void ChangeFeed::wait_for_revision(GroupId group, Revision revision, Listener& l
 }
 
 ChangeFeed::FeedCursor* ChangeFeed::find(GroupId group, const Listener& listener) {
-  for (const std::unique_ptr<FeedCursor>& follower : sources_[group].followers) {
-    if (follower->listener == &listener) {
-      return follower.get();
+  for (const std::unique_ptr<FeedCursor>& cursor : feeds_[group].cursors) {
+    if (cursor->listener == &listener) {
+      return cursor.get();
     }
   }
   return nullptr;
 }
 
 void ChangeFeed::on_applied(GroupId group) {
-  const auto found = sources_.find(group);
-  if (found != sources_.end() && !found->second.followers.empty()) {
-    const Duration rest = found->second.backoff_until - clock_.now();
-    if (rest > Duration()) {
-      read_within(group, rest);
+  const auto found = feeds_.find(group);
+  if (found != feeds_.end() && !found->second.cursors.empty()) {
+    const Duration backoff_remaining = found->second.backoff_until - clock_.now();
+    if (backoff_remaining > Duration()) {
+      read_within(group, backoff_remaining);
     } else {
       read(group);
     }
@@ -90,9 +90,9 @@ void ChangeFeed::on_applied(GroupId group) {
 }
 
 void ChangeFeed::read_soon(GroupId group) {
-  if (!std::exchange(sources_[group].is_deferred, true)) {
+  if (!std::exchange(feeds_[group].is_read_scheduled, true)) {
     timer_.defer(lifetime_.guard([this, group] {
-      sources_[group].is_deferred = false;
+      feeds_[group].is_read_scheduled = false;
       read(group);
     }));
   }
@@ -100,31 +100,31 @@ void ChangeFeed::read_soon(GroupId group) {
 
 void ChangeFeed::read_within(GroupId group, Duration time) {
   const Instant when = clock_.now() + time;
-  if (when >= sources_[group].timer_at) {
+  if (when >= feeds_[group].timer_at) {
     return;
   }
-  sources_[group].timer_at = when;
+  feeds_[group].timer_at = when;
   timer_.start(when, lifetime_.guard([this, group, when] {
-    if (sources_[group].timer_at == when) {
-      sources_[group].timer_at = Instant::never();
+    if (feeds_[group].timer_at == when) {
+      feeds_[group].timer_at = Instant::never();
       read(group);
     }
   }));
 }
 
 void ChangeFeed::read(GroupId group) {
-  report(group);
-  auto& followers = sources_[group].followers;
-  std::erase_if(followers, [](const auto& each) { return each->listener == nullptr; });
-  if (followers.empty()) {
+  notify_gaps_and_waiters(group);
+  auto& cursors = feeds_[group].cursors;
+  std::erase_if(cursors, [](const auto& cursor) { return cursor->listener == nullptr; });
+  if (cursors.empty()) {
     return;
   }
-  Revision after = followers.front()->after;
-  for (const std::unique_ptr<FeedCursor>& follower : followers) {
-    after = std::min(after, follower->after);
+  Revision after = cursors.front()->after;
+  for (const std::unique_ptr<FeedCursor>& cursor : cursors) {
+    after = std::min(after, cursor->after);
   }
   const state::LocalReadView view =
-      kv_.proposer().read_here(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
+      kv_.proposer().read_local(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
   const kv::State* const state = state::machine_cast<kv::State>(view.machine);
   if (state == nullptr || history_of(*state).begin() > after) {
     return query_leader(group, after);
@@ -142,9 +142,9 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
   const Revision end = state.history().end();
   ASSERT(history.begin() <= after, "invariant 2: lost changes must be reported as a gap");
   if (history.end() <= after) {
-    return deliver(group, after, {.through = end, .revision = end});
+    return deliver(group, after, {.resume_after = end, .revision = end});
   }
-  kv::ChangeFeedPage page{.through = after, .revision = end};
+  kv::ChangeFeedPage page{.resume_after = after, .revision = end};
   std::deque<std::string> texts;
   kv::PageBudget budget(kPageBytes);
   const bool is_complete = history.visit(after, [&](const kv::ChangeHistory::Entry& entry) {
@@ -153,7 +153,7 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
     if (!budget.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
       return false;
     }
-    page.through = change.revision;
+    page.resume_after = change.revision;
     const std::string_view text = texts.emplace_back(change.key).append(value);
     change.value = text.substr(change.key.size());
     change.key = text.substr(0, change.key.size());
@@ -163,21 +163,21 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
     return true;
   });
   if (is_complete) {
-    page.through = end;
+    page.resume_after = end;
   }
   deliver(group, after, page);
 }
 
 void ChangeFeed::query_leader(GroupId group, Revision after) {
-  GroupFeed& source = sources_[group];
-  source.is_stale = std::exchange(source.is_query_in_flight, true);
-  if (source.is_stale) {
+  GroupFeed& feed = feeds_[group];
+  feed.is_stale = std::exchange(feed.is_query_in_flight, true);
+  if (feed.is_stale) {
     return;
   }
   const auto on_answer = [this, group, after](const Result<kv::ChangeFeedPage>& page,
                                               const state::AnswerOrigin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
-      return skip_lost(group, after);
+      return skip_lost_changes(group, after);
     }
     if (page.ok()) {
       deliver(group, after, *page);
@@ -190,29 +190,29 @@ void ChangeFeed::query_leader(GroupId group, Revision after) {
 
 // Handles the case that the leader no longer has the changes after the revision `after`. Listeners
 // that still need those changes skip ahead to the group's current revision, and will get on_gap().
-void ChangeFeed::skip_lost(GroupId group, Revision after) {
+void ChangeFeed::skip_lost_changes(GroupId group, Revision after) {
   const auto on_answer = [this, group, after](const Result<kv::KeyspaceUsage>& usage,
                                               const state::AnswerOrigin&) {
-    for (const std::unique_ptr<FeedCursor>& follower : sources_[group].followers) {
-      if (usage.ok() && follower->after <= after) {
-        follower->after = usage->revision;
-        follower->has_gap = true;
+    for (const std::unique_ptr<FeedCursor>& cursor : feeds_[group].cursors) {
+      if (usage.ok() && cursor->after <= after) {
+        cursor->after = usage->revision;
+        cursor->has_gap = true;
       }
     }
-    sources_[group].is_stale = true;
+    feeds_[group].is_stale = true;
     end_query(group, usage.ok());
   };
   kv_.stats_of(group, {}, {}, lifetime_.guard(on_answer));
 }
 
 void ChangeFeed::end_query(GroupId group, bool is_answered) {
-  GroupFeed& source = sources_[group];
-  ASSERT(source.is_query_in_flight);
-  source.is_query_in_flight = false;
-  source.backoff_until = clock_.now() + kQueryIntervalMin;
+  GroupFeed& feed = feeds_[group];
+  ASSERT(feed.is_query_in_flight);
+  feed.is_query_in_flight = false;
+  feed.backoff_until = clock_.now() + kQueryIntervalMin;
   if (!is_answered) {
     read_within(group, kRetryPause);
-  } else if (source.is_stale) {
+  } else if (feed.is_stale) {
     read_within(group, kQueryIntervalMin);
   } else {
     read_within(group, kCheckInterval);
@@ -220,16 +220,16 @@ void ChangeFeed::end_query(GroupId group, bool is_answered) {
 }
 
 void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage& page) {
-  const auto& followers = sources_[group].followers;
+  const auto& cursors = feeds_[group].cursors;
   // A callback may rewind a listener, by calling follow() with a revision older than this page.
   // That listener must get the older changes first, so it gets nothing more from this page.
   const auto advance = [&](Revision to, const kv::ChangeFeedPage::Entry* entry) {
-    for (size_t at = 0; at < followers.size(); ++at) {
-      FeedCursor& follower = *followers[at];
-      if (follower.listener != nullptr && after <= follower.after && follower.after < to) {
-        follower.after = to;
+    for (size_t at = 0; at < cursors.size(); ++at) {
+      FeedCursor& cursor = *cursors[at];
+      if (cursor.listener != nullptr && after <= cursor.after && cursor.after < to) {
+        cursor.after = to;
         if (entry != nullptr) {
-          follower.listener->on_change(group, entry->keyspace, entry->change);
+          cursor.listener->on_change(group, entry->keyspace, entry->change);
         }
       }
     }
@@ -247,25 +247,25 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
     advance(entry.change.revision, &entry);
     ++count;
   }
-  advance(page.through, nullptr);
-  report(group);
-  if (page.through < page.revision) {
+  advance(page.resume_after, nullptr);
+  notify_gaps_and_waiters(group);
+  if (page.resume_after < page.revision) {
     read_soon(group);
   }
 }
 
 // Calls on_gap() for each listener that has missed changes. Also notifies the listeners that wait
 // for a revision (see wait_for_revision()) and have now received it.
-void ChangeFeed::report(GroupId group) {
-  const auto& followers = sources_[group].followers;
-  for (size_t at = 0; at < followers.size(); ++at) {
-    FeedCursor& follower = *followers[at];
-    if (follower.listener != nullptr && std::exchange(follower.has_gap, false)) {
-      follower.listener->on_gap(group);
+void ChangeFeed::notify_gaps_and_waiters(GroupId group) {
+  const auto& cursors = feeds_[group].cursors;
+  for (size_t at = 0; at < cursors.size(); ++at) {
+    FeedCursor& cursor = *cursors[at];
+    if (cursor.listener != nullptr && std::exchange(cursor.has_gap, false)) {
+      cursor.listener->on_gap(group);
     }
-    while (follower.listener != nullptr && !follower.revision_waiters.empty() &&
-           follower.revision_waiters.begin()->first <= follower.after) {
-      follower.revision_waiters.extract(follower.revision_waiters.begin()).mapped()();
+    while (cursor.listener != nullptr && !cursor.revision_waiters.empty() &&
+           cursor.revision_waiters.begin()->first <= cursor.after) {
+      cursor.revision_waiters.extract(cursor.revision_waiters.begin()).mapped()();
     }
   }
 }

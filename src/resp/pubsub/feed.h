@@ -39,11 +39,11 @@ class ChangeFeed final : private state::AppliedListener {
 
   enum class FeedKind : uint8_t { kKeys, kMessages };
 
-  ChangeFeed(Backend& backend, FeedKind content)
+  ChangeFeed(Backend& backend, FeedKind kind)
       : kv_(backend.kv),
         clock_(backend.clock),
         timer_(backend.timer),
-        only_messages_(content == FeedKind::kMessages) {}
+        only_messages_(kind == FeedKind::kMessages) {}
   ~ChangeFeed() override;
 
   // Subscribes the listener to the group's changes after the revision `after`. A listener that is
@@ -51,7 +51,7 @@ class ChangeFeed final : private state::AppliedListener {
   // listener gets on_gap().
   void follow(GroupId group, Revision after, Listener& listener);
   // A listener must leave all its groups before it is destroyed. Leaving twice is harmless.
-  void leave(GroupId group, Listener& listener);
+  void unfollow(GroupId group, Listener& listener);
   // Calls `done` once the listener has received the group's changes up to `revision`. `done` is not
   // called if the listener leaves the group first. A listener that does not follow the group yet is
   // subscribed to the changes after `revision`.
@@ -60,16 +60,16 @@ class ChangeFeed final : private state::AppliedListener {
 
  private:
   struct FeedCursor {
-    Listener* listener = nullptr;  // null after leave()
+    Listener* listener = nullptr;  // null after unfollow()
     Revision after = {};
     bool has_gap = false;
     std::multimap<Revision, UniqueFunction<void()>> revision_waiters = {};
   };
   struct GroupFeed {
-    // The listeners of this group (not Raft followers). leave() only marks an element, and read()
-    // removes it later. So a loop by index stays valid even if a callback calls leave().
-    std::vector<std::unique_ptr<FeedCursor>> followers;
-    bool is_deferred = false;
+    // The listeners of this group (not Raft followers). unfollow() only marks an element, and
+    // read() removes it later. So a loop by index stays valid even if a callback calls unfollow().
+    std::vector<std::unique_ptr<FeedCursor>> cursors;
+    bool is_read_scheduled = false;
     bool is_query_in_flight = false;  // a query to the leader is in flight
     bool is_stale = false;            // the group has changed since that query was sent
     Instant backoff_until;            // no new query goes to the leader before this time
@@ -84,21 +84,21 @@ class ChangeFeed final : private state::AppliedListener {
   void read_replica(GroupId group, const kv::State& state, Revision after);
   [[nodiscard]] const kv::ChangeHistory& history_of(const kv::State& state) const {
     if (only_messages_) {
-      return state.messages();
+      return state.pubsub_history();
     }
     return state.history();
   }
   void query_leader(GroupId group, Revision after);
-  void skip_lost(GroupId group, Revision after);
+  void skip_lost_changes(GroupId group, Revision after);
   void end_query(GroupId group, bool is_answered);
   void deliver(GroupId group, Revision after, const kv::ChangeFeedPage& page);
-  void report(GroupId group);
+  void notify_gaps_and_waiters(GroupId group);
 
   kv::Api& kv_;
   const env::Clock& clock_;
   env::Timer& timer_;
   const bool only_messages_;
-  std::map<GroupId, GroupFeed> sources_;  // never shrinks
+  std::map<GroupId, GroupFeed> feeds_;  // never shrinks
   bool is_listening_ = false;
   ObjectLifetime lifetime_;
 };

@@ -29,8 +29,8 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 // that it reaches a leader or a majority. New clients then connect and wait for the election,
 // instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view) {
-  const GroupId home = backend_.kv.group_of_slot({}, 0);
-  const auto found = std::ranges::find(view.slots, home, &SlotRangeView::group);
+  const GroupId slot_zero_group = backend_.kv.group_of_slot({}, 0);
+  const auto found = std::ranges::find(view.slots, slot_zero_group, &SlotRangeView::group);
   const SlotRangeView& slots = found == view.slots.end() ? view.slots.front() : *found;
   if (!view.reaches_majority(slots)) {
     return nullptr;
@@ -72,7 +72,7 @@ void Sentinel::check_failover() {
       }
     }
   }
-  is_watching_ = subscribers_.clients() > 0;
+  is_watching_ = subscribers_.client_count() > 0;
   if (is_watching_) {
     backend_.run_after(kFailoverPollInterval, [this] { check_failover(); });
   }
@@ -171,37 +171,38 @@ void run_sentinel_role(Client& client, Arguments, ReplyWriter& reply) {
   }
 }
 
-std::vector<CommandSpec> filter_specs(std::span<const CommandSpec> rows,
+std::vector<CommandSpec> filter_specs(std::span<const CommandSpec> specs,
                                       std::initializer_list<std::string_view> names) {
   std::vector<CommandSpec> found;
-  std::ranges::copy_if(rows, std::back_inserter(found), [names](const CommandSpec& spec) {
+  std::ranges::copy_if(specs, std::back_inserter(found), [names](const CommandSpec& spec) {
     return std::ranges::find(names, spec.name) != names.end();
   });
   return found;
 }
 
-constexpr CommandSpec kSentinelRows[] = {
-    {"get-master-addr-by-name", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
+constexpr CommandSpec kSentinelSubcommands[] = {
+    {"get-master-addr-by-name", 3, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.4",
      "Returns the address of the node that acts as the master.", run_master_address},
-    {"master", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
+    {"master", 3, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.4",
      "Describes the node that acts as the master.", run_master},
-    {"masters", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
+    {"masters", 2, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.4",
      "Lists a master for each configured name.", run_masters},
-    {"sentinels", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
+    {"sentinels", 3, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.4",
      "Lists the Sentinel ports of the other live nodes.", start_sentinels},
-    {"myid", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "6.2.0", "Returns the id of this node.",
+    {"myid", 2, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "6.2.0", "Returns the id of this node.",
      run_sentinel_id},
-    {"replicas", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "5.0.0", "Always returns an empty list.",
-     run_replicas},
-    {"slaves", 3, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.0", "Always returns an empty list.",
-     run_replicas},
-    {"help", 2, kAnyStateFlags, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.", run_help},
+    {"replicas", 3, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "5.0.0",
+     "Always returns an empty list.", run_replicas},
+    {"slaves", 3, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.0",
+     "Always returns an empty list.", run_replicas},
+    {"help", 2, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.",
+     run_help},
 };
 
 constexpr CommandSpec kSentinelCommands[] = {
-    {"sentinel", -2, kAnyStateFlags, 0, 0, 0, "sentinel", "2.8.4",
-     "A container for Redis Sentinel commands.", kSentinelRows},
-    {"role", 1, kFast | kAnyStateFlags, 0, 0, 0, "server", "2.8.12",
+    {"sentinel", -2, kLoadingStaleNoScript, 0, 0, 0, "sentinel", "2.8.4",
+     "A container for Redis Sentinel commands.", kSentinelSubcommands},
+    {"role", 1, kFast | kLoadingStaleNoScript, 0, 0, 0, "server", "2.8.12",
      "Reports the role 'sentinel' and the names of the masters.", run_sentinel_role},
 };
 

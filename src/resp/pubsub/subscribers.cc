@@ -50,7 +50,8 @@ std::string with_kind_prefix(SubscriptionKind kind, std::string_view word) {
 }
 
 bool is_for_invalidations(std::string_view topic) {
-  return kind_of(topic) == SubscriptionKind::kChannel && name_of_topic(topic) == kInvalidations;
+  return kind_of(topic) == SubscriptionKind::kChannel &&
+         name_of_topic(topic) == kInvalidationChannel;
 }
 
 // Returns the entries of this kind in a set or map of topics. A topic is a channel name or a
@@ -165,8 +166,9 @@ void Subscriber::send_buffered(std::list<BufferedMessage>& messages, Revision la
 bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& message) {
   const size_t size =
       sizeof(BufferedMessage) + topic.size() + message.key.size() + message.value.size();
-  const size_t wanted = size + buffered_bytes_;
-  if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
+  const size_t needed_bytes = size + buffered_bytes_;
+  if (connection_.output_bytes() + needed_bytes > kUnreadBytesMax ||
+      !connection_.try_make_room_for(needed_bytes)) {
     return false;
   }
   const auto write = [&, kind = kind_of(topic)](ReplyWriter& reply) {
@@ -199,14 +201,14 @@ void Subscriber::clear() {
   lifetime_.reset();
 }
 
-std::vector<std::string> Subscriber::leaving_topics() const {
-  std::vector<std::string> leaving;
+std::vector<std::string> Subscriber::unsubscribing_topics() const {
+  std::vector<std::string> unsubscribing;
   for (const auto& [topic, changes] : pending_changes_) {
     if (!topics_.contains(topic)) {
-      leaving.push_back(topic);
+      unsubscribing.push_back(topic);
     }
   }
-  return leaving;
+  return unsubscribing;
 }
 
 size_t Subscriber::count(Kind kind) const {
@@ -260,11 +262,11 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
     return "ERR this connection has subscriptions in another keyspace";
   }
   const auto keyspace_subscribers = keyspaces_.find(keyspace);
-  const bool is_behind =
+  const bool is_backlogged =
       keyspace_subscribers != keyspaces_.end() &&
-      keyspace_subscribers->second.subscriptions != nullptr &&
-      keyspace_subscribers->second.subscriptions->batches() > kUnwrittenBatchesMax;
-  if (is_behind) {
+      keyspace_subscribers->second.registrar != nullptr &&
+      keyspace_subscribers->second.registrar->pending_batches() > kUnwrittenBatchesMax;
+  if (is_backlogged) {
     return "BUSY too many subscriptions are pending on this node; try again later";
   }
   return "";
@@ -301,7 +303,7 @@ void Subscribers::change_subscriptions(Subscriber& subscriber, Subscriber::Actio
   }
   if (needs_groups) {
     subscriber.wait_for_groups();
-    keyspaces_[subscriber.keyspace()].subscriptions->when_written(subscriber.until_cleared(
+    keyspaces_[subscriber.keyspace()].registrar->when_written(subscriber.guard_until_cleared(
         [this, &subscriber](const SubscriptionRegistrar::Revisions& revisions) {
           confirm(subscriber, revisions);
         }));
@@ -325,7 +327,7 @@ void Subscribers::remove(Subscriber& subscriber) {
     update_count(subscriber.keyspace(), topic, false);
     remove_from_topic(subscriber, topic);
   }
-  for (const std::string& topic : subscriber.leaving_topics()) {
+  for (const std::string& topic : subscriber.unsubscribing_topics()) {
     remove_from_topic(subscriber, topic);
   }
   subscriber.clear();
@@ -381,12 +383,12 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
     return false;
   }
   KeyspaceSubscribers& keyspace_subscribers = keyspaces_[keyspace];
-  if (keyspace_subscribers.subscriptions == nullptr) {
+  if (keyspace_subscribers.registrar == nullptr) {
     // The Raft groups store this node's subscriptions under a listener id, which must be unique in
     // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
     // the same random numbers.
     const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
-    keyspace_subscribers.subscriptions = std::make_unique<SubscriptionRegistrar>(
+    keyspace_subscribers.registrar = std::make_unique<SubscriptionRegistrar>(
         backend_, feed_, keyspace, listener,
         [this, &keyspace_subscribers](GroupId group, const kv::Change& message) {
           deliver(keyspace_subscribers, group, message);
@@ -395,11 +397,11 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   size_t& active_count = keyspace_subscribers.topics.at(topic).active_count;
   ASSERT(is_increase || active_count > 0);
   active_count = is_increase ? active_count + 1 : active_count - 1;
-  keyspace_subscribers.subscriptions->set(topic, active_count);
+  keyspace_subscribers.registrar->set_count(topic, active_count);
   return true;
 }
 
-size_t Subscribers::topics(Kind kind) const {
+size_t Subscribers::topic_count(Kind kind) const {
   size_t sum = 0;
   for (const auto& [keyspace, keyspace_subscribers] : keyspaces_) {
     sum +=
@@ -468,7 +470,7 @@ void Subscribers::report_dropped(size_t count, std::string_view reason) const {
 void Subscribers::tick() {
   renew_keyspaces();
   if (backend_.idle_timeout > Duration() || backend_.authenticator != nullptr) {
-    check_subscribers();
+    recheck_rights_and_keep_alive();
   }
   has_timer_ = !keyspaces_.empty();
   if (has_timer_) {
@@ -481,19 +483,19 @@ void Subscribers::tick() {
 // If this node may have missed messages of a keyspace, disconnects that keyspace's subscribers and
 // stops listening to it.
 void Subscribers::renew_keyspaces() {
-  std::vector<kv::KeyspaceId> ended;
+  std::vector<kv::KeyspaceId> keyspaces_to_close;
   for (auto& [keyspace, keyspace_subscribers] : keyspaces_) {
-    SubscriptionRegistrar* const subscriptions = keyspace_subscribers.subscriptions.get();
-    if (subscriptions != nullptr) {
-      subscriptions->renew();
+    SubscriptionRegistrar* const registrar = keyspace_subscribers.registrar.get();
+    if (registrar != nullptr) {
+      registrar->renew();
     }
     const bool is_unused = keyspace_subscribers.topics.empty() &&
-                           (subscriptions == nullptr || subscriptions->batches() == 0);
-    if (is_unused || (subscriptions != nullptr && subscriptions->is_lost())) {
-      ended.push_back(keyspace);
+                           (registrar == nullptr || registrar->pending_batches() == 0);
+    if (is_unused || (registrar != nullptr && registrar->has_lost_messages())) {
+      keyspaces_to_close.push_back(keyspace);
     }
   }
-  for (const kv::KeyspaceId keyspace : ended) {
+  for (const kv::KeyspaceId keyspace : keyspaces_to_close) {
     const size_t before = members_.size();
     close_keyspace(keyspace, nullptr);
     report_dropped(before - members_.size(),
@@ -503,7 +505,7 @@ void Subscribers::renew_keyspaces() {
 }
 
 // Disconnects the subscribers that have lost their rights.
-void Subscribers::check_subscribers() {
+void Subscribers::recheck_rights_and_keep_alive() {
   std::vector<std::pair<std::shared_ptr<Connection>, Subscriber*>> denied;
   for (const auto& [id, subscriber] : members_) {
     if (backend_.idle_timeout > Duration()) {
@@ -514,7 +516,7 @@ void Subscribers::check_subscribers() {
       continue;
     }
     LoginState& login = subscriber->login();
-    login.recheck();
+    login.recheck_credentials();
     const auto is_allowed = [&](const std::string& topic) { return may_subscribe(login, topic); };
     if (login.is_anonymous() || login.keyspace() != subscriber->keyspace() ||
         (subscriber->take_rights_change() &&
@@ -532,14 +534,14 @@ void Subscribers::check_subscribers() {
 // can use the deleter of `keep_alive` as a completion callback.
 void Subscribers::close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep_alive) {
   KeyspaceSubscribers& keyspace_subscribers = keyspaces_.at(keyspace);
-  const bool is_registered =
-      keyspace_subscribers.subscriptions != nullptr &&
-      (!keyspace_subscribers.topics.empty() || keyspace_subscribers.subscriptions->batches() > 0);
+  const bool is_registered = keyspace_subscribers.registrar != nullptr &&
+                             (!keyspace_subscribers.topics.empty() ||
+                              keyspace_subscribers.registrar->pending_batches() > 0);
   while (!keyspace_subscribers.topics.empty()) {
     disconnect(*keyspace_subscribers.topics.begin()->second.members.begin()->second);
   }
   if (is_registered) {
-    keyspace_subscribers.subscriptions->unregister_all(keep_alive);
+    keyspace_subscribers.registrar->unregister_all(keep_alive);
   }
   keyspaces_.erase(keyspace);
   ASSERT(!keyspaces_.empty() ||
@@ -547,12 +549,12 @@ void Subscribers::close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<
 }
 
 void Subscribers::stop(UniqueFunction<void()> done) {
-  // `last` is only a reference count. Its deleter runs `done` when the last copy is released, which
-  // is when all groups have answered.
-  const std::shared_ptr<void> last(
+  // `completion_guard` is only a reference count. Its deleter runs `done` when the last copy is
+  // released, which is when all groups have answered.
+  const std::shared_ptr<void> completion_guard(
       nullptr, lifetime_.guard([done = std::move(done)](void*) mutable { done(); }));
   while (!keyspaces_.empty()) {
-    close_keyspace(keyspaces_.begin()->first, last);
+    close_keyspace(keyspaces_.begin()->first, completion_guard);
   }
 }
 
@@ -584,24 +586,24 @@ template <SubscriptionKind kKind>
 Session::AcceptResult start_subscribe(Client& client, Arguments arguments) {
   const std::optional<ReplyTicket> ticket = client.begin_subscription_change();
   if (!ticket.has_value()) {
-    return Session::AcceptResult::kLater;
+    return Session::AcceptResult::kDeferred;
   }
   subscribe_to(client, kKind, arguments.subspan(1), *ticket);
-  return Session::AcceptResult::kYes;
+  return Session::AcceptResult::kAccepted;
 }
 
 template <SubscriptionKind kKind>
 Session::AcceptResult start_unsubscribe(Client& client, Arguments arguments) {
   const std::optional<ReplyTicket> ticket = client.begin_subscription_change();
   if (!ticket.has_value()) {
-    return Session::AcceptResult::kLater;
+    return Session::AcceptResult::kDeferred;
   }
   client.context().subscribers.unsubscribe(client.subscriber(), kKind, arguments.subspan(1),
                                            *ticket);
-  return Session::AcceptResult::kYes;
+  return Session::AcceptResult::kAccepted;
 }
 
-constexpr uint32_t kSubscribeFlags = kAnyStateFlags | kNoMulti | kInPushMode;
+constexpr uint32_t kSubscribeFlags = kLoadingStaleNoScript | kNoMulti | kAllowedInPushMode;
 
 constexpr CommandSpec kSubscriberCommands[] = {
     {"subscribe", -2, kSubscribeFlags, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",

@@ -39,7 +39,7 @@ namespace quorate::resp {
 
 // The channel for CLIENT TRACKING invalidations. It is local to each node, so subscribing to it
 // needs neither rights nor a request to a Raft group.
-inline constexpr std::string_view kInvalidations = "__redis__:invalidate";
+inline constexpr std::string_view kInvalidationChannel = "__redis__:invalidate";
 
 class Subscriber {
  public:
@@ -68,7 +68,7 @@ class Subscriber {
   }
   // Wraps a callback so that it does nothing after clear().
   template <class F>
-  [[nodiscard]] auto until_cleared(F callback) {
+  [[nodiscard]] auto guard_until_cleared(F callback) {
     return lifetime_->guard(std::move(callback));
   }
 
@@ -76,7 +76,7 @@ class Subscriber {
   // The subscribed channels and patterns, as they will be after the pending commands.
   [[nodiscard]] const Topics& topics() const { return topics_; }
   // The topics that are not in topics(), but whose messages are needed until they are confirmed.
-  [[nodiscard]] std::vector<std::string> leaving_topics() const;
+  [[nodiscard]] std::vector<std::string> unsubscribing_topics() const;
   [[nodiscard]] bool is_unused() const { return topics_.empty() && pending_.empty(); }
   // The number of topics() of this kind.
   [[nodiscard]] size_t count(Kind kind) const;
@@ -142,8 +142,8 @@ class Subscribers {
 
   [[nodiscard]] bool may_subscribe(const LoginState& login, std::string_view topic) const;
   // The number of distinct channels or patterns on this node.
-  [[nodiscard]] size_t topics(Kind kind) const;
-  [[nodiscard]] size_t clients() const { return members_.size(); }
+  [[nodiscard]] size_t topic_count(Kind kind) const;
+  [[nodiscard]] size_t client_count() const { return members_.size(); }
   [[nodiscard]] bool contains(uint64_t connection) const { return members_.contains(connection); }
 
  private:
@@ -160,7 +160,7 @@ class Subscribers {
     std::map<std::string, Topic, std::less<>> topics;
     // Keeps the groups informed of this node's subscriptions. Null until a client subscribes to a
     // channel that is not local to the node.
-    std::unique_ptr<SubscriptionRegistrar> subscriptions;
+    std::unique_ptr<SubscriptionRegistrar> registrar;
   };
 
   // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
@@ -176,7 +176,7 @@ class Subscribers {
   void report_dropped(size_t count, std::string_view reason) const;
   void tick();
   void renew_keyspaces();
-  void check_subscribers();
+  void recheck_rights_and_keep_alive();
   void close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep_alive);
 
   Backend& backend_;

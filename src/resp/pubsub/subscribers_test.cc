@@ -13,7 +13,7 @@ using Action = Subscriber::Action;
 class SubscriberTest : public ::testing::Test {
  protected:
   size_t begin(Action action, std::vector<std::string_view> channels) {
-    const ReplyTicket ticket = client_.connection().begin(nullptr);
+    const ReplyTicket ticket = client_.connection().begin_reply(nullptr);
     const size_t changes =
         subscriber_.begin(action, redis::SubscriptionKind::kChannel, channels, ticket).size();
     if (changes > 0) {
@@ -28,7 +28,7 @@ class SubscriberTest : public ::testing::Test {
   size_t confirm(uint64_t revision) {
     return subscriber_.confirm({{kGroup, Revision(revision)}}).size();
   }
-  std::string received() { return harness_.peer("a").hear(); }
+  std::string received() { return harness_.peer("a").receive(); }
   static std::string message(const std::string& channel, const std::string& text) {
     return command_of({"message", channel, text});
   }
@@ -58,7 +58,7 @@ TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revis
   confirm(1);
   received();
   EXPECT_EQ(begin(Action::kUnsubscribe, {"x"}), 1u);
-  EXPECT_EQ(subscriber_.leaving_topics(), std::vector<std::string>{"cx"});
+  EXPECT_EQ(subscriber_.unsubscribing_topics(), std::vector<std::string>{"cx"});
   EXPECT_TRUE(send("x", 5, "early") && send("x", 7, "late") && send("y", 8, "other"));
   EXPECT_EQ(confirm(6), 1u);
   EXPECT_EQ(received(), message("x", "early") + "*3\r\n$11\r\nunsubscribe\r\n$1\r\nx\r\n:1\r\n" +
@@ -102,7 +102,7 @@ TEST(subscribers, a_client_may_disconnect_while_its_commands_are_pending) {
   harness.ask("UNSUBSCRIBE a b\r\nSUBSCRIBE b c");
   harness.client("a").connection().close();
   harness.run();
-  EXPECT_EQ(harness.context().subscribers.topics(redis::SubscriptionKind::kChannel), 0u);
+  EXPECT_EQ(harness.context().subscribers.topic_count(redis::SubscriptionKind::kChannel), 0u);
   EXPECT_EQ(harness.ask("PUBLISH a 1\r\nPUBLISH b 1\r\nPUBLISH c 1", "b"), ":0\r\n:0\r\n:0\r\n");
 }
 
@@ -112,7 +112,7 @@ TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_
   for (int pattern = 0; pattern <= 10'000; ++pattern) {
     words.push_back("*" + std::to_string(pattern));
   }
-  EXPECT_EQ(harness.peer("a").ask(command_of(words)),
+  EXPECT_EQ(harness.peer("a").round_trip(command_of(words)),
             "-OOM too many subscriptions at this node\r\n");
 }
 
@@ -123,7 +123,7 @@ TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
     for (int channel = first; channel < first + 16'384; ++channel) {
       words.push_back(std::to_string(channel));
     }
-    harness.peer("a").ask(command_of(words));
+    harness.peer("a").round_trip(command_of(words));
     harness.run();
   }
   EXPECT_NE(harness.ask("SUBSCRIBE more").find("-TOOLARGE"), std::string::npos);
@@ -162,7 +162,7 @@ TEST(subscribers, a_stopping_node_disconnects_subscribers_and_removes_their_subs
   bool has_stopped = false;
   harness.context().subscribers.stop([&] { has_stopped = true; });
   EXPECT_TRUE(has_stopped);
-  EXPECT_TRUE(harness.peer("a").wire().closed);
+  EXPECT_TRUE(harness.peer("a").socket().closed);
   EXPECT_EQ(harness.ask("PUBLISH x 1", "b"), ":0\r\n");
 }
 
@@ -179,7 +179,7 @@ TEST(subscribers, subscribers_are_disconnected_if_the_node_cannot_renew_their_su
   EXPECT_EQ(dropped, 0u);
   harness.run(Duration::seconds(2));
   EXPECT_EQ(dropped, 1u);
-  EXPECT_TRUE(harness.peer("a").wire().closed);
+  EXPECT_TRUE(harness.peer("a").socket().closed);
 }
 
 }  // namespace

@@ -25,18 +25,18 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 
-  // `listener` is the id under which the groups store this node's subscriptions. It must be unique
-  // in the cluster.
+  // `listener_id` is the id under which the groups store this node's subscriptions. It must be
+  // unique in the cluster.
   SubscriptionRegistrar(Backend& backend, ChangeFeed& feed, kv::KeyspaceId keyspace,
-                        uint64_t listener, OnMessage on_message);
+                        uint64_t listener_id, OnMessage on_message);
   ~SubscriptionRegistrar() override;
 
   // Sets how many clients of this node are subscribed to `topic`, a channel or pattern
   // (subscribers.h).
-  void set(const std::string& topic, size_t count);
-  // Calls `done` when all groups have stored the counts from set(), and all messages that were
-  // published earlier have been delivered.
-  // REQUIRES: set() was called in this iteration of the event loop.
+  void set_count(const std::string& topic, size_t count);
+  // Calls `done` when all groups have stored the counts from set_count(), and all messages that
+  // were published earlier have been delivered. REQUIRES: set_count() was called in this iteration
+  // of the event loop.
   void when_written(UniqueFunction<void(const Revisions&)> done);
   // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();
@@ -45,34 +45,34 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   // completion callback.
   void unregister_all(const std::shared_ptr<void>& keep_alive);
 
-  [[nodiscard]] size_t batches() const { return batches_.size(); }
+  [[nodiscard]] size_t pending_batches() const { return batches_.size(); }
   // True if messages may have been missed. The object then delivers no more, and must be replaced.
-  [[nodiscard]] bool is_lost() const { return is_lost_; }
+  [[nodiscard]] bool has_lost_messages() const { return has_lost_messages_; }
 
  private:
   struct RegistrationBatch {
     std::map<std::string, size_t> counts;
-    std::vector<UniqueFunction<void(const Revisions&)>> waiting;
+    std::vector<UniqueFunction<void(const Revisions&)>> waiters;
     std::string commands;  // empty until it is sent
     Revisions reached_revisions;
   };
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
-  void on_gap(GroupId) override { is_lost_ = true; }
+  void on_gap(GroupId) override { has_lost_messages_ = true; }
   void send_batch();
   void send_to(GroupId group);
-  void on_reached(GroupId group, Revision revision);
+  void on_revision_reached(GroupId group, Revision revision);
 
   Backend& backend_;
   ChangeFeed& feed_;
   const kv::KeyspaceId keyspace_;
-  const uint64_t listener_;
+  const uint64_t listener_id_;
   OnMessage on_message_;
   // For each group of the keyspace, the time of the last heartbeat that it has answered.
-  std::map<GroupId, Instant> renewed_;
+  std::map<GroupId, Instant> renewed_at_;
   std::deque<RegistrationBatch> batches_;
-  uint64_t sent_ = 0;  // the number of batches so far
-  bool is_lost_ = false;
+  uint64_t batches_sent_ = 0;  // the number of batches so far
+  bool has_lost_messages_ = false;
   ObjectLifetime lifetime_;
 };
 

@@ -9,10 +9,10 @@ namespace quorate::resp {
 namespace {
 
 // All tracked keys may use a quarter as much memory as the state, within these bounds. Each key,
-// and each client that tracks it, counts with an overhead of kTrackedBytes.
+// and each client that tracks it, counts with an overhead of kTrackedOverheadBytes.
 constexpr size_t kTrackedBytesMin = 16 * 1024 * 1024;
 constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
-constexpr size_t kTrackedBytes = 96;
+constexpr size_t kTrackedOverheadBytes = 96;
 // If a client's unsent invalidations exceed this size, it is told to invalidate all keys instead.
 constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
 // A client that receives invalidations is disconnected if its unread output exceeds this size.
@@ -31,7 +31,7 @@ void push_invalidation(Connection& target, const std::set<std::string>* keys) {
       reply.bulk("invalidate");
     } else {
       reply.push(3);
-      reply.field("message", kInvalidations);
+      reply.field("message", kInvalidationChannel);
     }
     if (keys == nullptr) {
       return reply.null();
@@ -52,27 +52,27 @@ void ClientTrackingState::set_options(Options options) {
   has_lost_target_ = false;
 }
 
-void ClientTrackingState::set_caching(uint64_t command) {
-  caching_command_ = command;
+void ClientTrackingState::set_caching(uint64_t command_number) {
+  caching_command_ = command_number;
   cached_read_command_.reset();
 }
 
 // CLIENT CACHING applies to the next command. If other commands came between CLIENT CACHING and the
 // read, the client's intent is unclear. Tracking too much is harmless, so such a read is tracked in
 // both OPTIN and OPTOUT mode.
-bool ClientTrackingState::tracks(uint64_t command) {
+bool ClientTrackingState::should_track_read(uint64_t command_number) {
   if (caching_command_.has_value() && !cached_read_command_.has_value()) {
-    cached_read_command_ = command;
+    cached_read_command_ = command_number;
   }
   if (options_.mode == Mode::kOptIn) {
-    return cached_read_command_ == command;
+    return cached_read_command_ == command_number;
   }
-  return options_.mode != Mode::kOptOut || !is_caching(command);
+  return options_.mode != Mode::kOptOut || !is_caching(command_number);
 }
 
-void ClientTrackingState::invalidate(const std::string& message, std::string_view key) {
-  if (!queued_.is_all && queued_.keys[message].emplace(key).second) {
-    queued_.bytes += kTrackedBytes + key.size();
+void ClientTrackingState::invalidate(const std::string& batch_key, std::string_view key) {
+  if (!queued_.invalidates_all && queued_.keys[batch_key].emplace(key).second) {
+    queued_.bytes += kTrackedOverheadBytes + key.size();
   }
   if (queued_.bytes > kInvalidationBytesMax) {
     invalidate_all();
@@ -83,18 +83,18 @@ void ClientTrackingState::invalidate(const std::string& message, std::string_vie
 // An expiry always causes an invalidation, even with NOLOOP, which hides the client's own changes.
 // The client's write may have removed the expired key as a side effect, but the client does not
 // know that.
-bool ClientTrackingState::invalidate_change(const std::string& message, GroupId group,
+bool ClientTrackingState::invalidate_change(const std::string& batch_key, GroupId group,
                                             const kv::Change& change) {
   const bool may_be_own = options_.is_noloop && change.kind != kv::Change::Kind::kExpire;
   if (may_be_own && has_written(group, change.revision)) {
     return false;
   }
-  if (!may_be_own || connection_.in_flight() == 0 || queued_.is_all) {
-    invalidate(message, change.key);
+  if (!may_be_own || connection_.in_flight() == 0 || queued_.invalidates_all) {
+    invalidate(batch_key, change.key);
     return true;
   }
-  queued_.undecided.push_back({group, change.revision, message, std::string(change.key)});
-  queued_.bytes += kTrackedBytes + message.size() + change.key.size();
+  queued_.deferred.push_back({group, change.revision, batch_key, std::string(change.key)});
+  queued_.bytes += kTrackedOverheadBytes + batch_key.size() + change.key.size();
   if (queued_.bytes > kInvalidationBytesMax) {
     invalidate_all();
   }
@@ -104,19 +104,19 @@ bool ClientTrackingState::invalidate_change(const std::string& message, GroupId 
 
 void ClientTrackingState::record_write(const Backend::WrittenRevisions& write) {
   if (options_.is_noloop) {
-    writes_.push_front(write);
-    writes_.resize(std::min(writes_.size(), kOwnWritesMax));
+    own_writes_.push_front(write);
+    own_writes_.resize(std::min(own_writes_.size(), kOwnWritesMax));
   }
 }
 
 bool ClientTrackingState::has_written(GroupId group, Revision revision) const {
-  return std::ranges::any_of(writes_, [&](const Backend::WrittenRevisions& write) {
+  return std::ranges::any_of(own_writes_, [&](const Backend::WrittenRevisions& write) {
     return write.group == group && write.first <= revision && revision <= write.last;
   });
 }
 
 void ClientTrackingState::invalidate_all() {
-  queued_ = {.is_all = true};
+  queued_ = {.invalidates_all = true};
   state_ = std::max(state_, State::kPending);
 }
 
@@ -127,15 +127,15 @@ void ClientTrackingState::invalidate_all() {
 // has not read its keys yet.
 void ClientTrackingState::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
-  ASSERT(waits_until_ <= end, "invariant 2: invalidations wait only for earlier replies");
+  ASSERT(barrier_ticket_ <= end, "invariant 2: invalidations wait only for earlier replies");
   ASSERT(queued_.bytes <= kInvalidationBytesMax, "invariant 3: too many keys invalidate all keys");
   ASSERT(state_ != State::kIdle || (held_back_.empty() && queued_.empty()));
   while (!held_back_.empty() || !queued_.empty()) {
     if (held_back_.empty()) {
       held_back_ = std::exchange(queued_, {});
-      waits_until_ = end;
+      barrier_ticket_ = end;
     }
-    if (first < waits_until_ && !connection_.session()->is_waiting()) {
+    if (first < barrier_ticket_ && !connection_.session()->is_waiting()) {
       state_ = State::kAwaitingReply;
       return;
     }
@@ -155,10 +155,11 @@ bool ClientTrackingState::resume() {
 
 void ClientTrackingState::send(Invalidations invalidations, const Subscribers& subscribers,
                                env::Timer& timer) {
-  ASSERT(!invalidations.is_all || (invalidations.keys.empty() && invalidations.undecided.empty()));
-  for (DeferredInvalidation& change : invalidations.undecided) {
+  ASSERT(!invalidations.invalidates_all ||
+         (invalidations.keys.empty() && invalidations.deferred.empty()));
+  for (DeferredInvalidation& change : invalidations.deferred) {
     if (!has_written(change.group, change.revision)) {
-      invalidations.keys[change.message].insert(std::move(change.key));
+      invalidations.keys[change.batch_key].insert(std::move(change.key));
     }
   }
   const uint64_t redirect = options_.redirect;
@@ -180,10 +181,10 @@ void ClientTrackingState::send(Invalidations invalidations, const Subscribers& s
     // closing the connection now could destroy this ClientTrackingState.
     return timer.defer([target] { target->close(); });
   }
-  if (invalidations.is_all) {
+  if (invalidations.invalidates_all) {
     push_invalidation(*target, nullptr);
   }
-  for (const auto& [message, keys] : invalidations.keys) {
+  for (const auto& [batch_key, keys] : invalidations.keys) {
     push_invalidation(*target, &keys);
   }
 }
@@ -222,7 +223,7 @@ void TrackingTable::start(Connection& connection, LoginState& login,
         fan_out->status = usage.status();
         return on_group_done();
       }
-      followed_.insert(group);
+      followed_groups_.insert(group);
       feed_.wait_for_revision(group, usage->revision, *this, on_group_done);
     };
     backend_.kv.stats_of(group, {.keyspace = login.keyspace()}, {}, lifetime_.guard(on_usage));
@@ -235,7 +236,7 @@ void TrackingTable::start(Connection& connection, LoginState& login,
 void TrackingTable::add(Connection& connection, LoginState& login,
                         ClientTrackingState::Options options) {
   if (options.mode == ClientTrackingState::Mode::kBroadcast) {
-    broadcast_.insert(connection.id());
+    broadcast_clients_.insert(connection.id());
   }
   ClientTrackingState& tracker =
       trackers_.try_emplace(connection.id(), connection, login).first->second;
@@ -243,7 +244,7 @@ void TrackingTable::add(Connection& connection, LoginState& login,
 }
 
 void TrackingTable::stop(uint64_t connection) {
-  broadcast_.erase(connection);
+  broadcast_clients_.erase(connection);
   if (trackers_.erase(connection) > 0 && trackers_.empty()) {
     on_gap({});  // clears the table of tracked keys
   }
@@ -261,15 +262,16 @@ void TrackingTable::tick() {
     backend_.run_after(kTrackingTick, [this] { tick(); });
     return;
   }
-  ASSERT(readers_.empty() && broadcast_.empty(), "invariant 1: tracked keys need the change feed");
-  for (const GroupId group : std::exchange(followed_, {})) {
-    feed_.leave(group, *this);
+  ASSERT(readers_.empty() && broadcast_clients_.empty(),
+         "invariant 1: tracked keys need the change feed");
+  for (const GroupId group : std::exchange(followed_groups_, {})) {
+    feed_.unfollow(group, *this);
   }
 }
 
 void TrackingTable::recheck_rights() {
   for (const auto& [id, tracker] : trackers_) {
-    tracker.login().recheck();
+    tracker.login().recheck_credentials();
     if (tracker.has_lost_rights()) {
       backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
     }
@@ -284,11 +286,11 @@ ClientTrackingState* TrackingTable::find(uint64_t connection) {
   return &found->second;
 }
 
-size_t TrackingTable::bytes() const { return key_bytes_ + items_ * kTrackedBytes; }
+size_t TrackingTable::bytes() const { return key_bytes_ + items_ * kTrackedOverheadBytes; }
 
 TrackingTable::Stats TrackingTable::stats() const {
   Stats stats{trackers_.size(), readers_.size(), items_};
-  for (const uint64_t id : broadcast_) {
+  for (const uint64_t id : broadcast_clients_) {
     stats.prefixes += trackers_.at(id).options().prefixes.size();
   }
   return stats;
@@ -296,12 +298,13 @@ TrackingTable::Stats TrackingTable::stats() const {
 
 // ---- TrackingTable: keys ------------------------------------------------------------------------
 
-void TrackingTable::before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses) {
+void TrackingTable::before_read(uint64_t connection, uint64_t command_number,
+                                const redis::KeyUses& uses) {
   ClientTrackingState* const tracker = find(connection);
-  if (tracker == nullptr || !tracker->tracks(command)) {
+  if (tracker == nullptr || !tracker->should_track_read(command_number)) {
     return;
   }
-  ASSERT(!followed_.empty(), "invariant 1: the change feed must run before a key is read");
+  ASSERT(!followed_groups_.empty(), "invariant 1: the change feed must run before a key is read");
   const LoginState& login = tracker->login();
   for (const redis::KeyUse& use : uses) {
     if (login.keyspace() != tracker->keyspace()) {
@@ -313,7 +316,7 @@ void TrackingTable::before_read(uint64_t connection, uint64_t command, const red
                login.has_rights(rights::kRead, use.key)) {
       std::set<uint64_t>& readers = readers_[{login.keyspace(), std::string(use.key)}];
       if (readers.empty()) {
-        key_bytes_ += kTrackedBytes + use.key.size();
+        key_bytes_ += kTrackedOverheadBytes + use.key.size();
       }
       if (readers.insert(connection).second) {
         ++items_;
@@ -354,19 +357,20 @@ void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
   }
 }
 
-void TrackingTable::invalidate_key(GroupId group, kv::KeyspaceId parent, const kv::Change& change) {
-  if (const auto entry = readers_.find({parent, std::string(change.key)});
+void TrackingTable::invalidate_key(GroupId group, kv::KeyspaceId parent_keyspace,
+                                   const kv::Change& change) {
+  if (const auto entry = readers_.find({parent_keyspace, std::string(change.key)});
       entry != readers_.end()) {
     invalidate(entry, group, &change);
   }
-  for (const uint64_t id : broadcast_) {
+  for (const uint64_t id : broadcast_clients_) {
     ClientTrackingState& tracker = trackers_.at(id);
     // A client's prefixes do not overlap, so the only one that can match is the last prefix that
     // sorts at or before the key.
     const auto& prefixes = tracker.options().prefixes;
     auto prefix = prefixes.upper_bound(change.key);
     if (prefix != prefixes.begin() && change.key.starts_with(*--prefix) &&
-        tracker.keyspace() == parent && tracker.login().keyspace() == parent &&
+        tracker.keyspace() == parent_keyspace && tracker.login().keyspace() == parent_keyspace &&
         tracker.login().has_rights(rights::kRead, change.key)) {
       tracker.invalidate_change(*prefix, group, change);
       flush_soon(id);
@@ -374,14 +378,15 @@ void TrackingTable::invalidate_key(GroupId group, kv::KeyspaceId parent, const k
   }
 }
 
-void TrackingTable::invalidate_keyspace(kv::KeyspaceId parent) {
-  auto entry = readers_.lower_bound({parent, {}});
-  for (; entry != readers_.end() && entry->first.first == parent; entry = readers_.erase(entry)) {
+void TrackingTable::invalidate_keyspace(kv::KeyspaceId parent_keyspace) {
+  auto entry = readers_.lower_bound({parent_keyspace, {}});
+  for (; entry != readers_.end() && entry->first.first == parent_keyspace;
+       entry = readers_.erase(entry)) {
     items_ -= entry->second.size();
-    key_bytes_ -= kTrackedBytes + entry->first.second.size();
+    key_bytes_ -= kTrackedOverheadBytes + entry->first.second.size();
   }
   for (auto& [id, tracker] : trackers_) {
-    if (tracker.keyspace() == parent) {
+    if (tracker.keyspace() == parent_keyspace) {
       tracker.invalidate_all();
       flush_soon(id);
     }
@@ -399,10 +404,10 @@ void TrackingTable::on_gap(GroupId) {
 
 void TrackingTable::invalidate(Readers::iterator entry, GroupId group, const kv::Change* change) {
   const std::string& key = entry->first.second;
-  ASSERT(items_ >= entry->second.size() && key_bytes_ >= kTrackedBytes + key.size());
+  ASSERT(items_ >= entry->second.size() && key_bytes_ >= kTrackedOverheadBytes + key.size());
   items_ -= std::erase_if(entry->second, [&](uint64_t id) {
     ClientTrackingState* const tracker = find(id);
-    if (tracker == nullptr || broadcast_.contains(id)) {
+    if (tracker == nullptr || broadcast_clients_.contains(id)) {
       return true;
     }
     flush_soon(id);
@@ -417,7 +422,7 @@ void TrackingTable::invalidate(Readers::iterator entry, GroupId group, const kv:
     return true;
   });
   if (entry->second.empty()) {
-    key_bytes_ -= kTrackedBytes + key.size();
+    key_bytes_ -= kTrackedOverheadBytes + key.size();
     readers_.erase(entry);
   }
 }

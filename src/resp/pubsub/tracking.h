@@ -64,20 +64,20 @@ class ClientTrackingState {
 
   void set_options(Options options);
   // Records a CLIENT CACHING, which applies to the next read. A connection numbers its commands,
-  // and `command` is the number of the CLIENT CACHING.
-  void set_caching(uint64_t command);
+  // and `command_number` is the number of the CLIENT CACHING.
+  void set_caching(uint64_t command_number);
   // True if the keys that this command reads must be tracked. A CLIENT CACHING only affects the
   // first read after it.
-  [[nodiscard]] bool tracks(uint64_t command);
+  [[nodiscard]] bool should_track_read(uint64_t command_number);
 
-  // Queues the invalidation of a key. `message` groups the keys: all keys with the same value are
+  // Queues the invalidation of a key. `batch_key` groups the keys: all keys with the same value are
   // sent in one push. In BCAST mode, the value is the prefix that the key matches. In other modes,
   // it is usually the key itself.
-  void invalidate(const std::string& message, std::string_view key);
+  void invalidate(const std::string& batch_key, std::string_view key);
   // Like invalidate(), but skips the client's own changes if NOLOOP is set. Whether a change is the
   // client's own may only become known when its commands in flight have finished; the decision is
   // then postponed. Returns true if the invalidation was queued now.
-  bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
+  bool invalidate_change(const std::string& batch_key, GroupId group, const kv::Change& change);
   void invalidate_all();
   void record_write(const Backend::WrittenRevisions& write);
   // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
@@ -91,8 +91,8 @@ class ClientTrackingState {
   [[nodiscard]] State state() const { return state_; }
   [[nodiscard]] const Options& options() const { return options_; }
   // True if the previous command was CLIENT CACHING.
-  [[nodiscard]] bool is_caching(uint64_t command) const {
-    return caching_command_.has_value() && *caching_command_ + 1 == command;
+  [[nodiscard]] bool is_caching(uint64_t command_number) const {
+    return caching_command_.has_value() && *caching_command_ + 1 == command_number;
   }
   [[nodiscard]] bool has_lost_target() const { return has_lost_target_; }
   // The keyspace in which tracking was turned on.
@@ -106,16 +106,18 @@ class ClientTrackingState {
   struct DeferredInvalidation {
     GroupId group;
     Revision revision;
-    std::string message;
+    std::string batch_key;
     std::string key;
   };
   struct Invalidations {
-    std::vector<DeferredInvalidation> undecided = {};
+    std::vector<DeferredInvalidation> deferred = {};
     std::map<std::string, std::set<std::string>> keys = {};  // by message
     size_t bytes = 0;
-    bool is_all = false;
+    bool invalidates_all = false;
 
-    [[nodiscard]] bool empty() const { return keys.empty() && undecided.empty() && !is_all; }
+    [[nodiscard]] bool empty() const {
+      return keys.empty() && deferred.empty() && !invalidates_all;
+    }
   };
 
   [[nodiscard]] bool has_written(GroupId group, Revision revision) const;
@@ -131,11 +133,11 @@ class ClientTrackingState {
   std::optional<uint64_t> caching_command_;      // the sequence number of the last CLIENT CACHING
   std::optional<uint64_t> cached_read_command_;  // the sequence number of the first read after that
   // The invalidations in held_back_ are held back until all earlier replies have been written. A
-  // reply is earlier if its sequence number (ticket) is below waits_until_.
+  // reply is earlier if its sequence number (ticket) is below barrier_ticket_.
   Invalidations held_back_;
-  ReplyTicket waits_until_ = 0;
+  ReplyTicket barrier_ticket_ = 0;
   Invalidations queued_;  // the invalidations that were queued after those in held_back_
-  std::deque<Backend::WrittenRevisions> writes_;  // with NOLOOP: the client's latest writes
+  std::deque<Backend::WrittenRevisions> own_writes_;  // with NOLOOP: the client's latest writes
 };
 
 class TrackingTable final : private ChangeFeed::Listener {
@@ -159,7 +161,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Registers the keys of a read if the connection tracks them. The caller must reserve the slot
   // for the read's reply in the same iteration of the event loop, so that an invalidation cannot
   // overtake that reply.
-  void before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses);
+  void before_read(uint64_t connection, uint64_t command_number, const redis::KeyUses& uses);
   // Sends the invalidations that were held back behind the reply to a command. Call this when that
   // reply has been written, or when the command starts to block, as BLPOP may.
   void resume(uint64_t connection);
@@ -168,7 +170,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
   // Scales the memory for tracked keys to the node's limit for its state, from the next read on.
-  void fit_memory_limit(uint64_t state_bytes_max) { state_bytes_max_ = state_bytes_max; }
+  void set_state_memory_limit(uint64_t state_bytes_max) { state_bytes_max_ = state_bytes_max; }
 
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return trackers_.empty(); }
@@ -187,8 +189,8 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
-  void invalidate_key(GroupId group, kv::KeyspaceId parent, const kv::Change& change);
-  void invalidate_keyspace(kv::KeyspaceId parent);
+  void invalidate_key(GroupId group, kv::KeyspaceId parent_keyspace, const kv::Change& change);
+  void invalidate_keyspace(kv::KeyspaceId parent_keyspace);
   void flush_soon(uint64_t connection);
   void flush();
   void tick();
@@ -198,14 +200,14 @@ class TrackingTable final : private ChangeFeed::Listener {
   ChangeFeed& feed_;
   const Subscribers& subscribers_;
   std::map<uint64_t, ClientTrackingState> trackers_;  // by the id of the connection
-  std::set<uint64_t> broadcast_;                      // trackers in Mode::kBroadcast
+  std::set<uint64_t> broadcast_clients_;              // trackers in Mode::kBroadcast
   std::set<uint64_t> to_flush_;  // the trackers with invalidations to send; flush() is scheduled
   Readers readers_;
   size_t items_ = 0;
   size_t key_bytes_ = 0;
   size_t keys_max_ = 1'000'000;
   uint64_t state_bytes_max_ = UINT64_MAX;
-  std::set<GroupId> followed_;
+  std::set<GroupId> followed_groups_;
   size_t pending_starts_ = 0;  // calls of start() that have not ended
   bool has_timer_ = false;
   ObjectLifetime lifetime_;

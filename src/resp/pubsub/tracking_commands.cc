@@ -35,29 +35,29 @@ struct TrackingArguments {
   }
 };
 
-std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
+std::string parse_tracking(Arguments arguments, TrackingArguments& parsed) {
   for (size_t at = 3; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
     const bool has_more = at + 1 < arguments.size();
     bool* flag = nullptr;
     if (equals_ignore_case(word, "bcast")) {
-      flag = &words.bcast;
+      flag = &parsed.bcast;
     } else if (equals_ignore_case(word, "optin")) {
-      flag = &words.optin;
+      flag = &parsed.optin;
     } else if (equals_ignore_case(word, "optout")) {
-      flag = &words.optout;
+      flag = &parsed.optout;
     } else if (equals_ignore_case(word, "noloop")) {
-      flag = &words.noloop;
+      flag = &parsed.noloop;
     }
     if (flag != nullptr) {
       *flag = true;
     } else if (equals_ignore_case(word, "prefix") && has_more) {
-      words.prefixes.push_back(arguments[++at]);
+      parsed.prefixes.push_back(arguments[++at]);
     } else if (!equals_ignore_case(word, "redirect") || !has_more) {
       return kSyntaxError;
-    } else if (words.redirect) {
+    } else if (parsed.redirect) {
       return "ERR A client can only redirect to a single other client";
-    } else if (!parse_integer(arguments[++at], words.redirect.emplace())) {
+    } else if (!parse_integer(arguments[++at], parsed.redirect.emplace())) {
       return kNotAnInteger;
     }
   }
@@ -67,24 +67,24 @@ std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
   return kSyntaxError;
 }
 
-std::string check_modes(const TrackingArguments& words, const ClientTrackingState* before) {
-  const std::string until =
+std::string check_modes(const TrackingArguments& parsed, const ClientTrackingState* tracker) {
+  const std::string error_suffix =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
-  const Mode old = before == nullptr ? Mode::kAll : before->options().mode;
-  if (!words.bcast && !words.prefixes.empty()) {
+  const Mode old_mode = tracker == nullptr ? Mode::kAll : tracker->options().mode;
+  if (!parsed.bcast && !parsed.prefixes.empty()) {
     return "ERR PREFIX option requires BCAST mode to be enabled";
   }
-  if (before != nullptr && (old == Mode::kBroadcast) != words.bcast) {
-    return "ERR You can't switch BCAST mode on/off" + until;
+  if (tracker != nullptr && (old_mode == Mode::kBroadcast) != parsed.bcast) {
+    return "ERR You can't switch BCAST mode on/off" + error_suffix;
   }
-  if (words.bcast && (words.optin || words.optout)) {
+  if (parsed.bcast && (parsed.optin || parsed.optout)) {
     return "ERR OPTIN and OPTOUT are not compatible with BCAST";
   }
-  if (words.optin && words.optout) {
+  if (parsed.optin && parsed.optout) {
     return "ERR You can't specify both OPTIN mode and OPTOUT mode";
   }
-  if ((words.optin && old == Mode::kOptOut) || (words.optout && old == Mode::kOptIn)) {
-    return "ERR You can't switch OPTIN/OPTOUT mode" + until;
+  if ((parsed.optin && old_mode == Mode::kOptOut) || (parsed.optout && old_mode == Mode::kOptIn)) {
+    return "ERR You can't switch OPTIN/OPTOUT mode" + error_suffix;
   }
   return {};
 }
@@ -106,9 +106,9 @@ std::string add_prefixes(Arguments added, ClientTrackingState::Options& options)
       return "ERR Prefix '" + std::string(prefix) + "' overlaps with " + std::string(kind) +
              " prefix '" + std::string(other) + "'. Prefixes for a single client must not overlap.";
     };
-    if (const auto old = std::ranges::find_if(options.prefixes, overlaps);
-        old != options.prefixes.end()) {
-      return error("an existing", *old);
+    if (const auto existing = std::ranges::find_if(options.prefixes, overlaps);
+        existing != options.prefixes.end()) {
+      return error("an existing", *existing);
     }
     if (const auto later = std::ranges::find_if(added.subspan(at + 1), overlaps);
         later != added.end()) {
@@ -125,41 +125,44 @@ std::string add_prefixes(Arguments added, ClientTrackingState::Options& options)
 // Finds the connection that REDIRECT names, and stores it in `options`. That connection must belong
 // to the same user as `client`, because invalidations reveal key names. Returns an error text, or
 // an empty string.
-std::string find_target(Client& client, int64_t id, ClientTrackingState::Options& options) {
+std::string resolve_redirect(Client& client, int64_t id, ClientTrackingState::Options& options) {
   if (const NodeId node = localize_client_id(client.context(), id); !node.none()) {
     return "ERR that client is connected to node " + std::to_string(node.value()) +
            ", and invalidations cannot be redirected to another node or process; use RESP3 "
            "(HELLO 3) without REDIRECT";
   }
-  const auto user = [](Client& it) { return it.caller() == nullptr ? "" : it.caller()->name(); };
-  for (const std::shared_ptr<Connection>& each : client.context().server.all_connections()) {
-    if (each->id() == static_cast<uint64_t>(id) && user(client_of(*each)) == user(client)) {
-      options.redirect = each->id();
-      options.target = each;
+  const auto user_name_of = [](Client& it) {
+    return it.caller() == nullptr ? "" : it.caller()->name();
+  };
+  for (const std::shared_ptr<Connection>& connection : client.context().server.all_connections()) {
+    if (connection->id() == static_cast<uint64_t>(id) &&
+        user_name_of(client_of(*connection)) == user_name_of(client)) {
+      options.redirect = connection->id();
+      options.target = connection;
       return {};
     }
   }
   return "ERR The client ID you want redirect to does not exist";
 }
 
-std::string plan_tracking(Client& client, const TrackingArguments& words,
-                          ClientTrackingState::Options& options) {
-  const ClientTrackingState* const before =
+std::string build_tracking_options(Client& client, const TrackingArguments& parsed,
+                                   ClientTrackingState::Options& options) {
+  const ClientTrackingState* const tracker =
       client.context().tracking.find(client.connection().id());
-  options.mode = words.mode();
-  options.is_noloop = words.noloop;
-  if (before != nullptr) {
-    options.prefixes = before->options().prefixes;
+  options.mode = parsed.mode();
+  options.is_noloop = parsed.noloop;
+  if (tracker != nullptr) {
+    options.prefixes = tracker->options().prefixes;
   }
   std::string error;
-  if (words.redirect) {
-    error = find_target(client, *words.redirect, options);
+  if (parsed.redirect) {
+    error = resolve_redirect(client, *parsed.redirect, options);
   }
   if (error.empty()) {
-    error = check_modes(words, before);
+    error = check_modes(parsed, tracker);
   }
   if (error.empty()) {
-    return add_prefixes(words.prefixes, options);
+    return add_prefixes(parsed.prefixes, options);
   }
   return error;
 }
@@ -169,11 +172,11 @@ std::string plan_tracking(Client& client, const TrackingArguments& words,
 void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket) {
   TrackingTable& tracking = client.context().tracking;
   const bool is_on = equals_ignore_case(arguments[2], "on");
-  TrackingArguments words;
+  TrackingArguments parsed;
   ClientTrackingState::Options options;
-  std::string error = parse_tracking(arguments, words);
+  std::string error = parse_tracking(arguments, parsed);
   if (error.empty() && is_on) {
-    error = plan_tracking(client, words, options);
+    error = build_tracking_options(client, parsed, options);
   }
   if (!error.empty()) {
     reply_target_of(client, ticket).fail(error);
@@ -205,7 +208,7 @@ void run_client_caching(Client& client, Arguments arguments, ReplyWriter& reply)
   } else if (!is_yes && tracker->options().mode != Mode::kOptOut) {
     reply.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.");
   } else {
-    tracker->set_caching(client.commands());
+    tracker->set_caching(client.command_count());
     reply.ok();
   }
 }
@@ -221,7 +224,7 @@ void run_client_trackinginfo(Client& client, Arguments arguments, ReplyWriter& r
   const ClientTrackingState::Options options =
       found == nullptr ? ClientTrackingState::Options() : found->options();
   const Mode mode = options.mode;
-  const bool is_caching = found != nullptr && found->is_caching(client.commands());
+  const bool is_caching = found != nullptr && found->is_caching(client.command_count());
   const std::pair<std::string_view, bool> flags[] = {
       {"on", found != nullptr},
       {"off", found == nullptr},

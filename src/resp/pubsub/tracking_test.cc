@@ -14,7 +14,7 @@ class TrackerTest : public ::testing::Test {
 
   std::string flush() {
     tracker_.flush(harness_.context().subscribers, harness_.timer);
-    return harness_.peer("a").hear();
+    return harness_.peer("a").receive();
   }
   static std::string invalidation(const std::string& key) {
     return ">2\r\n$10\r\ninvalidate\r\n" + command_of({key});
@@ -26,12 +26,12 @@ class TrackerTest : public ::testing::Test {
 };
 
 TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flight) {
-  const ReplyTicket earlier = connection_.begin(nullptr);
+  const ReplyTicket earlier = connection_.begin_reply(nullptr);
   tracker_.invalidate("k", "k");
   EXPECT_EQ(tracker_.state(), ClientTrackingState::State::kPending);
   EXPECT_EQ(flush(), "");
   EXPECT_EQ(tracker_.state(), ClientTrackingState::State::kAwaitingReply);
-  (void)connection_.begin(nullptr);
+  (void)connection_.begin_reply(nullptr);
   connection_.finish(earlier, [](ReplyWriter& reply) { reply.ok(); });
   EXPECT_TRUE(tracker_.resume());
   EXPECT_EQ(flush(), "+OK\r\n" + invalidation("k"));
@@ -62,15 +62,15 @@ TEST_F(TrackerTest, a_lost_redirect_target_is_reported_once) {
 
 TEST_F(TrackerTest, a_read_is_tracked_if_it_is_unclear_whether_client_caching_applies_to_it) {
   tracker_.set_options({.mode = ClientTrackingState::Mode::kOptIn});
-  EXPECT_FALSE(tracker_.tracks(1));
+  EXPECT_FALSE(tracker_.should_track_read(1));
   tracker_.set_caching(2);
-  EXPECT_TRUE(tracker_.tracks(5));
-  EXPECT_FALSE(tracker_.tracks(6));
+  EXPECT_TRUE(tracker_.should_track_read(5));
+  EXPECT_FALSE(tracker_.should_track_read(6));
   tracker_.set_options({.mode = ClientTrackingState::Mode::kOptOut});
   tracker_.set_caching(7);
-  EXPECT_FALSE(tracker_.tracks(8));
+  EXPECT_FALSE(tracker_.should_track_read(8));
   tracker_.set_caching(9);
-  EXPECT_TRUE(tracker_.tracks(11));
+  EXPECT_TRUE(tracker_.should_track_read(11));
 }
 
 }  // namespace

@@ -33,7 +33,7 @@ constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
 constexpr uint64_t kFilesPerChain = 8;
 constexpr uint64_t kAuditFileBytesMax = 64 * 1024 * 1024;
 // Denials get 1/kDenialParts of the size limit.
-constexpr uint64_t kDenialParts = 4;
+constexpr uint64_t kDenialShareDivisor = 4;
 constexpr std::string_view kRotatedFileSuffix = ".log";
 
 Status file_error(const std::string& path) {
@@ -102,21 +102,23 @@ Result<AuditTail> read_tail(int file, const std::string& path) {
       static_cast<ssize_t>(tail.size())) {
     return file_error(path);
   }
-  const size_t last = tail.rfind('\n');
-  if (last == std::string::npos && begin == 0) {
+  const size_t last_newline = tail.rfind('\n');
+  if (last_newline == std::string::npos && begin == 0) {
     return AuditTail();
   }
-  tail.resize(last == std::string::npos ? 0 : last);
-  const size_t before = tail.rfind('\n');
+  tail.resize(last_newline == std::string::npos ? 0 : last_newline);
+  const size_t previous_newline = tail.rfind('\n');
   AuditLine line;
-  const bool read =
-      split_line(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
-  const uint64_t number = read ? line_number_of(line.body) : 0;
+  const bool is_parsed =
+      split_line(std::string_view(tail).substr(
+                     previous_newline == std::string::npos ? 0 : previous_newline + 1),
+                 line);
+  const uint64_t number = is_parsed ? line_number_of(line.body) : 0;
   if (number == 0) {
     return Status(Code::kCorrupted,
                   path + ": its last line is not an audit record; move the file away");
   }
-  return AuditTail{begin + last + 1, number, std::string(line.chain_hash)};
+  return AuditTail{begin + last_newline + 1, number, std::string(line.chain_hash)};
 }
 
 Result<AuditTail> read_tail(const std::string& path) {
@@ -157,10 +159,11 @@ Status chain_error(uint64_t number, const std::string& reason) {
                 "line " + std::to_string(number) + " " + reason + ": the log was tampered with");
 }
 
-Status missing_lines_error(uint64_t first, uint64_t last) {
-  std::string lines = "line " + std::to_string(first) + " is";
-  if (last > first) {
-    lines = "lines " + std::to_string(first) + " to " + std::to_string(last) + " are";
+Status missing_lines_error(uint64_t first_line_number, uint64_t last_line_number) {
+  std::string lines = "line " + std::to_string(first_line_number) + " is";
+  if (last_line_number > first_line_number) {
+    lines = "lines " + std::to_string(first_line_number) + " to " +
+            std::to_string(last_line_number) + " are";
   }
   return Status(Code::kCorrupted,
                 lines + " missing: the log was tampered with, or not all of its files were given");
@@ -173,8 +176,9 @@ Status missing_lines_error(uint64_t first, uint64_t last) {
 AuditLog::AuditLog(const env::Clock& clock, const std::string& directory, uint32_t node,
                    uint64_t bytes_max)
     : clock_(clock),
-      changes_(clock, {directory, kAuditChanges, node, bytes_max - bytes_max / kDenialParts}),
-      denials_(clock, {directory, kAuditDenials, node, bytes_max / kDenialParts}) {}
+      changes_(clock,
+               {directory, kAuditChanges, node, bytes_max - bytes_max / kDenialShareDivisor}),
+      denials_(clock, {directory, kAuditDenials, node, bytes_max / kDenialShareDivisor}) {}
 
 AuditLog::~AuditLog() { sync(); }
 
@@ -216,11 +220,11 @@ void AuditLog::record(const AuditEvent& event) {
     logged.action = summary;
     logged.peer = {};
   }
-  const auto [known, is_new] = repeats_.try_emplace(key_of(logged), 0);
+  const auto [repeat, is_new] = repeats_.try_emplace(key_of(logged), 0);
   if (is_new) {
     changes_.append(logged);
   } else {
-    ++known->second;
+    ++repeat->second;
   }
 }
 
@@ -279,7 +283,7 @@ Status AuditChain::open() {
     tail = read_tail(files[files.size() - 2]);
     RETURN_IF_ERROR(tail);
   }
-  next_ = tail->number + 1;
+  next_line_ = tail->number + 1;
   chain_hash_ = tail->chain_hash;
   remove_old_files();
   return Status::success();
@@ -293,7 +297,7 @@ void AuditChain::append(const AuditEvent& event) {
 }
 
 void AuditChain::write_line(const AuditEvent& event) {
-  const json::object object = {{"line", next_},
+  const json::object object = {{"line", next_line_},
                                {"at_ms", clock_.wall().millis()},
                                {"node", options_.node},
                                {"caller", sanitize(event.caller)},
@@ -317,7 +321,7 @@ void AuditChain::write_line(const AuditEvent& event) {
   }
   failed_ = false;
   file_bytes_ += line.size();
-  ++next_;
+  ++next_line_;
   chain_hash_ = std::move(chain_hash);
   unsynced_ = true;
 }
@@ -325,7 +329,7 @@ void AuditChain::write_line(const AuditEvent& event) {
 void AuditChain::rotate() {
   make_durable();
   const std::string path = path_of("");
-  const std::string rotated_path = path_of("-" + std::to_string(next_ - 1));
+  const std::string rotated_path = path_of("-" + std::to_string(next_line_ - 1));
   if (::rename(path.c_str(), rotated_path.c_str()) != 0) {
     return;  // keep writing to the old file
   }
@@ -414,9 +418,9 @@ std::vector<std::string> audit_files(const std::string& directory, std::string_v
   return files;
 }
 
-AuditLogVerifier::AuditLogVerifier(KnownHashes known)
-    : known_(std::move(known)),
-      chain_hash_(known_.initial.empty() ? kInitialChainHash : known_.initial) {}
+AuditLogVerifier::AuditLogVerifier(KnownHashes known_hashes)
+    : known_hashes_(std::move(known_hashes)),
+      chain_hash_(known_hashes_.initial.empty() ? kInitialChainHash : known_hashes_.initial) {}
 
 Status AuditLogVerifier::add(std::string_view text) {
   while (!text.empty()) {
@@ -435,27 +439,27 @@ Status AuditLogVerifier::add_line(std::string_view raw_line) {
   AuditLine line;
   const uint64_t number = split_line(raw_line, line) ? line_number_of(line.body) : 0;
   if (number == 0) {
-    return chain_error(last_ + 1, "cannot be read");
+    return chain_error(last_line_number_ + 1, "cannot be read");
   }
-  const uint64_t expected = first_ == 0 ? number : last_ + 1;
+  const uint64_t expected = first_line_number_ == 0 ? number : last_line_number_ + 1;
   if (number < expected) {
-    return chain_error(number, "comes after line " + std::to_string(last_));
+    return chain_error(number, "comes after line " + std::to_string(last_line_number_));
   }
   if (number > expected) {
     return missing_lines_error(expected, number - 1);
   }
-  if (first_ == 0 && number > 1 && known_.initial.empty()) {
+  if (first_line_number_ == 0 && number > 1 && known_hashes_.initial.empty()) {
     unchecked_body_ = line.body;
     unchecked_hash_ = line.chain_hash;
   } else if (next_chain_hash(chain_hash_, line.body) != line.chain_hash) {
     return chain_error(number, "does not match the hash chain");
   }
-  if (first_ == 0) {
-    first_ = number;
+  if (first_line_number_ == 0) {
+    first_line_number_ = number;
   }
-  last_ = number;
+  last_line_number_ = number;
   chain_hash_ = line.chain_hash;
-  found_required_hash_ = found_required_hash_ || chain_hash_ == known_.required;
+  found_required_hash_ = found_required_hash_ || chain_hash_ == known_hashes_.required;
   return check_removal(line.body);
 }
 
@@ -466,8 +470,8 @@ Status AuditLogVerifier::check_removal(std::string_view body) {
   if (unchecked_body_.empty()) {
     return Status::success();
   }
-  const std::string fields =
-      R"("caller":"","peer":"","deed":")" + removal_action(first_ - 1) + R"(","outcome":")";
+  const std::string fields = R"("caller":"","peer":"","deed":")" +
+                             removal_action(first_line_number_ - 1) + R"(","outcome":")";
   const size_t found = body.find(fields);
   if (found == std::string_view::npos) {
     return Status::success();
@@ -475,23 +479,24 @@ Status AuditLogVerifier::check_removal(std::string_view body) {
   const std::string_view previous_hash =
       body.substr(found + fields.size(), kInitialChainHash.size());
   if (next_chain_hash(previous_hash, std::exchange(unchecked_body_, {})) != unchecked_hash_) {
-    return chain_error(first_, "does not match the hash chain");
+    return chain_error(first_line_number_, "does not match the hash chain");
   }
   return Status::success();
 }
 
 Status AuditLogVerifier::finish() const {
-  if (last_ == 0) {
+  if (last_line_number_ == 0) {
     return Status(Code::kCorrupted,
                   "the log is empty, although a node writes a line each time it starts");
   }
   if (!unchecked_body_.empty()) {
-    return missing_lines_error(1, first_ - 1);
+    return missing_lines_error(1, first_line_number_ - 1);
   }
-  if (!known_.required.empty() && !found_required_hash_) {
-    return Status(Code::kCorrupted, "no line has the chain hash " + known_.required +
-                                        ": the log was truncated before that line" +
-                                        (first_ > 1 ? ", or the line was in an older file" : ""));
+  if (!known_hashes_.required.empty() && !found_required_hash_) {
+    return Status(Code::kCorrupted,
+                  "no line has the chain hash " + known_hashes_.required +
+                      ": the log was truncated before that line" +
+                      (first_line_number_ > 1 ? ", or the line was in an older file" : ""));
   }
   return Status::success();
 }

@@ -63,7 +63,7 @@ class AuditChain {
   void count_dropped() { ++dropped_; }
   void sync();
 
-  [[nodiscard]] uint64_t lines() const { return next_ - 1; }
+  [[nodiscard]] uint64_t lines() const { return next_line_ - 1; }
   [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
   [[nodiscard]] uint64_t bytes() const { return rotated_bytes_ + file_bytes_; }
   [[nodiscard]] bool failed() const { return failed_; }
@@ -82,7 +82,7 @@ class AuditChain {
   int file_ = -1;
   uint64_t file_bytes_ = 0;
   uint64_t rotated_bytes_ = 0;  // as of the last remove_old_files()
-  uint64_t next_ = 1;
+  uint64_t next_line_ = 1;
   std::string chain_hash_{kInitialChainHash};
   uint64_t dropped_ = 0;
   bool has_rotated_ = false;  // since the last remove_old_files()
@@ -152,23 +152,23 @@ class AuditLogVerifier {
     std::string initial;   // chain value before the first line; empty for line 1
     std::string required;  // chain value that some line must have; may be empty
   };
-  explicit AuditLogVerifier(KnownHashes known);
+  explicit AuditLogVerifier(KnownHashes known_hashes);
 
   [[nodiscard]] Status add(std::string_view text);
   // Call this after all files were added.
   [[nodiscard]] Status finish() const;
 
-  [[nodiscard]] uint64_t first() const { return first_; }
-  [[nodiscard]] uint64_t last() const { return last_; }
+  [[nodiscard]] uint64_t first_line_number() const { return first_line_number_; }
+  [[nodiscard]] uint64_t last_line_number() const { return last_line_number_; }
   [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
 
  private:
   [[nodiscard]] Status add_line(std::string_view line);
   [[nodiscard]] Status check_removal(std::string_view body);
 
-  const KnownHashes known_;
-  uint64_t first_ = 0;
-  uint64_t last_ = 0;
+  const KnownHashes known_hashes_;
+  uint64_t first_line_number_ = 0;
+  uint64_t last_line_number_ = 0;
   std::string chain_hash_;  // after the last line
   bool found_required_hash_ = false;
   // If the log does not begin at line 1, its first line can only be checked against the line that

@@ -69,8 +69,8 @@ TEST_F(AuditTest, the_hash_chain_continues_across_restarts) {
   fill();
   const auto report = verify_audit(text());
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_EQ(report->first(), 1u);
-  EXPECT_EQ(report->last(), 3u);
+  EXPECT_EQ(report->first_line_number(), 1u);
+  EXPECT_EQ(report->last_line_number(), 3u);
   EXPECT_EQ(report->chain_hash(), open()->chain_hash());
 }
 
@@ -115,7 +115,7 @@ TEST_F(AuditTest, a_log_that_continues_a_known_chain_hash_is_valid) {
   const std::string chain = verify_audit(good.substr(0, first))->chain_hash();
   const auto report = verify_audit(good.substr(first), {.initial = chain, .required = ""});
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_EQ(report->first(), 2u);
+  EXPECT_EQ(report->first_line_number(), 2u);
   EXPECT_FALSE(verify_audit(good.substr(second), {.initial = chain, .required = ""}).ok());
 }
 
@@ -140,7 +140,7 @@ TEST_F(AuditTest, the_hash_chain_continues_across_files_despite_interruptions) {
   }
   const auto report = verify_audit(all);
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_EQ(report->last(), 4u);
+  EXPECT_EQ(report->last_line_number(), 4u);
   EXPECT_EQ(verify_audit(text()).status().message().substr(0, 26), "lines 1 to 3 are missing: ");
 }
 
@@ -168,7 +168,7 @@ TEST_F(AuditTest, denials_stay_within_their_share_and_do_not_push_out_a_change) 
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
   const auto report = verify_audit(all_text(kAuditDenials));
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_GT(report->first(), 1u);
+  EXPECT_GT(report->first_line_number(), 1u);
   EXPECT_NE(open(), nullptr) << "after a long line";
 }
 
@@ -180,14 +180,14 @@ TEST_F(AuditTest, only_the_node_can_remove_old_files_without_breaking_the_chain)
     }
   };
   record_changes(16 * kBytesMax);
-  EXPECT_EQ(verify_audit(all_text(kAuditChanges))->first(), 1u);
+  EXPECT_EQ(verify_audit(all_text(kAuditChanges))->first_line_number(), 1u);
   record_changes(kBytesMax);
   const std::string rest = all_text(kAuditChanges);
   EXPECT_LE(rest.size(), kBytesMax * 3 / 4);
   EXPECT_GT(rest.size(), kBytesMax / 2);
   const auto report = verify_audit(rest);
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_GT(report->first(), 1'500u);
+  EXPECT_GT(report->first_line_number(), 1'500u);
 
   std::string changed = rest;
   changed.replace(changed.find("ada"), 3, "eve");
@@ -234,7 +234,7 @@ TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
   open()->record({"ada", "", "again", "200"});
   const auto report = verify_audit(text());
   ASSERT_TRUE(report.ok()) << report.status().message();
-  EXPECT_EQ(report->last(), 4u);
+  EXPECT_EQ(report->last_line_number(), 4u);
 }
 
 TEST_F(AuditTest, a_file_that_is_not_an_audit_log_is_not_appended_to) {
@@ -250,7 +250,7 @@ TEST_F(AuditTest, events_over_the_rate_limit_are_counted_and_not_written) {
   }
   audit->sync();
   const std::string denials = all_text(kAuditDenials);
-  EXPECT_LT(verify_audit(denials)->last(), 1'000u);
+  EXPECT_LT(verify_audit(denials)->last_line_number(), 1'000u);
   EXPECT_NE(denials.find("more events were not logged"), std::string::npos);
 }
 

@@ -137,7 +137,7 @@ std::string subject_alt_names(const CertificateSpec& request) {
 }
 
 // Nodes identify each other by the name "node-N", so no other certificate may contain such a name.
-Status check_names_no_other_node(const std::string& name, const CertificateSpec& request) {
+Status check_no_node_impersonation(const std::string& name, const CertificateSpec& request) {
   constexpr std::string_view kPrefix = "node-";
   const bool is_node = name.size() > kPrefix.size() &&
                        ::strncasecmp(name.c_str(), kPrefix.data(), kPrefix.size()) == 0 &&
@@ -224,9 +224,9 @@ Status ensure_authority(const std::string& directory) {
 Status make_certificate(const std::string& directory, const CertificateSpec& request) {
   for (const std::string& host : request.hosts) {
     RETURN_IF_ERROR(check_host(host));
-    RETURN_IF_ERROR(check_names_no_other_node(host, request));
+    RETURN_IF_ERROR(check_no_node_impersonation(host, request));
   }
-  RETURN_IF_ERROR(check_names_no_other_node(request.name, request));
+  RETURN_IF_ERROR(check_no_node_impersonation(request.name, request));
   const std::string stem = directory + "/" + request.file;
   if (path_exists(stem + ".pem")) {
     return {Code::kAlreadyExists, stem + ".pem exists: remove it first, if you want a new one"};
@@ -267,10 +267,10 @@ Result<std::string> describe_certificate(const std::string& file) {
                             sizeof name);
   tm end{};
   ASN1_TIME_to_tm(X509_get0_notAfter(certificate->get()), &end);
-  char until[16];
-  std::strftime(until, sizeof until, "%Y-%m-%d", &end);
+  char expiry_date[16];
+  std::strftime(expiry_date, sizeof expiry_date, "%Y-%m-%d", &end);
   const std::string hosts = hosts_of(certificate->get());
-  return std::string(name) + "  " + (hosts.empty() ? "" : hosts + "  ") + "until " + until;
+  return std::string(name) + "  " + (hosts.empty() ? "" : hosts + "  ") + "until " + expiry_date;
 }
 
 Result<bool> is_valid_for(const std::string& file, const std::string& host) {
@@ -294,8 +294,8 @@ Result<Stamp> certificate_expiry(const std::string& file) {
 
 int64_t days_until(Stamp end, Stamp now) {
   constexpr int64_t kDayMillis = 86'400'000;
-  const int64_t left = end.millis() - now.millis();
-  return left / kDayMillis - (left < 0 ? 1 : 0);
+  const int64_t millis_left = end.millis() - now.millis();
+  return millis_left / kDayMillis - (millis_left < 0 ? 1 : 0);
 }
 
 Result<int64_t> days_left(const std::string& file) {

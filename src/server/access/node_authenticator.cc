@@ -23,7 +23,7 @@ constexpr size_t kChecksPerUser = 256;
 // was refused because the queue of password checks was full. Without this, an attacker could fill
 // the queue and then test guesses without the slow hash: a wrong guess would be refused at once,
 // and the right one accepted from the cache.
-constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
+constexpr Duration kCacheBypassDuration = Duration::seconds(1);
 
 constexpr Duration kConfirmInterval = Duration::seconds(1);
 // A node serves clients for this long after a confirmation, which is enough for several elections.
@@ -81,7 +81,7 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
     caller_grant.service = static_cast<uint8_t>(grant.service);
     caller_grant.prefix = grant.prefix;
     caller_grant.rights = grant.rights;
-    caller_grant.denied = grant.denied;
+    caller_grant.denied_categories = grant.denied_categories;
     caller_grant.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
     if (caller_grant.every_scope && !grant.scope.empty() && grant.scope != "*") {
       continue;  // a scope without a service, which the API once accepted, grants nothing
@@ -131,46 +131,48 @@ Status NodeAuthenticator::check_config_change_allowed() const {
 
 void NodeAuthenticator::poll(Instant now) {
   const node::Group* const replica = deps_.node.group(meta::kMetaGroup);
-  if (confirmation_ != nullptr && confirmation_->is_answered) {
-    const MetaIndexRequest last = *confirmation_;
-    const bool is_applied = last.index.has_value() && replica != nullptr &&
-                            replica->applied() >= *last.index && deps_.placement.state() != nullptr;
+  if (index_request_ != nullptr && index_request_->is_answered) {
+    const MetaIndexRequest last_request = *index_request_;
+    const bool is_applied = last_request.index.has_value() && replica != nullptr &&
+                            replica->applied() >= *last_request.index &&
+                            deps_.placement.state() != nullptr;
     if (is_applied) {
-      on_confirmed(last.requested_at, now);
+      on_meta_replica_confirmed(last_request.requested_at, now);
     }
-    if (is_applied || !last.index.has_value() || now - last.requested_at >= kConfirmationTtl) {
-      confirmation_.reset();
+    if (is_applied || !last_request.index.has_value() ||
+        now - last_request.requested_at >= kConfirmationTtl) {
+      index_request_.reset();
     }
   }
-  node::RequestDispatcher& requests = deps_.node.dispatcher();
-  if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
-    confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
+  node::RequestDispatcher& dispatcher = deps_.node.dispatcher();
+  if (index_request_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
+    index_request_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
     const std::string ready_query = state::encode_ready_query({});
-    requests.query({.group = meta::kMetaGroup,
-                    .service = state::ServiceId::kMeta,
-                    .mode = {},
-                    .body = ready_query,
-                    .timeout = kConfirmationTtl / 2,
-                    .is_internal = true},
-                   [request = confirmation_](const Status& status, std::string_view,
-                                             const state::AnswerOrigin& origin) {
-                     request->is_answered = true;
-                     request->index = status.ok() ? std::optional(origin.index) : std::nullopt;
-                   });
+    dispatcher.query({.group = meta::kMetaGroup,
+                      .service = state::ServiceId::kMeta,
+                      .mode = {},
+                      .body = ready_query,
+                      .timeout = kConfirmationTtl / 2,
+                      .is_internal = true},
+                     [request = index_request_](const Status& status, std::string_view,
+                                                const state::AnswerOrigin& origin) {
+                       request->is_answered = true;
+                       request->index = status.ok() ? std::optional(origin.index) : std::nullopt;
+                     });
   }
   if (deps_.placement.state() != nullptr) {  // until then, the node must be able to join
-    requests.serve_clients_until(serves_until_);
+    dispatcher.serve_clients_until(serves_until_);
   }
 }
 
 // If a revoked client was admitted meanwhile, the node waits until the connections have noticed
 // that. Otherwise the client's retries, waits and watches would now succeed.
-void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
+void NodeAuthenticator::on_meta_replica_confirmed(Instant as_of, Instant now) {
   confirmed_at_ = as_of;
-  for (const auto& [principal, earlier] : std::exchange(unconfirmed_, {})) {
-    const CachedLogin* const cached = load(principal.first, principal.second);
-    if (cached == nullptr || cached->hash != earlier.hash ||
-        !cached->caller->has_all_grants_of(*earlier.caller)) {
+  for (const auto& [principal, unconfirmed_login] : std::exchange(unconfirmed_logins_, {})) {
+    const CachedLogin* const cached = load_login(principal.first, principal.second);
+    if (cached == nullptr || cached->hash != unconfirmed_login.hash ||
+        !cached->caller->has_all_grants_of(*unconfirmed_login.caller)) {
       resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
     }
   }
@@ -179,25 +181,27 @@ void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
   }
 }
 
-const NodeAuthenticator::CachedLogin* NodeAuthenticator::find(Kind kind, const std::string& name) {
-  const CachedLogin* const cached = load(kind, name);
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::find_login(Kind kind,
+                                                                    const std::string& name) {
+  const CachedLogin* const cached = load_login(kind, name);
   if (cached != nullptr && deps_.clock.now() >= serves_until_) {
     deps_.node.dispatcher().serve_clients_until(
         serves_until_);  // the first poll may be yet to come
-    unconfirmed_.try_emplace({kind, name}, *cached);
+    unconfirmed_logins_.try_emplace({kind, name}, *cached);
   }
   return cached;
 }
 
-const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const std::string& name) {
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::load_login(Kind kind,
+                                                                    const std::string& name) {
   const meta::State* const state = deps_.placement.state();
   if (state == nullptr) {
     return nullptr;
   }
   const std::string key = cache_key(kind, name);
-  const auto at = login_cache_.find(key);
-  if (at != login_cache_.end() && at->second.generation == state->map().generation) {
-    return &at->second;
+  const auto found = login_cache_.find(key);
+  if (found != login_cache_.end() && found->second.generation == state->map().generation) {
+    return &found->second;
   }
   const std::optional<meta::Principal> principal = state->principal(kind, name);
   if (!principal) {
@@ -207,10 +211,10 @@ const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const s
   if (login_cache_.size() >= kCachedLoginsMax) {
     login_cache_.clear();
   }
-  CachedLogin& fresh = login_cache_[key];
-  fresh = {state->map().generation, caller_of(*principal, *state), principal->hash,
-           principal->expires_at, default_keyspace_of(*principal)};
-  return &fresh;
+  CachedLogin& new_entry = login_cache_[key];
+  new_entry = {state->map().generation, caller_of(*principal, *state), principal->hash,
+               principal->expires_at, default_keyspace_of(*principal)};
+  return &new_entry;
 }
 
 // Returns true if the secret must be checked as a token, not as a password. Redis's "AUTH secret"
@@ -221,14 +225,15 @@ bool NodeAuthenticator::is_token(const listener::Credentials& credentials) {
   if (credentials.user != listener::Credentials::kDefaultUser) {
     return credentials.user.empty();
   }
-  return (deps_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
+  return (deps_.placement.state() != nullptr &&
+          find_login(Kind::kUser, credentials.user) == nullptr) ||
          authenticate_token(credentials.secret).ok();
 }
 
 std::string NodeAuthenticator::login_keyspace(const listener::Credentials& credentials,
                                               const Caller& caller) {
   const CachedLogin* const cached =
-      find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
+      find_login(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
   if (cached == nullptr) {
     return "";
   }
@@ -277,7 +282,7 @@ Result<CallerRef> NodeAuthenticator::authenticate_token(std::string_view token) 
   if (deps_.placement.state() == nullptr) {
     return Status(Code::kUnavailable, "this node does not know the cluster's tokens yet");
   }
-  const CachedLogin* const cached = find(Kind::kToken, std::string(parts->name));
+  const CachedLogin* const cached = find_login(Kind::kToken, std::string(parts->name));
   if (cached == nullptr || !equal_in_constant_time(hash_token(parts->secret), cached->hash)) {
     return wrong_credentials();
   }
@@ -289,7 +294,7 @@ Result<CallerRef> NodeAuthenticator::authenticate_token(std::string_view token) 
 
 void NodeAuthenticator::authenticate_user(const listener::Credentials& credentials,
                                           std::string_view peer, AuthCallback done) {
-  const CachedLogin* const cached = find(Kind::kUser, credentials.user);
+  const CachedLogin* const cached = find_login(Kind::kUser, credentials.user);
   const std::string hash = cached == nullptr ? std::string(kDummyPasswordHash) : cached->hash;
   const std::string fingerprint = fingerprint_of(credentials);
   const std::string address(peer.substr(0, peer.rfind(':')));
@@ -305,7 +310,7 @@ void NodeAuthenticator::authenticate_user(const listener::Credentials& credentia
   size_t checks_for_user = 0;
   for (PasswordCheck& check : password_checks_) {
     if (check.fingerprint == fingerprint && check.hash == hash) {
-      return check.waiting.push_back(std::move(done));
+      return check.waiters.push_back(std::move(done));
     }
     if (check.address == address) {
       ++checks_for_address;
@@ -320,12 +325,12 @@ void NodeAuthenticator::authenticate_user(const listener::Credentials& credentia
       if (cache_bypass_until_.size() >= kCachedLoginsMax) {
         cache_bypass_until_.clear();
       }
-      cache_bypass_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
+      cache_bypass_until_[{address, credentials.user}] = deps_.clock.now() + kCacheBypassDuration;
     }
     return done(too_many_checks());
   }
   password_checks_.push_back({fingerprint, address, credentials, hash});
-  password_checks_.back().waiting.push_back(std::move(done));
+  password_checks_.back().waiters.push_back(std::move(done));
   if (password_checks_.size() == 1) {
     start_password_check();
   }
@@ -336,7 +341,7 @@ void NodeAuthenticator::start_password_check() {
     // The user may have been created or changed through another node during the check. If the
     // stored hash is different now, check the password again.
     PasswordCheck& check = password_checks_.front();
-    const CachedLogin* const cached = find(Kind::kUser, check.credentials.user);
+    const CachedLogin* const cached = find_login(Kind::kUser, check.credentials.user);
     if (!matches && cached != nullptr && cached->hash != check.hash) {
       check.hash = cached->hash;
       return start_password_check();
@@ -350,7 +355,7 @@ void NodeAuthenticator::start_password_check() {
   // The PasswordHashWorker has refused the job, because its queue is full of new passwords to hash.
   // Fail all waiting logins.
   for (PasswordCheck& check : std::exchange(password_checks_, {})) {
-    for (AuthCallback& done : check.waiting) {
+    for (AuthCallback& done : check.waiters) {
       done(too_many_checks());
     }
   }
@@ -359,7 +364,7 @@ void NodeAuthenticator::start_password_check() {
 Result<CallerRef> NodeAuthenticator::result_of_check(bool matches) {
   const PasswordCheck& check = password_checks_.front();
   // Look the user up again: it may have been deleted, or got a new password, during the check.
-  const CachedLogin* const cached = find(Kind::kUser, check.credentials.user);
+  const CachedLogin* const cached = find_login(Kind::kUser, check.credentials.user);
   if (!matches || cached == nullptr || cached->hash != check.hash) {
     return wrong_credentials();
   }
@@ -389,7 +394,7 @@ void NodeAuthenticator::finish_password_check(const Result<CallerRef>& result) {
   if (!password_checks_.empty()) {
     start_password_check();
   }
-  for (AuthCallback& done : finished.waiting) {
+  for (AuthCallback& done : finished.waiters) {
     done(result);
   }
 }

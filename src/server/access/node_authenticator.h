@@ -83,9 +83,9 @@ class NodeAuthenticator final : public listener::Authenticator {
 
   // Looks up a user or token in the local replica of the meta group. The result is cached until the
   // cluster map changes. Returns null if there is no such user or token.
-  [[nodiscard]] const CachedLogin* find(Kind kind, const std::string& name);
-  [[nodiscard]] const CachedLogin* load(Kind kind, const std::string& name);
-  void on_confirmed(Instant as_of, Instant now);
+  [[nodiscard]] const CachedLogin* find_login(Kind kind, const std::string& name);
+  [[nodiscard]] const CachedLogin* load_login(Kind kind, const std::string& name);
+  void on_meta_replica_confirmed(Instant as_of, Instant now);
   [[nodiscard]] Result<CallerRef> authenticate_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
   void authenticate_user(const listener::Credentials& credentials, std::string_view peer,
@@ -113,7 +113,7 @@ class NodeAuthenticator final : public listener::Authenticator {
     std::string address;
     listener::Credentials credentials;
     std::string hash;
-    std::vector<AuthCallback> waiting = {};
+    std::vector<AuthCallback> waiters = {};
   };
   std::list<PasswordCheck>
       password_checks_;  // a queue; the PasswordHashWorker runs only the first check
@@ -124,12 +124,12 @@ class NodeAuthenticator final : public listener::Authenticator {
     bool is_answered = false;
     std::optional<Index> index = {};
   };
-  std::shared_ptr<MetaIndexRequest> confirmation_;
+  std::shared_ptr<MetaIndexRequest> index_request_;
   Instant confirmed_at_;  // the replica has all changes from before this time
   Instant serves_until_;  // see node::RequestDispatcher::serve_clients_until()
   Instant resumes_at_;    // serves_until_ is not extended before this time
   // The users and tokens that were looked up while the node refused clients, as first found.
-  std::map<std::pair<Kind, std::string>, CachedLogin> unconfirmed_;
+  std::map<std::pair<Kind, std::string>, CachedLogin> unconfirmed_logins_;
 };
 
 // Converts a stored user or token to a Caller. Names in the grants, such as keyspace names, are

@@ -16,7 +16,7 @@ namespace {
 
 constexpr size_t kSaltBytes = 16;
 constexpr size_t kHashBytes = 32;
-constexpr uint64_t kMemoryMax = 64 * 1024 * 1024;
+constexpr uint64_t kScryptMemoryBytesMax = 64 * 1024 * 1024;
 
 struct ScryptCost {
   uint64_t log2_n = 14;
@@ -30,10 +30,11 @@ const unsigned char* bytes_of(std::string_view text) {
 
 std::string scrypt(std::string_view password, std::string_view salt, const ScryptCost& cost) {
   std::string out(kHashBytes, '\0');
-  const int done = EVP_PBE_scrypt(password.data(), password.size(), bytes_of(salt), salt.size(),
-                                  uint64_t{1} << cost.log2_n, cost.r, cost.p, kMemoryMax,
-                                  reinterpret_cast<unsigned char*>(out.data()), out.size());
-  return done == 1 ? out : "";
+  const int result =
+      EVP_PBE_scrypt(password.data(), password.size(), bytes_of(salt), salt.size(),
+                     uint64_t{1} << cost.log2_n, cost.r, cost.p, kScryptMemoryBytesMax,
+                     reinterpret_cast<unsigned char*>(out.data()), out.size());
+  return result == 1 ? out : "";
 }
 
 std::vector<std::string_view> split_hash(std::string_view text, char separator) {
@@ -70,8 +71,9 @@ std::string hex(std::string_view bytes) {
 
 std::string random_bytes(size_t size) {
   std::string out(size, '\0');
-  const int done = RAND_bytes(reinterpret_cast<unsigned char*>(out.data()), static_cast<int>(size));
-  ASSERT(done == 1, "RAND_bytes() failed");
+  const int result =
+      RAND_bytes(reinterpret_cast<unsigned char*>(out.data()), static_cast<int>(size));
+  ASSERT(result == 1, "RAND_bytes() failed");
   return out;
 }
 
@@ -95,10 +97,10 @@ Result<std::string> hash_password(std::string_view password) {
 bool password_matches(std::string_view password, std::string_view hash) {
   const std::vector<std::string_view> parts = split_hash(hash, '$');
   ScryptCost cost;
-  const bool readable = parts.size() == 6 && parts[0] == "scrypt" &&
-                        read_number(parts[1], 20, cost.log2_n) &&
-                        read_number(parts[2], 32, cost.r) && read_number(parts[3], 16, cost.p);
-  if (!readable) {
+  const bool is_well_formed =
+      parts.size() == 6 && parts[0] == "scrypt" && read_number(parts[1], 20, cost.log2_n) &&
+      read_number(parts[2], 32, cost.r) && read_number(parts[3], 16, cost.p);
+  if (!is_well_formed) {
     return false;
   }
   const auto salt = base64_decode(parts[4]);

@@ -49,9 +49,9 @@ namespace {
 
 // Checks that the data directory is writable. If it does not exist yet, checks its nearest existing
 // ancestor.
-Status check_directory(const std::string& data) {
+Status check_directory(const std::string& data_directory) {
   std::error_code error;
-  std::filesystem::path path = std::filesystem::absolute(data, error);
+  std::filesystem::path path = std::filesystem::absolute(data_directory, error);
   while (!std::filesystem::exists(path, error) && path.has_relative_path()) {
     path = path.parent_path();
   }
@@ -69,8 +69,8 @@ Status check_directory(const std::string& data) {
 
 }  // namespace
 
-Status check_acceptance(const StartupFiles& files) {
-  const auto context = os::make_tls_context({files.authority, files.certificate, files.key});
+Status check_peers_accept_certificate(const StartupFiles& files) {
+  const auto context = os::make_tls_context({files.ca_certificate, files.certificate, files.key});
   Status status;
   if (context.ok()) {
     status = os::check_own_certificate(**context, files.node);
@@ -92,25 +92,25 @@ Status check_files(const StartupFiles& files) {
       problems += prefix + status.message();
     }
   };
-  collect(check_directory(files.data), "");
+  collect(check_directory(files.data_directory), "");
   if (!files.certificate.empty()) {
     const Status peer_tls =
-        os::make_tls_context({files.authority, files.certificate, files.key}).status();
+        os::make_tls_context({files.ca_certificate, files.certificate, files.key}).status();
     collect(peer_tls, "tls: ");
     const Result<int64_t> days = days_left(files.certificate);
     collect(days.ok() && *days < 0
                 ? Status(Code::kInvalidArgument,
                          files.certificate + " has expired: other nodes and clients refuse it")
-                : check_acceptance(files),
+                : check_peers_accept_certificate(files),
             "tls: ");
     if (peer_tls.ok()) {
-      collect(listener::TlsServerContext::load({files.certificate, files.key, files.authority})
+      collect(listener::TlsServerContext::load({files.certificate, files.key, files.ca_certificate})
                   .status(),
               "tls: ");
     }
   }
-  if (files.root_token.has_value()) {
-    collect(read_root_token(*files.root_token).status(), "");
+  if (files.root_token_file.has_value()) {
+    collect(read_root_token(*files.root_token_file).status(), "");
   }
   if (!problems.empty()) {
     return Status(Code::kInvalidArgument, problems);

@@ -16,13 +16,13 @@ namespace quorate::server {
 [[nodiscard]] Result<std::string> read_root_token(const std::string& path);
 
 struct StartupFiles {
-  std::string data;            // the directory
-  std::string authority = {};  // PEM files, all three or none
+  std::string data_directory;       // the directory
+  std::string ca_certificate = {};  // PEM files, all three or none
   std::string certificate = {};
   std::string key = {};
   // The path of the root token file. It is nullopt if access control is off, and an empty string if
   // access control is on but no file is configured.
-  std::optional<std::string> root_token = {};
+  std::optional<std::string> root_token_file = {};
   NodeId node = NodeId(1);  // the certificate must name this node
 };
 
@@ -32,6 +32,6 @@ struct StartupFiles {
 [[nodiscard]] Status check_files(const StartupFiles& files);
 // Checks that other nodes would accept this node's TLS certificate. A starting server treats a
 // failure of this check only as a warning.
-[[nodiscard]] Status check_acceptance(const StartupFiles& files);
+[[nodiscard]] Status check_peers_accept_certificate(const StartupFiles& files);
 
 }  // namespace quorate::server

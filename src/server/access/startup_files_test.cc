@@ -37,7 +37,7 @@ class StartupFilesTest : public ::testing::Test {
 
 TEST_F(StartupFilesTest, valid_startup_files_pass_the_check) {
   EXPECT_EQ(check_files(whole()).message(), "");
-  EXPECT_TRUE(check_files({.data = folder_}).ok());
+  EXPECT_TRUE(check_files({.data_directory = folder_}).ok());
   EXPECT_FALSE(std::filesystem::exists(folder_ + "/new")) << "a check makes nothing";
 }
 
@@ -49,10 +49,10 @@ TEST_F(StartupFilesTest, each_invalid_file_is_named_in_the_error) {
   files.certificate = folder_ + "/none.pem";
   EXPECT_NE(check_files(files).message().find("/none.pem"), std::string::npos);
   files = whole();
-  files.root_token = folder_ + "/ca.pem";
+  files.root_token_file = folder_ + "/ca.pem";
   EXPECT_NE(check_files(files).message().find("is accessible to other users"), std::string::npos);
   files = whole();
-  files.data = folder_ + "/token/data";
+  files.data_directory = folder_ + "/token/data";
   EXPECT_NE(check_files(files).message().find("is not a directory"), std::string::npos);
 }
 
@@ -64,7 +64,7 @@ TEST_F(StartupFilesTest, a_certificate_of_another_node_or_authority_is_refused) 
   EXPECT_TRUE(check_files(files).message().ends_with("because it does not name node-2"));
   files = whole();
   ASSERT_TRUE(ensure_authority(folder_ + "/other").ok());
-  files.authority = folder_ + "/other/ca.pem";
+  files.ca_certificate = folder_ + "/other/ca.pem";
   EXPECT_NE(check_files(files).message().find("it does not verify against the authority"),
             std::string::npos);
   EXPECT_FALSE(make_certificate(folder_, {"client", "node-1", {}, false}).ok());
@@ -77,9 +77,9 @@ TEST_F(StartupFilesTest, a_certificate_of_another_node_or_authority_is_refused) 
 
 TEST_F(StartupFilesTest, all_errors_are_reported_together) {
   StartupFiles files = whole();
-  files.data = folder_ + "/token";
-  files.authority = folder_ + "/none.pem";
-  files.root_token = folder_ + "/none";
+  files.data_directory = folder_ + "/token";
+  files.ca_certificate = folder_ + "/none.pem";
+  files.root_token_file = folder_ + "/none";
   const std::string message = check_files(files).message();
   EXPECT_EQ(std::count(message.begin(), message.end(), '\n'), 2) << message;
 }

@@ -69,10 +69,10 @@ Backups::Done respond_when_done(const Responder& responder) {
 Status get_position(Backups& backups, const Request& request, const Responder& responder) {
   const Result<bool> is_survivor = http::read_flag(request, "survivor");
   RETURN_IF_ERROR(is_survivor);
-  const Result<Backups::Cutoffs> halted = cutoffs_parameter(backups, request);
-  RETURN_IF_ERROR(halted);
+  const Result<Backups::Cutoffs> cutoffs = cutoffs_parameter(backups, request);
+  RETURN_IF_ERROR(cutoffs);
   backups.find_position(
-      *is_survivor, *halted, [&backups, responder](Result<Backups::ClusterLogPosition> position) {
+      *is_survivor, *cutoffs, [&backups, responder](Result<Backups::ClusterLogPosition> position) {
         if (!position.ok()) {
           return responder.fail(position.status());
         }
@@ -109,14 +109,15 @@ void send_read_result(ReadKind kind, std::string bytes, const Responder& respond
 
 template <ReadKind kKind>
 Status read_backup(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   Backups::ReadRequest read_request{
       .kind = kKind,
       .group = errors(group_parameter(backups, request)),
       .backup_id = errors(number_parameter(request, "backup")),
       .from = errors(number_parameter(request, kKind == ReadKind::kLog ? "after" : "offset")),
       .through = Index(errors(number_parameter(request, "through"))),
-      .stamp = Stamp::from_micros(static_cast<int64_t>(errors(number_parameter(request, "stamp")))),
+      .expected_timestamp =
+          Stamp::from_micros(static_cast<int64_t>(errors(number_parameter(request, "stamp")))),
       .is_survivor = errors(http::read_flag(request, "survivor"))};
   const NodeId node(static_cast<uint32_t>(errors(number_parameter(request, "node", UINT32_MAX))));
   if (const Backups::Cutoffs cutoffs = errors(cutoffs_parameter(backups, request));
@@ -141,7 +142,7 @@ Status read_backup(Backups& backups, const Request& request, const Responder& re
 }
 
 Status put_archive(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const auto body = errors(http::read_body(request, {"at_ms", "gap_ms", "indexes"}));
   const auto stamp_of = [&](std::string_view name) {
     const uint64_t millis = errors(http::number_field(body, name)).value_or(0);
@@ -150,7 +151,7 @@ Status put_archive(Backups& backups, const Request& request, const Responder& re
   Backups::ArchiveProgress archive{{stamp_of("at_ms")}, stamp_of("gap_ms")};
   RETURN_IF_ERROR(errors.status());
   const boost::json::value* const list = body.if_contains("indexes");
-  const auto is_index = [](const auto& each) { return each.is_int64() && each.get_int64() >= 0; };
+  const auto is_index = [](const auto& item) { return item.is_int64() && item.get_int64() >= 0; };
   if (list == nullptr || !list->is_array() || !std::ranges::all_of(list->get_array(), is_index) ||
       list->get_array().size() > backups.node().groups() + 1) {
     return http::invalid_argument_error("'indexes' must be a list with a log index for each group");
@@ -182,7 +183,7 @@ Status get_revision(Backups& backups, const Request& request, const Responder& r
 
 template <StepKind kKind>
 Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
-  http::FirstError errors;
+  http::FirstErrorCollector errors;
   const GroupId group = errors(group_parameter(backups, request));
   const auto level =
       static_cast<uint8_t>(errors(number_parameter(request, "level", state::kFormatLevel)));
@@ -259,23 +260,23 @@ constexpr http::ParameterDoc kLoadParameters[] = {
 constexpr http::RouteDoc backup_route(http::Method method, std::string_view pattern,
                                       std::string_view summary,
                                       std::span<const http::ParameterDoc> parameters,
-                                      std::string_view answer = "{}") {
+                                      std::string_view response_example = "{}") {
   return {.method = method,
           .pattern = pattern,
           .group = "Backups",
           .summary = summary,
           .parameters = parameters,
-          .response_example = answer,
+          .response_example = response_example,
           .access = http::RouteAccess::kAdmin,
-          .returns_raw_value = answer.empty()};
+          .returns_raw_value = response_example.empty()};
 }
-constexpr http::RouteDoc mark_routine(http::RouteDoc text,
-                                      http::BodyKind body = http::BodyKind::kNone,
-                                      std::string_view body_example = {}) {
-  text.skips_audit = true;
-  text.body = body;
-  text.body_example = body_example;
-  return text;
+constexpr http::RouteDoc without_audit(http::RouteDoc doc,
+                                       http::BodyKind body = http::BodyKind::kNone,
+                                       std::string_view body_example = {}) {
+  doc.skips_audit = true;
+  doc.body = body;
+  doc.body_example = body_example;
+  return doc;
 }
 
 using http::Method;
@@ -288,7 +289,7 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4],)"
                   R"("unchecked":[]})"),
      get_position},
-    {mark_routine(backup_route(
+    {without_audit(backup_route(
          Method::kPost, "/cluster/backup/open",
          "Take a snapshot of a group for a backup, and retain the snapshot and all later log "
          "entries. Repeat the request, passing the returned `node`, until `ready` is true. Until "
@@ -306,7 +307,7 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
     {backup_route(Method::kPost, "/cluster/backup/close",
                   "Release the snapshots that a node keeps for a backup.", kOpenParameters),
      read_backup<ReadKind::kClose>},
-    {mark_routine(
+    {without_audit(
          backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
                       "Record the log position that a backup archive has copied. All nodes "
                       "retain the entries after that position.",
@@ -326,7 +327,7 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   "with already_exists if the group is not empty.",
                   kBeginParameters),
      restore_step<StepKind::kBegin>},
-    {mark_routine(
+    {without_audit(
          backup_route(Method::kPost, "/cluster/restore/load",
                       "Upload the next piece of a group's backed-up state.", kLoadParameters),
          http::BodyKind::kRaw),

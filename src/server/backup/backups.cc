@@ -36,7 +36,7 @@ std::string encode_read(const Backups::ReadRequest& read) {
   writer.u64(read.backup_id);
   writer.varint(read.from);
   writer.id(read.through);
-  writer.stamp(read.stamp);
+  writer.stamp(read.expected_timestamp);
   writer.raw(read.cutoff.has_value() ? read.cutoff->text() : "");
   return bytes;
 }
@@ -64,8 +64,9 @@ Backups::ArchiveProgress decode_archive(std::string_view bytes) {
 // An operator can tell a node to skip committed commands that crash it. Returns the payload of an
 // entry without those commands, so that a restore has the same result.
 // If `cutoff` is in this entry, it is left out too, with all commands after it.
-Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashLoopGuard& guard,
-                                    const std::optional<node::CommandId>& cutoff) {
+Result<std::string> payload_without_skipped(const raft::Entry& entry,
+                                            const node::CrashLoopGuard& guard,
+                                            const std::optional<node::CommandId>& cutoff) {
   const bool contains_cutoff = cutoff.has_value() && cutoff->index == entry.index;
   const std::string_view payload = entry.payload.view();
   state::BatchReader reader(payload);
@@ -91,7 +92,7 @@ std::string group_name(GroupId group) { return "group " + std::to_string(group.v
 
 // Returns the command at which the replica is halted, if it is. Without a crash, for example if an
 // entry cannot be decoded, that is the first command of the entry.
-std::optional<node::CommandId> halted_at(node::Group& group) {
+std::optional<node::CommandId> halted_command(node::Group& group) {
   if (!group.state().is_halted()) {
     return std::nullopt;
   }
@@ -102,10 +103,10 @@ std::optional<node::CommandId> halted_at(node::Group& group) {
 
 // A backup must not end earlier than necessary, because the commands that it leaves out may have
 // been acknowledged. Fails if the replica on `node` gets further than `cutoff`, or may yet do so.
-Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeId node) {
+Status check_cannot_pass_cutoff(const node::CommandId& cutoff, node::Group& group, NodeId node) {
   const std::string name = "node " + std::to_string(node.value());
   const std::optional<node::CommandId> suspect = group.crash_guard().suspect_command();
-  if (suspect > cutoff && suspect == halted_at(group)) {
+  if (suspect > cutoff && suspect == halted_command(group)) {
     return Status(Code::kPreconditionFailed,
                   name + " has crashed at the later command " + suspect->text() +
                       "; use that number, or the backup would lack more writes than necessary");
@@ -136,7 +137,7 @@ uint64_t Backups::cluster_id() const {
   if (map == nullptr) {
     return 0;
   }
-  return map->settings.identity;
+  return map->settings.cluster_nonce;
 }
 
 // ---- positions ----------------------------------------------------------------------------------
@@ -145,7 +146,7 @@ uint64_t Backups::cluster_id() const {
 // before and after those of the data groups. If it has not changed in between, the backup's
 // metadata, such as the list of keyspaces, is consistent with its data. Otherwise the call fails,
 // and the client retries.
-void Backups::find_position(bool is_survivor, const Cutoffs& halted,
+void Backups::find_position(bool is_survivor, const Cutoffs& cutoffs,
                             UniqueFunction<void(Result<ClusterLogPosition>)> done) {
   if (cluster_id() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
@@ -154,13 +155,13 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
                               std::vector<Index>(deps_.node.groups() + 1)};
   if (!is_survivor) {
     return fetch_index(
-        meta::kMetaGroup, halted,
-        [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
+        meta::kMetaGroup, cutoffs,
+        [this, position, cutoffs, done = std::move(done)](Result<Index> index) mutable {
           if (!index.ok()) {
             return done(index.status());
           }
           position.indexes[0] = *index;
-          fetch_data_group_indexes(std::move(position), halted, std::move(done));
+          fetch_data_group_indexes(std::move(position), cutoffs, std::move(done));
         });
   }
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
@@ -171,8 +172,8 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
                                               ", so it cannot back up the cluster alone"));
     }
     position.indexes[number] = group->raft().last_index();
-    if (const auto cutoff = halted.find(group->id()); cutoff != halted.end()) {
-      if (const Status status = check_not_beyond(cutoff->second, *group, deps_.node.id());
+    if (const auto cutoff = cutoffs.find(group->id()); cutoff != cutoffs.end()) {
+      if (const Status status = check_cannot_pass_cutoff(cutoff->second, *group, deps_.node.id());
           !status.ok()) {
         return done(status);
       }
@@ -185,7 +186,7 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
   done(position);
 }
 
-void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& halted,
+void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& cutoffs,
                                        UniqueFunction<void(Result<ClusterLogPosition>)> done) {
   struct FanOut {
     ClusterLogPosition position;
@@ -193,7 +194,7 @@ void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoff
     size_t pending = 0;
     Status failure = {};
   };
-  for (const auto& [group, cutoff] : halted) {
+  for (const auto& [group, cutoff] : cutoffs) {
     for (const NodeId node : replicas_of(group)) {
       if (is_down(node)) {
         position.unchecked_nodes.insert(node);
@@ -202,23 +203,23 @@ void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoff
   }
   const auto fan_out =
       std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), deps_.node.groups()});
-  const auto finish = [fan_out](Result<Index> meta) {
-    if (meta.ok() && *meta != fan_out->position.indexes[0]) {
-      meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
+  const auto finish = [fan_out](Result<Index> meta_index) {
+    if (meta_index.ok() && *meta_index != fan_out->position.indexes[0]) {
+      meta_index = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
     }
-    const Status failure = fan_out->failure.ok() ? meta.status() : fan_out->failure;
+    const Status failure = fan_out->failure.ok() ? meta_index.status() : fan_out->failure;
     fan_out->done(failure.ok() ? Result<ClusterLogPosition>(fan_out->position)
                                : Result<ClusterLogPosition>(failure));
   };
   for (uint32_t number = 1; number <= deps_.node.groups(); ++number) {
-    fetch_index(GroupId(number), halted,
-                [this, fan_out, number, halted, finish](Result<Index> index) {
+    fetch_index(GroupId(number), cutoffs,
+                [this, fan_out, number, cutoffs, finish](Result<Index> index) {
                   fan_out->position.indexes[number] = index.ok() ? *index : Index();
                   if (!index.ok()) {
                     fan_out->failure = index.status();
                   }
                   if (--fan_out->pending == 0) {
-                    fetch_index(meta::kMetaGroup, halted, finish);
+                    fetch_index(meta::kMetaGroup, cutoffs, finish);
                   }
                 });
   }
@@ -232,10 +233,10 @@ void Backups::check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> no
   }
   const NodeId node = nodes.back();
   nodes.pop_back();
-  read({.kind = ReadRequest::Kind::kCheck, .group = cutoff.group, .cutoff = cutoff}, node,
-       [this, cutoff, nodes, done = std::move(done)](Result<std::string> checked) mutable {
-         if (!checked.ok()) {
-           return done(checked.status());
+  read({.kind = ReadRequest::Kind::kCheckCutoff, .group = cutoff.group, .cutoff = cutoff}, node,
+       [this, cutoff, nodes, done = std::move(done)](Result<std::string> result) mutable {
+         if (!result.ok()) {
+           return done(result.status());
          }
          check_cutoff(cutoff, std::move(nodes), std::move(done));
        });
@@ -243,10 +244,10 @@ void Backups::check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> no
 
 // Finds a log index that covers all acknowledged writes of the group. The function sends an empty
 // linearizable query, and takes the index from the response.
-void Backups::fetch_index(GroupId group, const Cutoffs& halted,
+void Backups::fetch_index(GroupId group, const Cutoffs& cutoffs,
                           UniqueFunction<void(Result<Index>)> done) {
-  if (halted.contains(group)) {
-    return check_cutoff(halted.at(group), live_replicas_of(group), std::move(done));
+  if (cutoffs.contains(group)) {
+    return check_cutoff(cutoffs.at(group), live_replicas_of(group), std::move(done));
   }
   const std::string ready_query = state::encode_ready_query({});
   deps_.node.query(
@@ -268,8 +269,8 @@ void Backups::read(const ReadRequest& read, NodeId node, ResponseCallback done) 
   if (read.is_survivor) {
     return done(read_local(read));
   }
-  read_from(read, node.none() ? live_replicas_of(read.group) : std::vector{node}, {},
-            std::move(done));
+  read_from_replicas(read, node.none() ? live_replicas_of(read.group) : std::vector{node}, {},
+                     std::move(done));
 }
 
 // Returns the live nodes that have a replica of `group`, in the order in which to try them. This
@@ -298,7 +299,7 @@ std::vector<NodeId> Backups::replicas_of(GroupId group) const {
   const meta::ClusterMap* const map = deps_.placement.map();
   if (const meta::Group* const entry = map == nullptr ? nullptr : map->group(group)) {
     std::ranges::for_each(entry->reported.members.voters, add);
-    std::ranges::for_each(entry->wanted, add);
+    std::ranges::for_each(entry->desired_voters, add);
   }
   return nodes;
 }
@@ -306,8 +307,8 @@ std::vector<NodeId> Backups::replicas_of(GroupId group) const {
 // Tries the nodes in turn. If all fail, kUnavailable is reported in preference to other errors, so
 // that the client retries: the unavailable node may still have entries that the others have
 // dropped.
-void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
-                        ResponseCallback done) {
+void Backups::read_from_replicas(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
+                                 ResponseCallback done) {
   if (nodes.empty()) {
     return done(failure.ok() ? Status(Code::kUnavailable,
                                       "no replica of " + group_name(read.group) + " responds")
@@ -320,8 +321,9 @@ void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Stat
     if (result.ok()) {
       return done(std::move(result));
     }
-    read_from(read, std::move(nodes),
-              failure.code() == Code::kUnavailable ? failure : result.status(), std::move(done));
+    read_from_replicas(read, std::move(nodes),
+                       failure.code() == Code::kUnavailable ? failure : result.status(),
+                       std::move(done));
   };
   if (node == deps_.node.id()) {
     return on_result(read_local(read));
@@ -356,9 +358,9 @@ std::string Backups::handle_peer_request(std::string_view request) {
                    reader.stamp()};
   const std::string_view cutoff = reader.rest();
   read.cutoff = node::CommandId::parse(cutoff);
-  const bool needs_cutoff = !cutoff.empty() || read.kind == ReadRequest::Kind::kCheck;
+  const bool needs_cutoff = !cutoff.empty() || read.kind == ReadRequest::Kind::kCheckCutoff;
   Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
-  if (reader.ok() && read.kind <= ReadRequest::Kind::kCheck &&
+  if (reader.ok() && read.kind <= ReadRequest::Kind::kCheckCutoff &&
       read.cutoff.has_value() == needs_cutoff) {
     result = read_local(read);
   }
@@ -382,9 +384,9 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
     backup->second.expires_at = now_ + kBackupIdleTimeout;
   }
   node::Group* const group = deps_.node.group(read.group);
-  if (read.kind == ReadRequest::Kind::kCheck) {
+  if (read.kind == ReadRequest::Kind::kCheckCutoff) {
     if (group != nullptr) {
-      RETURN_IF_ERROR(check_not_beyond(*read.cutoff, *group, deps_.node.id()));
+      RETURN_IF_ERROR(check_cannot_pass_cutoff(*read.cutoff, *group, deps_.node.id()));
     }
     return std::string();
   }
@@ -393,7 +395,7 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
       return Status(Code::kNotFound, "this node has no replica of " + group_name(read.group));
     }
     if (read.kind == ReadRequest::Kind::kOpen) {
-      return open(read, *group);
+      return open_snapshot(read, *group);
     }
     return read_log(read, *group);
   }
@@ -408,9 +410,9 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
   return snapshot.file->read(read.from, kSnapshotPieceBytes);
 }
 
-Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
+Result<std::string> Backups::open_snapshot(const ReadRequest& read, node::Group& group) {
   const bool is_halted = read.cutoff.has_value();
-  if (is_halted && halted_at(group) != read.cutoff) {
+  if (is_halted && halted_command(group) != read.cutoff) {
     return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at command " +
                                                  read.cutoff->text() +
                                                  "; 'quorate cluster status' shows the number");
@@ -468,11 +470,11 @@ bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
     return true;
   }
   if (deps_.node.storage().is_snapshotting()) {
-    snapshot.give_up_at = now_ + kSnapshotStartTimeout;
-  } else if (now_ >= snapshot.give_up_at) {
+    snapshot.start_deadline = now_ + kSnapshotStartTimeout;
+  } else if (now_ >= snapshot.start_deadline) {
     return false;
   } else if (group.start_snapshot()) {
-    snapshot.give_up_at = now_;  // if this snapshot fails, use the old one
+    snapshot.start_deadline = now_;  // if this snapshot fails, use the old one
   }
   return true;
 }
@@ -496,7 +498,7 @@ Index Backups::readable_end(const ReadRequest& read, node::Group& group) const {
   if (read.cutoff.has_value()) {
     return end;
   }
-  for (const auto& [command, is_confirmed] : deps_.node.replicas().skips()) {
+  for (const auto& [command, is_confirmed] : deps_.node.replicas().skipped_commands()) {
     if (!is_confirmed && command.group == read.group && command.index > group.applied()) {
       end = std::min(end, command.index.previous());
     }
@@ -516,24 +518,26 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
   if (after >= end) {
     return Status(Code::kUnavailable, entry_name + " has not reached this node yet");
   }
-  if (read.stamp != Stamp() && after > compacted) {
+  if (read.expected_timestamp != Stamp() && after > compacted) {
     const Result<raft::Entries> entries = group.log().read_range(after, after, now_);
     RETURN_IF_ERROR(entries);
-    if (entries->front().timestamp != read.stamp) {
+    if (entries->front().timestamp != read.expected_timestamp) {
       return Status(Code::kPreconditionFailed, "the cluster has lost writes before " + entry_name);
     }
   }
   const Result<raft::Entries> entries =
       group.log().read_range(after.next(), std::min(end, read.through), now_);
   RETURN_IF_ERROR(entries);
-  const bool must_filter = read.cutoff.has_value() || !deps_.node.replicas().skips().empty();
+  const bool must_filter =
+      read.cutoff.has_value() || !deps_.node.replicas().skipped_commands().empty();
   std::string page;
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
     writer.u8(static_cast<uint8_t>(entry.kind));
     writer.stamp(entry.timestamp);
     if (entry.kind == raft::EntryKind::kCommand && must_filter) {
-      const Result<std::string> payload = without_skipped(entry, group.crash_guard(), read.cutoff);
+      const Result<std::string> payload =
+          payload_without_skipped(entry, group.crash_guard(), read.cutoff);
       RETURN_IF_ERROR(payload);
       writer.bytes(*payload);
     } else {
@@ -578,10 +582,10 @@ void Backups::remove_archive(const std::string& name, Done done) {
 
 void Backups::poll(Instant now, uint64_t log_bytes_max) {
   now_ = now;
-  if (std::exchange(log_bytes_max_, log_bytes_max) == log_bytes_max && now < update_at_) {
+  if (std::exchange(log_bytes_max_, log_bytes_max) == log_bytes_max && now < next_update_at_) {
     return;
   }
-  update_at_ = now + kRetentionUpdateInterval;
+  next_update_at_ = now + kRetentionUpdateInterval;
   std::erase_if(backups_, [now](const auto& each) { return each.second.expires_at <= now; });
   update_log_retention();
 }
@@ -590,16 +594,16 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
 // copied. Loads these positions from the local replica. Does nothing while that replica is
 // replaying its log after a restart, because the list of archives may be incomplete.
 void Backups::load_archives() {
-  const meta::State* const catalogue = deps_.placement.state();
+  const meta::State* const meta_state = deps_.placement.state();
   const node::Group* const group = deps_.node.group(meta::kMetaGroup);
-  if (catalogue == nullptr || catalogue->map().generation == generation_ ||
+  if (meta_state == nullptr || meta_state->map().generation == generation_ ||
       (!archives_loaded_ && group->applied() < group->raft().commit())) {
     return;
   }
   archives_loaded_ = true;
-  generation_ = catalogue->map().generation;
+  generation_ = meta_state->map().generation;
   archives_.clear();
-  for (const meta::CatalogObject& object : catalogue->objects(state::ServiceId::kNode)) {
+  for (const meta::CatalogObject& object : meta_state->objects(state::ServiceId::kNode)) {
     if (object.name.starts_with(kArchivePrefix)) {
       archives_[object.name.substr(kArchivePrefix.size())] = decode_archive(object.options);
     }
@@ -626,9 +630,9 @@ void Backups::update_log_retention() {
   for (const GroupId group : archives_loaded_ ? std::vector<GroupId>() : deps_.node.group_ids()) {
     readers.emplace(group, deps_.node.storage().wal().compacted(group));
   }
-  const std::vector<GroupId> lost =
+  const std::vector<GroupId> dropped_groups =
       deps_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
-  for (const GroupId group : archives_loaded_ ? lost : std::vector<GroupId>()) {
+  for (const GroupId group : archives_loaded_ ? dropped_groups : std::vector<GroupId>()) {
     ++log_drops_;
     deps_.log.warning(
         "backup", {{"group", group.value()},
@@ -640,7 +644,7 @@ void Backups::update_log_retention() {
   }
 }
 
-void Backups::collect(Metrics& metrics) const {
+void Backups::collect_metrics(Metrics& metrics) const {
   set_gauge(metrics, "quorate_backup_log_bytes",
             "Bytes of log that this node keeps only for backups and archivers.",
             deps_.node.storage().retention().retained_bytes());

@@ -59,18 +59,18 @@ class Backups {
   };
   struct ReadRequest {
     enum class Kind : uint8_t {
-      kOpen,      // returns ready u8, node varint, the snapshot's index varint and bytes varint
-      kSnapshot,  // returns bytes of the open snapshot from `from` on
-      kLog,       // returns a page with entries after `from`, up to `through`
-      kClose,     // closes all snapshots of the backup on the node
-      kCheck,     // fails if the replica can apply the log beyond `cutoff`
+      kOpen,         // returns ready u8, node varint, the snapshot's index varint and bytes varint
+      kSnapshot,     // returns bytes of the open snapshot from `from` on
+      kLog,          // returns a page with entries after `from`, up to `through`
+      kClose,        // closes all snapshots of the backup on the node
+      kCheckCutoff,  // fails if the replica can apply the log beyond `cutoff`
     };
     Kind kind = Kind::kOpen;
     GroupId group = {};
     uint64_t backup_id = 0;  // identifies the backup; zero for an archiver
     uint64_t from = 0;
     Index through = {};
-    Stamp stamp = {};  // unless zero, the entry at `from` must have this timestamp
+    Stamp expected_timestamp = {};  // unless zero, the entry at `from` must have this timestamp
     // True for `quorate backup --survivor`, which copies one node after the majority was lost. The
     // node then takes no new snapshot, and includes entries that may not be committed.
     bool is_survivor = false;
@@ -90,7 +90,7 @@ class Backups {
   // Finds the current log index of every group. If `is_survivor` is set (the majority is lost), no
   // other node is asked, and the result has the last index of each local log. A halted group
   // gets the index of its cutoff, unless a live replica can apply the log beyond that command.
-  void find_position(bool is_survivor, const Cutoffs& halted,
+  void find_position(bool is_survivor, const Cutoffs& cutoffs,
                      UniqueFunction<void(Result<ClusterLogPosition>)> done);
   // Reads from a snapshot or a log on `node` (see ReadRequest::Kind). If `node` is zero, any
   // suitable node is chosen.
@@ -110,7 +110,7 @@ class Backups {
   // second.
   void poll(Instant now, uint64_t log_bytes_max);
 
-  void collect(Metrics& metrics) const;
+  void collect_metrics(Metrics& metrics) const;
   void add_warnings(std::vector<std::string>& warnings) const;
   [[nodiscard]] const node::Node& node() const { return deps_.node; }
   // The identity of the cluster, or zero while it is unknown.
@@ -119,8 +119,8 @@ class Backups {
  private:
   // The snapshot of one group that a backup reads.
   struct Snapshot {
-    Index min_index;     // a new snapshot is taken if the newest is below this index
-    Instant give_up_at;  // when to stop waiting for the new snapshot to start
+    Index min_index;         // a new snapshot is taken if the newest is below this index
+    Instant start_deadline;  // when to stop waiting for the new snapshot to start
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
     // True while the log entries that follow the snapshot must be retained. A backup reads those
@@ -132,18 +132,18 @@ class Backups {
     std::map<GroupId, Snapshot> snapshots;
   };
 
-  void fetch_index(GroupId group, const Cutoffs& halted, UniqueFunction<void(Result<Index>)> done);
-  void fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& halted,
+  void fetch_index(GroupId group, const Cutoffs& cutoffs, UniqueFunction<void(Result<Index>)> done);
+  void fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& cutoffs,
                                 UniqueFunction<void(Result<ClusterLogPosition>)> done);
   void check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> nodes,
                     UniqueFunction<void(Result<Index>)> done);
   [[nodiscard]] std::vector<NodeId> replicas_of(GroupId group) const;
   [[nodiscard]] bool is_down(NodeId node) const;
   [[nodiscard]] std::vector<NodeId> live_replicas_of(GroupId group) const;
-  void read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
-                 ResponseCallback done);
+  void read_from_replicas(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
+                          ResponseCallback done);
   [[nodiscard]] Result<std::string> read_local(const ReadRequest& read);
-  [[nodiscard]] Result<std::string> open(const ReadRequest& read, node::Group& group);
+  [[nodiscard]] Result<std::string> open_snapshot(const ReadRequest& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);
   [[nodiscard]] Result<std::string> read_log(const ReadRequest& read, node::Group& group);
   [[nodiscard]] Index readable_end(const ReadRequest& read, node::Group& group) const;
@@ -160,7 +160,7 @@ class Backups {
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;
   Instant now_;
-  Instant update_at_;
+  Instant next_update_at_;
   ObjectLifetime lifetime_;
 };
 

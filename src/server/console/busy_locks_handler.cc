@@ -25,7 +25,7 @@ constexpr uint64_t kRowsDefault = 100;
 constexpr uint64_t kRowsMax = 1'000;
 // The maximum number of waiting lock requests to examine, oldest first. Each costs a microsecond or
 // more.
-constexpr size_t kWaitsMax = 2'000;
+constexpr size_t kExaminedWaitsMax = 2'000;
 constexpr size_t kHoldersShown = 20;
 constexpr size_t kWaitersShown = 200;
 constexpr Duration kQueryTimeout = Duration::seconds(2);
@@ -37,7 +37,7 @@ constexpr http::ParameterDoc kParameters[] = {
      "Maximum number of locks in the response. Default: 100."},
     {"domain", http::ParameterLocation::kQuery, "integer",
      "The lock domain, which is a namespace for locks. Default: 0."}};
-constexpr http::RouteDoc kText = {
+constexpr http::RouteDoc kRouteDoc = {
     .method = http::Method::kGet,
     .pattern = "/v1/locks:busy",
     .group = "Locks",
@@ -62,11 +62,12 @@ class LockReader {
       : state_(state), now_(now), domain_(domain) {}
 
   // Returns the names with the most waiters first, followed by other locks in name order.
-  [[nodiscard]] std::vector<std::string> names(const std::string& prefix, uint64_t limit) const {
+  [[nodiscard]] std::vector<std::string> busiest_names(const std::string& prefix,
+                                                       uint64_t limit) const {
     std::map<std::string, uint64_t> waits;
     size_t seen = 0;
     for (const auto& [ticket, owner] : state_.waiting()) {
-      if (++seen > kWaitsMax) {
+      if (++seen > kExaminedWaitsMax) {
         break;
       }
       for (const lock::WaitItem& item : owner->wait.items) {
@@ -110,12 +111,12 @@ class LockReader {
     }
     json.field("mode", lock::name_of(mode));
     if (details->limit != 0) {
-      json.field("limit", details->limit).field("used", details->used);
+      json.field("limit", details->limit).field("used", details->used_permits);
     }
     json.field("holder_count", details->holder_count).field("waiter_count", details->waiter_count);
-    if (details->held_p50 != Duration()) {
-      json.field("held_p50_ms", details->held_p50.millis());
-      json.field("held_p99_ms", details->held_p99.millis());
+    if (details->hold_time_p50 != Duration()) {
+      json.field("held_p50_ms", details->hold_time_p50.millis());
+      json.field("held_p99_ms", details->hold_time_p99.millis());
     }
     json.key("holders").begin_array();
     for (size_t i = 0; i < details->holders.size() && i < kHoldersShown; ++i) {
@@ -154,7 +155,7 @@ class LockReader {
 }  // namespace
 
 void BusyLocksHandler::bind(http::Router& router) {
-  router.add(kText, [this](const http::Request& request, const http::Responder& responder) {
+  router.add(kRouteDoc, [this](const http::Request& request, const http::Responder& responder) {
     if (const Status status = handle_http_request(request, responder); !status.ok()) {
       responder.fail(status);
     }
@@ -199,7 +200,7 @@ std::string BusyLocksHandler::query_local(const LockFilter& filter) const {
   http::JsonWriter json(body);
   json.begin_object().field("now_ms", view.now.millis());
   json.field("locks", usage.locks).field("waits", usage.waits).key("rows").begin_array();
-  for (const std::string& name : reader.names(filter.prefix, filter.limit)) {
+  for (const std::string& name : reader.busiest_names(filter.prefix, filter.limit)) {
     reader.write(name, json);
   }
   json.end_array().end_object();
@@ -209,13 +210,13 @@ std::string BusyLocksHandler::query_local(const LockFilter& filter) const {
 
 Status BusyLocksHandler::handle_http_request(const http::Request& request,
                                              const http::Responder& responder) {
-  RETURN_IF_ERROR(http::check_query(request, kText.parameters));
-  const auto number = [&request](std::string_view name, uint64_t value) {
+  RETURN_IF_ERROR(http::check_query(request, kRouteDoc.parameters));
+  const auto number_parameter = [&request](std::string_view name, uint64_t default_value) {
     const auto text = request.query_value(name);
-    return text ? http::parse_number(*text, name) : Result<uint64_t>(value);
+    return text ? http::parse_number(*text, name) : Result<uint64_t>(default_value);
   };
-  const Result<uint64_t> domain = number("domain", 0);
-  const Result<uint64_t> limit = number("limit", kRowsDefault);
+  const Result<uint64_t> domain = number_parameter("domain", 0);
+  const Result<uint64_t> limit = number_parameter("limit", kRowsDefault);
   RETURN_IF_ERROR(domain);
   RETURN_IF_ERROR(limit);
   const LockFilter filter = {lock::DomainId(*domain),

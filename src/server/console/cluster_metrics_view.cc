@@ -25,7 +25,7 @@ void write_value(uint32_t value, JsonWriter& json) {
 
 void TrafficHistory::push(Ring& ring, int64_t second, const TrafficPoints& points) {
   ring.points.push_back({second, points});
-  const int64_t oldest = second - ring.step * static_cast<int64_t>(ring.size);
+  const int64_t oldest = second - ring.step_seconds * static_cast<int64_t>(ring.capacity);
   while (ring.points.front().second <= oldest) {
     ring.points.pop_front();
   }
@@ -33,18 +33,18 @@ void TrafficHistory::push(Ring& ring, int64_t second, const TrafficPoints& point
 
 void TrafficHistory::add(int64_t second, const TrafficPoints& points) {
   push(seconds_, second, points);
-  if (minute_.count != 0 && second / 60 != minute_.begin / 60) {
+  if (current_minute_.count != 0 && second / 60 != current_minute_.begin / 60) {
     end_minute();
   }
-  if (minute_.count == 0) {
-    minute_.begin = second / 60 * 60;
+  if (current_minute_.count == 0) {
+    current_minute_.begin = second / 60 * 60;
   }
-  ++minute_.count;
+  ++current_minute_.count;
   for (size_t service = 0; service < points.size(); ++service) {
     const TrafficPoint& point = points[service];
-    TrafficPoint& worst = minute_.worst[service];
+    TrafficPoint& worst = current_minute_.worst_p99_points[service];
     if (point.requests != TrafficPoint::kNone) {
-      minute_.requests[service] += point.requests;
+      current_minute_.requests[service] += point.requests;
       worst.requests = 0;  // marks the minute as having data
     }
     if (point.p99_micros != TrafficPoint::kNone) {
@@ -60,21 +60,22 @@ void TrafficHistory::add(int64_t second, const TrafficPoints& points) {
 // Adds the finished minute to the history. It stores the mean request rate, but the worst p99
 // latency of any second, so that a short spike stays visible.
 void TrafficHistory::end_minute() {
-  TrafficPoints points = minute_.worst;
+  TrafficPoints points = current_minute_.worst_p99_points;
   for (size_t service = 0; service < points.size(); ++service) {
     if (points[service].requests != TrafficPoint::kNone) {
-      points[service].requests = static_cast<uint32_t>(minute_.requests[service] / minute_.count);
+      points[service].requests =
+          static_cast<uint32_t>(current_minute_.requests[service] / current_minute_.count);
     }
   }
-  push(minutes_, minute_.begin, points);
-  minute_ = {};
+  push(minutes_, current_minute_.begin, points);
+  current_minute_ = {};
 }
 
-void TrafficHistory::write(const Names& services, int64_t after, JsonWriter& json) const {
+void TrafficHistory::write(const ServiceNames& services, int64_t after, JsonWriter& json) const {
   json.begin_object();
   for (const auto& [name, ring] :
        {std::pair("seconds", &seconds_), std::pair("minutes", &minutes_)}) {
-    json.key(name).begin_object().field("step", ring->step);
+    json.key(name).begin_object().field("step", ring->step_seconds);
     json.field("end", ring->points.empty() ? 0 : ring->points.back().second);
     json.key("services").begin_object();
     for (const auto& [service, label] : services) {
@@ -89,7 +90,7 @@ void TrafficHistory::write(const Names& services, int64_t after, JsonWriter& jso
 }
 
 void TrafficHistory::write_series(std::string_view name, const Ring& ring, int64_t after,
-                                  ChartSeries line, JsonWriter& json) {
+                                  ChartSeries series, JsonWriter& json) {
   json.key(name).begin_array();
   int64_t next = 0;  // 0 until the first point is written
   for (const HistoryPoint& point : ring.points) {
@@ -99,11 +100,11 @@ void TrafficHistory::write_series(std::string_view name, const Ring& ring, int64
     if (next == 0) {
       next = point.second;
     }
-    for (; next < point.second; next += ring.step) {
+    for (; next < point.second; next += ring.step_seconds) {
       json.null();
     }
-    next = point.second + ring.step;
-    write_value(point.services[static_cast<size_t>(line.service)].*line.value, json);
+    next = point.second + ring.step_seconds;
+    write_value(point.services[static_cast<size_t>(series.service)].*series.value, json);
   }
   json.end_array();
 }
@@ -133,10 +134,10 @@ std::string round_trips_json(const NodeSample& sample) {
 }
 
 bool has_replica_on(const http::GroupStatus& group, NodeId node) {
-  const auto names = [node](const std::vector<NodeId>& members) {
+  const auto contains_node = [node](const std::vector<NodeId>& members) {
     return std::find(members.begin(), members.end(), node) != members.end();
   };
-  return names(group.voters) || names(group.learners);
+  return contains_node(group.voters) || contains_node(group.learners);
 }
 
 void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
@@ -161,25 +162,26 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
     warnings += json_of(std::string_view(warning));
   }
   values["warnings"] = "[" + warnings + "]";
-  values["generation"] = std::to_string(status.generation);
+  values["generation"] = std::to_string(status.map_generation);
 }
 
 void put_node_counts(const std::string& path, const NodeSample& sample, ConsoleValues& values) {
-  const auto own = std::ranges::find(sample.services, ServiceId::kNode, &ServiceSample::service);
-  if (own == sample.services.end()) {
+  const auto node_counts =
+      std::ranges::find(sample.services, ServiceId::kNode, &ServiceSample::service);
+  if (node_counts == sample.services.end()) {
     return;  // the node runs version 0.1.0
   }
-  for (const auto& [name, count] : own->counts) {
+  for (const auto& [name, count] : node_counts->counts) {
     values[path + name] = std::to_string(count);
   }
 }
 
 void put_latency(const std::string& path, const Histogram& latency, ConsoleValues& values) {
-  const auto micros = [&latency](uint32_t parts) {
-    return latency.count() == 0 ? "null" : std::to_string(latency.quantile(parts) / 1'000);
+  const auto quantile_micros = [&latency](uint32_t quantile_ppm) {
+    return latency.count() == 0 ? "null" : std::to_string(latency.quantile(quantile_ppm) / 1'000);
   };
-  values[path + "p50"] = micros(500'000);
-  values[path + "p99"] = micros(990'000);
+  values[path + "p50"] = quantile_micros(500'000);
+  values[path + "p99"] = quantile_micros(990'000);
 }
 
 // One cell of the console's grid: a node's role in one Raft group, or in several adjacent groups.
@@ -296,8 +298,8 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     values[path + "raft"] = json_of(std::string_view(node.raft_address));
     values[path + "zone"] = json_of(std::string_view(node.zone));
     values[path + "host"] = json_of(std::string_view(node.host));
-    values[path + "leads"] = std::to_string(node.leaders);
-    values[path + "replicas"] = std::to_string(node.replicas);
+    values[path + "leads"] = std::to_string(node.leader_count);
+    values[path + "replicas"] = std::to_string(node.replica_count);
     values[path + "cells"] = json_of(std::string_view(cells_of(node.id, status)));
     const NodeSample* const sample = node.alive ? latest_sample(node.id) : nullptr;
     if (sample == nullptr) {
@@ -344,8 +346,8 @@ void ClusterMetricsView::put_services(ConsoleValues& values) const {
         if (sample.service != service) {
           continue;
         }
-        for (const auto& [count, value] : sample.counts) {
-          sums[path + count] += value;
+        for (const auto& [counter_name, value] : sample.counts) {
+          sums[path + counter_name] += value;
         }
       }
     }

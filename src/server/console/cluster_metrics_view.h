@@ -41,17 +41,17 @@ using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
 
 class TrafficHistory {
  public:
-  static constexpr size_t kSeconds = 600;
-  static constexpr size_t kMinutes = 1'440;
+  static constexpr size_t kSecondPointsMax = 600;
+  static constexpr size_t kMinutePointsMax = 1'440;
 
-  using Names = std::vector<std::pair<state::ServiceId, std::string_view>>;
+  using ServiceNames = std::vector<std::pair<state::ServiceId, std::string_view>>;
 
   // Adds the points of one second. Skipped seconds become a gap in the history. REQUIRES: `second`
   // (Unix time) increases from call to call.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points that are newer than `after`. Missing points are null. The format is
   // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}.
-  void write(const Names& services, int64_t after, http::JsonWriter& json) const;
+  void write(const ServiceNames& services, int64_t after, http::JsonWriter& json) const;
 
  private:
   struct HistoryPoint {
@@ -59,8 +59,8 @@ class TrafficHistory {
     TrafficPoints services;
   };
   struct Ring {
-    int64_t step;
-    size_t size;
+    int64_t step_seconds;
+    size_t capacity;
     std::deque<HistoryPoint> points = {};
   };
   // The current minute, which is not complete yet.
@@ -68,7 +68,7 @@ class TrafficHistory {
     int64_t begin = 0;
     uint32_t count = 0;
     std::array<uint64_t, state::kServicesMax> requests = {};
-    TrafficPoints worst;
+    TrafficPoints worst_p99_points;
   };
 
   struct ChartSeries {
@@ -78,12 +78,12 @@ class TrafficHistory {
 
   void end_minute();
   static void push(Ring& ring, int64_t second, const TrafficPoints& points);
-  static void write_series(std::string_view name, const Ring& ring, int64_t after, ChartSeries line,
-                           http::JsonWriter& json);
+  static void write_series(std::string_view name, const Ring& ring, int64_t after,
+                           ChartSeries series, http::JsonWriter& json);
 
-  Ring seconds_ = {1, kSeconds};
-  Ring minutes_ = {60, kMinutes};
-  MinuteBucket minute_;
+  Ring seconds_ = {1, kSecondPointsMax};
+  Ring minutes_ = {60, kMinutePointsMax};
+  MinuteBucket current_minute_;
 };
 
 using ConsoleValues = std::map<std::string, std::string>;

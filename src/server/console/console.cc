@@ -27,7 +27,7 @@ constexpr size_t kEventsPerSampleMax = 100;
 constexpr size_t kFastPollPeersMax = 16;
 constexpr int64_t kSlowPollSeconds = 3;
 
-constexpr http::RouteDoc kSlowLogText = {
+constexpr http::RouteDoc kSlowLogRoute = {
     .method = http::Method::kGet,
     .pattern = "/cluster/slowlog",
     .group = "Cluster",
@@ -48,7 +48,7 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
       timer_(timer),
       admin_(admin),
       sampler_(deps),
-      live_(feed_contents_),
+      live_feed_(feed_contents_),
       busy_locks_(deps.node, admin, services),
       prompt_(timer) {
   feed_contents_.node = deps.node.id();
@@ -58,11 +58,11 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
 }
 
 void Console::bind(http::Router& router) {
-  live_.bind(router);
+  live_feed_.bind(router);
   busy_locks_.bind(router);
   prompt_.bind(router);
-  router.add(kSlowLogText, [this](const http::Request& request, const http::Responder& responder) {
-    if (const Status status = http::check_query(request, kSlowLogText.parameters); !status.ok()) {
+  router.add(kSlowLogRoute, [this](const http::Request& request, const http::Responder& responder) {
+    if (const Status status = http::check_query(request, kSlowLogRoute.parameters); !status.ok()) {
       responder.fail(status);
     } else {
       list_slow_commands(responder);
@@ -122,7 +122,7 @@ void Console::take_sample() {
 void Console::request_samples() {
   run_at(kPublishTimeOffset, &Console::publish);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
-  if (peers_.size() > kFastPollPeersMax && !live_.has_subscribers() &&
+  if (peers_.size() > kFastPollPeersMax && !live_feed_.has_subscribers() &&
       second % kSlowPollSeconds != 0) {
     return;
   }
@@ -207,13 +207,13 @@ void Console::handle_sample(NodeSample sample) {
 void Console::publish() {
   view_.remove_stale_samples(deps_.clock.now());
   const http::ClusterStatus status = admin_.status();
-  feed_contents_.cluster = status.identity;
+  feed_contents_.cluster_id = status.identity;
   peers_ = live_peers(status);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
   // The traffic history has one point per second, in increasing order. If the clock was set back,
   // add no points until it has caught up.
-  if (second > feed_contents_.second) {
-    feed_contents_.second = second;
+  if (second > feed_contents_.unix_seconds) {
+    feed_contents_.unix_seconds = second;
     feed_contents_.history.add(second, view_.traffic());
   }
   detect_events(status);
@@ -223,13 +223,15 @@ void Console::publish() {
 
 void Console::detect_events(const http::ClusterStatus& status) {
   const std::map<NodeId, Duration> lags = view_.lags();
-  std::vector<ClusterEvent> events = event_detector_.update(
-      {.status = status,
-       .lags = lags,
-       .incidents = sampler_.incidents(),
-       .list_incidents =
-           [this](EventDetector::Place place) { return list_incidents(deps_.node, place); },
-       .now = deps_.clock.now()});
+  std::vector<ClusterEvent> events =
+      event_detector_.update({.status = status,
+                              .lags = lags,
+                              .incidents = sampler_.incidents(),
+                              .list_incidents =
+                                  [this](EventDetector::MachineKey machine) {
+                                    return list_incidents(deps_.node, machine);
+                                  },
+                              .now = deps_.clock.now()});
   for (ClusterEvent& event : events) {
     record_event(std::move(event));
   }
@@ -245,8 +247,8 @@ void Console::send_changes(const http::ClusterStatus& status) {
   ConsoleValues changes;
   std::vector<std::string> removed_paths;
   for (const auto& [path, value] : values) {
-    const auto before = feed_contents_.values.find(path);
-    if (before == feed_contents_.values.end() || before->second != value) {
+    const auto previous = feed_contents_.values.find(path);
+    if (previous == feed_contents_.values.end() || previous->second != value) {
       changes.emplace(path, value);
     }
   }
@@ -256,7 +258,7 @@ void Console::send_changes(const http::ClusterStatus& status) {
     }
   }
   feed_contents_.values = std::move(values);
-  live_.publish(changes, removed_paths, std::exchange(new_events_, {}));
+  live_feed_.publish(changes, removed_paths, std::exchange(new_events_, {}));
 }
 
 }  // namespace quorate::server

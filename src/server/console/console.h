@@ -76,7 +76,7 @@ class Console {
   std::map<NodeId, SampleRequest> last_received_;  // the last event received from each node
   std::vector<ClusterEvent> new_events_;           // not yet published
   LiveFeed::FeedContents feed_contents_;
-  LiveFeed live_;
+  LiveFeed live_feed_;
   BusyLocksHandler busy_locks_;
   RedisPrompt prompt_;
   std::function<std::string(std::string_view)> redis_handler_;

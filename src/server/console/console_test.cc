@@ -190,7 +190,8 @@ TEST(history, keeps_samples_per_second_and_per_minute_including_gaps) {
   }
   const std::string text = text_of(history, 0);
   const std::string rates = text.substr(0, text.find("p99"));
-  EXPECT_EQ(std::count(rates.begin(), rates.end(), '1') - 2, int64_t{TrafficHistory::kSeconds})
+  EXPECT_EQ(std::count(rates.begin(), rates.end(), '1') - 2,
+            int64_t{TrafficHistory::kSecondPointsMax})
       << "besides the step and the end";
 }
 

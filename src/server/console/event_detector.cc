@@ -72,8 +72,9 @@ std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
   events_.clear();
   if (started_at_ == Instant::never()) {
     started_at_ = update.now;
-    ClusterEvent& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
-                              "Version " + update.status.version);
+    ClusterEvent& event =
+        add_event(Severity::kNote, "started", title_of(update.status.node) + " started",
+                  "Version " + update.status.version);
     if (update.status.damaged_regions_at_startup != 0) {
       event.severity = Severity::kWarning;
       event.detail += "; " +
@@ -89,8 +90,8 @@ std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
   return std::exchange(events_, {});
 }
 
-ClusterEvent& EventDetector::add(Severity severity, std::string kind, std::string title,
-                                 std::string detail) {
+ClusterEvent& EventDetector::add_event(Severity severity, std::string kind, std::string title,
+                                       std::string detail) {
   ClusterEvent& event = events_.emplace_back();
   event.severity = severity;
   event.kind = std::move(kind);
@@ -101,7 +102,7 @@ ClusterEvent& EventDetector::add(Severity severity, std::string kind, std::strin
 
 void EventDetector::check_leaders(const StatusUpdate& update) {
   std::vector<GroupId> won_groups;
-  std::vector<NodeId> before;
+  std::vector<NodeId> previous_leaders;
   for (const http::GroupStatus& group : update.status.groups) {
     if (group.leader.none()) {
       continue;
@@ -109,8 +110,9 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     NodeId& leader = leaders_[group.id];
     if (group.leader == update.status.node && leader != group.leader) {
       won_groups.push_back(group.id);
-      if (!leader.none() && std::find(before.begin(), before.end(), leader) == before.end()) {
-        before.push_back(leader);
+      if (!leader.none() && std::find(previous_leaders.begin(), previous_leaders.end(), leader) ==
+                                previous_leaders.end()) {
+        previous_leaders.push_back(leader);
       }
     }
     leader = group.leader;
@@ -119,7 +121,7 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     return;
   }
   std::string detail;
-  for (const NodeId node : before) {
+  for (const NodeId node : previous_leaders) {
     if (!detail.empty()) {
       detail += ". ";
     }
@@ -132,14 +134,15 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
       detail += " led before";
     }
   }
-  add(Severity::kNote, "leader",
-      title_of(update.status.node) + " leads " + describe_groups(won_groups), std::move(detail));
+  add_event(Severity::kNote, "leader",
+            title_of(update.status.node) + " leads " + describe_groups(won_groups),
+            std::move(detail));
 }
 
 // Reports groups without a leader. Only a group's first live voter does so, to avoid duplicate
 // events.
 void EventDetector::check_leaderless(const StatusUpdate& update) {
-  std::vector<GroupId> lost_groups;
+  std::vector<GroupId> leaderless_groups;
   std::string detail;
   for (const http::GroupStatus& group : update.status.groups) {
     if (!group.leader.none() || group.voters.empty()) {
@@ -152,68 +155,71 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
     }
     since = Instant::never();
     const auto alive = [&update](NodeId node) { return is_alive(update.status, node); };
-    const auto first = std::find_if(group.voters.begin(), group.voters.end(), alive);
-    if (first != group.voters.end() && *first == update.status.node) {
-      lost_groups.push_back(group.id);
-      const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
-                                                  group.voters.begin(), group.voters.end(), alive));
+    const auto first_live_voter = std::find_if(group.voters.begin(), group.voters.end(), alive);
+    if (first_live_voter != group.voters.end() && *first_live_voter == update.status.node) {
+      leaderless_groups.push_back(group.id);
+      const auto dead_count =
+          group.voters.size() -
+          static_cast<size_t>(std::count_if(group.voters.begin(), group.voters.end(), alive));
       const std::string replica_count_text = pluralize(group.voters.size(), "replica", "replicas");
-      if (dead == 0) {
+      if (dead_count == 0) {
         detail = "All " + replica_count_text + " respond, but some may be halted or have lost data";
       } else {
-        detail = std::to_string(dead) + " of " + replica_count_text + " do not respond";
+        detail = std::to_string(dead_count) + " of " + replica_count_text + " do not respond";
       }
     }
   }
-  if (!lost_groups.empty()) {
-    const std::string verb = lost_groups.size() == 1 ? " has no leader" : " have no leader";
-    std::string title = describe_groups(lost_groups) + verb;
+  if (!leaderless_groups.empty()) {
+    const std::string verb = leaderless_groups.size() == 1 ? " has no leader" : " have no leader";
+    std::string title = describe_groups(leaderless_groups) + verb;
     if (title[0] == 'g') {
       title[0] = 'G';
     }
-    add(Severity::kFailure, "leaderless", std::move(title), std::move(detail));
+    add_event(Severity::kFailure, "leaderless", std::move(title), std::move(detail));
   }
 }
 
 void EventDetector::check_nodes(const StatusUpdate& update) {
   const bool is_recorder = is_meta_leader(update.status);
-  const bool is_first = nodes_.empty();
+  const bool is_first_poll = nodes_.empty();
   std::map<NodeId, ObservedNode> previous_nodes = std::exchange(nodes_, {});
-  for (const http::NodeStatus& now : update.status.nodes) {
-    if (now.state == "removed") {
+  for (const http::NodeStatus& node_status : update.status.nodes) {
+    if (node_status.state == "removed") {
       continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
-    const auto previous = previous_nodes.find(now.id);
-    ObservedNode& node = nodes_[now.id];
+    const auto previous = previous_nodes.find(node_status.id);
+    ObservedNode& node = nodes_[node_status.id];
     if (previous != previous_nodes.end()) {
       node = std::move(previous->second);
       previous_nodes.erase(previous);
     } else {
-      node.state = now.state;
-      node.alive = now.alive;
-      if (is_recorder && !is_first) {
-        add(Severity::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
+      node.state = node_status.state;
+      node.alive = node_status.alive;
+      if (is_recorder && !is_first_poll) {
+        add_event(Severity::kNote, "joined", title_of(node_status.id) + " joined",
+                  node_status.raft_address);
       }
     }
-    if (is_recorder && node.state != now.state && now.state == "draining") {
-      add(Severity::kNote, "leaving",
-          title_of(now.id) + (now.evicted ? " is being replaced" : " is leaving"),
+    if (is_recorder && node.state != node_status.state && node_status.state == "draining") {
+      add_event(
+          Severity::kNote, "leaving",
+          title_of(node_status.id) + (node_status.evicted ? " is being replaced" : " is leaving"),
           "Its groups are moved to other nodes");
     }
-    node.state = now.state;
-    check_liveness(now, node, update);
-    check_lag(now, node, update);
+    node.state = node_status.state;
+    check_liveness(node_status, node, update);
+    check_lag(node_status, node, update);
   }
   for (const auto& [id, node] : previous_nodes) {
     if (is_recorder) {
-      add(Severity::kNote, "removed", title_of(id) + " was removed");
+      add_event(Severity::kNote, "removed", title_of(id) + " was removed");
     }
   }
 }
 
-void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& node,
+void EventDetector::check_liveness(const http::NodeStatus& node_status, ObservedNode& node,
                                    const StatusUpdate& update) {
-  if (now.alive == node.alive) {
+  if (node_status.alive == node.alive) {
     node.changed_at = Instant::never();
     return;
   }
@@ -221,39 +227,40 @@ void EventDetector::check_liveness(const http::NodeStatus& now, ObservedNode& no
     node.changed_at = update.now;
   }
   if (update.now - started_at_ >= kUnrecordedEventTtl && is_meta_leader(update.status)) {
-    const std::string name = title_of(now.id);
-    if (now.alive) {
-      add(Severity::kNote, "up", name + " responds again");
+    const std::string name = title_of(node_status.id);
+    if (node_status.alive) {
+      add_event(Severity::kNote, "up", name + " responds again");
     } else {
-      const auto led = static_cast<uint64_t>(
-          std::count_if(leaders_.begin(), leaders_.end(),
-                        [&now](const auto& group) { return group.second == now.id; }));
-      add(Severity::kWarning, "down", name + " does not respond",
-          led == 0 ? "" : "It led " + pluralize(led, "group", "groups"));
+      const auto led_count = static_cast<uint64_t>(std::count_if(
+          leaders_.begin(), leaders_.end(),
+          [&node_status](const auto& group) { return group.second == node_status.id; }));
+      add_event(Severity::kWarning, "down", name + " does not respond",
+                led_count == 0 ? "" : "It led " + pluralize(led_count, "group", "groups"));
     }
   } else if (update.now - started_at_ >= kUnrecordedEventTtl &&
              update.now - node.changed_at < kUnrecordedEventTtl) {
     return;  // this node may still become the meta leader, and must then record the change
   }
-  node.alive = now.alive;
+  node.alive = node_status.alive;
   node.changed_at = Instant::never();
 }
 
-void EventDetector::check_lag(const http::NodeStatus& now, ObservedNode& node,
+void EventDetector::check_lag(const http::NodeStatus& node_status, ObservedNode& node,
                               const StatusUpdate& update) {
-  const auto lag = update.lags.find(now.id);
-  const bool is_lagging = lag != update.lags.end() && lag->second >= kLagThreshold && now.alive;
+  const auto lag = update.lags.find(node_status.id);
+  const bool is_lagging =
+      lag != update.lags.end() && lag->second >= kLagThreshold && node_status.alive;
   if (is_lagging && node.lagging_since == Instant::never()) {
     node.lagging_since = update.now - lag->second;
   }
   if (is_lagging != node.is_lagging && is_meta_leader(update.status)) {
-    const std::string name = title_of(now.id);
+    const std::string name = title_of(node_status.id);
     if (is_lagging) {
-      add(Severity::kWarning, "behind", name + " is falling behind",
-          "It lacks entries that are " + format_seconds(lag->second) + " old");
-    } else if (now.alive) {
-      add(Severity::kNote, "caught_up", name + " has caught up",
-          "It was behind for " + format_seconds(update.now - node.lagging_since));
+      add_event(Severity::kWarning, "behind", name + " is falling behind",
+                "It lacks entries that are " + format_seconds(lag->second) + " old");
+    } else if (node_status.alive) {
+      add_event(Severity::kNote, "caught_up", name + " has caught up",
+                "It was behind for " + format_seconds(update.now - node.lagging_since));
     }
   }
   node.is_lagging = is_lagging;
@@ -263,40 +270,41 @@ void EventDetector::check_lag(const http::NodeStatus& now, ObservedNode& node,
 }
 
 void EventDetector::check_incidents(StatusUpdate& update) {
-  std::map<Place, LedGroupTotals> before = std::exchange(led_totals_, {});
-  for (const auto& [place, total] : update.incidents) {
-    const auto previous = before.find(place);
+  std::map<MachineKey, IncidentState> previous_states = std::exchange(incident_states_, {});
+  for (const auto& [machine, total] : update.incidents) {
+    const auto previous = previous_states.find(machine);
     // A group's leader records an event when an incident counter grows. A new leader's first poll
     // only reads the counters, because the previous leader has recorded the earlier incidents.
-    const bool is_first = previous == before.end();
-    LedGroupTotals& led = led_totals_[place];
-    if (!is_first) {
-      led = std::move(previous->second);
+    const bool is_first_poll = previous == previous_states.end();
+    IncidentState& incident_state = incident_states_[machine];
+    if (!is_first_poll) {
+      incident_state = std::move(previous->second);
     }
-    if (total == led.total || update.now < led.quiet_until) {
+    if (total == incident_state.total || update.now < incident_state.suppressed_until) {
       continue;
     }
-    led.total = total;
-    std::map<std::string, uint64_t> counts = std::exchange(led.counts, {});
-    for (const verb::IncidentCount& incident : update.list_incidents(place)) {
-      led.counts[incident.name] = incident.count;
-      if (!is_first && incident.count > counts[incident.name]) {
-        report(place.second, incident, incident.count - counts[incident.name]);
-        led.quiet_until = update.now + service_info(place.second).incident_text.report_interval;
+    incident_state.total = total;
+    std::map<std::string, uint64_t> counts = std::exchange(incident_state.counts, {});
+    for (const verb::IncidentCount& incident : update.list_incidents(machine)) {
+      incident_state.counts[incident.name] = incident.count;
+      if (!is_first_poll && incident.count > counts[incident.name]) {
+        report_incident(machine.second, incident, incident.count - counts[incident.name]);
+        incident_state.suppressed_until =
+            update.now + service_info(machine.second).incident_text.report_interval;
       }
     }
   }
 }
 
-void EventDetector::report(state::ServiceId service, const verb::IncidentCount& incident,
-                           uint64_t increase) {
+void EventDetector::report_incident(state::ServiceId service, const verb::IncidentCount& incident,
+                                    uint64_t increase) {
   const verb::IncidentTemplates& text = service_info(service).incident_text;
   const std::string& name = incident.name;
   std::string title(increase == 1 ? text.singular : text.plural);
   replace(title, "{count}", std::to_string(increase));
   replace(title, "{name}", is_plain_text(name) ? name : percent_encode(name));
-  ClusterEvent& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
-                            std::string(text.kind), std::move(title), incident.detail);
+  ClusterEvent& event = add_event(text.is_failure ? Severity::kFailure : Severity::kWarning,
+                                  std::string(text.kind), std::move(title), incident.detail);
   event.service = service;
   event.name = name;
 }

@@ -27,17 +27,17 @@ namespace quorate::server {
 class EventDetector {
  public:
   // A Place identifies the state machine of one service in one group.
-  using Place = std::pair<GroupId, state::ServiceId>;
+  using MachineKey = std::pair<GroupId, state::ServiceId>;
   // For each Place, a number that changes whenever its list of incidents changes. An incident is a
   // problem that a service reports, such as a deadlock (verb/service_info.h).
-  using Totals = std::map<Place, uint64_t>;
+  using IncidentTotals = std::map<MachineKey, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
-    const Totals& incidents;                 // only for groups that this node leads
+    const IncidentTotals& incidents;         // only for groups that this node leads
     // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
     // is called only when `incidents` shows that the list has changed.
-    UniqueFunction<std::vector<verb::IncidentCount>(Place)> list_incidents;
+    UniqueFunction<std::vector<verb::IncidentCount>(MachineKey)> list_incidents;
     Instant now;
   };
 
@@ -53,21 +53,24 @@ class EventDetector {
     Instant lagging_since = Instant::never();
     bool is_lagging = false;  // as of the previous update()
   };
-  struct LedGroupTotals {
+  struct IncidentState {
     uint64_t total = 0;                        // when the incidents were last listed
     std::map<std::string, uint64_t> counts{};  // incidents so far, by object name
-    Instant quiet_until;
+    Instant suppressed_until;
   };
 
   void check_leaders(const StatusUpdate& update);
   void check_leaderless(const StatusUpdate& update);
   void check_nodes(const StatusUpdate& update);
-  void check_liveness(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
-  void check_lag(const http::NodeStatus& now, ObservedNode& node, const StatusUpdate& update);
+  void check_liveness(const http::NodeStatus& node_status, ObservedNode& node,
+                      const StatusUpdate& update);
+  void check_lag(const http::NodeStatus& node_status, ObservedNode& node,
+                 const StatusUpdate& update);
   void check_incidents(StatusUpdate& update);
-  void report(state::ServiceId service, const verb::IncidentCount& incident, uint64_t increase);
-  ClusterEvent& add(ClusterEvent::Severity severity, std::string kind, std::string title,
-                    std::string detail = "");
+  void report_incident(state::ServiceId service, const verb::IncidentCount& incident,
+                       uint64_t increase);
+  ClusterEvent& add_event(ClusterEvent::Severity severity, std::string kind, std::string title,
+                          std::string detail = "");
 
   Instant started_at_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
@@ -75,7 +78,7 @@ class EventDetector {
   // set to never(), so that the outage is reported only once.
   std::map<GroupId, Instant> leaderless_since_;
   std::map<NodeId, ObservedNode> nodes_;
-  std::map<Place, LedGroupTotals> led_totals_;
+  std::map<MachineKey, IncidentState> incident_states_;
   std::vector<ClusterEvent> events_;  // found by the current update()
 };
 

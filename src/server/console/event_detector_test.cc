@@ -39,7 +39,8 @@ class EventDetectorTest : public ::testing::Test {
         {.status = status_,
          .lags = lags_,
          .incidents = totals_,
-         .list_incidents = [this](EventDetector::Place place) { return incidents_[place.second]; },
+         .list_incidents =
+             [this](EventDetector::MachineKey place) { return incidents_[place.second]; },
          .now = now_});
     std::vector<std::string> lines;
     for (const ClusterEvent& event : events) {
@@ -63,7 +64,7 @@ class EventDetectorTest : public ::testing::Test {
   EventDetector watch_;
   http::ClusterStatus status_;
   std::map<NodeId, Duration> lags_;
-  EventDetector::Totals totals_;  // of group 1
+  EventDetector::IncidentTotals totals_;  // of group 1
   std::map<state::ServiceId, std::vector<verb::IncidentCount>> incidents_;
   Instant now_ = Instant() + Duration::seconds(100);
 };

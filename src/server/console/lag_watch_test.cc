@@ -11,7 +11,7 @@ Instant at(int64_t seconds) { return Instant() + Duration::seconds(seconds); }
 TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
   LagMonitor watch;
   for (int64_t second = 1; second < 5; ++second) {
-    watch.begin(at(second));
+    watch.begin_poll(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(100 * second - 1), Index(100 * second));
     EXPECT_EQ(watch.max_lag(), Duration());
   }
@@ -20,7 +20,7 @@ TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
 TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
   LagMonitor watch;
   const auto observe = [&](int64_t second, uint64_t match, uint64_t last) {
-    watch.begin(at(second));
+    watch.begin_poll(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(match), Index(last));
     watch.observe(GroupId(1), NodeId(3), Index(last), Index(last));
     return watch.max_lag();
@@ -35,10 +35,10 @@ TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
 
 TEST(lag_watch, a_follower_that_is_no_longer_observed_is_forgotten) {
   LagMonitor watch;
-  watch.begin(at(1));
+  watch.begin_poll(at(1));
   watch.observe(GroupId(1), NodeId(2), Index(1), Index(9));
-  watch.begin(at(2));
-  watch.begin(at(9));
+  watch.begin_poll(at(2));
+  watch.begin_poll(at(9));
   watch.observe(GroupId(1), NodeId(2), Index(1), Index(9));
   EXPECT_EQ(watch.max_lag(), Duration());
 }

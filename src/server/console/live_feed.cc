@@ -19,7 +19,7 @@ constexpr ptrdiff_t kStreamsPerUserMax = 128;
 // How often the rights of each stream's client are checked again.
 constexpr int64_t kRightsRecheckSeconds = 10;
 
-bool may_see(const ClusterEvent& event, const Caller* caller) {
+bool may_read_event(const ClusterEvent& event, const Caller* caller) {
   const Caller::AccessScope scope = {static_cast<uint8_t>(event.service)};
   return caller == nullptr || event.service == state::ServiceId::kNode ||
          (event.name.empty() ? caller->is_range_allowed(rights::kRead, scope, "", "")
@@ -27,10 +27,11 @@ bool may_see(const ClusterEvent& event, const Caller* caller) {
 }
 
 void write_event(const ClusterEvent& event, http::JsonWriter& json) {
-  constexpr std::string_view kWeights[] = {"note", "warning", "failure"};
+  constexpr std::string_view kSeverityNames[] = {"note", "warning", "failure"};
   json.begin_object().field("node", event.node.value()).field("number", event.number);
   json.field("at_ms", event.at.millis());
-  json.field("weight", kWeights[static_cast<size_t>(event.severity)]).field("kind", event.kind);
+  json.field("weight", kSeverityNames[static_cast<size_t>(event.severity)])
+      .field("kind", event.kind);
   json.field("title", event.title).field("detail", event.detail);
   if (!event.name.empty()) {
     json.field("service", console_name(event.service));
@@ -45,7 +46,7 @@ void write_events(const Events& events, const Caller* caller, size_t limit,
                   http::JsonWriter& json) {
   json.key("events").begin_array();
   for (auto event = events.rbegin(); event != events.rend() && limit > 0; ++event) {
-    if (may_see(*event, caller)) {
+    if (may_read_event(*event, caller)) {
       write_event(*event, json);
       --limit;
     }
@@ -68,7 +69,7 @@ constexpr http::ParameterDoc kEventsParameters[] = {
     {"limit", http::ParameterLocation::kQuery, "integer",
      "Maximum number of events in the response. Default: 100."}};
 
-constexpr http::RouteDoc kLiveText = {
+constexpr http::RouteDoc kLiveRoute = {
     .method = http::Method::kGet,
     .pattern = "/cluster/live",
     .group = "Cluster",
@@ -77,8 +78,8 @@ constexpr http::RouteDoc kLiveText = {
         "24 hours of history, and then the changed values once a second.",
     .parameters = kLiveParameters,
     .response_example = "event: changes",
-    .streams = true};
-constexpr http::RouteDoc kEventsText = {
+    .is_streaming = true};
+constexpr http::RouteDoc kEventsRoute = {
     .method = http::Method::kGet,
     .pattern = "/cluster/events",
     .group = "Cluster",
@@ -93,20 +94,20 @@ constexpr http::RouteDoc kEventsText = {
 }  // namespace
 
 void LiveFeed::bind(http::Router& router) {
-  router.add(kLiveText, [this](const http::Request& request, const http::Responder& responder) {
-    if (const Status status = open(request, responder); !status.ok()) {
+  router.add(kLiveRoute, [this](const http::Request& request, const http::Responder& responder) {
+    if (const Status status = open_stream(request, responder); !status.ok()) {
       responder.fail(status);
     }
   });
-  router.add(kEventsText, [this](const http::Request& request, const http::Responder& responder) {
-    if (const Status status = list(request, responder); !status.ok()) {
+  router.add(kEventsRoute, [this](const http::Request& request, const http::Responder& responder) {
+    if (const Status status = list_events(request, responder); !status.ok()) {
       responder.fail(status);
     }
   });
 }
 
-Status LiveFeed::open(const http::Request& request, http::Responder responder) {
-  RETURN_IF_ERROR(http::check_query(request, kLiveText.parameters));
+Status LiveFeed::open_stream(const http::Request& request, http::Responder responder) {
+  RETURN_IF_ERROR(http::check_query(request, kLiveRoute.parameters));
   const std::string_view text =
       http::query_or_header(request, "after", "Last-Event-ID").value_or("0");
   const Result<uint64_t> after = http::parse_number(text, "after");
@@ -129,7 +130,7 @@ Status LiveFeed::open(const http::Request& request, http::Responder responder) {
   }
   const auto since = static_cast<int64_t>(std::min<uint64_t>(*after, INT64_MAX));
   head.body =
-      http::sse_event("snapshot", std::to_string(contents_.second), snapshot(caller, since));
+      http::sse_event("snapshot", std::to_string(contents_.unix_seconds), snapshot(caller, since));
   std::shared_ptr<http::BodyStream> body = responder.stream(std::move(head), nullptr);
   streams_.push_back({std::move(responder), std::move(body), request.caller});
   return Status::success();
@@ -138,9 +139,9 @@ Status LiveFeed::open(const http::Request& request, http::Responder responder) {
 std::string LiveFeed::snapshot(const Caller* caller, int64_t after) const {
   std::string text;
   http::JsonWriter json(text);
-  json.begin_object().field("node", contents_.node.value()).field("cluster", contents_.cluster);
-  json.field("second", contents_.second).key("services").begin_array();
-  TrafficHistory::Names names = {{state::ServiceId::kNode, "all"}};
+  json.begin_object().field("node", contents_.node.value()).field("cluster", contents_.cluster_id);
+  json.field("second", contents_.unix_seconds).key("services").begin_array();
+  TrafficHistory::ServiceNames names = {{state::ServiceId::kNode, "all"}};
   for (const verb::ServiceInfo& service : all_services()) {
     names.emplace_back(service.id, console_name(service.id));
     json.text(names.back().second);
@@ -159,9 +160,9 @@ void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::stri
   if (streams_.empty()) {
     return;
   }
-  std::string common;
-  http::JsonWriter json(common);
-  json.begin_object().field("second", contents_.second);
+  std::string common_prefix;
+  http::JsonWriter json(common_prefix);
+  json.begin_object().field("second", contents_.unix_seconds);
   write_values(changes, json);
   if (!removed_paths.empty()) {
     json.key("gone").begin_array();
@@ -170,14 +171,14 @@ void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::stri
     }
     json.end_array();
   }
-  const std::string id = std::to_string(contents_.second);
+  const std::string id = std::to_string(contents_.unix_seconds);
   std::erase_if(streams_, [&](ClientStream& stream) {
     const CallerRef& caller = stream.responder.request().caller;
-    if (caller != stream.caller && contents_.second % kRightsRecheckSeconds == 0) {
+    if (caller != stream.caller && contents_.unix_seconds % kRightsRecheckSeconds == 0) {
       stream.body->finish();
       return true;
     }
-    std::string text = common;
+    std::string text = common_prefix;
     http::JsonWriter writer(text);
     if (!new_events.empty()) {
       text += ',';
@@ -188,8 +189,8 @@ void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::stri
   });
 }
 
-Status LiveFeed::list(const http::Request& request, const http::Responder& responder) const {
-  RETURN_IF_ERROR(http::check_query(request, kEventsText.parameters));
+Status LiveFeed::list_events(const http::Request& request, const http::Responder& responder) const {
+  RETURN_IF_ERROR(http::check_query(request, kEventsRoute.parameters));
   const Result<uint64_t> limit =
       http::parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);

@@ -24,8 +24,8 @@ class LiveFeed {
   // object.
   struct FeedContents {
     NodeId node;
-    std::string cluster;
-    int64_t second = 0;  // the Unix time of this data
+    std::string cluster_id;
+    int64_t unix_seconds = 0;  // the Unix time of this data
     ConsoleValues values;
     TrafficHistory history;
     EventLog events;
@@ -48,8 +48,9 @@ class LiveFeed {
     CallerRef caller;  // the caller's rights when the stream began
   };
 
-  [[nodiscard]] Status open(const http::Request& request, http::Responder responder);
-  [[nodiscard]] Status list(const http::Request& request, const http::Responder& responder) const;
+  [[nodiscard]] Status open_stream(const http::Request& request, http::Responder responder);
+  [[nodiscard]] Status list_events(const http::Request& request,
+                                   const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
   const FeedContents& contents_;

@@ -55,14 +55,14 @@ constexpr std::string_view kConnectionCommands[] = {
     "sunsubscribe",    "unsubscribe",  "unwatch",        "watch"};
 
 // A blocking pop is refused too: it needs its connection to confirm that the element has arrived.
-Status check_single_command(const resp::CommandTable::Entry& entry, resp::Arguments words) {
+Status check_allowed_in_prompt(const resp::CommandTable::Entry& entry, resp::Arguments words) {
   std::string name = upper_case(entry.name);
   std::ranges::replace(name, '|', ' ');
   if (entry.name == "select" || entry.name == "kv.use") {
     return http::invalid_argument_error(name +
                                         " needs a lasting connection; choose the keyspace instead");
   }
-  const bool blocks = entry.spec->action.routing == resp::ExecutionKind::kBlocking &&
+  const bool blocks = entry.spec->action.execution_kind == resp::ExecutionKind::kBlocking &&
                       (entry.spec->group != "stream" || redis::has_option(words, 1, "block"));
   if (blocks || std::ranges::count(kConnectionCommands, entry.name) != 0) {
     return http::invalid_argument_error(name + " needs a lasting connection; use a Redis client");
@@ -112,7 +112,7 @@ class PromptStream final : public listener::Stream {
         responder_(responder),
         peer_(responder.request().peer),
         commands_(std::move(commands)) {
-    offer_next_command();
+    send_next_command();
     responder.on_disconnect(lifetime_.guard([this] { close(); }));
   }
 
@@ -156,7 +156,7 @@ class PromptStream final : public listener::Stream {
   [[nodiscard]] std::string peer() const override { return peer_; }
 
  private:
-  void offer_next_command() {
+  void send_next_command() {
     input_ = std::move(commands_.front());
     commands_.pop_front();
     reply_.clear();
@@ -196,7 +196,7 @@ class PromptStream final : public listener::Stream {
       return;
     }
     if (!commands_.empty() && !reply_.starts_with('-')) {
-      return offer_next_command();
+      return send_next_command();
     }
     reply_.resize(parsed_bytes_);
     respond({.content_type = "application/octet-stream", .body = std::move(reply_)});
@@ -228,8 +228,9 @@ class PromptStream final : public listener::Stream {
 
 void RedisPrompt::bind(http::Router& router) {
   router.add(kPromptRoute, [this](const http::Request& request, const http::Responder& responder) {
-    auto start = [this, responder](const Status& found, const auto&... /*id*/) {
-      const Status status = found.ok() ? start_command(responder.request(), responder) : found;
+    auto start = [this, responder](const Status& resolve_status, const auto&... /*id*/) {
+      const Status status =
+          resolve_status.ok() ? start_command(responder.request(), responder) : resolve_status;
       if (!status.ok()) {
         responder.fail(status);
       }
@@ -264,7 +265,7 @@ Status RedisPrompt::start_command(const http::Request& request, const http::Resp
     return http::invalid_argument_error("the body must be one line with a Redis command");
   }
   if (const auto* const entry = frontend_->context().table.find_by_arguments(parser.arguments())) {
-    RETURN_IF_ERROR(check_single_command(*entry, parser.arguments()));
+    RETURN_IF_ERROR(check_allowed_in_prompt(*entry, parser.arguments()));
   }
   Result<std::deque<std::string>> commands = setup_commands(request);
   RETURN_IF_ERROR(commands);

@@ -18,11 +18,11 @@ void encode_histogram(const Histogram& histogram, Writer& writer) {
   size_t buckets = 0;
   histogram.for_each_bucket([&buckets](uint64_t, uint64_t) { ++buckets; });
   writer.varint(buckets);
-  uint64_t before = 0;
+  uint64_t previous_value = 0;
   histogram.for_each_bucket([&](uint64_t value, uint64_t count) {
-    writer.varint(value - before);
+    writer.varint(value - previous_value);
     writer.varint(count);
-    before = value;
+    previous_value = value;
   });
 }
 

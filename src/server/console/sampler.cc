@@ -19,7 +19,7 @@ namespace {
 
 using state::ServiceId;
 
-constexpr std::string_view kHttpSeconds = "quorate_http_request_seconds";
+constexpr std::string_view kHttpLatencyMetric = "quorate_http_request_seconds";
 
 // These commands access no key, so the web console does not count them as traffic of any service.
 constexpr std::string_view kKeylessCommands[] = {
@@ -45,9 +45,9 @@ struct RequestTotals {
 }  // namespace
 
 std::optional<TrafficClass> classify_command(std::string_view command) {
-  const std::string_view first = command.substr(0, command.find('|'));
+  const std::string_view command_name = command.substr(0, command.find('|'));
   if (command.empty() || std::find(std::begin(kKeylessCommands), std::end(kKeylessCommands),
-                                   first) != std::end(kKeylessCommands)) {
+                                   command_name) != std::end(kKeylessCommands)) {
     return std::nullopt;
   }
   for (const verb::ServiceInfo& service : all_services()) {
@@ -61,11 +61,11 @@ std::optional<TrafficClass> classify_command(std::string_view command) {
     // can run any verb, so it counts as blocking if any verb does.
     return TrafficClass{
         service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
-          return (verb.may_wait || verb.verb.waits) &&
+          return (verb.may_wait || verb.verb.may_block) &&
                  (word == "call" || word.starts_with(verb::command_name_of(verb.verb)));
         })};
   }
-  const redis::Command* const spec = redis::find_command(first);
+  const redis::Command* const spec = redis::find_command(command_name);
   return TrafficClass{ServiceId::kKv, spec != nullptr && (spec->flags & redis::kBlocking) != 0};
 }
 
@@ -73,7 +73,7 @@ TrafficMeter::Routes TrafficMeter::routes_of(const http::Router& router) {
   Routes routes;
   for (const http::Router::Route& route : router.routes()) {
     for (const verb::ServiceInfo& service : all_services()) {
-      if (service.name.text == route.doc.group) {
+      if (service.name.title == route.doc.group) {
         routes[std::string(name_of(route.doc.method)) + " " + std::string(route.doc.pattern)] = {
             service.id, route.doc.may_block};
       }
@@ -83,7 +83,7 @@ TrafficMeter::Routes TrafficMeter::routes_of(const http::Router& router) {
 }
 
 std::optional<TrafficClass> TrafficMeter::classify_series(const Metrics::Series& series) const {
-  if (series.name != kHttpSeconds) {
+  if (series.name != kHttpLatencyMetric) {
     return classify_command(label_of(series.labels, "command"));
   }
   const auto route = routes_.find(label_of(series.labels, "route"));
@@ -95,7 +95,7 @@ std::optional<TrafficClass> TrafficMeter::classify_series(const Metrics::Series&
 
 void RecentHistogram::add_sample(const Histogram& total) {
   totals_.push_back(total);
-  if (totals_.size() > kSeconds + 1) {
+  if (totals_.size() > kWindowSeconds + 1) {
     totals_.pop_front();
   }
 }
@@ -114,7 +114,8 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
   std::map<ServiceId, RequestTotals> totals;
   metrics_.for_each_series([&](const Metrics::Series& series) {
     const bool is_count = series.name == "quorate_resp_commands_total";
-    if (!is_count && series.name != kHttpSeconds && series.name != "quorate_resp_command_seconds") {
+    if (!is_count && series.name != kHttpLatencyMetric &&
+        series.name != "quorate_resp_command_seconds") {
       return;
     }
     const std::optional<TrafficClass> traffic = classify_series(series);
@@ -124,7 +125,7 @@ std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
     RequestTotals& total = totals[traffic->service];
     if (is_count) {
       total.requests += series.counter->value();
-    } else if (series.name == kHttpSeconds) {
+    } else if (series.name == kHttpLatencyMetric) {
       total.requests += series.histogram->count();
     }
     if (!is_count && !traffic->is_blocking && series.histogram->count() != 0) {
@@ -215,14 +216,15 @@ void NodeMetricsSampler::sample_process() {
   cpu_time_ = cpu;
   sampled_at_ = now;
   sample_.memory_bytes = usage.resident_bytes;
-  syncs_.add_sample(deps_.disk.counters().sync_latency);
-  sample_.sync_p99 = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
+  sync_latency_.add_sample(deps_.disk.counters().sync_latency);
+  sample_.sync_p99 =
+      Duration::nanos(static_cast<int64_t>(sync_latency_.recent().quantile(990'000)));
 }
 
 void NodeMetricsSampler::sample_services() {
-  LedGroupsSummary led = inspect_led_groups(deps_.node);
-  incidents_ = std::move(led.incidents);
-  for (auto& [service, counts] : led.counts) {
+  LedGroupsSummary summary = inspect_led_groups(deps_.node);
+  incidents_ = std::move(summary.incidents);
+  for (auto& [service, counts] : summary.counts) {
     find_or_add_row(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
   }
 }
@@ -245,12 +247,13 @@ void NodeMetricsSampler::sample_node_counts() {
   const resp::Context& context = redis_->context();
   const auto connections = context.server.active_connections();
   counts.emplace_back("redis_clients", context.server.connections());
-  counts.emplace_back("redis_blocked", std::ranges::count_if(connections, [](const auto& each) {
-                        return resp::client_of(*each).is_blocked();
+  counts.emplace_back("redis_blocked",
+                      std::ranges::count_if(connections, [](const auto& connection) {
+                        return resp::client_of(*connection).is_blocked();
                       }));
-  counts.emplace_back("redis_subscribers", context.subscribers.clients());
+  counts.emplace_back("redis_subscribers", context.subscribers.client_count());
   counts.emplace_back("redis_channels",
-                      context.subscribers.topics(redis::SubscriptionKind::kChannel));
+                      context.subscribers.topic_count(redis::SubscriptionKind::kChannel));
   counts.emplace_back("redis_hits", context.lookups.hits);
   counts.emplace_back("redis_misses", context.lookups.misses);
 }

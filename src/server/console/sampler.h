@@ -48,7 +48,7 @@ class RecentHistogram {
   [[nodiscard]] Histogram recent() const;
 
  private:
-  static constexpr size_t kSeconds = 10;
+  static constexpr size_t kWindowSeconds = 10;
   std::deque<Histogram> totals_;
 };
 
@@ -82,12 +82,12 @@ class TrafficMeter {
 };
 
 // LagMonitor: measures replication lag, as the time for which a follower has lacked an entry that
-// its leader has. Each poll calls begin(), and then observe() for every follower.
+// its leader has. Each poll calls begin_poll(), and then observe() for every follower.
 
 class LagMonitor {
  public:
-  void begin(Instant now) {
-    previous_ = std::exchange(marks_, {});
+  void begin_poll(Instant now) {
+    previous_samples_ = std::exchange(samples_, {});
     now_ = now;
     max_lag_ = {};
   }
@@ -95,18 +95,18 @@ class LagMonitor {
     if (match >= last) {
       return;  // the follower has caught up, so its mark from the last poll is dropped
     }
-    const auto at = previous_.find({group, follower});
-    const bool is_still_behind = at != previous_.end() && match < at->second.index;
-    const IndexSample sample = is_still_behind ? at->second : IndexSample{last, now_};
-    marks_.emplace(std::pair(group, follower), sample);
+    const auto found = previous_samples_.find({group, follower});
+    const bool is_still_behind = found != previous_samples_.end() && match < found->second.index;
+    const IndexSample sample = is_still_behind ? found->second : IndexSample{last, now_};
+    samples_.emplace(std::pair(group, follower), sample);
     max_lag_ = std::max(max_lag_, now_ - sample.since);
   }
-  // The largest lag observed since begin(). A follower that keeps up has no lag.
+  // The largest lag observed since begin_poll(). A follower that keeps up has no lag.
   [[nodiscard]] Duration max_lag() const { return max_lag_; }
   // Calls visit(group, follower, lag) for each follower that is behind.
   template <class Visit>
   void for_each_lag(const Visit& visit) const {
-    for (const auto& [replica, sample] : marks_) {
+    for (const auto& [replica, sample] : samples_) {
       if (now_ > sample.since) {
         visit(replica.first, replica.second, now_ - sample.since);
       }
@@ -120,8 +120,8 @@ class LagMonitor {
   };
   using IndexSamples = std::map<std::pair<GroupId, NodeId>, IndexSample>;
 
-  IndexSamples previous_;
-  IndexSamples marks_;
+  IndexSamples previous_samples_;
+  IndexSamples samples_;
   Instant now_;
   Duration max_lag_;
 };
@@ -151,7 +151,7 @@ class NodeMetricsSampler {
   // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
-  [[nodiscard]] const EventDetector::Totals& incidents() const { return incidents_; }
+  [[nodiscard]] const EventDetector::IncidentTotals& incidents() const { return incidents_; }
 
  private:
   void sample_process();
@@ -163,11 +163,11 @@ class NodeMetricsSampler {
   resp::Frontend* redis_ = nullptr;  // null if the node has no Redis port
   const Stamp started_at_;
   TrafficMeter meter_;
-  RecentHistogram syncs_;
+  RecentHistogram sync_latency_;
   Duration cpu_time_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
-  EventDetector::Totals incidents_;  // only for groups that this node leads
+  EventDetector::IncidentTotals incidents_;  // only for groups that this node leads
 };
 
 }  // namespace quorate::server

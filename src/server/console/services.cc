@@ -8,7 +8,7 @@
 namespace quorate::server {
 namespace {
 
-void add(const verb::ConsoleSummary& summary, LedGroupsSummary::Counts& sums) {
+void add_counts(const verb::ConsoleSummary& summary, LedGroupsSummary::Counts& sums) {
   sums.resize(summary.counts.size());
   for (size_t i = 0; i < sums.size(); ++i) {
     sums[i].first = summary.counts[i].first;
@@ -22,7 +22,7 @@ const std::map<state::ServiceId, LedGroupsSummary::Counts>& zero_counts() {
   static const std::map<state::ServiceId, LedGroupsSummary::Counts> kZeros = [] {
     std::map<state::ServiceId, LedGroupsSummary::Counts> zeros;
     for (const verb::ServiceInfo& service : all_services()) {
-      add(service.console_summary(*service.make(nullptr), Stamp()), zeros[service.id]);
+      add_counts(service.console_summary(*service.make(nullptr), Stamp()), zeros[service.id]);
     }
     return zeros;
   }();
@@ -36,12 +36,12 @@ std::string_view console_name(state::ServiceId service) {
     return "all";
   }
   const verb::ServiceName& name = service_info(service).name;
-  return name.view.empty() ? name.plural : name.view;
+  return name.console_path.empty() ? name.plural : name.console_path;
 }
 
 LedGroupsSummary inspect_led_groups(node::Node& node) {
-  LedGroupsSummary led;
-  led.counts = zero_counts();
+  LedGroupsSummary result;
+  result.counts = zero_counts();
   for (const GroupId group : node.group_ids()) {
     if (!std::as_const(node).group(group)->is_leader()) {
       continue;
@@ -50,25 +50,28 @@ LedGroupsSummary inspect_led_groups(node::Node& node) {
       const state::LocalReadView view = node.peek(group, service.id);
       if (view.machine != nullptr) {
         const verb::ConsoleSummary summary = service.console_summary(*view.machine, view.now);
-        add(summary, led.counts[service.id]);
-        led.incidents[{group, service.id}] = summary.incidents;
+        add_counts(summary, result.counts[service.id]);
+        result.incidents[{group, service.id}] = summary.incident_version;
       }
-      if (const state::LocalReadView other = node.peek(state::volatile_group_of(group), service.id);
-          !group.none() && other.machine != nullptr) {
-        add(service.console_summary(*other.machine, other.now), led.counts[service.id]);
+      if (const state::LocalReadView volatile_view =
+              node.peek(state::volatile_group_of(group), service.id);
+          !group.none() && volatile_view.machine != nullptr) {
+        add_counts(service.console_summary(*volatile_view.machine, volatile_view.now),
+                   result.counts[service.id]);
       }
     }
   }
   for (const verb::ServiceInfo& service : all_services()) {
     if (service.cache_console_summary != nullptr) {
-      add(service.cache_console_summary(node.cache()), led.counts[service.id]);
+      add_counts(service.cache_console_summary(node.cache()), result.counts[service.id]);
     }
   }
-  return led;
+  return result;
 }
 
-std::vector<verb::IncidentCount> list_incidents(node::Node& node, EventDetector::Place at) {
-  const auto& [group, id] = at;
+std::vector<verb::IncidentCount> list_incidents(node::Node& node,
+                                                EventDetector::MachineKey machine) {
+  const auto& [group, id] = machine;
   const state::LocalReadView view = node.peek(group, id);
   if (view.machine == nullptr) {
     return {};

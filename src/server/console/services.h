@@ -21,10 +21,10 @@ namespace quorate::server {
 struct LedGroupsSummary {
   using Counts = std::vector<std::pair<std::string, uint64_t>>;
   std::map<state::ServiceId, Counts> counts;  // includes counts that are zero
-  EventDetector::Totals incidents;
+  EventDetector::IncidentTotals incidents;
 };
 [[nodiscard]] LedGroupsSummary inspect_led_groups(node::Node& node);
 [[nodiscard]] std::vector<verb::IncidentCount> list_incidents(node::Node& node,
-                                                              EventDetector::Place at);
+                                                              EventDetector::MachineKey machine);
 
 }  // namespace quorate::server

@@ -48,18 +48,18 @@ inline constexpr const char* kStaleLoadError =
 inline constexpr std::string_view kLoadingPlaceholder("\x00\xffload!\x01", 8);
 
 inline constexpr Rule kExpires = {.remaining_field = "ttl"};
-inline constexpr Rule kShownIfSet = {.omit_default = true};
+inline constexpr Rule kOmitIfDefault = {.omit_default = true};
 
 struct Entry {
   std::string_view key = {};  // set only in a list of entries
   std::string_view value = {};
   uint64_t version = 0;  // never repeats for a key; 0 if there is no value
-  Stamp expires = Stamp::never();
+  Stamp expires_at = Stamp::never();
   static void fields(auto& self, auto& io) {
-    io("key", self.key, kShownIfSet);
+    io("key", self.key, kOmitIfDefault);
     io("value", self.value);
     io("version", self.version);
-    io("expires_at", self.expires, kExpires);
+    io("expires_at", self.expires_at, kExpires);
   }
   bool operator==(const Entry&) const = default;
 };
@@ -77,7 +77,7 @@ struct EntryList {
       io("missing", self.missing);
     }
   };
-  [[nodiscard]] ClientForm shown() const {
+  [[nodiscard]] ClientForm client_form() const {
     ClientForm form;
     for (const Entry& entry : entries) {
       if (entry.version != 0) {
@@ -97,18 +97,19 @@ struct PutResult {
   bool operator==(const PutResult&) const = default;
 };
 
-// The response to Load. If `found` is set, `value` is the cached value. If `load` is set, the
+// The response to Load. If `found` is set, `value` is the cached value. If `load_token` is set, the
 // caller must fetch the value itself. If neither is set, another client is fetching the value.
 struct LoadResult {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadAttemptId load = {};  // the number that the caller must pass to CompleteLoad with the value
+  LoadAttemptId load_token =
+      {};  // the number that the caller must pass to CompleteLoad with the value
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);
     io("version", self.version);
-    io("load", self.load, kShownIfSet);
+    io("load", self.load_token, kOmitIfDefault);
   }
   bool operator==(const LoadResult&) const = default;
 };
@@ -163,7 +164,7 @@ struct RegionUsageStats {
   uint64_t shared = 0;     // values that other nodes may have cached too
   uint64_t invalid = 0;    // cached values that cannot be served, e.g. for lack of a lease
   static void fields(auto& self, auto& io) {
-    io("node", self.node, kShownIfSet);
+    io("node", self.node, kOmitIfDefault);
     io("entries", self.entries);
     io("bytes", self.bytes);
     io("hits", self.hits);
@@ -187,8 +188,8 @@ struct RegionSettings {
   coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
-  std::string_view redis = {};  // the URL of the Redis server, including its password
-  Duration write_back = {};
+  std::string_view redis_address = {};  // the URL of the Redis server, including its password
+  Duration write_back_delay = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region);
     io("entries_max", self.entries_max);
@@ -196,8 +197,8 @@ struct RegionSettings {
     io("eviction", self.eviction);
     io("ttl", self.ttl);
     io("backing", self.backing);
-    io("redis", self.redis, kShownIfSet);
-    io("write_back", self.write_back);
+    io("redis", self.redis_address, kOmitIfDefault);
+    io("write_back", self.write_back_delay);
   }
   bool operator==(const RegionSettings&) const = default;
 };
@@ -218,8 +219,8 @@ struct RegionInfo {
   coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
-  std::string_view redis = {};  // host, port and number of the database
-  Duration write_back = {};
+  std::string_view redis_address = {};  // host, port and number of the database
+  Duration write_back_delay = {};
   bool configured = false;  // false for a keyspace with default settings
   std::vector<RegionUsageStats> nodes = {};
   static void fields(auto& self, auto& io) {
@@ -228,8 +229,8 @@ struct RegionInfo {
     io("eviction", self.eviction);
     io("ttl", self.ttl);
     io("backing", self.backing);
-    io("redis", self.redis, kShownIfSet);
-    io("write_back", self.write_back);
+    io("redis", self.redis_address, kOmitIfDefault);
+    io("write_back", self.write_back_delay);
     io("configured", self.configured);
     io("nodes", self.nodes);
   }

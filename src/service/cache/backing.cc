@@ -19,12 +19,12 @@ Fence fence_for(uint64_t fencing_token) {
   }
   return {.domain = kv::kCacheFenceDomain,
           .lock = kWriteBackFence,
-          .token = Token(coherence::term_of_number(fencing_token).value())};
+          .token = Token(coherence::term_of_version(fencing_token).value())};
 }
 
 }  // namespace
 
-void KeyspaceBacking::load(const StoreRequest& request, Loaded done) {
+void KeyspaceBacking::load(const StoreRequest& request, LoadCallback done) {
   const Fence fence = fence_for(request.fencing_token);
   const std::pair partition(request.region.keyspace, request.group);
   if (sent_fence_tokens_[partition] >= fence.token.value()) {
@@ -53,7 +53,7 @@ void KeyspaceBacking::load(const StoreRequest& request, Loaded done) {
             });
 }
 
-void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded done) {
+void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, LoadCallback done) {
   kv_.get({keyspace, key}, {},
           [this, done = std::move(done)](const Result<kv::GetResult>& found,
                                          const AnswerOrigin&) mutable {
@@ -70,7 +70,7 @@ void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded
           });
 }
 
-void KeyspaceBacking::save(const StoreRequest& request, const Value& value, Saved done) {
+void KeyspaceBacking::save(const StoreRequest& request, const Value& value, SaveCallback done) {
   const kv::WriteOptions options{.fence = fence_for(request.fencing_token),
                                  .routing = request.region.routing(),
                                  .is_internal = true};
@@ -78,8 +78,8 @@ void KeyspaceBacking::save(const StoreRequest& request, const Value& value, Save
     kv_.write(kv::Delete{.keyspace = request.region.keyspace, .key = request.key}, options,
               [done = std::move(done)](const Result<kv::DeleteResult>& removed,
                                        const AnswerOrigin&) mutable {
-                const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
-                done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
+                const bool is_deleted = removed.ok() || removed.status().code() == Code::kNotFound;
+                done(is_deleted ? Status() : removed.status(), removed.ok() && removed->count != 0);
               });
     return;
   }
@@ -89,7 +89,7 @@ void KeyspaceBacking::save(const StoreRequest& request, const Value& value, Save
       kv::Put{.keyspace = request.region.keyspace,
               .key = request.key,
               .value = value.value,
-              .lifetime = expiration},
+              .expiration = expiration},
       options,
       [done = std::move(done)](const Result<kv::PutResult>& written, const AnswerOrigin&) mutable {
         done(written.status(), false);

@@ -37,18 +37,18 @@ class BackingStore {
     std::string_view value = {};
     Duration ttl = {};  // the remaining TTL; zero means no expiry
   };
-  using Loaded = UniqueFunction<void(const Status&, const Value&)>;
+  using LoadCallback = UniqueFunction<void(const Status&, const Value&)>;
   // `existed` is true if the key had a value before.
-  using Saved = UniqueFunction<void(const Status&, bool existed)>;
+  using SaveCallback = UniqueFunction<void(const Status&, bool existed)>;
 
   virtual ~BackingStore() = default;
   // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status check_ready(const Region& region) = 0;
   // load() and save() fail with kPreconditionFailed if the store has already seen a fencing number
   // larger than `request.number`.
-  virtual void load(const StoreRequest& request, Loaded done) = 0;
+  virtual void load(const StoreRequest& request, LoadCallback done) = 0;
   // Removes the stored value if `value.found` is false.
-  virtual void save(const StoreRequest& request, const Value& value, Saved done) = 0;
+  virtual void save(const StoreRequest& request, const Value& value, SaveCallback done) = 0;
 };
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
@@ -62,11 +62,11 @@ class KeyspaceBacking final : public BackingStore {
   KeyspaceBacking(kv::Api& kv_api, const RegionCatalog& regions) : kv_(kv_api), regions_(regions) {}
 
   [[nodiscard]] Status check_ready(const Region&) override { return Status::success(); }
-  void load(const StoreRequest& request, Loaded done) override;
-  void save(const StoreRequest& request, const Value& value, Saved done) override;
+  void load(const StoreRequest& request, LoadCallback done) override;
+  void save(const StoreRequest& request, const Value& value, SaveCallback done) override;
 
  private:
-  void read(kv::KeyspaceId keyspace, std::string_view key, Loaded done);
+  void read(kv::KeyspaceId keyspace, std::string_view key, LoadCallback done);
 
   kv::Api& kv_;
   const RegionCatalog& regions_;

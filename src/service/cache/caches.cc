@@ -38,11 +38,11 @@ kv::WriteOptions make_write_options(const Region& region, const CallOptions& opt
 }
 
 kv::Expiration expiration_of(Duration ttl, const Region& region) {
-  const Duration chosen = ttl == Duration() ? region.settings.ttl : ttl;
-  if (chosen == Duration()) {
+  const Duration ttl_or_default = ttl == Duration() ? region.settings.ttl : ttl;
+  if (ttl_or_default == Duration()) {
     return kv::Expiration();
   }
-  return kv::Expiration::with_ttl(chosen);
+  return kv::Expiration::with_ttl(ttl_or_default);
 }
 
 // The version of a value is the revision of its last write. The key-value store's per-key version
@@ -133,10 +133,10 @@ PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {
   const Region* const region = regions_.find_cached(verb.region);
   if (region == nullptr || region->settings.is_unlogged() ||
       !authorize_and_validate(verb, {}).ok()) {
-    return PeekResult::kNothing;
+    return PeekResult::kNotCached;
   }
-  PeekResult result = PeekResult::kNothing;
-  const auto copy = [&](const Result<kv::GetResult>& found, const AnswerOrigin&) {
+  PeekResult result = PeekResult::kNotCached;
+  const auto copy_value = [&](const Result<kv::GetResult>& found, const AnswerOrigin&) {
     if (found.ok() && entry_of({}, found->item).version != 0) {
       value = found->item.value;
       result = PeekResult::kFound;
@@ -144,7 +144,7 @@ PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {
       result = PeekResult::kAbsent;
     }
   };
-  kv_.try_get_locally({region->keyspace, verb.key}, make_read_options(*region, {}), copy);
+  kv_.try_get_locally({region->keyspace, verb.key}, make_read_options(*region, {}), copy_value);
   return result;
 }
 
@@ -170,7 +170,7 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
   kv_.write(kv::Put{.keyspace = region.keyspace,
                     .key = verb.key,
                     .value = verb.value,
-                    .lifetime = expiration_of(verb.ttl, region)},
+                    .expiration = expiration_of(verb.ttl, region)},
             make_write_options(region, options),
             [done = std::move(done)](const Result<kv::PutResult>& written,
                                      const AnswerOrigin& origin) mutable {
@@ -186,12 +186,12 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
 uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& options,
                      Done<Cas> done) {
   using Kind = kv::WriteCondition::Kind;
-  const kv::WriteCondition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
+  const kv::WriteCondition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModRevision,
                                      .number = verb.version};
   kv_.write(kv::Put{.keyspace = region.keyspace,
                     .key = verb.key,
                     .value = verb.value,
-                    .lifetime = expiration_of(verb.ttl, region),
+                    .expiration = expiration_of(verb.ttl, region),
                     .condition = condition},
             make_write_options(region, options),
             [done = std::move(done)](const Result<kv::PutResult>& written,
@@ -219,7 +219,7 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
     CasManyResult answer;
     size_t pending;
     Status failure;
-    bool is_partly_done;
+    bool has_partial_write;
     Done<CasMany> done;
   };
   const auto fan_out =
@@ -236,11 +236,12 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
             } else {
               fan_out->failure = merge_errors(fan_out->failure, swapped.status());
             }
-            fan_out->is_partly_done = fan_out->is_partly_done || (swapped.ok() && swapped->swapped);
+            fan_out->has_partial_write =
+                fan_out->has_partial_write || (swapped.ok() && swapped->swapped);
             if (--fan_out->pending != 0) {
               return;
             }
-            if (!fan_out->failure.ok() && fan_out->is_partly_done) {
+            if (!fan_out->failure.ok() && fan_out->has_partial_write) {
               fan_out->failure = partial_write_error(fan_out->failure);
             }
             if (fan_out->failure.ok()) {
@@ -255,11 +256,11 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
 
 uint64_t Caches::run(const PutMany& verb, const Region& region, const CallOptions& options,
                      Done<PutMany> done) {
-  kv::PutMany many{.keyspace = region.keyspace};
+  kv::PutMany put_many{.keyspace = region.keyspace};
   for (const PutMany::Item& item : verb.items) {
-    many.items.push_back({item.key, item.value, expiration_of(item.ttl, region)});
+    put_many.items.push_back({item.key, item.value, expiration_of(item.ttl, region)});
   }
-  kv_.put_many(many, make_write_options(region, options),
+  kv_.put_many(put_many, make_write_options(region, options),
                count_callback<kv::PutManyResult>(std::move(done)));
   return 0;
 }
@@ -315,16 +316,16 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
 }
 
 void Caches::find_region(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load) {
-  regions_.find(pending_load->verb->region, [this, id, pending_load](const Status& found,
+  regions_.find(pending_load->verb->region, [this, id, pending_load](const Status& lookup_status,
                                                                      const Region& region) {
     const std::string_view key = pending_load->verb->key;
-    const bool is_unlogged = found.ok() && region.settings.is_unlogged();
+    const bool is_unlogged = lookup_status.ok() && region.settings.is_unlogged();
     Status status;
-    if (found.ok()) {
+    if (lookup_status.ok()) {
       status =
           KeyPermissions::permit(pending_load->caller.get(), region.keyspace, *pending_load->verb);
     } else {
-      status = found;
+      status = lookup_status;
     }
     if (!status.ok()) {
       end_attempt(id, pending_load, Result<LoadResult>(status), AnswerOrigin{});
@@ -381,20 +382,20 @@ void Caches::load_unlogged(uint64_t id, const std::shared_ptr<PendingLoad>& pend
     const bool has_value = found.state == HomeAnswer::KeyState::kValue;
     if (!status.ok() || has_value) {
       if (status.ok()) {
-        end_attempt(id, pending_load, LoadResult{true, found.value, found.number, {}}, origin);
+        end_attempt(id, pending_load, LoadResult{true, found.value, found.version, {}}, origin);
       } else {
         end_attempt(id, pending_load, status, origin);
       }
       return;
     }
-    unlogged_regions_.claim(
+    unlogged_regions_.claim_load(
         pending_load->location, pending_load->verb->lease,
         [this, id, pending_load, alive](const Status& claim_status, const HomeAnswer& answer,
                                         const AnswerOrigin& claim_origin) {
           if (alive) {
-            const LoadAttemptId load(answer.succeeded ? answer.number : 0);
+            const LoadAttemptId load(answer.succeeded ? answer.version : 0);
             if (claim_status.ok()) {
-              end_attempt(id, pending_load, LoadResult{.load = load}, claim_origin);
+              end_attempt(id, pending_load, LoadResult{.load_token = load}, claim_origin);
             } else {
               end_attempt(id, pending_load, claim_status, claim_origin);
             }
@@ -410,7 +411,7 @@ void Caches::claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending
   kv_.write(kv::Put{.keyspace = *pending_load->keyspace,
                     .key = pending_load->verb->key,
                     .value = kLoadingPlaceholder,
-                    .lifetime = kv::Expiration::with_ttl(pending_load->verb->lease),
+                    .expiration = kv::Expiration::with_ttl(pending_load->verb->lease),
                     .condition = {.kind = kv::WriteCondition::Kind::kAbsent}},
             {.timeout = pending_load->timeout,
              .caller = pending_load->caller.get(),
@@ -423,7 +424,8 @@ void Caches::claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending
               const bool is_already_claimed = written.status().code() == Code::kAlreadyExists;
               if (written.ok()) {
                 end_attempt(id, pending_load,
-                            LoadResult{.load = LoadAttemptId(written->revision.value())}, origin);
+                            LoadResult{.load_token = LoadAttemptId(written->revision.value())},
+                            origin);
               } else if (is_already_claimed) {
                 end_attempt(id, pending_load, LoadResult{}, origin);
               } else {
@@ -444,16 +446,16 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& pendin
       origin.index);
   if (next == Waiters::NextAction::kAnswer) {
     pending_load->done(answer, origin);
-  } else if (next == Waiters::NextAction::kUndo && answer.ok() && !answer->load.none()) {
+  } else if (next == Waiters::NextAction::kUndo && answer.ok() && !answer->load_token.none()) {
     // The client was chosen to load the missing value, but has disconnected. Release its claim, so
     // that the next client need not wait for the claim's lease to expire.
     if (pending_load->location != nullptr) {
-      return unlogged_regions_.release_claim(pending_load->location, answer->load.value());
+      return unlogged_regions_.release_claim(pending_load->location, answer->load_token.value());
     }
     kv_.write(kv::Delete{.keyspace = *pending_load->keyspace,
                          .key = pending_load->verb->key,
-                         .condition = {.kind = kv::WriteCondition::Kind::kModified,
-                                       .number = answer->load.value()}},
+                         .condition = {.kind = kv::WriteCondition::Kind::kModRevision,
+                                       .number = answer->load_token.value()}},
               {}, [](const Result<kv::DeleteResult>&, const AnswerOrigin&) {});
   }
 }
@@ -463,9 +465,9 @@ uint64_t Caches::run(const CompleteLoad& verb, const Region& region, const CallO
   kv_.write(kv::Put{.keyspace = region.keyspace,
                     .key = verb.key,
                     .value = verb.value,
-                    .lifetime = expiration_of(verb.ttl, region),
-                    .condition = {.kind = kv::WriteCondition::Kind::kModified,
-                                  .number = verb.load.value()}},
+                    .expiration = expiration_of(verb.ttl, region),
+                    .condition = {.kind = kv::WriteCondition::Kind::kModRevision,
+                                  .number = verb.load_token.value()}},
             make_write_options(region, options),
             [done = std::move(done)](const Result<kv::PutResult>& written,
                                      const AnswerOrigin& origin) mutable {
@@ -525,7 +527,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
 
 // ---- regions ------------------------------------------------------------------------------------
 
-RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId region) {
+RegionUsageStats usage_of(const coherence::NodeCacheApi& front, kv::KeyspaceId region) {
   const coherence::NodeCacheStats stats = front.stats();
   const auto found = stats.regions.find(region.value());
   if (found == stats.regions.end()) {
@@ -550,13 +552,13 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   if (kv_.is_volatile(region.keyspace)) {
     settings.backing = BackingKind::kNone;
   }
-  const Result<RedisAddress> redis = parse_redis_url(settings.redis);
+  const Result<RedisAddress> redis = parse_redis_url(settings.redis_url);
   auto respond = [settings, is_configured = region.created_at_micros != 0,
                   address = redis.ok() ? redis->to_redacted_string() : std::string(),
                   done = std::move(done)](std::vector<RegionUsageStats> nodes) mutable {
     done(Result<RegionInfo>(RegionInfo{settings.entries_max, settings.bytes_max, settings.eviction,
-                                       settings.ttl, settings.backing, address, settings.write_back,
-                                       is_configured, std::move(nodes)}),
+                                       settings.ttl, settings.backing, address,
+                                       settings.write_back_delay, is_configured, std::move(nodes)}),
          AnswerOrigin{});
   };
   if (stats_collector_) {
@@ -581,7 +583,7 @@ bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::Ke
 
 Entry unlogged_entry(std::string_view key, const HomeAnswer& answer) {
   if (has_value(answer)) {
-    return Entry{key, answer.value, answer.number, answer.expires_at};
+    return Entry{key, answer.value, answer.version, answer.expires_at};
   }
   return Entry{.key = key};
 }
@@ -616,12 +618,12 @@ struct WriteFanOut {
       : pending(write_count), done(std::move(finish)) {}
 
   void on_write_done(const Status& status, const AnswerOrigin& origin) {
-    is_partly_done = is_partly_done || status.ok();
+    has_partial_write = has_partial_write || status.ok();
     failure = merge_errors(failure, status);
     if (--pending != 0) {
       return;
     }
-    if (!failure.ok() && is_partly_done) {
+    if (!failure.ok() && has_partial_write) {
       failure = partial_write_error(failure);
     }
     done(failure.ok() ? Result<Answer>(answer) : Result<Answer>(failure), origin);
@@ -630,16 +632,16 @@ struct WriteFanOut {
   size_t pending;
   Answer answer = {};
   Status failure = {};
-  bool is_partly_done = false;
+  bool has_partial_write = false;
   UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> done;
 };
 
-class HomeReadFanOut final : public ReadFanOut,
-                             public std::enable_shared_from_this<HomeReadFanOut> {
+class UnloggedReadFanOut final : public ReadFanOut,
+                                 public std::enable_shared_from_this<UnloggedReadFanOut> {
  public:
-  using Finish = UniqueFunction<void(const Result<EntryList>&, const AnswerOrigin&)>;
-  HomeReadFanOut(UnloggedRegions& regions, const Region& region, const GetMany& verb,
-                 Duration timeout, Finish done)
+  using DoneCallback = UniqueFunction<void(const Result<EntryList>&, const AnswerOrigin&)>;
+  UnloggedReadFanOut(UnloggedRegions& regions, const Region& region, const GetMany& verb,
+                     Duration timeout, DoneCallback done)
       : ReadFanOut(verb.keys.size()),
         regions_(regions),
         region_(region),
@@ -676,7 +678,7 @@ class HomeReadFanOut final : public ReadFanOut,
   std::vector<std::string> values_;  // the entries point into these
   EntryList answer_;
   AnswerOrigin origin_;
-  Finish done_;
+  DoneCallback done_;
 };
 
 }  // namespace
@@ -698,8 +700,8 @@ void Caches::run_unlogged(const Get& verb, const Region& region, const CallOptio
 
 void Caches::run_unlogged(const GetMany& verb, const Region& region, const CallOptions& options,
                           Done<GetMany> done) {
-  std::make_shared<HomeReadFanOut>(unlogged_regions_, region, verb, options.timeout,
-                                   std::move(done))
+  std::make_shared<UnloggedReadFanOut>(unlogged_regions_, region, verb, options.timeout,
+                                       std::move(done))
       ->start_more_reads();
 }
 
@@ -712,7 +714,7 @@ void Caches::run_unlogged(const Put& verb, const Region& region, const CallOptio
        .write_id = write_id_of(verb, options)},
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                const AnswerOrigin& origin) mutable {
-        done(status.ok() ? Result<PutResult>(PutResult{answer.number}) : Result<PutResult>(status),
+        done(status.ok() ? Result<PutResult>(PutResult{answer.version}) : Result<PutResult>(status),
              origin);
       });
 }
@@ -746,7 +748,7 @@ void Caches::run_unlogged(const Delete& verb, const Region& region, const CallOp
     unlogged_regions_.write(
         unlogged_regions_.locate(region, key, options.timeout), {.is_delete = true, .write_id = id},
         [fan_out](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
-          fan_out->answer.count += answer.count;
+          fan_out->answer.count += answer.removed_count;
           fan_out->on_write_done(status, origin);
         });
   }
@@ -759,12 +761,12 @@ void Caches::run_unlogged(const Cas& verb, const Region& region, const CallOptio
       unlogged_regions_.locate(region, verb.key, options.timeout),
       {.value = verb.value,
        .ttl = effective_ttl(verb.ttl, region),
-       .condition = verb.version == 0 ? Condition::kAbsent : Condition::kNumber,
-       .number = verb.version,
+       .condition = verb.version == 0 ? Condition::kAbsent : Condition::kVersion,
+       .expected_version = verb.version,
        .write_id = write_id_of(verb, options)},
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                const AnswerOrigin& origin) mutable {
-        const CasResult swapped{answer.succeeded, answer.succeeded ? answer.number : 0};
+        const CasResult swapped{answer.succeeded, answer.succeeded ? answer.version : 0};
         done(status.ok() ? Result<CasResult>(swapped) : Result<CasResult>(status), origin);
       });
 }
@@ -774,15 +776,15 @@ void Caches::run_unlogged(const CompleteLoad& verb, const Region& region,
   unlogged_regions_.write(unlogged_regions_.locate(region, verb.key, options.timeout),
                           {.value = verb.value,
                            .ttl = effective_ttl(verb.ttl, region),
-                           .condition = HomeRequest::Condition::kNumber,
-                           .number = verb.load.value(),
+                           .condition = HomeRequest::Condition::kVersion,
+                           .expected_version = verb.load_token.value(),
                            .write_id = write_id_of(verb, options)},
                           [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                                    const AnswerOrigin& origin) mutable {
                             if (!status.ok()) {
                               done(status, origin);
                             } else if (answer.succeeded) {
-                              done(PutResult{answer.number}, origin);
+                              done(PutResult{answer.version}, origin);
                             } else {
                               done(Status(Code::kPreconditionFailed, kStaleLoadError), origin);
                             }
@@ -792,10 +794,10 @@ void Caches::run_unlogged(const CompleteLoad& verb, const Region& region,
 void Caches::run_unlogged(const Invalidate& verb, const Region& region, const CallOptions& options,
                           Done<Invalidate> done) {
   unlogged_regions_.sweep_all_groups(
-      region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
+      region, {.verb = HomeRequest::Verb::kRemovePrefix, .key = verb.prefix}, options.timeout,
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                const AnswerOrigin& origin) mutable {
-        done(status.ok() ? Result<CountResult>(CountResult{answer.count})
+        done(status.ok() ? Result<CountResult>(CountResult{answer.removed_count})
                          : Result<CountResult>(status),
              origin);
       });

@@ -101,22 +101,23 @@ struct Verbs {
 };
 
 // Returns this node's cache statistics for a region.
-[[nodiscard]] RegionUsageStats usage_of(const coherence::CacheFront& front, kv::KeyspaceId region);
+[[nodiscard]] RegionUsageStats usage_of(const coherence::NodeCacheApi& front,
+                                        kv::KeyspaceId region);
 
 class Caches final : public PolledApi {
  public:
   using Machine = Verbs;
   template <class V>
   using Done = UniqueFunction<void(const Result<typename V::Answer>&, const AnswerOrigin&)>;
-  using Usages = UniqueFunction<void(std::vector<RegionUsageStats>)>;
+  using UsageCallback = UniqueFunction<void(std::vector<RegionUsageStats>)>;
   // A function that collects a region's cache statistics from all nodes.
-  using Gather = UniqueFunction<void(kv::KeyspaceId region, Usages done)>;
+  using StatsCollector = UniqueFunction<void(kv::KeyspaceId region, UsageCallback done)>;
 
   explicit Caches(Proposer& proposer);
 
   // Sets this node's cache, which must outlive this object. Without one, every read goes to the
   // cluster.
-  void set_front(coherence::CacheFront& front) {
+  void set_front(coherence::NodeCacheApi& front) {
     front_ = &front;
     caching_proposer_.set_front(front);
     regions_.set_front(front);
@@ -161,14 +162,14 @@ class Caches final : public PolledApi {
 
   // Sets the function that collects cache statistics from all nodes. Without it, a node reports
   // only its own statistics.
-  void set_stats_collector(Gather collector) { stats_collector_ = std::move(collector); }
+  void set_stats_collector(StatsCollector collector) { stats_collector_ = std::move(collector); }
   // A write-back region acknowledges a write from memory and saves it later. This makes all such
   // regions save at once, because the node is stopping.
   void expedite_flush() { flusher_.expedite(); }
-  [[nodiscard]] bool is_flushed() const { return flusher_.is_done(); }
-  // Looks up a region (a named cache) and passes it to `found`.
-  void find_region(std::string_view name, RegionCatalog::Found found) {
-    regions_.find(name, std::move(found));
+  [[nodiscard]] bool is_flushed() const { return flusher_.is_flushed(); }
+  // Looks up a region (a named cache) and passes it to `done`.
+  void find_region(std::string_view name, RegionCatalog::FindCallback done) {
+    regions_.find(name, std::move(done));
   }
   // Reads a logged value from the local replica, if this node leads the key's group under a lease.
   // A leader keeps no cache lines of such values, so peek() cannot find them. Never waits.
@@ -190,7 +191,7 @@ class Caches final : public PolledApi {
   static constexpr bool can_be_fenced() {
     return false;
   }
-  void give_up(uint64_t call) override { waiters_.cancel(call); }
+  void cancel_call(uint64_t call) override { waiters_.cancel(call); }
   void poll(Instant now) override {
     waiters_.poll(now);
     flusher_.poll(now);
@@ -198,12 +199,12 @@ class Caches final : public PolledApi {
   [[nodiscard]] Instant next_poll() const override {
     return std::min(waiters_.next_poll(), flusher_.next_poll());
   }
-  void on_wait(UniqueFunction<void()> wake) override {
+  void set_wake_callback(UniqueFunction<void()> wake) override {
     const auto shared = std::make_shared<UniqueFunction<void()>>(std::move(wake));
-    waiters_.on_wait([shared] { (*shared)(); });
-    flusher_.on_wait([shared] { (*shared)(); });
+    waiters_.set_wake_callback([shared] { (*shared)(); });
+    flusher_.set_wake_callback([shared] { (*shared)(); });
   }
-  [[nodiscard]] size_t waiting() const override { return waiters_.waiting(); }
+  [[nodiscard]] size_t waiting_count() const override { return waiters_.waiting_count(); }
   [[nodiscard]] Waiters& waiters() { return waiters_; }
   [[nodiscard]] const Waiters& waiters() const { return waiters_; }
 
@@ -259,7 +260,7 @@ class Caches final : public PolledApi {
   // if they are in the log.
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
-    if constexpr (kIsAlternative<V, HomeVerb>) {
+    if constexpr (kIsAlternative<V, UnloggedVerb>) {
       if (Status status = KeyPermissions::permit(options.caller, region.keyspace, verb);
           !status.ok()) {
         done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
@@ -272,7 +273,8 @@ class Caches final : public PolledApi {
     }
     return run(verb, region, options, std::move(done));
   }
-  using HomeVerb = std::variant<Get, GetMany, Put, PutMany, Delete, Cas, CompleteLoad, Invalidate>;
+  using UnloggedVerb =
+      std::variant<Get, GetMany, Put, PutMany, Delete, Cas, CompleteLoad, Invalidate>;
   void run_unlogged(const Get& verb, const Region& region, const CallOptions& options,
                     Done<Get> done);
   void run_unlogged(const GetMany& verb, const Region& region, const CallOptions& options,
@@ -290,8 +292,8 @@ class Caches final : public PolledApi {
   void run_unlogged(const Invalidate& verb, const Region& region, const CallOptions& options,
                     Done<Invalidate> done);
 
-  // Each run() returns an id with which give_up() can cancel the call, or 0 if the call does not
-  // block.
+  // Each run() returns an id with which cancel_call() can cancel the call, or 0 if the call does
+  // not block.
   uint64_t run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
   uint64_t run(const Delete& verb, const Region& region, const CallOptions& options,
                Done<Delete> done);
@@ -318,7 +320,7 @@ class Caches final : public PolledApi {
                    const Result<LoadResult>& answer, const AnswerOrigin& origin);
 
   Waiters waiters_;
-  coherence::CacheFront* front_ = nullptr;
+  coherence::NodeCacheApi* front_ = nullptr;
   CachingProposer caching_proposer_;
   kv::Api kv_;
   kv::Keyspaces keyspaces_;
@@ -327,7 +329,7 @@ class Caches final : public PolledApi {
   RegionCatalog regions_;
   KeyspaceBacking keyspace_backing_;
   WriteBackFlusher flusher_;
-  Gather stats_collector_;
+  StatsCollector stats_collector_;
 };
 
 }  // namespace quorate::service::cache

@@ -44,8 +44,8 @@ class CachesTest : public ::testing::Test {
   // Returns the cached value, "load" or "wait", and stores the load's number in `number`.
   std::string load(std::string_view key, Duration lease = Duration::seconds(10)) {
     return ask(Load{"default", key, lease}, [this](const LoadResult& loaded) {
-      number = loaded.load.none() ? number : loaded.load;
-      return loaded.found ? std::string(loaded.value) : loaded.load.none() ? "wait" : "load";
+      number = loaded.load_token.none() ? number : loaded.load_token;
+      return loaded.found ? std::string(loaded.value) : loaded.load_token.none() ? "wait" : "load";
     });
   }
   std::string store(std::string_view key, std::string_view value, LoadAttemptId load) {
@@ -157,9 +157,9 @@ TEST_F(CachesTest, a_load_can_wait_and_be_cancelled_on_a_node_that_has_not_seen_
       other.call(Load{"default", "a"}, {.wait_until = Instant() + Duration::seconds(20)},
                  [&](const Result<LoadResult>&, const AnswerOrigin&) { is_answered = true; });
   EXPECT_FALSE(is_answered);
-  EXPECT_EQ(other.waiting(), 1u);
-  other.give_up(wait);
-  EXPECT_EQ(other.waiting(), 0u);
+  EXPECT_EQ(other.waiting_count(), 1u);
+  other.cancel_call(wait);
+  EXPECT_EQ(other.waiting_count(), 0u);
 }
 
 TEST_F(CachesTest, a_loaded_value_is_refused_if_the_key_was_written_during_the_load) {
@@ -196,12 +196,14 @@ TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
                          (info.eviction == coherence::EvictionPolicy::kLru ? " lru" : " s3-fifo");
                 }),
             "10 5000 lru");
-  const Configure cached{.region = "z", .backing = BackingKind::kRedis, .redis = "redis://:p@h"};
+  const Configure cached{
+      .region = "z", .backing = BackingKind::kRedis, .redis_url = "redis://:p@h"};
   EXPECT_EQ(ask(cached, created), "created");
   const auto names = [](const SettingsPage& page) {
     std::string text;
     for (const RegionSettings& each : page.regions) {
-      text += std::string(each.region) + std::to_string(each.entries_max) + std::string(each.redis);
+      text += std::string(each.region) + std::to_string(each.entries_max) +
+              std::string(each.redis_address);
     }
     return text;
   };

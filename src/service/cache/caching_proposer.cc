@@ -23,21 +23,26 @@ coherence::CacheableRead make_cacheable_read(const state::Query& query, const kv
 // combines the results.
 class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_this<GetManyFanOut> {
  public:
-  // REQUIRES: `query` is a GetMany with `keys` keys.
-  GetManyFanOut(coherence::CacheFront& front, const state::Query& query, size_t keys, Done done)
-      : ReadFanOut(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
+  // REQUIRES: `query` is a GetMany with `key_count` keys.
+  GetManyFanOut(coherence::NodeCacheApi& front, const state::Query& query, size_t key_count,
+                Done done)
+      : ReadFanOut(key_count),
+        front_(front),
+        query_(query),
+        body_(query.body),
+        done_(std::move(done)) {
     std::string_view bytes = body_;
     routing_ = consume_routing(bytes);
     const Result<kv::Query> decoded = kv::decode_query(bytes);
     get_many_ = std::get<kv::GetMany>(*decoded);
-    answers_.resize(keys);
+    answers_.resize(key_count);
   }
 
  private:
   void start(size_t at) override {
     const kv::Get key_get{get_many_.keyspace, get_many_.keys[at], get_many_.with_values};
     std::string body;
-    begin_routed(routing_, body);
+    append_routing_header(routing_, body);
     kv::encode(key_get, body);
     state::Query key_query = query_;
     key_query.body = body;
@@ -69,7 +74,7 @@ class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_th
     done_(Status(), encoded_answer, origin_);
   }
 
-  coherence::CacheFront& front_;
+  coherence::NodeCacheApi& front_;
   state::Query query_;
   const std::string body_;  // the keys of get_many_ point into it
   RoutingHeader routing_;
@@ -91,11 +96,11 @@ void CachingProposer::query(const state::Query& query, Done done) {
   if (get != nullptr) {
     return front_->read(make_cacheable_read(query, *get), std::move(done));
   }
-  const auto* const many = decoded.ok() ? std::get_if<kv::GetMany>(&*decoded) : nullptr;
-  if (many == nullptr) {
+  const auto* const get_many = decoded.ok() ? std::get_if<kv::GetMany>(&*decoded) : nullptr;
+  if (get_many == nullptr) {
     return cluster_.query(query, std::move(done));
   }
-  std::make_shared<GetManyFanOut>(*front_, query, many->keys.size(), std::move(done))
+  std::make_shared<GetManyFanOut>(*front_, query, get_many->keys.size(), std::move(done))
       ->start_more_reads();
 }
 
@@ -108,7 +113,7 @@ using coherence::HomeAnswer;
 PeekResult extract_unlogged_value(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
-    return PeekResult::kNothing;
+    return PeekResult::kNotCached;
   }
   const bool has_value = found->state == HomeAnswer::KeyState::kValue;
   answer.erase(0, answer.size() - found->value.size());
@@ -120,7 +125,7 @@ PeekResult extract_kv_value(std::string& answer) {
   const auto* const found = std::get_if<kv::GetResult>(&decoded);
   const auto* const error = std::get_if<Status>(&decoded);
   if (error != nullptr && error->code() != Code::kNotFound) {
-    return PeekResult::kNothing;  // e.g. the key is a hash; a normal read reports the error
+    return PeekResult::kNotCached;  // e.g. the key is a hash; a normal read reports the error
   }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingPlaceholder) {
     return PeekResult::kAbsent;
@@ -134,24 +139,24 @@ PeekResult extract_kv_value(std::string& answer) {
 
 }  // namespace
 
-PeekResult peek(coherence::CacheFront& front, const Region& region, std::string_view key,
+PeekResult peek(coherence::NodeCacheApi& front, const Region& region, std::string_view key,
                 std::string& scratch, std::string& value) {
   const bool is_unlogged = region.settings.is_unlogged();
-  const uint32_t number = region.keyspace.value();
+  const uint32_t region_id = region.keyspace.value();
   scratch.clear();
   if (is_unlogged) {
-    coherence::encode(coherence::HomeRequest{.region = number, .key = key, .epoch = region.epoch()},
-                      scratch);
+    coherence::encode(
+        coherence::HomeRequest{.region = region_id, .key = key, .epoch = region.epoch()}, scratch);
   } else {
-    begin_routed(region.routing(), scratch);
+    append_routing_header(region.routing(), scratch);
     kv::encode(kv::Get{region.keyspace, key}, scratch);
   }
   coherence::CacheableRead read;
   read.query.body = scratch;
-  read.line = coherence::line_of_key(number, key);
-  read.region = number;
+  read.line = coherence::line_of_key(region_id, key);
+  read.region = region_id;
   if (!front.try_read_cached(read, value)) {
-    return PeekResult::kNothing;
+    return PeekResult::kNotCached;
   }
   if (is_unlogged) {
     return extract_unlogged_value(value);

@@ -3,11 +3,12 @@
 // cache, and everything else to the cluster. An API that sends its requests through a
 // CachingProposer needs no caching code of its own:
 //
-//   kv::Api --Get--> CachingProposer --> coherence::CacheFront   from memory, or the group's leader
+//   kv::Api --Get--> CachingProposer --> coherence::NodeCacheApi   from memory, or the group's
+//   leader
 //           --rest-> CachingProposer --> Proposer                unchanged
 //
-// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the CacheFront
-// must outlive the CachingProposer.
+// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the
+// NodeCacheApi must outlive the CachingProposer.
 #pragma once
 
 #include <cstddef>
@@ -92,7 +93,7 @@ class CachingProposer final : public Proposer {
   explicit CachingProposer(Proposer& cluster) : cluster_(cluster) {}
 
   // Sets this node's cache. Without a cache, every read goes to the cluster.
-  void set_front(coherence::CacheFront& front) { front_ = &front; }
+  void set_front(coherence::NodeCacheApi& front) { front_ = &front; }
 
   void propose(const state::Command& command, Done done) override {
     cluster_.propose(command, std::move(done));
@@ -113,11 +114,11 @@ class CachingProposer final : public Proposer {
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }
-  [[nodiscard]] Status shortage_error(ServiceId service) const override {
-    return cluster_.shortage_error(service);
+  [[nodiscard]] Status memory_shortage_error(ServiceId service) const override {
+    return cluster_.memory_shortage_error(service);
   }
-  [[nodiscard]] LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
-    return cluster_.read_here(group, service, mode);
+  [[nodiscard]] LocalReadView read_local(GroupId group, ServiceId service, ReadMode mode) override {
+    return cluster_.read_local(group, service, mode);
   }
   [[nodiscard]] uint32_t groups() const override { return cluster_.groups(); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
@@ -126,21 +127,21 @@ class CachingProposer final : public Proposer {
 
  private:
   Proposer& cluster_;
-  coherence::CacheFront* front_ = nullptr;
+  coherence::NodeCacheApi* front_ = nullptr;
 };
 
 // The result of peek(). That function reads only this node's cache, and may be called on any thread
 // of a program that embeds the node. A value that it finds is never stale.
 
 enum class PeekResult : uint8_t {
-  kNothing,  // not cached: ask Caches instead
-  kAbsent,   // there is no value
+  kNotCached,  // not cached: ask Caches instead
+  kAbsent,     // there is no value
   kFound,
 };
 
 // Looks the key up in this node's cache, and sets `value` if it is found. `scratch` is a buffer for
 // the request, so that a hit needs no allocation.
-[[nodiscard]] PeekResult peek(coherence::CacheFront& front, const Region& region,
+[[nodiscard]] PeekResult peek(coherence::NodeCacheApi& front, const Region& region,
                               std::string_view key, std::string& scratch, std::string& value);
 
 }  // namespace quorate::service::cache

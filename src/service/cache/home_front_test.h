@@ -45,9 +45,9 @@ class LaggingCatalog final : public Proposer {
   void query(const state::Query& query, Done done) override {
     cluster_.query(query, std::move(done));
   }
-  LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
+  LocalReadView read_local(GroupId group, ServiceId service, ReadMode mode) override {
     if (!group.none() || !copy_.has_value()) {
-      return cluster_.read_here(group, service, mode);
+      return cluster_.read_local(group, service, mode);
     }
     return {copy_->service(service), cluster_.now, {group, paused_at_, {}, NodeId(2)}};
   }
@@ -62,7 +62,7 @@ class LaggingCatalog final : public Proposer {
   Index paused_at_;
 };
 
-class HomeFront final : public coherence::CacheFront {
+class HomeFront final : public coherence::NodeCacheApi {
  public:
   explicit HomeFront(kv::Cluster& cluster) : cluster_(cluster) { elect(); }
 
@@ -70,7 +70,7 @@ class HomeFront final : public coherence::CacheFront {
   void elect() {
     ++term_;
     for (uint32_t group = 1; group <= kv::kGroups; ++group) {
-      store_.begin_leadership(GroupId(group), coherence::first_number_of(Term(term_)),
+      store_.begin_leadership(GroupId(group), coherence::first_version_of(Term(term_)),
                               cluster_.now);
     }
     tell_unsaved();
@@ -156,7 +156,7 @@ class FakeStore final : public BackingStore {
   Status check_ready(const Region&) override {
     return is_down ? Status(Code::kUnavailable, "down") : Status();
   }
-  void load(const StoreRequest& access, Loaded done) override {
+  void load(const StoreRequest& access, LoadCallback done) override {
     ++loads;
     if (late_loads > 0) {
       --late_loads;
@@ -169,7 +169,7 @@ class FakeStore final : public BackingStore {
     const bool is_there = found != values.end();
     done(Status(), {is_there, is_there ? std::string_view(found->second) : std::string_view()});
   }
-  void save(const StoreRequest& access, const Value& value, Saved done) override {
+  void save(const StoreRequest& access, const Value& value, SaveCallback done) override {
     ++saves;
     if (is_gone || saves > saves_max) {
       return done(Status(Code::kUnavailable, "gone"), false);

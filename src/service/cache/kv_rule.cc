@@ -22,7 +22,7 @@ class TouchedKeyCollector {
     std::vector<std::string_view> words;
     std::string error;
     redis::KeyUses uses;
-    for (const std::string_view commands : {batch.commands, batch.otherwise}) {
+    for (const std::string_view commands : {batch.commands, batch.else_commands}) {
       for (quorate::Reader reader(commands); redis::read_command(reader, words);) {
         const redis::Command* const command = redis::find_command(words, error);
         if (command != nullptr && (command->flags & redis::kWrite) != 0) {
@@ -38,7 +38,7 @@ class TouchedKeyCollector {
     }
   }
   void operator()(const kv::AcknowledgePops& command) {
-    out_.all_lines = out_.all_lines || command.gives_back;
+    out_.all_lines = out_.all_lines || command.restore_elements;
   }
   void operator()(const kv::PutMany& command) {
     for (const kv::PutMany::Item& item : command.items) {

@@ -98,13 +98,14 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   };
   apply(kv::Put{.key = "a", .value = "1"});
   apply(kv::Put{
-      .key = "b", .value = "1", .lifetime = kv::Expiration::with_ttl(Duration::seconds(5))});
+      .key = "b", .value = "1", .expiration = kv::Expiration::with_ttl(Duration::seconds(5))});
   const Stamp last = Stamp::from_micros(kv::Expiration::kUntilMicrosMax);
-  apply(kv::Put{.key = "c", .value = "1", .lifetime = kv::Expiration::until(last)});
+  apply(kv::Put{.key = "c", .value = "1", .expiration = kv::Expiration::until(last)});
   const auto left = [&](const kv::Query& query) -> int64_t {
     std::string bytes;
     kv::encode(query, bytes);
-    const auto cacheable = kv_caching_rule().cacheable(*machine, bytes, now + Duration::seconds(1));
+    const auto cacheable =
+        kv_caching_rule().cacheable_response_of(*machine, bytes, now + Duration::seconds(1));
     return cacheable.has_value() ? cacheable->remaining_ttl.millis() : -1;
   };
   EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::CacheableResponse::kForever.millis());
@@ -114,8 +115,8 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
-// A cluster of one group, whose CacheFront records the requests that pass through it.
-class Cluster final : public Proposer, public coherence::CacheFront {
+// A cluster of one group, whose NodeCacheApi records the requests that pass through it.
+class Cluster final : public Proposer, public coherence::NodeCacheApi {
  public:
   void propose(const state::Command& command, Done done) override {
     std::string answer;
@@ -127,7 +128,7 @@ class Cluster final : public Proposer, public coherence::CacheFront {
     machine->query(query.body, Stamp::from_millis(1), answer);
     done(Status(), answer, {});
   }
-  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_local(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 

@@ -13,7 +13,8 @@
 namespace quorate::service::cache {
 namespace {
 
-constexpr char kNoRegion[] = "db1 to db15 are Redis databases, which cannot be cache regions";
+constexpr char kDatabaseNotRegionError[] =
+    "db1 to db15 are Redis databases, which cannot be cache regions";
 
 constexpr char kSettingsVersion = 2;
 
@@ -36,7 +37,7 @@ meta::ChangeObject make_change_command(const Region& region) {
   return {.kind = ServiceId::kCache,
           .name = region.name,
           .id = region.settings_id,
-          .expected = encode(region.settings),
+          .expected_options = encode(region.settings),
           .options = {}};
 }
 
@@ -53,31 +54,33 @@ bool is_same_server(std::string_view left, std::string_view right) {
 // Validates a change of settings. The backing store of an existing region must not change. Nodes
 // cache the settings, and data groups recognize stale settings only by their id, which an update
 // does not change. So a node could keep using the old store unnoticed.
-Status check_backing(const Configure& update, const Settings& before, bool is_new) {
-  if (before.is_dropping) {
+Status check_backing(const Configure& update, const Settings& current, bool is_new) {
+  if (current.is_dropping) {
     return Status(Code::kPreconditionFailed,
                   "the settings of the region are being removed: repeat 'quorate cache rm' first");
   }
-  const BackingKind backing = update.backing.value_or(before.backing);
-  const Duration write_back = update.write_back.value_or(before.write_back);
-  const bool changes_store = backing != before.backing ||
-                             (write_back == Duration()) != (before.write_back == Duration()) ||
-                             !is_same_server(update.redis.value_or(before.redis), before.redis);
+  const BackingKind backing = update.backing.value_or(current.backing);
+  const Duration write_back_delay = update.write_back_delay.value_or(current.write_back_delay);
+  const bool changes_store =
+      backing != current.backing ||
+      (write_back_delay == Duration()) != (current.write_back_delay == Duration()) ||
+      !is_same_server(update.redis_url.value_or(current.redis_url), current.redis_url);
   if (!is_new && changes_store) {
     return Status(Code::kPreconditionFailed,
                   "cannot change a region's backing store or Redis server, or turn write_back on "
                   "or off: drop its settings first");
   }
-  if (backing == BackingKind::kNone && write_back != Duration()) {
+  if (backing == BackingKind::kNone && write_back_delay != Duration()) {
     return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
   }
-  const std::string_view redis = update.redis.value_or(before.redis);
-  if ((backing == BackingKind::kRedis) == redis.empty()) {
-    return Status(Code::kInvalidArgument, redis.empty() ? "'redis' must name the server"
-                                                        : "'redis' requires 'backing' to be redis");
+  const std::string_view redis_url = update.redis_url.value_or(current.redis_url);
+  if ((backing == BackingKind::kRedis) == redis_url.empty()) {
+    return Status(Code::kInvalidArgument, redis_url.empty()
+                                              ? "'redis' must name the server"
+                                              : "'redis' requires 'backing' to be redis");
   }
-  if (!redis.empty()) {
-    return parse_redis_url(redis).status();
+  if (!redis_url.empty()) {
+    return parse_redis_url(redis_url).status();
   }
   return Status();
 }
@@ -86,7 +89,8 @@ Status check_backing(const Configure& update, const Settings& before, bool is_ne
 // That region is like a default one, because its keyspace has the values.
 Result<Configure> for_volatile_keyspace(Configure update) {
   if (update.backing.value_or(BackingKind::kNone) != BackingKind::kNone ||
-      update.write_back.value_or(Duration()) != Duration() || !update.redis.value_or("").empty()) {
+      update.write_back_delay.value_or(Duration()) != Duration() ||
+      !update.redis_url.value_or("").empty()) {
     return Status(Code::kPreconditionFailed,
                   "the keyspace is volatile, so its region can only have the backing 'none'");
   }
@@ -102,8 +106,8 @@ Status durable_keyspace_error(std::string_view name) {
 
 void apply_update(const Configure& update, Settings& settings) {
   settings.backing = update.backing.value_or(settings.backing);
-  settings.redis = update.redis.value_or(settings.redis);
-  settings.write_back = update.write_back.value_or(settings.write_back);
+  settings.redis_url = update.redis_url.value_or(settings.redis_url);
+  settings.write_back_delay = update.write_back_delay.value_or(settings.write_back_delay);
   settings.entries_max = update.entries_max.value_or(settings.entries_max);
   settings.bytes_max = update.bytes_max.value_or(settings.bytes_max);
   settings.eviction = update.eviction.value_or(settings.eviction);
@@ -130,7 +134,7 @@ Result<Settings> decode_settings(std::string_view bytes) {
 // ---- reading ------------------------------------------------------------------------------------
 
 LocalReadView RegionCatalog::read_local_catalog() const {
-  return cluster_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
+  return cluster_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
 }
 
 const Region* RegionCatalog::find_cached(std::string_view name) {
@@ -155,20 +159,20 @@ Region RegionCatalog::read_local_region(const std::string& name, kv::KeyspaceId 
   return region_of(name, keyspace, object.value_or(meta::CatalogObject()));
 }
 
-void RegionCatalog::fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
+void RegionCatalog::fetch(const std::string& name, kv::KeyspaceId keyspace, FindCallback done,
                           bool is_internal) {
   meta_.query(
       meta::GetObject{ServiceId::kCache, name}, {},
-      [name, keyspace, alive = lifetime_.observe(), found = std::move(found)](
+      [name, keyspace, alive = lifetime_.observe(), done = std::move(done)](
           const meta::Answer& answer, const AnswerOrigin&) mutable {
         const meta::CatalogObject* const object = object_from_answer(answer);
         if (!alive) {
           return;
         }
         if (object == nullptr && answer.status().code() != Code::kNotFound) {
-          return found(answer.status(), {});
+          return done(answer.status(), {});
         }
-        found({}, region_of(name, keyspace, object == nullptr ? meta::CatalogObject() : *object));
+        done({}, region_of(name, keyspace, object == nullptr ? meta::CatalogObject() : *object));
       },
       is_internal);
 }
@@ -182,34 +186,34 @@ void RegionCatalog::cache_region(const Region& region) {
   cache_.insert_or_assign(region.name, region);
 }
 
-void RegionCatalog::find(std::string_view name, Found found) {
+void RegionCatalog::find(std::string_view name, FindCallback done) {
   if (const Region* const cached = find_cached(name)) {
-    const Region region = *cached;  // a copy, because `found` may change cache_
-    found({}, region);
+    const Region region = *cached;  // a copy, because `done` may change cache_
+    done({}, region);
     return;
   }
   if (kv::parse_database_name(name) != 0) {
-    return found(Status(Code::kInvalidArgument, kNoRegion), {});
+    return done(Status(Code::kInvalidArgument, kDatabaseNotRegionError), {});
   }
-  std::string text(name);
-  keyspaces_.resolve(text, [this, text, found = std::move(found)](const Status& status,
-                                                                  kv::KeyspaceId keyspace) mutable {
+  std::string region_name(name);
+  keyspaces_.resolve(region_name, [this, region_name, done = std::move(done)](
+                                      const Status& status, kv::KeyspaceId keyspace) mutable {
     if (!status.ok()) {
-      return found(status, {});
+      return done(status, {});
     }
     // The local replica of the meta group may lag, so ask its leader when in doubt. The local
     // settings are used only if they exist, are not being removed, and have not been rejected as
     // stale by a data group.
-    const Region region = read_local_region(text, keyspace);
+    const Region region = read_local_region(region_name, keyspace);
     if (region.settings_id != 0 && !region.settings.is_dropping &&
         !stale_regions_.contains(keyspace)) {
       cache_region(region);
-      return found({}, region);
+      return done({}, region);
     }
-    std::vector<Found>& waiting = pending_lookups_[text];
-    waiting.push_back(std::move(found));
-    if (waiting.size() == 1) {
-      refresh(text, keyspace);
+    std::vector<FindCallback>& waiters = pending_lookups_[region_name];
+    waiters.push_back(std::move(done));
+    if (waiters.size() == 1) {
+      refresh(region_name, keyspace);
     }
   });
 }
@@ -245,31 +249,32 @@ void RegionCatalog::complete_lookups(const std::string& name, const Status& stat
     stale_regions_.erase(region.keyspace);
     cache_region(region);
   }
-  auto waiting = pending_lookups_.extract(name);
-  for (Found& found : waiting.mapped()) {
-    found(status, region);
+  auto waiters = pending_lookups_.extract(name);
+  for (FindCallback& done : waiters.mapped()) {
+    done(status, region);
   }
 }
 
-void RegionCatalog::find_with_min_epoch(const std::string& name, uint64_t epoch, Found found) {
+void RegionCatalog::find_with_min_epoch(const std::string& name, uint64_t epoch,
+                                        FindCallback done) {
   keyspaces_.resolve(
       name,
-      [this, name, epoch, found = std::move(found)](const Status& status,
-                                                    kv::KeyspaceId keyspace) mutable {
+      [this, name, epoch, done = std::move(done)](const Status& status,
+                                                  kv::KeyspaceId keyspace) mutable {
         const Region region = status.ok() ? read_local_region(name, keyspace) : Region();
         if (!status.ok() || region.settings_id >= epoch) {
-          return found(status, region);
+          return done(status, region);
         }
-        fetch(name, keyspace, std::move(found), /*is_internal=*/true);
+        fetch(name, keyspace, std::move(done), /*is_internal=*/true);
       },
       /*is_internal=*/true);
 }
 
 // ---- settings -----------------------------------------------------------------------------------
 
-void RegionCatalog::configure(const Configure& verb, Configured done) {
+void RegionCatalog::configure(const Configure& verb, ConfigureCallback done) {
   if (kv::parse_database_name(verb.region) != 0) {
-    return done(Status(Code::kInvalidArgument, kNoRegion), false);
+    return done(Status(Code::kInvalidArgument, kDatabaseNotRegionError), false);
   }
   const auto update = std::make_shared<const OwnedVerb<Configure>>(verb);
   const std::string name(verb.region);
@@ -313,7 +318,7 @@ bool RegionCatalog::needs_volatile_keyspace(const Configure& update) const {
 }
 
 void RegionCatalog::update_settings(SettingsUpdate update, kv::KeyspaceId keyspace,
-                                    Configured done) {
+                                    ConfigureCallback done) {
   if (keyspaces_.is_volatile(keyspace)) {
     const Result<Configure> stored = for_volatile_keyspace(**update);
     if (!stored.ok()) {
@@ -323,19 +328,19 @@ void RegionCatalog::update_settings(SettingsUpdate update, kv::KeyspaceId keyspa
   }
   fetch(std::string((*update)->region), keyspace,
         [this, update, done = std::move(done)](const Status& read_status,
-                                               const Region& before) mutable {
-          const bool is_new = before.settings_id == 0;
+                                               const Region& current) mutable {
+          const bool is_new = current.settings_id == 0;
           const Status status =
-              read_status.ok() ? check_backing(**update, before.settings, is_new) : read_status;
+              read_status.ok() ? check_backing(**update, current.settings, is_new) : read_status;
           if (!status.ok()) {
             return done(status, false);
           }
           if (is_new && needs_volatile_keyspace(**update)) {
-            return done(durable_keyspace_error(before.name), false);
+            return done(durable_keyspace_error(current.name), false);
           }
-          Settings settings = before.settings;
+          Settings settings = current.settings;
           apply_update(**update, settings);
-          store_settings(before, settings,
+          store_settings(current, settings,
                          [this, is_new, done = std::move(done)](const Status& write_status,
                                                                 const Region& region) mutable {
                            if (!write_status.ok() || region.epoch() == 0) {
@@ -349,24 +354,25 @@ void RegionCatalog::update_settings(SettingsUpdate update, kv::KeyspaceId keyspa
         });
 }
 
-void RegionCatalog::store_settings(const Region& before, const Settings& settings, Found done) {
-  meta::ChangeObject change = make_change_command(before);
+void RegionCatalog::store_settings(const Region& current, const Settings& settings,
+                                   FindCallback done) {
+  meta::ChangeObject change = make_change_command(current);
   change.options = encode(settings);
   const meta::Command command =
-      before.settings_id == 0
-          ? meta::Command(meta::CreateObject{ServiceId::kCache, before.name, 1, change.options})
+      current.settings_id == 0
+          ? meta::Command(meta::CreateObject{ServiceId::kCache, current.name, 1, change.options})
           : meta::Command(change);
-  meta_.apply(command, [before, alive = lifetime_.observe(), done = std::move(done)](
+  meta_.apply(command, [current, alive = lifetime_.observe(), done = std::move(done)](
                            const meta::Answer& answer, const AnswerOrigin&) mutable {
     const meta::CatalogObject* const object = object_from_answer(answer);
     if (alive) {
       done(answer.status(),
-           object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
+           object == nullptr ? Region() : region_of(current.name, current.keyspace, *object));
     }
   });
 }
 
-void RegionCatalog::list(const ListSettings& verb, ReadMode mode, Listed done) {
+void RegionCatalog::list(const ListSettings& verb, ReadMode mode, ListCallback done) {
   constexpr uint32_t kPageMax = 100;
   meta_.query(meta::ListObjects{ServiceId::kCache, std::string(verb.after), kPageMax}, mode,
               [this, done = std::move(done)](const meta::Answer& answer,
@@ -390,18 +396,18 @@ void RegionCatalog::list(const ListSettings& verb, ReadMode mode, Listed done) {
                     settings->backing = BackingKind::kNone;
                   }
                   const Settings& region_settings = all_settings.emplace_back(*std::move(settings));
-                  page.regions.push_back({object.name, region_settings.entries_max,
-                                          region_settings.bytes_max, region_settings.eviction,
-                                          region_settings.ttl, region_settings.backing,
-                                          region_settings.redis, region_settings.write_back});
+                  page.regions.push_back(
+                      {object.name, region_settings.entries_max, region_settings.bytes_max,
+                       region_settings.eviction, region_settings.ttl, region_settings.backing,
+                       region_settings.redis_url, region_settings.write_back_delay});
                 }
                 done(page, origin);
               });
 }
 
-void RegionCatalog::drop(const Drop& verb, Configured done) {
-  Found begin = [this, force = verb.force, done = std::move(done)](const Status& status,
-                                                                   const Region& region) mutable {
+void RegionCatalog::drop(const Drop& verb, ConfigureCallback done) {
+  FindCallback on_fetched = [this, force = verb.force, done = std::move(done)](
+                                const Status& status, const Region& region) mutable {
     if (!status.ok() || region.settings_id == 0) {
       return done(status.ok() ? Status(Code::kNotFound, "the region has no settings") : status,
                   false);
@@ -422,12 +428,12 @@ void RegionCatalog::drop(const Drop& verb, Configured done) {
                    });
   };
   const std::string name(verb.region);
-  keyspaces_.resolve(name, [this, name, begin = std::move(begin)](const Status& status,
-                                                                  kv::KeyspaceId keyspace) mutable {
+  keyspaces_.resolve(name, [this, name, on_fetched = std::move(on_fetched)](
+                               const Status& status, kv::KeyspaceId keyspace) mutable {
     if (status.ok()) {
-      fetch(name, keyspace, std::move(begin));
+      fetch(name, keyspace, std::move(on_fetched));
     } else {
-      begin(status, {});
+      on_fetched(status, {});
     }
   });
 }
@@ -435,7 +441,7 @@ void RegionCatalog::drop(const Drop& verb, Configured done) {
 // Deletes the settings of a region. If the region keeps its values in the memory of the group
 // leaders (epoch() is not 0), it is closed there first. The caller must then have stored
 // `is_dropping` in the settings, so that any node can finish an interrupted removal.
-void RegionCatalog::remove(const Region& region, bool force, Configured done) {
+void RegionCatalog::remove(const Region& region, bool force, ConfigureCallback done) {
   auto delete_settings = [this, region,
                           done = std::move(done)](const Status& close_status) mutable {
     if (!close_status.ok()) {
@@ -449,10 +455,10 @@ void RegionCatalog::remove(const Region& region, bool force, Configured done) {
                   // Any node may finish the removal. If another node was faster, that counts as
                   // success.
                   const Code code = answer.status().code();
-                  const bool is_gone =
+                  const bool is_already_removed =
                       is_dropping && (code == Code::kNotFound || code == Code::kPreconditionFailed);
                   if (alive) {
-                    done(is_gone ? Status() : answer.status(), false);
+                    done(is_already_removed ? Status() : answer.status(), false);
                   }
                 });
   };

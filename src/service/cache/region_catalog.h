@@ -38,14 +38,14 @@ struct Settings {
   Duration ttl = {};  // zero means no expiry
   // Only regions from before format level 3 store kNone. Later ones have a volatile keyspace.
   BackingKind backing = BackingKind::kKeyspace;
-  std::string redis = {};    // the address of the server
-  Duration write_back = {};  // zero: write-through
-  bool is_dropping = false;  // the settings are being removed, and never change again
+  std::string redis_url = {};      // the address of the server
+  Duration write_back_delay = {};  // zero: write-through
+  bool is_dropping = false;        // the settings are being removed, and never change again
 
   // Returns true if the values live in the memory of their group's leader (their "home"), and are
   // written to a Raft log only later or never.
   [[nodiscard]] bool is_unlogged() const {
-    return backing != BackingKind::kKeyspace || write_back != Duration();
+    return backing != BackingKind::kKeyspace || write_back_delay != Duration();
   }
   static void fields(auto& self, auto& io) {
     io("entries_max", self.entries_max);
@@ -53,8 +53,8 @@ struct Settings {
     io("eviction", self.eviction);
     io("ttl", self.ttl);
     io("backing", self.backing);
-    io("redis", self.redis);
-    io("write_back", self.write_back);
+    io("redis", self.redis_url);
+    io("write_back", self.write_back_delay);
     io("leaving", self.is_dropping);
   }
   bool operator==(const Settings&) const = default;
@@ -82,8 +82,8 @@ class RegionMigrator;
 
 class RegionCatalog {
  public:
-  using Found = UniqueFunction<void(const Status&, const Region&)>;
-  using Configured = UniqueFunction<void(const Status&, bool created)>;
+  using FindCallback = UniqueFunction<void(const Status&, const Region&)>;
+  using ConfigureCallback = UniqueFunction<void(const Status&, bool created)>;
 
   // `cluster`, `keyspaces` and `migrator` must outlive this object and every call.
   RegionCatalog(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& migrator)
@@ -93,18 +93,18 @@ class RegionCatalog {
 
   // Sets this node's in-memory cache. RegionCatalog passes the size limits of each region to that
   // cache.
-  void set_front(coherence::CacheFront& front) { front_ = &front; }
+  void set_front(coherence::NodeCacheApi& front) { front_ = &front; }
 
-  // Looks up a region and passes it to `found`. The status is kNotFound if no keyspace has this
-  // name. If this node already knows the region, `found` runs before find() returns.
-  void find(std::string_view name, Found found);
+  // Looks up a region and passes it to `done`. The status is kNotFound if no keyspace has this
+  // name. If this node already knows the region, `done` runs before find() returns.
+  void find(std::string_view name, FindCallback done);
   // Returns the region if its settings are available on this node. If the result is null, the
   // caller must use the asynchronous find().
   [[nodiscard]] const Region* find_cached(std::string_view name);
   // Finds the region to which an unsaved write-back value belongs. Its settings must be at least as
   // new as `epoch`, under which the value was written (see Region::epoch()). Unlike find(), this
   // also returns settings that are being removed.
-  void find_with_min_epoch(const std::string& name, uint64_t epoch, Found found);
+  void find_with_min_epoch(const std::string& name, uint64_t epoch, FindCallback done);
   // Must be called with the outcome of each request for this region. If a group has rejected the
   // settings as stale, the next lookup fetches them from the meta group's leader.
   void invalidate_if_misrouted(kv::KeyspaceId keyspace, const Status& outcome) {
@@ -120,12 +120,12 @@ class RegionCatalog {
   // Creates or changes the region's settings. Also creates the region's keyspace if that is
   // missing: a volatile one for the backing 'none', and otherwise one with a partition in each
   // group.
-  void configure(const Configure& verb, Configured done);
+  void configure(const Configure& verb, ConfigureCallback done);
   // Returns the regions that have settings. The page is valid while `done` runs.
-  using Listed = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
-  void list(const ListSettings& verb, ReadMode mode, Listed done);
+  using ListCallback = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
+  void list(const ListSettings& verb, ReadMode mode, ListCallback done);
   // Removes the region's settings. Fails with kNotFound if it has none.
-  void drop(const Drop& verb, Configured done);
+  void drop(const Drop& verb, ConfigureCallback done);
 
  private:
   struct NameHash {
@@ -136,21 +136,21 @@ class RegionCatalog {
   [[nodiscard]] LocalReadView read_local_catalog() const;
   [[nodiscard]] Region read_local_region(const std::string& name, kv::KeyspaceId keyspace) const;
   // Reads the settings from the meta group.
-  void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
+  void fetch(const std::string& name, kv::KeyspaceId keyspace, FindCallback done,
              bool is_internal = false);
   void refresh(const std::string& name, kv::KeyspaceId keyspace);
   void complete_lookups(const std::string& name, const Status& status, const Region& region);
   void cache_region(const Region& region);
   using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
   [[nodiscard]] bool needs_volatile_keyspace(const Configure& update) const;
-  void update_settings(SettingsUpdate update, kv::KeyspaceId keyspace, Configured done);
-  // Stores `settings` if the region's current settings are still those in `before`
+  void update_settings(SettingsUpdate update, kv::KeyspaceId keyspace, ConfigureCallback done);
+  // Stores `settings` if the region's current settings are still those in `current`
   // (compare-and-swap).
-  void store_settings(const Region& before, const Settings& settings, Found done);
-  void remove(const Region& region, bool force, Configured done);
+  void store_settings(const Region& current, const Settings& settings, FindCallback done);
+  void remove(const Region& region, bool force, ConfigureCallback done);
 
   Proposer& cluster_;
-  coherence::CacheFront* front_ = nullptr;
+  coherence::NodeCacheApi* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
   RegionMigrator& migrator_;
   meta::Api meta_;
@@ -159,7 +159,8 @@ class RegionCatalog {
   std::unordered_map<std::string, Region, NameHash, std::equal_to<>> cache_;
   Index cache_index_;
   std::set<kv::KeyspaceId> stale_regions_;  // regions whose settings a group has rejected as stale
-  std::map<std::string, std::vector<Found>> pending_lookups_;  // callers that wait for refresh()
+  std::map<std::string, std::vector<FindCallback>>
+      pending_lookups_;  // callers that wait for refresh()
   ObjectLifetime lifetime_;
 };
 

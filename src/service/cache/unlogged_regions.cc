@@ -11,8 +11,8 @@ namespace {
 
 using coherence::HomeAnswer;
 using coherence::HomeRequest;
-using Known = HomeAnswer::KeyState;
-using Step = HomeRequest::Verb;
+using KeyState = HomeAnswer::KeyState;
+using HomeOperation = HomeRequest::Verb;
 
 // How long a node may keep a key locked (claimed) for one access to the backing store. After that,
 // another node may access the key, and the store then rejects late requests of the first node.
@@ -39,7 +39,7 @@ Status load_status_for_client(const Status& status) {
 // true if there is nothing more to do: the request failed, the write's condition was false, or an
 // earlier attempt has already applied the write.
 bool is_write_finished(const Status& status, const HomeAnswer& answer) {
-  return !status.ok() || !answer.succeeded || answer.state == Known::kRepeated;
+  return !status.ok() || !answer.succeeded || answer.state == KeyState::kDuplicate;
 }
 
 }  // namespace
@@ -89,10 +89,10 @@ void UnloggedRegions::send_to_leader(const KeyLocationRef& location, HomeRequest
 
 void UnloggedRegions::get(const KeyLocationRef& location, Done done) {
   send_to_leader(
-      location, {.verb = Step::kGet},
+      location, {.verb = HomeOperation::kGet},
       [this, location, done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                                const AnswerOrigin& origin) mutable {
-        const bool is_known = answer.state == Known::kValue || answer.state == Known::kAbsent;
+        const bool is_known = answer.state == KeyState::kValue || answer.state == KeyState::kAbsent;
         if (!status.ok() || is_known || backing_of(location->region) == nullptr) {
           done(status, answer, origin);
         } else {
@@ -110,19 +110,19 @@ void UnloggedRegions::load(const KeyLocationRef& location, int fence_retries, Do
     return;
   }
   send_to_leader(
-      location, {.verb = Step::kClaim, .ttl = kAccessLease, .wait_if_claimed = true},
+      location, {.verb = HomeOperation::kClaim, .ttl = kAccessLease, .wait_if_claimed = true},
       [this, location, fence_retries, done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         if (!status.ok() || !answer.succeeded) {
           done(status, answer, origin);
           return;
         }
-        const uint64_t claim_token = answer.number;
+        const uint64_t claim_token = answer.version;
         // The leader knows that the key was deleted. Do not read the backing store: with write-back
         // caching, the deletion may not have reached the store yet.
-        if (answer.state == Known::kAbsent) {
+        if (answer.state == KeyState::kAbsent) {
           release_claim(location, claim_token);
-          done(status, {.state = Known::kAbsent}, origin);
+          done(status, {.state = KeyState::kAbsent}, origin);
           return;
         }
         backing_of(location->region)
@@ -139,7 +139,8 @@ void UnloggedRegions::load(const KeyLocationRef& location, int fence_retries, Do
                        if (should_retry_fenced(load_status, fence_retries)) {
                          return load(location, fence_retries + 1, std::move(done));
                        }
-                       done(load_status_for_client(load_status), {.state = Known::kAbsent}, origin);
+                       done(load_status_for_client(load_status), {.state = KeyState::kAbsent},
+                            origin);
                        return;
                      }
                      // Other programs may write to the store, so this copy expires after the
@@ -150,7 +151,7 @@ void UnloggedRegions::load(const KeyLocationRef& location, int fence_retries, Do
                      cache_at_leader(location,
                                      {.value = value.value,
                                       .ttl = is_region_ttl_shorter ? ttl : value.ttl,
-                                      .is_loaded = true},
+                                      .is_from_backing_store = true},
                                      claim_token, std::move(done));
                    });
       });
@@ -162,29 +163,30 @@ void UnloggedRegions::load(const KeyLocationRef& location, int fence_retries, Do
 // due to changed region settings, because readers may now use a different store.
 void UnloggedRegions::cache_at_leader(const KeyLocationRef& location, const Write& write,
                                       uint64_t claim_token, Done done) {
-  send_to_leader(location,
-                 {.verb = Step::kPut,
-                  .value = write.value,
-                  .ttl = write.ttl,
-                  .condition = HomeRequest::Condition::kNumber,
-                  .number = claim_token,
-                  .write_id = write.write_id},
-                 [value = std::string(write.value), is_loaded = write.is_loaded, claim_token,
-                  done = std::move(done)](const Status& status, const HomeAnswer& put_answer,
-                                          const AnswerOrigin& origin) mutable {
-                   if (is_misrouted(status)) {
-                     return done(is_loaded ? status : with_code(status, Code::kUnknownOutcome), {},
-                                 origin);
-                   }
-                   const bool is_cached = status.ok() && put_answer.succeeded;
-                   done(Status(),
-                        {.state = Known::kValue,
-                         .succeeded = true,
-                         .number = is_cached ? put_answer.number : claim_token,
-                         .expires_at = is_cached ? put_answer.expires_at : Stamp::never(),
-                         .value = value},
-                        origin);
-                 });
+  send_to_leader(
+      location,
+      {.verb = HomeOperation::kPut,
+       .value = write.value,
+       .ttl = write.ttl,
+       .condition = HomeRequest::Condition::kVersion,
+       .expected_version = claim_token,
+       .write_id = write.write_id},
+      [value = std::string(write.value), is_from_backing_store = write.is_from_backing_store,
+       claim_token, done = std::move(done)](const Status& status, const HomeAnswer& put_answer,
+                                            const AnswerOrigin& origin) mutable {
+        if (is_misrouted(status)) {
+          return done(is_from_backing_store ? status : with_code(status, Code::kUnknownOutcome), {},
+                      origin);
+        }
+        const bool is_cached = status.ok() && put_answer.succeeded;
+        done(Status(),
+             {.state = KeyState::kValue,
+              .succeeded = true,
+              .version = is_cached ? put_answer.version : claim_token,
+              .expires_at = is_cached ? put_answer.expires_at : Stamp::never(),
+              .value = value},
+             origin);
+      });
 }
 
 // ---- writes -------------------------------------------------------------------------------------
@@ -194,22 +196,22 @@ void UnloggedRegions::write(const KeyLocationRef& location, const Write& write, 
   const bool has_store = backing_of(location->region) != nullptr;
   if (has_store && write.condition == HomeRequest::Condition::kAbsent) {
     put_if_absent(location, write, std::move(done));
-  } else if (has_store && settings.write_back == Duration()) {
+  } else if (has_store && settings.write_back_delay == Duration()) {
     write_through(location, write, std::move(done));
   } else if (has_store && write.is_delete) {
     // A delete must report whether the key had a value. Read the key first, because only the
     // backing store knows that if the key is not cached.
-    get(location,
-        [this, location, write = write, done = std::move(done)](
-            const Status& status, const HomeAnswer& found, const AnswerOrigin& origin) mutable {
-          // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
-          // `age`), the first attempt may have deleted the value, and only the leader knows that.
-          if (!status.ok() || (found.state != Known::kValue && write.write_id.age == Duration())) {
-            done(status, {.succeeded = status.ok()}, origin);
-          } else {
-            write_to_leader(location, write, std::move(done));
-          }
-        });
+    get(location, [this, location, write = write, done = std::move(done)](
+                      const Status& status, const HomeAnswer& found,
+                      const AnswerOrigin& origin) mutable {
+      // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
+      // `age`), the first attempt may have deleted the value, and only the leader knows that.
+      if (!status.ok() || (found.state != KeyState::kValue && write.write_id.age == Duration())) {
+        done(status, {.succeeded = status.ok()}, origin);
+      } else {
+        write_to_leader(location, write, std::move(done));
+      }
+    });
   } else {
     write_to_leader(location, write, std::move(done));
   }
@@ -219,11 +221,11 @@ void UnloggedRegions::write_to_leader(const KeyLocationRef& location, const Writ
                                       Done done) {
   const bool has_store = backing_of(location->region) != nullptr;
   send_to_leader(location,
-                 {.verb = write.is_delete ? Step::kRemove : Step::kPut,
+                 {.verb = write.is_delete ? HomeOperation::kRemove : HomeOperation::kPut,
                   .value = write.value,
                   .ttl = write.ttl,
                   .condition = write.condition,
-                  .number = write.number,
+                  .expected_version = write.expected_version,
                   .write_back_region =
                       has_store ? std::string_view(location->region.name) : std::string_view(),
                   .write_id = write.write_id},
@@ -236,7 +238,7 @@ void UnloggedRegions::write_to_leader(const KeyLocationRef& location, const Writ
 void UnloggedRegions::put_if_absent(const KeyLocationRef& location, const Write& write, Done done) {
   send_to_leader(
       location,
-      {.verb = Step::kClaim,
+      {.verb = HomeOperation::kClaim,
        .ttl = kAccessLease,
        .wait_if_claimed = true,
        .write_id = write.write_id},
@@ -246,11 +248,11 @@ void UnloggedRegions::put_if_absent(const KeyLocationRef& location, const Write&
           done(status, answer, origin);
           return;
         }
-        write.condition = HomeRequest::Condition::kNumber;
-        write.number = answer.number;
+        write.condition = HomeRequest::Condition::kVersion;
+        write.expected_version = answer.version;
         write.value = value;
         // If the leader knows that the key was deleted, the backing store need not be checked.
-        if (answer.state == Known::kAbsent) {
+        if (answer.state == KeyState::kAbsent) {
           this->write(location, write, std::move(done));
         } else {
           put_if_absent_claimed(location, write, std::move(done));
@@ -261,7 +263,7 @@ void UnloggedRegions::put_if_absent(const KeyLocationRef& location, const Write&
 void UnloggedRegions::put_if_absent_claimed(const KeyLocationRef& location, const Write& write,
                                             Done done) {
   backing_of(location->region)
-      ->load({location->region, location->group, location->key, write.number},
+      ->load({location->region, location->group, location->key, write.expected_version},
              [this, location, write = write, value = std::string(write.value),
               alive = lifetime_.observe(), done = std::move(done)](
                  const Status& status, const BackingStore::Value& found) mutable {
@@ -274,13 +276,13 @@ void UnloggedRegions::put_if_absent_claimed(const KeyLocationRef& location, cons
                  this->write(location, write, std::move(done));
                  return;
                }
-               release_claim(location, write.number);
+               release_claim(location, write.expected_version);
                if (should_retry_fenced(status, write.fence_retries)) {
                  ++write.fence_retries;
                  write.condition = HomeRequest::Condition::kAbsent;
                  return put_if_absent(location, write, std::move(done));
                }
-               done(load_status_for_client(status), {.state = Known::kValue},
+               done(load_status_for_client(status), {.state = KeyState::kValue},
                     AnswerOrigin{location->group, {}, {}, {}});
              });
 }
@@ -295,10 +297,10 @@ void UnloggedRegions::write_through(const KeyLocationRef& location, const Write&
   }
   send_to_leader(
       location,
-      {.verb = Step::kForceClaim,
+      {.verb = HomeOperation::kForceClaim,
        .ttl = kAccessLease,
        .condition = write.condition,
-       .number = write.number,
+       .expected_version = write.expected_version,
        .wait_if_claimed = true,
        .write_id = write.write_id},
       [this, location, write = write, value = std::string(write.value), done = std::move(done)](
@@ -307,7 +309,7 @@ void UnloggedRegions::write_through(const KeyLocationRef& location, const Write&
         if (is_write_finished(status, answer)) {
           done(status, answer, origin);
         } else {
-          write_through_claimed(location, write, answer.number, std::move(done));
+          write_through_claimed(location, write, answer.version, std::move(done));
         }
       });
 }
@@ -337,12 +339,12 @@ void UnloggedRegions::write_through_claimed(const KeyLocationRef& location, cons
                // unchanged, so the value that the leader had cached before is still valid. In all
                // other cases the leader drops the key, and the next read loads it from the store.
                const bool is_unchanged = status.code() == Code::kUnavailable;
-               end_claim(location, is_unchanged ? Step::kRestore : Step::kRemove, claim_token,
-                         status.ok() ? write.write_id : coherence::WriteId());
+               end_claim(location, is_unchanged ? HomeOperation::kRestore : HomeOperation::kRemove,
+                         claim_token, status.ok() ? write.write_id : coherence::WriteId());
                done(status,
                     {.succeeded = status.ok(),
-                     .number = claim_token,
-                     .count = existed ? uint64_t{1} : 0},
+                     .version = claim_token,
+                     .removed_count = existed ? uint64_t{1} : 0},
                     AnswerOrigin{location->group, {}, {}, {}});
              });
 }
@@ -354,16 +356,16 @@ void UnloggedRegions::retry_write_through(const KeyLocationRef& location, const 
                                           uint64_t claim_token, Done done) {
   send_to_leader(
       location,
-      {.verb = Step::kForceClaim,
+      {.verb = HomeOperation::kForceClaim,
        .ttl = kAccessLease,
-       .condition = HomeRequest::Condition::kNumber,
-       .number = claim_token,
+       .condition = HomeRequest::Condition::kVersion,
+       .expected_version = claim_token,
        .write_id = write.write_id},
       [this, location, write = write, value = std::string(write.value), done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         write.value = value;
         if (!is_write_finished(status, answer)) {
-          return write_through_claimed(location, write, answer.number, std::move(done));
+          return write_through_claimed(location, write, answer.version, std::move(done));
         }
         // The backing store has rejected the write, so it certainly had no effect.
         if (status.ok()) {
@@ -378,20 +380,20 @@ void UnloggedRegions::retry_write_through(const KeyLocationRef& location, const 
 
 // ---- claims -------------------------------------------------------------------------------------
 
-void UnloggedRegions::claim(const KeyLocationRef& location, Duration lease, Done done) {
-  send_to_leader(location, {.verb = Step::kLoad, .ttl = lease}, std::move(done));
+void UnloggedRegions::claim_load(const KeyLocationRef& location, Duration lease, Done done) {
+  send_to_leader(location, {.verb = HomeOperation::kLoad, .ttl = lease}, std::move(done));
 }
 
 void UnloggedRegions::release_claim(const KeyLocationRef& location, uint64_t claim_token) {
-  end_claim(location, Step::kRemove, claim_token);
+  end_claim(location, HomeOperation::kRemove, claim_token);
 }
 
 void UnloggedRegions::end_claim(const KeyLocationRef& location, HomeRequest::Verb verb,
                                 uint64_t claim_token, const coherence::WriteId& write_id) {
   send_to_leader(location,
                  {.verb = verb,
-                  .condition = HomeRequest::Condition::kNumber,
-                  .number = claim_token,
+                  .condition = HomeRequest::Condition::kVersion,
+                  .expected_version = claim_token,
                   .write_id = write_id},
                  [](const Status&, const HomeAnswer&, const AnswerOrigin&) {});
 }
@@ -413,19 +415,19 @@ void UnloggedRegions::sweep_all_groups(const Region& region, const HomeRequest& 
   sweep->done = std::move(done);
   // `step` holds only a weak pointer to its own InvalidationSweep, to avoid a reference cycle.
   sweep->step = [this, weak = std::weak_ptr<InvalidationSweep>(sweep), verb = request.verb,
-                 waits = request.wait_if_claimed](const KeyLocationRef& location) {
-    send_to_leader(location, {.verb = verb, .wait_if_claimed = waits},
+                 wait_if_claimed = request.wait_if_claimed](const KeyLocationRef& location) {
+    send_to_leader(location, {.verb = verb, .wait_if_claimed = wait_if_claimed},
                    [location, sweep = weak.lock()](const Status& status, const HomeAnswer& answer,
                                                    const AnswerOrigin& origin) {
-                     sweep->count += answer.count;
+                     sweep->count += answer.removed_count;
                      if (!status.ok()) {
                        sweep->failure = status;
                      }
                      if (status.ok() && !answer.succeeded) {
                        sweep->step(location);
                      } else if (--sweep->pending_groups == 0) {
-                       sweep->done(sweep->failure, {.succeeded = true, .count = sweep->count},
-                                   origin);
+                       sweep->done(sweep->failure,
+                                   {.succeeded = true, .removed_count = sweep->count}, origin);
                      }
                    });
   };

@@ -10,7 +10,7 @@
 //   write-through   claim the key at the home, write to the store, then write to the home
 //   write-back      write to the home, which saves the value later (write_back_flusher.h)
 //
-// Everything runs on one loop. The kv::Api, the CacheFront and the backings must outlive this
+// Everything runs on one loop. The kv::Api, the NodeCacheApi and the backings must outlive this
 // object.
 #pragma once
 
@@ -52,7 +52,7 @@ class UnloggedRegions {
   UnloggedRegions(const UnloggedRegions&) = delete;
   UnloggedRegions& operator=(const UnloggedRegions&) = delete;
 
-  void set_front(coherence::CacheFront& front) { front_ = &front; }
+  void set_front(coherence::NodeCacheApi& front) { front_ = &front; }
   void set_backing(BackingKind kind, BackingStore& backing) {
     backings_[static_cast<size_t>(kind)] = &backing;
   }
@@ -68,16 +68,17 @@ class UnloggedRegions {
     Duration ttl = {};  // zero means no expiry
     bool is_delete = false;
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
-    uint64_t number = 0;
+    uint64_t expected_version = 0;
     coherence::WriteId write_id = {};
-    bool is_loaded = false;  // the value was read from the backing store, not written by a client
-    int fence_retries = 0;   // retries so far because the store had seen a larger fencing number
+    bool is_from_backing_store =
+        false;              // the value was read from the backing store, not written by a client
+    int fence_retries = 0;  // retries so far because the store had seen a larger fencing number
   };
   // Writes or removes a value. `succeeded` in the response says whether the condition held.
   void write(const KeyLocationRef& location, const Write& write, Done done);
   // Requests the exclusive right to load a missing value. The request is denied while another
   // client holds that right.
-  void claim(const KeyLocationRef& location, Duration lease, Done done);
+  void claim_load(const KeyLocationRef& location, Duration lease, Done done);
   void release_claim(const KeyLocationRef& location, uint64_t claim_token);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One
   // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
@@ -102,7 +103,7 @@ class UnloggedRegions {
                        Done done);
 
   kv::Api& kv_;
-  coherence::CacheFront* front_ = nullptr;
+  coherence::NodeCacheApi* front_ = nullptr;
   std::array<BackingStore*, kBackingKinds> backings_ = {};
   // A node that shuts down completes its open requests after this object has been destroyed.
   ObjectLifetime lifetime_;

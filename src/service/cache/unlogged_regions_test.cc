@@ -24,9 +24,9 @@ class UnloggedRegionsTest : public ::testing::Test {
     caches.set_front(front);
     caches.set_backing(BackingKind::kRedis, redis);
     EXPECT_EQ(configure({.region = "plain", .backing = BackingKind::kNone}), "created");
-    EXPECT_EQ(configure({.region = "redis", .backing = BackingKind::kRedis, .redis = kServer}),
+    EXPECT_EQ(configure({.region = "redis", .backing = BackingKind::kRedis, .redis_url = kServer}),
               "created");
-    EXPECT_EQ(configure({.region = "later", .write_back = Duration::seconds(1)}), "created");
+    EXPECT_EQ(configure({.region = "later", .write_back_delay = Duration::seconds(1)}), "created");
   }
 
   template <class V, class Show>
@@ -61,8 +61,8 @@ class UnloggedRegionsTest : public ::testing::Test {
   }
   std::string load(std::string_view region) {
     return ask(Load{region, "k"}, [this](const LoadResult& loaded) {
-      number = loaded.load.none() ? number : loaded.load;
-      return loaded.found ? std::string(loaded.value) : loaded.load.none() ? "wait" : "load";
+      number = loaded.load_token.none() ? number : loaded.load_token;
+      return loaded.found ? std::string(loaded.value) : loaded.load_token.none() ? "wait" : "load";
     });
   }
   std::string store(std::string_view region, std::string_view value) {
@@ -356,7 +356,7 @@ TEST_F(UnloggedRegionsTest, a_backing_store_access_that_was_overtaken_is_retried
 
 TEST_F(UnloggedRegionsTest, a_stopping_node_flushes_dirty_values_at_once_and_reports_completion) {
   size_t wakes = 0;
-  caches.on_wait([&wakes] { ++wakes; });
+  caches.set_wake_callback([&wakes] { ++wakes; });
   EXPECT_EQ(put("later", "v"), "stored");
   pass({});
   EXPECT_FALSE(caches.is_flushed());
@@ -367,14 +367,14 @@ TEST_F(UnloggedRegionsTest, a_stopping_node_flushes_dirty_values_at_once_and_rep
   EXPECT_LE(caches.next_poll(), polled);
   pass({});
   EXPECT_TRUE(caches.is_flushed());
-  caches.on_wait([] {});
+  caches.set_wake_callback([] {});
 }
 
 TEST_F(UnloggedRegionsTest, concurrent_writes_to_a_slow_backing_store_are_limited) {
   ASSERT_EQ(configure({.region = "slow",
                        .backing = BackingKind::kRedis,
-                       .redis = kServer,
-                       .write_back = Duration::millis(1)}),
+                       .redis_url = kServer,
+                       .write_back_delay = Duration::millis(1)}),
             "created");
   redis.holds = true;
   for (int key = 0; key < 2'100; ++key) {
@@ -393,7 +393,8 @@ TEST_F(UnloggedRegionsTest, concurrent_writes_to_a_slow_backing_store_are_limite
 
 TEST_F(UnloggedRegionsTest, info_has_the_settings_and_the_usage_of_each_node) {
   const auto shown = [](const RegionInfo& info) {
-    return std::to_string(info.write_back.millis()) + " ms, " + std::to_string(info.nodes.size());
+    return std::to_string(info.write_back_delay.millis()) + " ms, " +
+           std::to_string(info.nodes.size());
   };
   EXPECT_EQ(ask(Info{"later"}, shown), "1000 ms, 1");
   caches.set_stats_collector([](kv::KeyspaceId, auto tell) { tell({{.node = 1}, {.node = 2}}); });
@@ -521,8 +522,8 @@ TEST_F(UnloggedRegionsTest,
 TEST_F(UnloggedRegionsTest, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
   EXPECT_EQ(configure({.region = "both",
                        .backing = BackingKind::kRedis,
-                       .redis = kServer,
-                       .write_back = Duration::seconds(1)}),
+                       .redis_url = kServer,
+                       .write_back_delay = Duration::seconds(1)}),
             "created");
   EXPECT_EQ(put("both", "v"), "stored");
   redis.is_gone = true;
@@ -553,20 +554,22 @@ TEST_F(UnloggedRegionsTest, a_caller_that_may_only_write_cannot_read_by_loading)
 }
 
 TEST_F(UnloggedRegionsTest, the_password_of_a_backing_server_may_change_but_not_its_address) {
-  EXPECT_EQ(configure({.region = "redis", .redis = "redis://:secret@localhost"}), "changed");
-  EXPECT_EQ(configure({.region = "redis", .redis = "redis://localhost/1"}), "precondition_failed");
+  EXPECT_EQ(configure({.region = "redis", .redis_url = "redis://:secret@localhost"}), "changed");
+  EXPECT_EQ(configure({.region = "redis", .redis_url = "redis://localhost/1"}),
+            "precondition_failed");
 }
 
 TEST_F(UnloggedRegionsTest, invalid_settings_are_refused) {
   EXPECT_EQ(configure({.region = "x", .backing = BackingKind::kRedis}), "invalid_argument");
-  EXPECT_EQ(configure({.region = "x", .redis = kServer}), "invalid_argument");
+  EXPECT_EQ(configure({.region = "x", .redis_url = kServer}), "invalid_argument");
   EXPECT_EQ(
-      configure({.region = "x", .backing = BackingKind::kNone, .write_back = Duration::seconds(1)}),
+      configure(
+          {.region = "x", .backing = BackingKind::kNone, .write_back_delay = Duration::seconds(1)}),
       "invalid_argument");
   EXPECT_EQ(configure({.region = "plain", .backing = BackingKind::kKeyspace}),
             "precondition_failed");
   EXPECT_EQ(configure({.region = "plain", .entries_max = 5}), "changed");
-  EXPECT_EQ(configure({.region = "later", .write_back = Duration()}), "precondition_failed");
+  EXPECT_EQ(configure({.region = "later", .write_back_delay = Duration()}), "precondition_failed");
 }
 
 TEST_F(UnloggedRegionsTest, a_caller_needs_the_rights_over_the_keys) {

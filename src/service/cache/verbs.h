@@ -59,7 +59,7 @@ struct Put {
       .name = "put",
       .text = "Store a value. Once the request has succeeded, no node serves the old value.",
       .http = "POST /v1/caches/{region}/put",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "stored",
       .hooks = {.need = true}};
   std::string_view region = {};
@@ -81,7 +81,7 @@ struct Delete {
   static constexpr Verb kVerb = {.name = "delete",
                                  .text = "Delete values. Keys without a value are ignored.",
                                  .http = "POST /v1/caches/{region}/delete",
-                                 .reply = "count",
+                                 .reply_field = "count",
                                  .cli_text = "deleted {count}",
                                  .hooks = {.need = true}};
   std::string_view region = {};
@@ -104,7 +104,7 @@ struct Cas {
       .name = "cas",
       .text = "Compare and swap: store the value if the key still has this version.",
       .http = "POST /v1/caches/{region}/cas",
-      .reply = "swapped",
+      .reply_field = "swapped",
       .cli_text = "{swapped?stored:not stored, the key has another version}",
       .hooks = {.need = true}};
   static constexpr Rule kVersion = {
@@ -134,8 +134,8 @@ struct CasMany {
   static constexpr Verb kVerb = {.name = "cas_many",
                                  .text = "Compare and swap many keys, each independently.",
                                  .http = "POST /v1/caches/{region}/cas_many",
-                                 .word = "casmany",
-                                 .reply = "results",
+                                 .command_name = "casmany",
+                                 .reply_field = "results",
                                  .hooks = {.need = true}};
   struct Item {
     std::string_view key = {};
@@ -171,8 +171,8 @@ struct PutMany {
   static constexpr Verb kVerb = {.name = "put_many",
                                  .text = "Store many values.",
                                  .http = "POST /v1/caches/{region}/put_many",
-                                 .word = "putmany",
-                                 .reply = "count",
+                                 .command_name = "putmany",
+                                 .reply_field = "count",
                                  .cli_text = "stored {count}",
                                  .hooks = {.need = true}};
   struct Item {
@@ -227,7 +227,7 @@ struct Load {
   }
   // Returns true if another client is loading the value, so that the caller has to wait.
   [[nodiscard]] static bool is_empty(const LoadResult& answer) {
-    return !answer.found && answer.load.none();
+    return !answer.found && answer.load_token.none();
   }
   void need(auto& needs) const { need_key(needs, rights::kRead | rights::kWrite, key); }
   bool operator==(const Load&) const = default;
@@ -241,21 +241,21 @@ struct CompleteLoad {
           "Store a loaded value. Fails with precondition_failed if the key was written or deleted "
           "since load, or if the lease has expired.",
       .http = "POST /v1/caches/{region}/store",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "stored",
       .hooks = {.need = true}};
-  static constexpr Rule kLoad = {
+  static constexpr Rule kLoadToken = {
       .min = 1, .text = "The token from the 'load' response.", .example = "17"};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
-  LoadAttemptId load = {};
+  LoadAttemptId load_token = {};
   Duration ttl = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region, kRegion);
     io("key", self.key, kKey);
     io("value", self.value, kValue);
-    io("load", self.load, kLoad);
+    io("load", self.load_token, kLoadToken);
     io("ttl", self.ttl, kTtl);
   }
   void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
@@ -268,7 +268,7 @@ struct Invalidate {
                                  .text = "Delete all values whose keys begin with a prefix.",
                                  .rights = rights::kWrite | rights::kDangerous,
                                  .http = "POST /v1/caches/{region}/invalidate",
-                                 .reply = "count",
+                                 .reply_field = "count",
                                  .cli_text = "deleted {count}",
                                  .hooks = {.need = true}};
   static constexpr Rule kPrefix = {.min = 1,
@@ -291,7 +291,7 @@ struct Get {
       .name = "get",
       .text = "Return the current value, from the node's memory if it is cached there.",
       .http = "POST /v1/caches/{region}/get",
-      .reply = "value",
+      .reply_field = "value",
       .hooks = {.need = true}};
   std::string_view region = {};
   std::string_view key = {};
@@ -309,7 +309,7 @@ struct GetMany {
       .name = "get_many",
       .text = "Return the current values of many keys. Each key is read separately.",
       .http = "POST /v1/caches/{region}/get_many",
-      .word = "getmany",
+      .command_name = "getmany",
       .hooks = {.need = true}};
   std::string_view region = {};
   std::vector<std::string_view> keys = {};
@@ -327,11 +327,11 @@ struct GetMany {
 
 // The requests about whole regions: their settings and statistics.
 
-inline constexpr Rule kOwnRegion = {.min = 1,
-                                    .max = limits::kNameBytesMax,
-                                    .text = kRegion.text,
-                                    .example = R"("sessions")",
-                                    .resource = ResourceRole::kName};
+inline constexpr Rule kRegionResource = {.min = 1,
+                                         .max = limits::kNameBytesMax,
+                                         .text = kRegion.text,
+                                         .example = R"("sessions")",
+                                         .resource = ResourceRole::kName};
 
 // Requires the admin right for all regions. It checks the empty name, which only a right without a
 // name prefix matches. Region settings need this protection because they decide where a whole
@@ -345,20 +345,20 @@ struct Configure {
       .text = "Create a region, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/caches/{region}",
-      .word = "set",
-      .reply = "ok",
+      .command_name = "set",
+      .reply_field = "ok",
       .cli_text = "{created?created:changed}",
       .hooks = {.need = true}};
   static constexpr Rule kEntries = {
       .min = 1,
       .text = "Maximum number of values that each node caches (default: 100000).",
       .example = "1000",
-      .word = "entries"};
+      .resp_name = "entries"};
   static constexpr Rule kBytes = {
       .min = 1,
       .text = "Maximum number of bytes that each node caches (default: 64 MiB).",
       .example = "67108864",
-      .word = "bytes"};
+      .resp_name = "bytes"};
   static constexpr Rule kEviction = {.text = "Eviction policy: s3-fifo or lru.",
                                      .example = R"("s3-fifo")"};
   static constexpr Rule kTtlOfRegion = {
@@ -380,24 +380,24 @@ struct Configure {
           "Acknowledge writes at once, and save them to the backing store after this delay. A "
           "crash loses unsaved writes. The default, 0, saves each write before acknowledging it.",
       .example = R"("1s")",
-      .word = "writeback"};
+      .resp_name = "writeback"};
   std::string_view region = {};
   std::optional<uint64_t> entries_max = {};
   std::optional<uint64_t> bytes_max = {};
   std::optional<coherence::EvictionPolicy> eviction = {};
   std::optional<Duration> ttl = {};
   std::optional<BackingKind> backing = {};
-  std::optional<std::string_view> redis = {};
-  std::optional<Duration> write_back = {};
+  std::optional<std::string_view> redis_url = {};
+  std::optional<Duration> write_back_delay = {};
   static void fields(auto& self, auto& io) {
-    io("region", self.region, kOwnRegion);
+    io("region", self.region, kRegionResource);
     io("entries_max", self.entries_max, kEntries);
     io("bytes_max", self.bytes_max, kBytes);
     io("eviction", self.eviction, kEviction);
     io("ttl", self.ttl, kTtlOfRegion);
     io("backing", self.backing, kBacking);
-    io("redis", self.redis, kRedis);
-    io("write_back", self.write_back, kWriteBack);
+    io("redis", self.redis_url, kRedis);
+    io("write_back", self.write_back_delay, kWriteBack);
   }
   void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const Configure&) const = default;
@@ -410,7 +410,7 @@ struct Drop {
       .text = "Remove the settings of a region. Its keyspace and its saved values are kept.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "removed",
       .hooks = {.need = true}};
   static constexpr Rule kForce = {
@@ -418,7 +418,7 @@ struct Drop {
   std::string_view region = {};
   bool force = false;
   static void fields(auto& self, auto& io) {
-    io("region", self.region, kOwnRegion);
+    io("region", self.region, kRegionResource);
     io("force", self.force, kForce);
   }
   void need(auto& needs) const { need_all_regions(needs); }
@@ -433,7 +433,7 @@ struct Info {
       .rights = rights::kRead,
       .http = "GET /v1/caches/{region}"};
   std::string_view region = {};
-  static constexpr void fields(auto& self, auto& io) { io("region", self.region, kOwnRegion); }
+  static constexpr void fields(auto& self, auto& io) { io("region", self.region, kRegionResource); }
   bool operator==(const Info&) const = default;
 };
 

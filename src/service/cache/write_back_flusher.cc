@@ -22,7 +22,7 @@ constexpr std::string_view kSaveRetryLabel = "cache_save";
 
 }  // namespace
 
-void WriteBackFlusher::set_front(coherence::CacheFront& front) {
+void WriteBackFlusher::set_front(coherence::NodeCacheApi& front) {
   front_ = &front;
   front.set_dirty_callback([this] {
     const bool is_idle = next_poll_ == Instant::never();
@@ -49,7 +49,7 @@ void WriteBackFlusher::poll(Instant now) {
   }
   now_ = now;
   std::erase_if(paused_until_, [now](const auto& pause) { return pause.second <= now; });
-  for (const DirtyValue& dirty_value : front_->store().take_orphans()) {
+  for (const DirtyValue& dirty_value : front_->store().take_orphaned_writes()) {
     save_orphan(dirty_value, kOrphanSaveAttempts);
   }
   for (const auto& [region_id, name, epoch] : front_->store().unsaved_regions()) {
@@ -59,7 +59,7 @@ void WriteBackFlusher::poll(Instant now) {
     regions_.find_with_min_epoch(
         name, epoch, lifetime_.guard([this](const Status& status, const Region& region) {
           if (!status.ok()) {
-            proposer_.note_retry(kSaveRetryLabel, status);
+            proposer_.report_retry(kSaveRetryLabel, status);
           } else {
             save_region(region);
           }
@@ -76,7 +76,7 @@ void WriteBackFlusher::save_region(const Region& region) {
   const BackingStore* const backing = unlogged_regions_.backing_of(region);
   const Stamp now = regions_.now();
   const Stamp dirty_before =
-      is_expedited_ || region.settings.is_dropping ? now : now - region.settings.write_back;
+      is_expedited_ || region.settings.is_dropping ? now : now - region.settings.write_back_delay;
   if (backing == nullptr) {
     return;
   }
@@ -104,8 +104,8 @@ void WriteBackFlusher::on_save_done(const DirtyValue& dirty_value, const Status&
   if (is_refused) {
     paused_until_[dirty_value.region] = now_ + kRejectionBackoff;
   }
-  proposer_.note_retry(kSaveRetryLabel, status.with_message("region " + dirty_value.region_name +
-                                                            ": " + status.message()));
+  proposer_.report_retry(kSaveRetryLabel, status.with_message("region " + dirty_value.region_name +
+                                                              ": " + status.message()));
   front_->store().on_save_result(
       dirty_value, is_refused ? WriteBackOutcome::kRefused : WriteBackOutcome::kFailed,
       status.message());
@@ -140,7 +140,7 @@ void WriteBackFlusher::save_orphan(const DirtyValue& dirty_value, int tries_left
 }
 
 void WriteBackFlusher::save(const Region& region, const DirtyValue& dirty_value,
-                            BackingStore::Saved done) {
+                            BackingStore::SaveCallback done) {
   // Reject the write if the region's settings have changed since it was made, because it may be
   // meant for another backing store. This only happens on a leader that has not yet noticed that it
   // was deposed.

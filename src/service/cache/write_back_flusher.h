@@ -23,15 +23,15 @@ class WriteBackFlusher final : public Polled {
   WriteBackFlusher(const WriteBackFlusher&) = delete;
   WriteBackFlusher& operator=(const WriteBackFlusher&) = delete;
 
-  void set_front(coherence::CacheFront& front);
+  void set_front(coherence::NodeCacheApi& front);
   // Called when the node is about to stop. From then on, dirty values are saved without delay.
   void expedite();
-  [[nodiscard]] bool is_done() const {
+  [[nodiscard]] bool is_flushed() const {
     return front_ == nullptr || (in_flight_.empty() && !front_->store().has_unsaved());
   }
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override { return next_poll_; }
-  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
  private:
   using DirtyValue = coherence::HomeStore::DirtyValue;
@@ -39,12 +39,12 @@ class WriteBackFlusher final : public Polled {
   void save_region(const Region& region);
   void on_save_done(const DirtyValue& dirty_value, const Status& status);
   void save_orphan(const DirtyValue& dirty_value, int tries_left);
-  void save(const Region& region, const DirtyValue& dirty_value, BackingStore::Saved done);
+  void save(const Region& region, const DirtyValue& dirty_value, BackingStore::SaveCallback done);
 
   Proposer& proposer_;
   RegionCatalog& regions_;
   UnloggedRegions& unlogged_regions_;
-  coherence::CacheFront* front_ = nullptr;
+  coherence::NodeCacheApi* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_poll_ = Instant::never();
   Instant now_;                               // the time of the last poll

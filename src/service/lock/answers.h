@@ -31,7 +31,7 @@ enum class WaitState : uint8_t {
   kCancelled = 4,
   // The owner was waiting for a lock that it already held (for example, to upgrade it), and an
   // operator force-released that lock.
-  kBroken = 5,
+  kForceReleased = 5,
   kDeadlock = 6,  // aborted to resolve a deadlock that spans several lock domains (namespaces)
 };
 
@@ -39,18 +39,19 @@ enum class WaitState : uint8_t {
 // the remaining time, so that the client need not rely on its own wall clock.
 inline constexpr Rule kLeaseEnd = {.remaining_field = "lease_left"};
 inline constexpr Rule kDeadline = {.remaining_field = "wait_left"};
-inline constexpr Rule kIfAny = {.omit_default = true};
+inline constexpr Rule kOmitIfDefault = {.omit_default = true};
 
-struct OwnerLease {              // the result of OpenOwner and Renew
-  OwnerIncarnation number = {};  // changes if the owner expires and is opened again
-  bool opened = false;           // true if the command created the owner
+struct OwnerLease {                   // the result of OpenOwner and Renew
+  OwnerIncarnation incarnation = {};  // changes if the owner expires and is opened again
+  bool created = false;               // true if the command created the owner
   Stamp lease_end = {};
-  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
+  uint64_t force_released_count =
+      0;  // how many locks have been force-released from this owner by Break
   static void fields(auto& self, auto& io) {
-    io("number", self.number);
-    io("opened", self.opened);
+    io("number", self.incarnation);
+    io("opened", self.created);
     io("lease_end", self.lease_end, kLeaseEnd);
-    io("broken", self.broken);
+    io("broken", self.force_released_count);
   }
   bool operator==(const OwnerLease&) const = default;
 };
@@ -65,9 +66,9 @@ struct CloseResult {      // the result of CloseOwner
 // and the query GetWait reports its outcome later.
 struct AcquireResult {
   bool granted = false;
-  Token token = {};    // the largest fencing token of the requested locks
-  Ticket ticket = {};  // `ticket`, `ahead` and `deadline` are set only if queued
-  uint64_t ahead = 0;  // waiters ahead of this request; with several locks, the maximum
+  Token token = {};            // the largest fencing token of the requested locks
+  Ticket ticket = {};          // `ticket`, `waiters_ahead` and `deadline` are set only if queued
+  uint64_t waiters_ahead = 0;  // waiters ahead of this request; with several locks, the maximum
   Stamp deadline = {};
   Stamp lease_end = {};
   static void fields(auto& self, auto& io) {
@@ -76,7 +77,7 @@ struct AcquireResult {
       io("token", self.token);
     } else {
       io("ticket", self.ticket);
-      io("ahead", self.ahead);
+      io("ahead", self.waiters_ahead);
       io("deadline", self.deadline, kDeadline);
     }
     io("lease_end", self.lease_end, kLeaseEnd);
@@ -86,8 +87,9 @@ struct AcquireResult {
 };
 
 struct ReleaseResult {
-  uint64_t left = 0;  // how many re-entrant holds, or semaphore permits, the owner still has
-  static void fields(auto& self, auto& io) { io("left", self.left); }
+  uint64_t remaining_count =
+      0;  // how many re-entrant holds, or semaphore permits, the owner still has
+  static void fields(auto& self, auto& io) { io("left", self.remaining_count); }
   bool operator==(const ReleaseResult&) const = default;
 };
 
@@ -115,9 +117,9 @@ struct ExpireResult {  // the result of ExpireDue: how many owners and waits exp
 
 struct WaitStatus {  // the result of the query GetWait
   WaitState state = WaitState::kNone;
-  Ticket ticket = {};  // identifies the owner's most recent wait
-  Token token = {};    // the fencing token, if the state is kGranted
-  uint64_t ahead = 0;  // number of waiters ahead in the queue, if the state is kWaiting
+  Ticket ticket = {};          // identifies the owner's most recent wait
+  Token token = {};            // the fencing token, if the state is kGranted
+  uint64_t waiters_ahead = 0;  // number of waiters ahead in the queue, if the state is kWaiting
   Stamp deadline = {};
   Stamp lease_end = {};
   std::string_view cycle = {};  // describes the cycle, if the state is kDeadlock
@@ -125,7 +127,7 @@ struct WaitStatus {  // the result of the query GetWait
     io("state", self.state);
     io("ticket", self.ticket);
     io("token", self.token);
-    io("ahead", self.ahead);
+    io("ahead", self.waiters_ahead);
     io("deadline", self.deadline);
     io("lease_end", self.lease_end);
     io("cycle", self.cycle);
@@ -140,7 +142,7 @@ struct WaitStatus {  // the result of the query GetWait
       io("token", wait.token);
     }
     if (wait.state == WaitState::kWaiting) {
-      io("ahead", wait.ahead);
+      io("ahead", wait.waiters_ahead);
       io("deadline", wait.deadline, kDeadline);
     }
     if (wait.state == WaitState::kDeadlock) {
@@ -148,7 +150,7 @@ struct WaitStatus {  // the result of the query GetWait
     }
   }
   struct ClientForm;
-  [[nodiscard]] ClientForm shown() const;
+  [[nodiscard]] ClientForm client_form() const;
   bool operator==(const WaitStatus&) const = default;
 };
 struct WaitStatus::ClientForm {
@@ -158,24 +160,24 @@ struct WaitStatus::ClientForm {
     io("lease_end", self.wait.lease_end, kLeaseEnd);
   }
 };
-inline WaitStatus::ClientForm WaitStatus::shown() const { return {*this}; }
+inline WaitStatus::ClientForm WaitStatus::client_form() const { return {*this}; }
 
 struct HeartbeatResult {
   struct LeaseStatus {
-    OwnerIncarnation number = {};  // none if the owner does not exist or has expired
-    Stamp lease_end = {};          // expiry time if no further heartbeat arrives
+    OwnerIncarnation incarnation = {};  // none if the owner does not exist or has expired
+    Stamp lease_end = {};               // expiry time if no further heartbeat arrives
     // Number of locks that an operator has force-released from this owner; if it grows, the client
     // must check which locks it still holds.
-    uint64_t broken = 0;
+    uint64_t force_released_count = 0;
     static void fields(auto& self, auto& io) {
-      io("number", self.number);
+      io("number", self.incarnation);
       io("lease_end", self.lease_end);
-      io("broken", self.broken);
+      io("broken", self.force_released_count);
     }
     bool operator==(const LeaseStatus&) const = default;
   };
-  std::vector<LeaseStatus> lives = {};  // one per owner of the request, in the same order
-  static void fields(auto& self, auto& io) { io("lives", self.lives); }
+  std::vector<LeaseStatus> leases = {};  // one per owner of the request, in the same order
+  static void fields(auto& self, auto& io) { io("lives", self.leases); }
   bool operator==(const HeartbeatResult&) const = default;
 };
 
@@ -218,7 +220,7 @@ struct Waiter {
   static void fields(auto& self, auto& io) {
     io("owner", self.owner);
     io("mode", self.mode);
-    io("permits", self.permits, kIfAny);
+    io("permits", self.permits, kOmitIfDefault);
     io("upgrade", self.is_upgrade);
     io("ticket", self.ticket);
     io("since", self.since);
@@ -227,9 +229,9 @@ struct Waiter {
   bool operator==(const Waiter&) const = default;
 };
 
-struct LockDetails {   // the result of the query Info
-  uint64_t limit = 0;  // total permits of a semaphore; 0 for a lock
-  uint64_t used = 0;   // permits in use
+struct LockDetails {          // the result of the query Info
+  uint64_t limit = 0;         // total permits of a semaphore; 0 for a lock
+  uint64_t used_permits = 0;  // permits in use
   // `holder_count` and `waiter_count` are exact even if the lists are truncated.
   uint64_t holder_count = 0;
   uint64_t waiter_count = 0;
@@ -237,17 +239,17 @@ struct LockDetails {   // the result of the query Info
   std::vector<Waiter> waiters = {};  // in queue order
   // Median and 99th percentile of the hold times of locks with the same name prefix, such as
   // "accounts/" (see HoldTimes).
-  Duration held_p50 = {};
-  Duration held_p99 = {};
+  Duration hold_time_p50 = {};
+  Duration hold_time_p99 = {};
   static void fields(auto& self, auto& io) {
-    io("limit", self.limit, kIfAny);
-    io("used", self.used, kIfAny);
+    io("limit", self.limit, kOmitIfDefault);
+    io("used", self.used_permits, kOmitIfDefault);
     io("holder_count", self.holder_count);
     io("waiter_count", self.waiter_count);
     io("holders", self.holders);
     io("waiters", self.waiters);
-    io("held_p50", self.held_p50, kIfAny);
-    io("held_p99", self.held_p99, kIfAny);
+    io("held_p50", self.hold_time_p50, kOmitIfDefault);
+    io("held_p99", self.hold_time_p99, kOmitIfDefault);
   }
   bool operator==(const LockDetails&) const = default;
 };
@@ -256,7 +258,7 @@ struct LockSummary {
   std::string_view name = {};
   Mode mode = Mode::kShared;  // the holders' mode, or the first waiter's if there are none
   uint64_t limit = 0;
-  uint64_t used = 0;
+  uint64_t used_permits = 0;
   uint64_t holders = 0;
   uint64_t waiters = 0;
   std::string_view owner = {};  // the first holder; empty if the lock is not held
@@ -264,12 +266,12 @@ struct LockSummary {
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("mode", self.mode);
-    io("limit", self.limit, kIfAny);
-    io("used", self.used, kIfAny);
+    io("limit", self.limit, kOmitIfDefault);
+    io("used", self.used_permits, kOmitIfDefault);
     io("holders", self.holders);
     io("waiters", self.waiters);
-    io("owner", self.owner, kIfAny);
-    io("token", self.token, kIfAny);
+    io("owner", self.owner, kOmitIfDefault);
+    io("token", self.token, kOmitIfDefault);
   }
   bool operator==(const LockSummary&) const = default;
 };
@@ -299,26 +301,27 @@ struct HeldLock {
 };
 
 struct OwnerDetails {  // the result of the query GetOwner
-  OwnerIncarnation number = {};
+  OwnerIncarnation incarnation = {};
   Duration lease = {};
   bool is_transient = false;  // the owner is removed when it releases its last lock
   uint64_t held_count = 0;
-  std::vector<HeldLock> held = {};  // sorted by name; may be truncated
+  std::vector<HeldLock> held_locks = {};  // sorted by name; may be truncated
   WaitStatus wait = {};
   std::vector<std::string_view> waits_for = {};
-  uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
+  uint64_t force_released_count =
+      0;  // how many locks have been force-released from this owner by Break
   static void fields(auto& self, auto& io) {
-    io("number", self.number);
+    io("number", self.incarnation);
     io("lease", self.lease);
     io("transient", self.is_transient);
     io("held_count", self.held_count);
-    io("held", self.held);
+    io("held", self.held_locks);
     io("wait", self.wait);
     io("waits_for", self.waits_for);
-    io("broken", self.broken);
+    io("broken", self.force_released_count);
   }
   struct ClientForm;
-  [[nodiscard]] ClientForm shown() const;
+  [[nodiscard]] ClientForm client_form() const;
   bool operator==(const OwnerDetails&) const = default;
 };
 
@@ -342,17 +345,17 @@ struct OwnerDetails::ClientForm {
   const OwnerDetails& owner;
   Wait wait;
   static void fields(auto& self, auto& io) {
-    io("number", self.owner.number);
+    io("number", self.owner.incarnation);
     io("lease", self.owner.lease);
     io("transient", self.owner.is_transient);
     io("lease_end", self.owner.wait.lease_end, kLeaseEnd);
-    io("broken", self.owner.broken);
+    io("broken", self.owner.force_released_count);
     io("held_count", self.owner.held_count);
-    io("held", self.owner.held);
+    io("held", self.owner.held_locks);
     io("wait", self.wait);
   }
 };
-inline OwnerDetails::ClientForm OwnerDetails::shown() const {
+inline OwnerDetails::ClientForm OwnerDetails::client_form() const {
   ClientForm form{*this, {wait, {}}};
   for (const std::string_view name : waits_for) {
     form.wait.locks.push_back({name});
@@ -373,13 +376,13 @@ struct LockStats {  // the result of the query Stats
       .text = "Waits that timed out.", .metric = "timed_out", .is_counter = true};
   static constexpr Rule kLeasesLost = {
       .text = "Owners whose lease expired.", .metric = "leases_lost", .is_counter = true};
-  static constexpr Rule kBroken = {
+  static constexpr Rule kForceReleased = {
       .text = "Locks that were force-released with 'break', counted once for each holder.",
       .metric = "broken",
       .is_counter = true};
-  static constexpr Rule kDetected = {
+  static constexpr Rule kDeadlocksDetected = {
       .text = "Deadlocks.", .metric = "deadlocks_detected", .is_counter = true};
-  static constexpr Rule kResolved = {
+  static constexpr Rule kDeadlocksResolved = {
       .text = "Deadlocks that were resolved by rejecting a lock request.",
       .metric = "deadlocks_resolved",
       .is_counter = true};
@@ -393,7 +396,7 @@ struct LockStats {  // the result of the query Stats
   uint64_t queued = 0;
   uint64_t timed_out = 0;
   uint64_t leases_lost = 0;
-  uint64_t broken = 0;
+  uint64_t force_released = 0;
   uint64_t deadlocks_detected = 0;
   uint64_t deadlocks_resolved = 0;
   static void fields(auto& self, auto& io) {
@@ -405,25 +408,25 @@ struct LockStats {  // the result of the query Stats
     io("queued", self.queued, kQueued);
     io("timed_out", self.timed_out, kTimedOut);
     io("leases_lost", self.leases_lost, kLeasesLost);
-    io("broken", self.broken, kBroken);
-    io("deadlocks_detected", self.deadlocks_detected, kDetected);
-    io("deadlocks_resolved", self.deadlocks_resolved, kResolved);
+    io("broken", self.force_released, kForceReleased);
+    io("deadlocks_detected", self.deadlocks_detected, kDeadlocksDetected);
+    io("deadlocks_resolved", self.deadlocks_resolved, kDeadlocksResolved);
   }
   bool operator==(const LockStats&) const = default;
 };
 
 // ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
 
-// Blocker: an owner that prevents a waiter from getting a lock. If `count` is 0, the waiter depends
-// on this particular owner, which holds the lock or is queued ahead of the waiter. If `count` is
-// positive, the blocker holds that many permits of a semaphore. The waiter then only needs enough
-// free permits, no matter who releases them.
+// Blocker: an owner that prevents a waiter from getting a lock. If `permits` is 0, the waiter
+// depends on this particular owner, which holds the lock or is queued ahead of the waiter. If
+// `permits` is positive, the blocker holds that many permits of a semaphore. The waiter then only
+// needs enough free permits, no matter who releases them.
 struct Blocker {
   std::string_view owner = {};
-  uint64_t count = 0;  // semaphore permits that the blocker holds
+  uint64_t permits = 0;  // semaphore permits that the blocker holds
   static void fields(auto& self, auto& io) {
     io("owner", self.owner);
-    io("count", self.count);
+    io("count", self.permits);
   }
   bool operator==(const Blocker&) const = default;
 };
@@ -466,10 +469,10 @@ struct WaitEdges {
 
 struct WaitGraphPage {  // the result of the query GetWaitEdges
   std::vector<WaitEdges> waits = {};
-  bool cut = false;  // true if waits were omitted because of the size limit
+  bool is_truncated = false;  // true if waits were omitted because of the size limit
   static void fields(auto& self, auto& io) {
     io("waits", self.waits);
-    io("cut", self.cut);
+    io("cut", self.is_truncated);
   }
   bool operator==(const WaitGraphPage&) const = default;
 };

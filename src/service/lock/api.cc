@@ -40,7 +40,7 @@ Status wait_error(const WaitStatus& status) {
     case WaitState::kTimedOut:
       return Status(Code::kTimeout, "the lock did not become free in time");
     case WaitState::kCancelled: return Status(Reason::kWaitCancelled);
-    case WaitState::kBroken:
+    case WaitState::kForceReleased:
       return Status(Code::kLeaseLost,
                     "the owner was waiting for a lock that it already held, and that lock was "
                     "force-released with 'break'");
@@ -90,7 +90,8 @@ uint64_t Api::wait(const Upgrade& upgrade, const CallOptions& options, WaitDone 
 }
 
 template <class V>
-uint64_t Api::send_acquire(const V& verb, const CallOptions& options, const Kept& client) {
+uint64_t Api::send_acquire(const V& verb, const CallOptions& options,
+                           const WaitingClientRef& client) {
   if (last_id_ == 0) {
     proposer().add_listener(*this);
   }
@@ -106,7 +107,7 @@ uint64_t Api::send_acquire(const V& verb, const CallOptions& options, const Kept
 
 void Api::on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
                               const AnswerOrigin& origin) {
-  if (const auto abandoned = abandoned_.extract(id); !abandoned.empty()) {
+  if (const auto abandoned = abandoned_calls_.extract(id); !abandoned.empty()) {
     undo_abandoned_acquire(abandoned.mapped(), answer);
     return;
   }
@@ -119,7 +120,7 @@ void Api::on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
     return;
   }
   found->second->ticket = answer->ticket;
-  found->second->index = origin.index;
+  found->second->queued_at_index = origin.index;
   const GroupId group = group_of(found->second->domain);
   groups_[group].calls_by_ticket.emplace(answer->ticket, id);
   groups_[group].unchecked_calls.push_back(id);
@@ -129,13 +130,13 @@ void Api::on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
   check_waits(group, false);
 }
 
-void Api::give_up(uint64_t wait_id) {
+void Api::cancel_call(uint64_t wait_id) {
   if (!waits_.contains(wait_id)) {
     return;
   }
-  const Kept client = remove_wait(wait_id);
+  const WaitingClientRef client = remove_wait(wait_id);
   if (client->ticket.none()) {
-    abandoned_.emplace(wait_id, client);
+    abandoned_calls_.emplace(wait_id, client);
   } else {
     cancel(client);
   }
@@ -144,7 +145,8 @@ void Api::give_up(uint64_t wait_id) {
 // Undoes an acquire whose client disconnected before the group responded. Does nothing if the
 // response is an error. If that error is an unknown outcome, the lock may have been granted, and
 // then stays held until the owner's lease expires.
-void Api::undo_abandoned_acquire(const Kept& client, const Result<AcquireResult>& answer) {
+void Api::undo_abandoned_acquire(const WaitingClientRef& client,
+                                 const Result<AcquireResult>& answer) {
   if (!answer.ok()) {
     return;
   }
@@ -159,7 +161,7 @@ void Api::undo_abandoned_acquire(const Kept& client, const Result<AcquireResult>
 // Cancels a wait whose client has given up. A retry with the same idempotency key shares the wait
 // (and its ticket) with the first call, so do nothing if such a call is still waiting. If the lock
 // was granted before the Cancel command arrived, release_if_granted() releases it.
-void Api::cancel(const Kept& client) {
+void Api::cancel(const WaitingClientRef& client) {
   if (groups_[group_of(client->domain)].calls_by_ticket.contains(client->ticket)) {
     return;
   }
@@ -171,7 +173,7 @@ void Api::cancel(const Kept& client) {
        }));
 }
 
-void Api::release_if_granted(const Kept& client) {
+void Api::release_if_granted(const WaitingClientRef& client) {
   if (client->requested_counts.empty()) {
     return;
   }
@@ -188,19 +190,20 @@ void Api::release_if_granted(const Kept& client) {
 // token of that grant. A release needs the lock's own token, and a reentrant acquire keeps the
 // older token. So the function first queries the owner's locks. A lock with a token larger than
 // `grant_token` belongs to a later acquire, and is not released.
-void Api::release_unclaimed_grant(const Kept& client, Token grant_token, std::string_view after) {
+void Api::release_unclaimed_grant(const WaitingClientRef& client, Token grant_token,
+                                  std::string_view after) {
   if (client->requested_counts.empty()) {
     return;
   }
   call(GetOwner{client->owner_ref(), after}, {.is_internal = true},
        lifetime_.guard([this, client, grant_token](const Result<OwnerDetails>& owner,
                                                    const AnswerOrigin&) {
-         if (!owner.ok() || owner->held.empty()) {
+         if (!owner.ok() || owner->held_locks.empty()) {
            return;
          }
-         const std::string last(owner->held.back().name);
+         const std::string last(owner->held_locks.back().name);
          std::map<std::string_view, Token> tokens;  // a copy, because a Release invalidates `owner`
-         for (const HeldLock& held : owner->held) {
+         for (const HeldLock& held : owner->held_locks) {
            const auto requested = client->requested_counts.find(held.name);
            if (requested != client->requested_counts.end() && held.token <= grant_token) {
              tokens.emplace(requested->first, held.token);
@@ -215,10 +218,10 @@ void Api::release_unclaimed_grant(const Kept& client, Token grant_token, std::st
        }));
 }
 
-Api::Kept Api::remove_wait(uint64_t id) {
+Api::WaitingClientRef Api::remove_wait(uint64_t id) {
   const auto found = waits_.find(id);
   ASSERT(found != waits_.end());
-  Kept client = std::move(found->second);
+  WaitingClientRef client = std::move(found->second);
   waits_.erase(found);
   const auto group = groups_.find(group_of(client->domain));
   if (group != groups_.end() && !client->ticket.none()) {
@@ -283,7 +286,7 @@ void Api::check_waits(GroupId group, bool check_all) {
     return;
   }
   GroupWaits& waits = found->second;
-  const LocalReadView view = proposer().read_here(
+  const LocalReadView view = proposer().read_local(
       group, ServiceId::kLock, {.consistency = Consistency::kEventual, .staleness_bound = {}});
   const State* const state = machine_cast<State>(view.machine);
   waits.is_remote = state == nullptr;
@@ -292,7 +295,7 @@ void Api::check_waits(GroupId group, bool check_all) {
   }
   std::vector<uint64_t> ids;
   std::vector<Ticket> tickets;
-  if (check_all || !state->ended_since(waits.wake_count, tickets)) {
+  if (check_all || !state->waits_ended_since(waits.wake_count, tickets)) {
     for (const auto& [ticket, id] : waits.calls_by_ticket) {
       ids.push_back(id);
     }
@@ -325,7 +328,7 @@ void Api::fail_overdue_waits(const GroupWaits& waits, Instant now) {
   }
   for (const uint64_t id : overdue) {
     if (waits_.contains(id)) {
-      const Kept client = remove_wait(id);
+      const WaitingClientRef client = remove_wait(id);
       cancel(client);
       client->done(
           Status(Code::kUnknownOutcome, "the group did not report the outcome of the wait in time"),
@@ -336,11 +339,11 @@ void Api::fail_overdue_waits(const GroupWaits& waits, Instant now) {
 
 void Api::check_wait(uint64_t id, const State& state, const LocalReadView& view) {
   const AnswerOrigin& origin = view.origin;
-  const Kept client = waits_.at(id);
+  const WaitingClientRef client = waits_.at(id);
   WaitStatus status;
   // If the local replica has not applied this call's acquire yet, check again later. The replica
   // would report the owner's previous wait, or not know the owner.
-  if (origin.index < client->index) {
+  if (origin.index < client->queued_at_index) {
     groups_[origin.group].unchecked_calls.push_back(id);
   } else if (state.get_wait_status(client->owner_ref(), status)) {
     handle_status(id, status, origin, view.now);
@@ -366,7 +369,7 @@ void Api::query_leader(GroupWaits& waits) {
     if (found == waits_.end()) {
       continue;
     }
-    const Kept client = found->second;
+    const WaitingClientRef client = found->second;
     if (std::exchange(client->is_query_in_flight, true)) {
       waits.unchecked_calls.push_back(
           id);  // ask again later: the query in flight may miss the change
@@ -421,7 +424,7 @@ void Api::handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigi
 // example because the node was suspended. Unless heartbeats have kept the owner alive, another
 // owner may hold the lock by now. So the grant is reported only if the lease can still be renewed.
 void Api::confirm_late_grant(uint64_t id, AcquireResult granted) {
-  const Kept client = remove_wait(id);
+  const WaitingClientRef client = remove_wait(id);
   heartbeat(client->owner_ref(), [client, granted](const Result<OwnerLease>& lease,
                                                    const AnswerOrigin& origin) {
     if (lease.ok()) {
@@ -481,7 +484,7 @@ void Api::on_heartbeat_response(GroupId group, const Result<HeartbeatResult>& an
   if (!heartbeats_[group].queued.empty()) {
     send_heartbeats(group);
   }
-  const bool is_complete = answer.ok() && answer->lives.size() == heartbeats.size();
+  const bool is_complete = answer.ok() && answer->leases.size() == heartbeats.size();
   for (size_t at = 0; at < heartbeats.size(); ++at) {
     if (!is_complete) {
       if (answer.ok()) {
@@ -492,13 +495,13 @@ void Api::on_heartbeat_response(GroupId group, const Result<HeartbeatResult>& an
       }
       continue;
     }
-    const HeartbeatResult::LeaseStatus& lease_status = answer->lives[at];
-    if (lease_status.number.none()) {
+    const HeartbeatResult::LeaseStatus& lease_status = answer->leases[at];
+    if (lease_status.incarnation.none()) {
       heartbeats[at].done(lease_lost_error(), origin);
     } else {
-      heartbeats[at].done(
-          OwnerLease{lease_status.number, false, lease_status.lease_end, lease_status.broken},
-          origin);
+      heartbeats[at].done(OwnerLease{lease_status.incarnation, false, lease_status.lease_end,
+                                     lease_status.force_released_count},
+                          origin);
     }
   }
 }

@@ -52,11 +52,11 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // not undone:
   // - An acquire with an idempotency key or a session, because the client may retry it.
   // - An upgrade from shared to exclusive (see docs/decisions/locks.md).
-  void give_up(uint64_t wait_id) override;
+  void cancel_call(uint64_t wait_id) override;
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
-  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  [[nodiscard]] size_t waiting() const override { return waits_.size(); }
+  void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  [[nodiscard]] size_t waiting_count() const override { return waits_.size(); }
 
   using verb::Api<State>::proposer;
   // Returns the Raft group that stores a domain (a namespace of locks). The domain's number is
@@ -76,7 +76,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     Ticket ticket = {};  // unset until the group has queued the request
     // Log index at which the request was queued. A replica that has not applied this index yet
     // knows nothing about the wait.
-    Index index = {};
+    Index queued_at_index = {};
     // The number of holds or permits that this call acquires, by lock name. They are released if
     // the client disconnects before it learns of the grant. Empty if the call has an idempotency
     // key, because a retry must find the locks still held.
@@ -87,7 +87,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     bool is_query_in_flight = false;  // a query to the leader is in flight
     [[nodiscard]] OwnerRef owner_ref() const { return {domain, owner}; }
   };
-  using Kept = std::shared_ptr<WaitingClient>;
+  using WaitingClientRef = std::shared_ptr<WaitingClient>;
 
   // The calls that wait for locks in one group. A call is added once the group has queued its
   // request.
@@ -117,7 +117,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   [[nodiscard]] uint64_t wait(const Upgrade& upgrade, const CallOptions& options, WaitDone done);
   template <class V>
   [[nodiscard]] uint64_t send_acquire(const V& verb, const CallOptions& options,
-                                      const Kept& client);
+                                      const WaitingClientRef& client);
 
   void on_applied(GroupId group) override;
   void wake() {
@@ -127,12 +127,13 @@ class Api final : public verb::Api<State>, private AppliedListener {
   }
   void on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
                            const AnswerOrigin& origin);
-  void undo_abandoned_acquire(const Kept& client, const Result<AcquireResult>& answer);
-  void cancel(const Kept& client);
-  void release_if_granted(const Kept& client);
+  void undo_abandoned_acquire(const WaitingClientRef& client, const Result<AcquireResult>& answer);
+  void cancel(const WaitingClientRef& client);
+  void release_if_granted(const WaitingClientRef& client);
   // Releases the locks of a grant that never reached its client. Reads the owner's locks page by
   // page, starting after the name `after`.
-  void release_unclaimed_grant(const Kept& client, Token grant_token, std::string_view after = {});
+  void release_unclaimed_grant(const WaitingClientRef& client, Token grant_token,
+                               std::string_view after = {});
   void check_waits(GroupId group, bool check_all);
   void check_wait(uint64_t id, const State& state, const LocalReadView& view);
   void query_leader(GroupWaits& waits);
@@ -144,7 +145,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void complete_wait(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
     remove_wait(id)->done(answer, origin);
   }
-  Kept remove_wait(uint64_t id);
+  WaitingClientRef remove_wait(uint64_t id);
 
   // Restarts the owner's lease. Heartbeats that arrive while a batch is in flight are sent together
   // in the next batch.
@@ -154,8 +155,9 @@ class Api final : public verb::Api<State>, private AppliedListener {
                              const AnswerOrigin& origin);
 
   UniqueFunction<void()> wake_;
-  std::map<uint64_t, Kept> waits_;
-  std::map<uint64_t, Kept> abandoned_;  // calls abandoned before the group had responded to them
+  std::map<uint64_t, WaitingClientRef> waits_;
+  std::map<uint64_t, WaitingClientRef>
+      abandoned_calls_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, HeartbeatBatches> heartbeats_;
   ObjectLifetime lifetime_;

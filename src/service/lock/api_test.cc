@@ -68,17 +68,17 @@ TEST_F(LockApiTest, a_wait_ends_with_the_grant_and_not_before) {
   poll();
   poll();
   EXPECT_EQ(b, "");
-  EXPECT_EQ(api.waiting(), 1u);
+  EXPECT_EQ(api.waiting_count(), 1u);
   release("a");
   EXPECT_EQ(b, "");
   poll();
   EXPECT_EQ(b, "token 2");
-  EXPECT_EQ(api.waiting(), 0u);
+  EXPECT_EQ(api.waiting_count(), 0u);
 }
 
 TEST_F(LockApiTest, nothing_is_polled_while_no_client_waits) {
   size_t woken = 0;
-  api.on_wait([&woken] { ++woken; });
+  api.set_wake_callback([&woken] { ++woken; });
   (void)wait("a", a);
   EXPECT_EQ(woken, 0u);
   EXPECT_EQ(api.next_poll(), Instant::never());
@@ -97,7 +97,7 @@ TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed)
   api.poll(now);
   EXPECT_EQ(api.next_poll(), now + Duration::seconds(1));
   size_t woken = 0;
-  api.on_wait([&woken] { ++woken; });
+  api.set_wake_callback([&woken] { ++woken; });
   group.reads_here = false;
   group.tell();
   EXPECT_EQ(woken, 1u);
@@ -115,7 +115,7 @@ TEST_F(LockApiTest, permissions_are_checked_before_anything_is_proposed) {
   };
   (void)api.call(x_for("a"), {.caller = &nobody}, keep);
   EXPECT_EQ(response.code(), Code::kPermissionDenied);
-  EXPECT_EQ(api.waiting(), 0u);
+  EXPECT_EQ(api.waiting_count(), 0u);
   api.call(Info{.name = "x"}, {.caller = &nobody}, keep);
   EXPECT_EQ(response.code(), Code::kPermissionDenied);
   response = {};
@@ -278,7 +278,7 @@ TEST_F(LockApiTest, a_lock_wait_ends_as_unknown_outcome_if_its_raft_group_never_
     now = now + Duration::seconds(2);
     poll(500);
     EXPECT_EQ(b, "unknown_outcome: the group did not report the outcome of the wait in time");
-    EXPECT_EQ(api.waiting(), 0u);
+    EXPECT_EQ(api.waiting_count(), 0u);
   }
 }
 
@@ -312,14 +312,14 @@ TEST_F(LockApiTest, command_errors_and_environment_errors_end_a_wait_at_once) {
   group.injected_error = {};
   (void)wait("", b);
   EXPECT_EQ(b, "invalid_argument: 'owner' must not be empty");
-  EXPECT_EQ(api.waiting(), 0u);
+  EXPECT_EQ(api.waiting_count(), 0u);
 }
 
 TEST_F(LockApiTest, a_cancelled_waiter_leaves_the_queue_and_gets_no_callback) {
   (void)wait("a", a);
   const uint64_t id = wait("b", b);
-  api.give_up(id);
-  api.give_up(id);
+  api.cancel_call(id);
+  api.cancel_call(id);
   release("a");
   poll();
   EXPECT_EQ(b, "");
@@ -331,7 +331,7 @@ TEST_F(LockApiTest, the_wait_of_a_client_that_has_left_is_cancelled_despite_over
   (void)wait("a", a);
   const uint64_t id = wait("b", b);
   group.full_entries = 3;
-  api.give_up(id);
+  api.cancel_call(id);
   EXPECT_EQ(usage().waits, 0u);
 }
 
@@ -345,7 +345,7 @@ TEST_F(LockApiTest, a_repeated_request_takes_over_the_wait_and_the_earlier_call_
   release("a");
   poll();
   EXPECT_EQ(b, "token 2");
-  EXPECT_EQ(api.waiting(), 0u);
+  EXPECT_EQ(api.waiting_count(), 0u);
 }
 
 // The client retries on a second node. The first node notices the disconnect late, either before or
@@ -361,7 +361,7 @@ TEST_F(LockApiTest, cancelling_a_superseded_call_does_not_affect_its_successor) 
     if (is_granted) {
       release("a");
     }
-    other.give_up(gone);
+    other.cancel_call(gone);
     if (!is_granted) {
       release("a");
     }
@@ -381,7 +381,7 @@ TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
                              each = acquired.ok() ? "granted" : acquired.status().to_string();
                            }));
   }
-  api.give_up(ids.front());
+  api.cancel_call(ids.front());
   release("a");
   poll();
   EXPECT_EQ(printed, (std::vector<std::string>{"", "granted", "granted"}));
@@ -390,7 +390,7 @@ TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
 // The client gives up while its acquire is in flight, and the acquire is applied afterwards.
 TEST_F(LockApiTest, a_lock_granted_to_a_cancelled_waiter_is_released) {
   const auto arrive = [this](uint64_t id) {
-    api.give_up(id);
+    api.cancel_call(id);
     group.holds_commands = false;
     for (auto& command : std::exchange(group.held, {})) {
       command();
@@ -410,7 +410,7 @@ TEST_F(LockApiTest, a_lock_granted_to_a_cancelled_waiter_is_released) {
                   [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
   EXPECT_EQ(usage().holds, 2u) << "whoever repeats it is told of its grant";
   EXPECT_EQ(b, "");
-  EXPECT_EQ(api.waiting(), 0u);
+  EXPECT_EQ(api.waiting_count(), 0u);
 }
 
 // Tests in which a client requests several locks at once and disconnects before the response.
@@ -431,13 +431,13 @@ class LockApiLeaveTest : public LockApiTest {
   // Returns the owner's locks with their hold counts, such as "x 1, y 2".
   std::string held_by(std::string_view owner) {
     std::string text;
-    api.call(GetOwner{who(owner), {}}, {},
-             [&](const Result<OwnerDetails>& found, const AnswerOrigin&) {
-               for (const HeldLock& held : found.ok() ? found->held : std::vector<HeldLock>()) {
-                 text += (text.empty() ? "" : ", ") + std::string(held.name) + " " +
-                         std::to_string(held.count);
-               }
-             });
+    api.call(
+        GetOwner{who(owner), {}}, {}, [&](const Result<OwnerDetails>& found, const AnswerOrigin&) {
+          for (const HeldLock& held : found.ok() ? found->held_locks : std::vector<HeldLock>()) {
+            text += (text.empty() ? "" : ", ") + std::string(held.name) + " " +
+                    std::to_string(held.count);
+          }
+        });
     return text;
   }
 };
@@ -446,7 +446,7 @@ TEST_F(LockApiLeaveTest, an_abandoned_reentrant_grant_restores_the_hold_count) {
   (void)wait("a", a);
   write(Acquire{who("a"), {{.name = "y"}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
-  api.give_up(wait_for("a", {{.name = "x"}, {.name = "y"}, {.name = "z"}}));
+  api.cancel_call(wait_for("a", {{.name = "x"}, {.name = "y"}, {.name = "z"}}));
   arrive();
   EXPECT_EQ(held_by("a"), "x 1, y 1");
 }
@@ -459,7 +459,7 @@ TEST_F(LockApiLeaveTest, an_abandoned_grant_is_found_among_very_many_held_locks)
   (void)wait("a", a);
   write(Acquire{who("a"), {{.name = "a"}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
-  api.give_up(wait_for("a", {{.name = "x"}, {.name = "a"}, {.name = "y"}}));
+  api.cancel_call(wait_for("a", {{.name = "x"}, {.name = "a"}, {.name = "y"}}));
   arrive();
   write(Release{.owner = who("a"), .name = "x"});
   write(Release{.owner = who("a"), .name = "a"});
@@ -470,7 +470,7 @@ TEST_F(LockApiLeaveTest, abandoned_permits_are_released_and_earlier_permits_are_
   const Acquire::Item two{"s", Mode::kPermits, 2, 5};
   write(Acquire{who("a"), {two}, {}, Duration::seconds(5)});
   group.holds_commands = true;
-  api.give_up(wait_for("a", {two, {.name = "x"}}));
+  api.cancel_call(wait_for("a", {two, {.name = "x"}}));
   arrive();
   EXPECT_EQ(held_by("a"), "s 2");
 }
@@ -480,7 +480,7 @@ TEST_F(LockApiLeaveTest, a_lock_granted_just_before_the_cancellation_is_released
   write(Acquire{who("b"), {{.name = "y"}}, {}, Duration::seconds(5)});
   const uint64_t id = wait_for("b", {{.name = "x"}, {.name = "y"}});
   group.holds_commands = true;
-  api.give_up(id);
+  api.cancel_call(id);
   group.holds_commands = false;
   release("a");
   EXPECT_EQ(held_by("b"), "x 1, y 2");
@@ -491,8 +491,8 @@ TEST_F(LockApiLeaveTest, a_lock_granted_just_before_the_cancellation_is_released
 TEST_F(LockApiLeaveTest, an_abandoned_upgrade_is_not_undone) {
   write(Acquire{who("a"), {{.name = "x", .mode = Mode::kShared}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
-  api.give_up(api.call(Upgrade{who("a"), "x", Duration::seconds(10)}, {},
-                       [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
+  api.cancel_call(api.call(Upgrade{who("a"), "x", Duration::seconds(10)}, {},
+                           [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
   arrive();
   api.call(Info{DomainId(), "x"}, {}, [](const Result<LockDetails>& lock, const AnswerOrigin&) {
     EXPECT_EQ(lock->holders.front().mode, Mode::kExclusive);
@@ -502,7 +502,7 @@ TEST_F(LockApiLeaveTest, an_abandoned_upgrade_is_not_undone) {
 TEST_F(LockApiLeaveTest, a_lock_that_the_owner_has_acquired_again_is_not_released) {
   group.holds_answers = true;
   const uint64_t id = wait_for("a", {{.name = "x"}, {.name = "y"}});
-  api.give_up(id);
+  api.cancel_call(id);
   auto late = std::exchange(group.held, {});
   group.holds_answers = false;
   release("a");

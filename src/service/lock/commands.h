@@ -71,21 +71,22 @@ inline constexpr Rule kLockName = {.min = 1,
                                    .example = R"("accounts/7")",
                                    .resource = ResourceRole::kName};
 // The default lease of an owner. It is long enough for interactive use with curl.
-inline constexpr uint64_t kLeasePresetMillis = 30'000;
+inline constexpr uint64_t kLeaseDefaultMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
     .min = limits::kSessionTtlMillisMin,
     .max = limits::kSessionTtlMillisMax,
     .text = "The owner expires if it is not renewed within this time (default: 30s).",
     .example = R"("30s")",
-    .default_value = kLeasePresetMillis};
-inline constexpr Rule kLeaseIfMade = {.min = limits::kSessionTtlMillisMin,
-                                      .max = limits::kSessionTtlMillisMax,
-                                      .text =
-                                          "If the owner does not exist, create it with this lease "
-                                          "(default: 30s). With 0, the owner must already exist.",
-                                      .example = R"("30s")",
-                                      .allows_zero = true,
-                                      .default_value = kLeasePresetMillis};
+    .default_value = kLeaseDefaultMillis};
+inline constexpr Rule kImplicitOwnerLease = {
+    .min = limits::kSessionTtlMillisMin,
+    .max = limits::kSessionTtlMillisMax,
+    .text =
+        "If the owner does not exist, create it with this lease "
+        "(default: 30s). With 0, the owner must already exist.",
+    .example = R"("30s")",
+    .allows_zero = true,
+    .default_value = kLeaseDefaultMillis};
 inline constexpr Rule kWaitLimit = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long to wait until the lock is free (default: do not wait).",
@@ -153,7 +154,7 @@ struct CloseOwner {
                                  .text = "Release all locks of an owner and cancel its wait.",
                                  .rights = rights::kWrite,
                                  .http = "DELETE /v1/lock-owners/{owner...}",
-                                 .reply = "released",
+                                 .reply_field = "released",
                                  .cli_text = "released {released} lock(s)"};
   OwnerRef owner = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.owner); }
@@ -167,7 +168,7 @@ struct Cancel {
                                  .text = "Cancel an owner's pending lock request.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
-                                 .reply = "cancelled",
+                                 .reply_field = "cancelled",
                                  .cli_text = "{cancelled?cancelled:it was not waiting}"};
   static constexpr Rule kTicket = {
       .text = "Cancel the request only if it got this ticket when it was queued.", .example = "18"};
@@ -204,7 +205,7 @@ struct Acquire {
       .http = "POST /v1/locks:acquire",
       .version = 1,
       .details = "A waiting owner gets none of the locks until all of them are free.",
-      .waits = true,
+      .may_block = true,
       .may_grow = true,
       .hooks = {.error = true}};
   static constexpr Rule kItems = {.min = 1,
@@ -223,7 +224,7 @@ struct Acquire {
         .text = "exclusive (default), shared, or permits (for a semaphore).",
         .example = R"("exclusive")"};
     static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (default: 1).",
-                                      .word = "count"};
+                                      .resp_name = "count"};
     static constexpr Rule kLimit = {.text = "Total number of permits of the semaphore."};
     struct Input;
 
@@ -270,11 +271,11 @@ struct Acquire {
   static constexpr void fields(auto& self, auto& io) {
     io("", self.owner);
     io("locks", self.items, kItems);
-    options(self, io);
+    option_fields(self, io);
   }
-  static constexpr void options(auto& self, auto& io) {
+  static constexpr void option_fields(auto& self, auto& io) {
     io("wait", self.wait, kWaitLimit);
-    io("lease", self.lease, kLeaseIfMade);
+    io("lease", self.lease, kImplicitOwnerLease);
     io("background", self.background, kInBackground);
     io("ticket", self.ticket, kTicket);
   }
@@ -304,9 +305,10 @@ struct Acquire::Item::Input {
     io("limit", self.limit, kLimit);
   }
   [[nodiscard]] Item value() const {
-    const Mode implied = permits.has_value() || limit != 0 ? Mode::kPermits : Mode::kExclusive;
-    const Mode chosen = mode.value_or(implied);
-    return {name, chosen, permits.value_or(chosen == Mode::kPermits ? 1 : 0), limit};
+    const Mode implied_mode = permits.has_value() || limit != 0 ? Mode::kPermits : Mode::kExclusive;
+    const Mode effective_mode = mode.value_or(implied_mode);
+    return {name, effective_mode, permits.value_or(effective_mode == Mode::kPermits ? 1 : 0),
+            limit};
   }
 };
 
@@ -320,7 +322,7 @@ struct Upgrade {
       .rights = rights::kWrite,
       .http = "POST /v1/locks/{name...}/upgrade",
       .details = "The upgrade goes ahead of all waiters and gets a new token.",
-      .waits = true};
+      .may_block = true};
   OwnerRef owner = {};
   std::string_view name = {};
   Duration wait = {};
@@ -342,7 +344,7 @@ struct Downgrade {
       .text = "Turn an exclusive lock into a shared one.",
       .rights = rights::kWrite,
       .http = "POST /v1/locks/{name...}/downgrade",
-      .reply = "token",
+      .reply_field = "token",
       .details = "The token stays the same. Waiting readers are admitted."};
   OwnerRef owner = {};
   std::string_view name = {};
@@ -355,7 +357,7 @@ struct Downgrade {
 
 // Internally, token 0 means "do not check the token". A client that passes 0 explicitly gets this
 // error, so that it cannot skip the check by accident.
-inline constexpr std::string_view kNoToken =
+inline constexpr std::string_view kZeroTokenError =
     "the token must not be 0; omit it to release the lock regardless of its token";
 
 struct Release {
@@ -365,7 +367,7 @@ struct Release {
       .text = "Release a lock, or permits of a semaphore.",
       .rights = rights::kWrite,
       .http = "POST /v1/locks/{name...}/release",
-      .reply = "left",
+      .reply_field = "left",
       .details = "`left` is the number of re-entrant holds or permits that the owner still has."};
   static constexpr Rule kCount = {
       .text = "Number of re-entrant holds or permits to release (default: 1). 0 releases all.",
@@ -373,7 +375,7 @@ struct Release {
   static constexpr Rule kToken = {
       .text = "Release the lock only if it is held with this fencing token.",
       .example = "17",
-      .zero_error = kNoToken};
+      .zero_error = kZeroTokenError};
   OwnerRef owner = {};
   std::string_view name = {};
   uint64_t count = 1;  // how many re-entrant holds, or permits, to release; 0: all
@@ -404,42 +406,42 @@ struct Break {
           "Use this only if you know that the holders are gone. A holder that still runs may "
           "continue to write: only fencing tokens prevent that. Requires the admin right for the "
           "lock's name."};
-  static constexpr Rule kAnyOwner = {.max = limits::kNameBytesMax,
-                                     .text = "Revoke the lock only from this holder.",
-                                     .example = R"("worker-7")"};
+  static constexpr Rule kHolderFilter = {.max = limits::kNameBytesMax,
+                                         .text = "Revoke the lock only from this holder.",
+                                         .example = R"("worker-7")"};
   DomainId domain = {};
   std::string_view name = {};
   std::string_view owner = {};  // the holder to remove; empty: all holders
   static constexpr void fields(auto& self, auto& io) {
     io("domain", self.domain, kDomain);
     io("name", self.name, kLockName);
-    io("owner", self.owner, kAnyOwner);
+    io("owner", self.owner, kHolderFilter);
   }
   bool operator==(const Break&) const = default;
 };
 
 // Proposed by the leader. Expires the leases and waits that are due at or before `through`, at most
 // `limit` in total. Heartbeats are not logged, so only the leader knows which owners are alive, and
-// it lists them in `heard`. The lease of a listed owner is renewed as of its last heartbeat.
+// it lists them in `live_owners`. The lease of a listed owner is renewed as of its last heartbeat.
 struct ExpireDue {
   using Answer = lock::ExpireResult;
-  static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};
+  static constexpr Rule kLiveOwners = {.max = limits::kLockOwnersMax};
   Stamp through = {};
   uint64_t limit = 0;
   struct LiveOwner {
     OwnerRef owner = {};
-    Duration silence = {};  // time since the owner's last heartbeat
+    Duration heartbeat_age = {};  // time since the owner's last heartbeat
     static void fields(auto& self, auto& io) {
       io("", self.owner);
-      io("silence", self.silence);
+      io("silence", self.heartbeat_age);
     }
     bool operator==(const LiveOwner&) const = default;
   };
-  std::vector<LiveOwner> heard = {};
+  std::vector<LiveOwner> live_owners = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
     io("limit", self.limit);
-    io("heard", self.heard, kHeard);
+    io("heard", self.live_owners, kLiveOwners);
   }
   bool operator==(const ExpireDue&) const = default;
 };
@@ -449,7 +451,7 @@ struct ExpireDue {
 // (detector.h).
 struct ResolveDeadlock {
   using Answer = lock::CancelResult;
-  static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};
+  static constexpr Rule kCycle = {.max = limits::kDeadlockReportBytesMax};
   OwnerRef owner = {};
   Ticket ticket = {};
   std::string_view cycle = {};  // human-readable description

@@ -63,7 +63,7 @@ std::vector<Answer> answers() {
           OwnerLease{OwnerIncarnation(3), true, end, 300},
           CloseResult{4},
           AcquireResult{.granted = true, .token = Token(300), .lease_end = end},
-          AcquireResult{.ticket = Ticket(2), .ahead = 1, .deadline = end, .lease_end = end},
+          AcquireResult{.ticket = Ticket(2), .waiters_ahead = 1, .deadline = end, .lease_end = end},
           ReleaseResult{2},
           CancelResult{true},
           BreakResult{3},
@@ -221,7 +221,7 @@ TEST(lock_codec, a_field_over_its_limit_is_refused) {
 
 TEST(lock_codec, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string owner(limits::kNameBytesMax, 'o');
-  const std::string cycle(limits::kLockCycleBytesMax, 'c');
+  const std::string cycle(limits::kDeadlockReportBytesMax, 'c');
   std::vector<std::string> names(limits::kLockItemsMax,
                                  std::string(limits::kLockNameBytesMax, 'n'));
   std::vector<Acquire::Item> items;

@@ -25,7 +25,7 @@ BlockedRequest to_blocked_request(GroupId group, const WaitEdges& edges) {
     BlockedRequest::Item& copy = wait.items.emplace_back(
         BlockedRequest::Item{std::string(item.name), item.permits, item.limit, {}});
     for (const Blocker& blocker : item.blockers) {
-      copy.blockers.push_back({std::string(blocker.owner), blocker.count});
+      copy.blockers.push_back({std::string(blocker.owner), blocker.permits});
     }
   }
   return wait;
@@ -82,7 +82,8 @@ std::set<std::string> DeadlockGraph::deadlocked_owners() const {
   };
   struct OwnerVertex {
     size_t blocked_requests = 0;
-    std::vector<std::pair<Request*, uint64_t>> blocks = {};  // with the permits that it holds
+    std::vector<std::pair<Request*, uint64_t>> dependent_requests =
+        {};  // with the permits that it holds
   };
   std::map<std::string_view, OwnerVertex> waiters;
   std::deque<Request> requests;
@@ -95,11 +96,11 @@ std::set<std::string> DeadlockGraph::deadlocked_owners() const {
   for (Request& request : requests) {
     for (const BlockedRequest::Blocker& blocker : request.item->blockers) {
       if (const auto found = waiters.find(blocker.owner); found != waiters.end()) {
-        found->second.blocks.emplace_back(&request, blocker.count);
-        if (blocker.count == 0) {
+        found->second.dependent_requests.emplace_back(&request, blocker.permits);
+        if (blocker.permits == 0) {
           ++request.blockers;
         }
-        request.permits += blocker.count;
+        request.permits += blocker.permits;
       }
     }
     if (!request.is_grantable()) {
@@ -113,7 +114,7 @@ std::set<std::string> DeadlockGraph::deadlocked_owners() const {
     }
   }
   for (size_t at = 0; at < unblocked.size(); ++at) {
-    for (const auto& [request, count] : unblocked[at]->blocks) {
+    for (const auto& [request, count] : unblocked[at]->dependent_requests) {
       const bool was_grantable = request->is_grantable();
       if (count == 0) {
         --request->blockers;
@@ -206,7 +207,7 @@ const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cyc
               ->wait;
 }
 
-std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
+std::string format_cycle(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
   const bool is_one_domain =
       std::all_of(cycle.begin(), cycle.end(), [&](const DeadlockGraph::CycleEdge& edge) {
         return edge.wait->domain == cycle.front().wait->domain;
@@ -216,7 +217,7 @@ std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
     const std::string note = " (domain " + std::to_string(edge.wait->domain.value()) + ")";
     steps.push_back({edge.wait->owner, edge.lock_name, is_one_domain ? std::string() : note});
   }
-  return text_of(steps);
+  return format_cycle(steps);
 }
 
 namespace {
@@ -234,7 +235,7 @@ constexpr size_t kRoundsPerPollMax = 4;
 // Finding a cycle and recomputing the stuck owners visits all edges. After this many edges in
 // total, a search leaves its other origins to the next one, so that it does not block the event
 // loop.
-constexpr size_t kResolvedEdgesMax = 100'000;
+constexpr size_t kResolveEdgeVisitsMax = 100'000;
 // The pause before the next search, for each edge of the last one. It is about twice the time that
 // an edge costs, so that searches of a huge graph leave most of the event loop to other work.
 constexpr Duration kSearchDelayPerEdge = Duration::micros(2);
@@ -405,7 +406,7 @@ void DeadlockDetector::collect_due_waits(GroupId group, const State& state, Inst
 void DeadlockDetector::start_search(std::unique_ptr<DeadlockSearch> search) {
   ++counts_.searches;
   search_ = std::move(search);
-  search_->number = ++last_search_id_;
+  search_->id = ++last_search_id_;
   for (const auto& [group, latency] : latencies_) {
     if (latency.is_skipped) {
       search_->skipped_groups.insert(group);
@@ -449,7 +450,7 @@ void DeadlockDetector::expand_search() {
 
 void DeadlockDetector::mark_incomplete() {
   if (!search_->is_incomplete) {
-    ++counts_.given_up;
+    ++counts_.incomplete_searches;
   }
   search_->is_incomplete = true;
 }
@@ -457,14 +458,14 @@ void DeadlockDetector::mark_incomplete() {
 // Asks every group for the waits of the owners in `names`, because an owner may wait in any group.
 // The last response may arrive synchronously, and end the search before this function returns.
 void DeadlockDetector::query_groups(const std::set<std::string>& names) {
-  GetWaitEdges edges;
+  GetWaitEdges edges_query;
   for (const std::string& name : names) {
-    edges.owners.push_back(name);
+    edges_query.owners.push_back(name);
     search_->queried_owners.insert(name);
   }
-  const uint64_t search_id = search_->number;
+  const uint64_t search_id = search_->id;
   std::string body;
-  write_verb<Query>(Query(std::move(edges)), body);
+  write_verb<Query>(Query(std::move(edges_query)), body);
   for (uint32_t group = 1; group <= proposer_.groups(); ++group) {
     if (!search_->skipped_groups.contains(GroupId(group))) {
       search_->pending_groups.insert(GroupId(group));
@@ -501,7 +502,7 @@ void DeadlockDetector::on_answer(uint64_t search_id, GroupId group, const Status
   if (graph == nullptr) {
     search_->skipped_groups.insert(group);
   }
-  if (graph == nullptr || graph->cut) {
+  if (graph == nullptr || graph->is_truncated) {
     mark_incomplete();
   }
   if (graph != nullptr) {
@@ -515,7 +516,7 @@ void DeadlockDetector::on_answer(uint64_t search_id, GroupId group, const Status
 bool DeadlockDetector::record_response(uint64_t search_id, GroupId group, bool is_answered) {
   GroupLatency& latency = latencies_[group];
   if (is_answered) {
-    latency.elapsed = now_ - latency.queried_at;
+    latency.last_latency = now_ - latency.queried_at;
   }
   // If deadlock searches skipped this group because it responded slowly, they may have missed a
   // cycle. So check all previously checked waits again now.
@@ -526,7 +527,7 @@ bool DeadlockDetector::record_response(uint64_t search_id, GroupId group, bool i
       }
     }
   }
-  return search_ != nullptr && search_->number == search_id &&
+  return search_ != nullptr && search_->id == search_id &&
          search_->pending_groups.erase(group) != 0;
 }
 
@@ -537,7 +538,8 @@ void DeadlockDetector::skip_slow_groups() {
   const size_t skipped = std::erase_if(search_->pending_groups, [this](GroupId group) {
     GroupLatency& latency = latencies_[group];
     if (now_ - latency.queried_at <
-        options_.slow_group_margin + std::max(latency.elapsed * 2, query_latency_allowance())) {
+        options_.slow_group_margin +
+            std::max(latency.last_latency * 2, query_latency_allowance())) {
       return false;
     }
     latency.is_skipped = true;
@@ -589,17 +591,17 @@ void DeadlockDetector::resolve() {
   const std::set<std::string> suspected = search->first_pass.deadlocked_owners();
   DeadlockGraph graph = search->first_pass.intersect(search->second_pass);
   std::set<std::string> deadlocked = graph.deadlocked_owners();
-  const uint64_t found = counts_.found;
+  const uint64_t found_at_start = counts_.cycles_found;
   size_t edges_visited = 0;
   // The work limit may end this loop early, so it must not always begin with the same origins.
-  std::vector<NewWait>& origins = search->origins;
-  if (graph.edge_count() * origins.size() > kResolvedEdgesMax) {
-    const auto first = static_cast<ptrdiff_t>(mix64(search->number) % origins.size());
+  std::vector<SearchOrigin>& origins = search->origins;
+  if (graph.edge_count() * origins.size() > kResolveEdgeVisitsMax) {
+    const auto first = static_cast<ptrdiff_t>(mix64(search->id) % origins.size());
     std::ranges::rotate(origins, origins.begin() + first);
   }
-  for (const NewWait& origin : origins) {
-    const uint64_t found_before = counts_.found;
-    while (deadlocked.contains(origin.owner) && edges_visited <= kResolvedEdgesMax) {
+  for (const SearchOrigin& origin : origins) {
+    const uint64_t found_before = counts_.cycles_found;
+    while (deadlocked.contains(origin.owner) && edges_visited <= kResolveEdgeVisitsMax) {
       edges_visited += graph.edge_count();
       const std::vector<DeadlockGraph::CycleEdge> cycle =
           graph.cycle_through(origin.owner, deadlocked);
@@ -616,17 +618,17 @@ void DeadlockDetector::resolve() {
     // graph may have changed between the reads, or the owner may only be blocked by a cycle of
     // other owners. An incomplete search (`is_incomplete`) is not repeated, because the repetition
     // would be incomplete too.
-    if (!search->is_incomplete && counts_.found == found_before &&
+    if (!search->is_incomplete && counts_.cycles_found == found_before &&
         suspected.contains(origin.owner)) {
       search_again(origin);
     }
   }
-  if (counts_.found == found) {
+  if (counts_.cycles_found == found_at_start) {
     ++counts_.unconfirmed;
   }
 }
 
-void DeadlockDetector::search_again(const NewWait& origin) {
+void DeadlockDetector::search_again(const SearchOrigin& origin) {
   const auto schedule = schedules_.find(origin.group);
   if (schedule != schedules_.end()) {
     schedule->second.recheck_now.push_back(origin.ticket);
@@ -638,10 +640,10 @@ void DeadlockDetector::search_again(const NewWait& origin) {
 // only to a waiter's nearest blockers in the queue. Once the victim has left the queue, new edges
 // may appear and form another cycle.
 void DeadlockDetector::abort_victim(const std::vector<DeadlockGraph::CycleEdge>& cycle,
-                                    const NewWait& origin) {
-  ++counts_.found;
+                                    const SearchOrigin& origin) {
+  ++counts_.cycles_found;
   const BlockedRequest& victim = victim_of(cycle);
-  const std::string text = text_of(cycle);
+  const std::string text = format_cycle(cycle);
   std::string body;
   write_verb<Command>(Command(ResolveDeadlock{{victim.domain, victim.owner}, victim.ticket, text}),
                       body);
@@ -655,9 +657,9 @@ void DeadlockDetector::abort_victim(const std::vector<DeadlockGraph::CycleEdge>&
                         const Status& status, std::string_view bytes, const AnswerOrigin&) {
                       const Answer answer =
                           status.ok() ? read_answer<Answer>(bytes) : Answer(status);
-                      const CancelResult* const done = std::get_if<CancelResult>(&answer);
-                      if (alive && done != nullptr) {
-                        if (done->cancelled) {
+                      const CancelResult* const cancel_result = std::get_if<CancelResult>(&answer);
+                      if (alive && cancel_result != nullptr) {
+                        if (cancel_result->cancelled) {
                           ++counts_.resolved;
                         }
                         search_again(origin);

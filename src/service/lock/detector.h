@@ -73,7 +73,7 @@ namespace quorate::service::lock {
 struct BlockedRequest {
   struct Blocker {
     std::string owner;
-    uint64_t count = 0;
+    uint64_t permits = 0;
     bool operator==(const Blocker&) const = default;
   };
   struct Item {
@@ -139,7 +139,7 @@ class DeadlockGraph {
 [[nodiscard]] const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cycle);
 // Formats a cycle as "a waits for x of b, b waits for y of a", where a and b are owners, and x and
 // y are locks. If the cycle spans several domains, each lock is followed by its domain.
-[[nodiscard]] std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle);
+[[nodiscard]] std::string format_cycle(const std::vector<DeadlockGraph::CycleEdge>& cycle);
 
 class DeadlockDetector final : public BackgroundTask, private AppliedListener {
  public:
@@ -168,20 +168,20 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
         .text = "Searches for deadlocks that span several lock domains.",
         .metric = "probes",
         .is_counter = true};
-    static constexpr Rule kGivenUp = {
+    static constexpr Rule kIncompleteSearches = {
         .text = "Incomplete searches: a group did not respond, or a size limit was reached.",
         .metric = "probes_given_up",
         .is_counter = true};
 
     uint64_t searches = 0;
-    uint64_t found = 0;        // confirmed cycles
-    uint64_t resolved = 0;     // confirmed cycles that this detector was the first to resolve
-    uint64_t unconfirmed = 0;  // searches in which the second pass confirmed no cycle
+    uint64_t cycles_found = 0;  // confirmed cycles
+    uint64_t resolved = 0;      // confirmed cycles that this detector was the first to resolve
+    uint64_t unconfirmed = 0;   // searches in which the second pass confirmed no cycle
     // Incomplete searches: a group did not respond, or a limit was reached.
-    uint64_t given_up = 0;
+    uint64_t incomplete_searches = 0;
     static void fields(auto& self, auto& io) {
       io("searches", self.searches, kSearches);
-      io("given_up", self.given_up, kGivenUp);
+      io("given_up", self.incomplete_searches, kIncompleteSearches);
     }
   };
 
@@ -193,7 +193,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
 
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
-  void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void report(FieldSink& sink) const override { AnyAnswerRef(counts_).print(sink); }
   [[nodiscard]] const SearchCounters& counts() const { return counts_; }
 
@@ -209,7 +209,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     std::deque<std::pair<Instant, Ticket>> checked;  // already searched at least once
     std::vector<Ticket> recheck_now;                 // waits to search again at the next poll
   };
-  struct NewWait {
+  struct SearchOrigin {
     GroupId group = {};
     Ticket ticket = {};
     std::string owner;
@@ -217,16 +217,16 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   // Tracks how fast a group responds, so that searches can skip a group that is unusually slow.
   struct GroupLatency {
     Instant queried_at = {};
-    Duration elapsed = {};    // duration of the last query
-    bool is_skipped = false;  // skipped until the pending query returns
+    Duration last_latency = {};  // duration of the last query
+    bool is_skipped = false;     // skipped until the pending query returns
   };
   enum class SearchPhase : uint8_t { kExplore, kConfirm };
   struct DeadlockSearch {
-    uint64_t number = 0;
+    uint64_t id = 0;
     Instant expand_deadline = {};
     Instant abort_deadline = {};
     SearchPhase phase = SearchPhase::kExplore;
-    std::vector<NewWait> origins;  // the waits that started this search
+    std::vector<SearchOrigin> origins;  // the waits that started this search
     std::set<std::string> queried_owners;
     DeadlockGraph first_pass;
     DeadlockGraph second_pass;
@@ -258,9 +258,9 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   void end_round();
   void confirm(const std::set<std::string>& deadlocked);
   void resolve();
-  void abort_victim(const std::vector<DeadlockGraph::CycleEdge>& cycle, const NewWait& origin);
+  void abort_victim(const std::vector<DeadlockGraph::CycleEdge>& cycle, const SearchOrigin& origin);
   // Makes the next poll check the blocked request `origin` for a deadlock again, if it still waits.
-  void search_again(const NewWait& origin);
+  void search_again(const SearchOrigin& origin);
 
   Proposer& proposer_;
   const Options options_;

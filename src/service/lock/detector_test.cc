@@ -49,7 +49,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
     }
     answer(query, std::move(done));
   }
-  LocalReadView read_here(GroupId group, ServiceId service, ReadMode) override {
+  LocalReadView read_local(GroupId group, ServiceId service, ReadMode) override {
     const AnyMachine* const here =
         led_elsewhere.contains(group) ? nullptr : machine(group).service(service);
     return {here, now, {group, index_, {}, NodeId(1)}};
@@ -177,7 +177,7 @@ TEST_F(DetectorTest, a_deadlock_across_two_groups_aborts_its_youngest_wait) {
   EXPECT_EQ(wait_of(2, "a"), "waiting");
   EXPECT_EQ(wait_of(1, "b"),
             "deadlock: b waits for x (domain 1) of a, a waits for y (domain 2) of b");
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
   EXPECT_EQ(detector.counts().resolved, 1u);
   (void)groups.apply(DomainId(2), CloseOwner{who(2, "b")});
   EXPECT_EQ(wait_of(2, "a"), "granted");
@@ -205,7 +205,7 @@ TEST_F(DetectorTest, a_deadlock_across_three_groups_with_intermediate_waiters_is
   pass(Duration::millis(20));
   EXPECT_EQ(wait_of(3, "b").substr(0, 8), "deadlock");
   EXPECT_EQ(wait_of(1, "p"), "waiting");
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
 }
 
 // a and b share x. Their own waits are in groups that other nodes lead.
@@ -222,7 +222,7 @@ TEST_F(DetectorTest, all_cycles_that_one_wait_creates_are_resolved_together) {
   pass(Duration::millis(20));
   EXPECT_EQ(wait_of(2, "a").substr(0, 8), "deadlock");
   EXPECT_EQ(wait_of(3, "b").substr(0, 8), "deadlock");
-  EXPECT_EQ(detector.counts().found, 2u);
+  EXPECT_EQ(detector.counts().cycles_found, 2u);
 }
 
 // b waits for x behind a's upgrade, and also for c, which shares x.
@@ -251,7 +251,7 @@ TEST_F(DetectorTest, a_wait_for_an_owner_that_can_make_progress_is_not_aborted) 
     pass(Duration::millis(10));
   }
   EXPECT_GT(detector.counts().searches, 1u);
-  EXPECT_EQ(detector.counts().found, 0u);
+  EXPECT_EQ(detector.counts().cycles_found, 0u);
   EXPECT_EQ(wait_of(1, "b"), "waiting");
   EXPECT_EQ(wait_of(2, "c"), "waiting");
 }
@@ -295,7 +295,7 @@ TEST_F(DetectorTest, a_cycle_that_is_gone_on_the_second_read_is_not_a_deadlock) 
   groups.holds_queries = false;
   answer_all();
   EXPECT_EQ(wait_of(1, "b"), "granted");
-  EXPECT_EQ(detector.counts().found, 0u);
+  EXPECT_EQ(detector.counts().cycles_found, 0u);
   EXPECT_EQ(detector.counts().unconfirmed, 1u);
 }
 
@@ -322,9 +322,9 @@ TEST_F(DetectorTest, a_wait_that_ends_during_a_search_does_not_hide_a_cycle_for_
   groups.holds_queries = false;
   answer_all();
   pass(Duration::millis(5));
-  EXPECT_EQ(detector.counts().found, 0u);
+  EXPECT_EQ(detector.counts().cycles_found, 0u);
   pass(Duration::millis(40));
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
   EXPECT_EQ(wait_of(1, "b"),
             "deadlock: a waits for y (domain 2) of b, b waits for x (domain 1) of a");
 }
@@ -334,19 +334,19 @@ TEST_F(DetectorTest, a_search_that_gets_no_answer_is_given_up_and_another_follow
   tie();
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(detector.counts().given_up, 1u);
+  EXPECT_EQ(detector.counts().incomplete_searches, 1u);
   groups.injected_error = {};
   pass(Duration::millis(499));
-  EXPECT_EQ(detector.counts().found, 0u);
+  EXPECT_EQ(detector.counts().cycles_found, 0u);
   pass(Duration::millis(1));
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
   groups.holds_queries = true;
   (void)acquire(1, "c", "x");
   pass({});
   pass(Duration::millis(20));
   EXPECT_FALSE(groups.held.empty());
   pass(Duration::millis(25));
-  EXPECT_EQ(detector.counts().given_up, 3u) << "that for a, and that for c";
+  EXPECT_EQ(detector.counts().incomplete_searches, 3u) << "that for a, and that for c";
   groups.holds_queries = false;
   answer_all();  // these late responses are ignored
 }
@@ -356,8 +356,8 @@ TEST_F(DetectorTest, a_deadlock_is_found_although_an_unrelated_raft_group_does_n
   tie();
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(detector.counts().found, 1u);
-  EXPECT_EQ(detector.counts().given_up, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
+  EXPECT_EQ(detector.counts().incomplete_searches, 1u);
 }
 
 // Regression test for seed 4200002613 of the plan lock_deadlocks: a group without a leader leaves
@@ -367,9 +367,9 @@ TEST_F(DetectorTest, an_unresponsive_group_delays_only_the_search_that_queried_i
   tie();
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(detector.counts().found, 0u);
+  EXPECT_EQ(detector.counts().cycles_found, 0u);
   pass(Duration::millis(25));
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
   EXPECT_EQ(wait_of(1, "b").substr(0, 8), "deadlock");
   ASSERT_EQ(groups.held.size(), 1u) << "it is asked nothing more";
   (void)groups.apply(DomainId(1), CloseOwner{who(1, "b")});
@@ -380,11 +380,11 @@ TEST_F(DetectorTest, an_unresponsive_group_delays_only_the_search_that_queried_i
   (void)acquire(3, "a", "z");
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(detector.counts().found, 1u) << "a part of this one is the slow group's";
+  EXPECT_EQ(detector.counts().cycles_found, 1u) << "a part of this one is the slow group's";
   groups.keeps = {};
   answer_all();
   pass(Duration::millis(5));
-  EXPECT_EQ(detector.counts().found, 2u);
+  EXPECT_EQ(detector.counts().cycles_found, 2u);
   EXPECT_EQ(wait_of(3, "a").substr(0, 8), "deadlock");
 }
 
@@ -396,13 +396,13 @@ TEST_F(DetectorTest, a_deadlock_that_involves_a_slow_raft_group_is_eventually_fo
   (void)acquire(1, "b", "x");
   groups.keeps = {GroupId(3)};
   pass({});
-  for (int n = 0; n < 100 && detector.counts().found == 0; ++n) {
+  for (int n = 0; n < 100 && detector.counts().cycles_found == 0; ++n) {
     pass(Duration::millis(10));
     if (n % 10 == 0) {
       answer_all();  // so a query takes up to 100 ms
     }
   }
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
 }
 
 TEST_F(DetectorTest, a_lock_with_very_many_shared_holders_does_not_hide_other_cycles) {
@@ -413,7 +413,7 @@ TEST_F(DetectorTest, a_lock_with_very_many_shared_holders_does_not_hide_other_cy
   tie();
   pass({});
   pass(Duration::millis(20));
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
   EXPECT_EQ(wait_of(3, "w"), "waiting");
 }
 
@@ -461,7 +461,7 @@ TEST_F(DetectorTest, a_slow_search_finds_a_deadlock_from_partial_responses) {
       each();
     }
   }
-  EXPECT_EQ(detector.counts().found, 1u);
+  EXPECT_EQ(detector.counts().cycles_found, 1u);
 }
 
 TEST_F(DetectorTest, is_not_busy_when_nobody_waits) {

@@ -57,7 +57,7 @@ TEST(lock_hold_times, info_reports_how_long_the_lock_was_held_before) {
   (void)apply(Release{.owner = owner, .name = "x"});
   (void)apply(acquire);
   const Answer answer = state.query(Info{kHere, "x"}, now);
-  EXPECT_EQ(std::get<LockDetails>(answer).held_p50, Duration::seconds(5));
+  EXPECT_EQ(std::get<LockDetails>(answer).hold_time_p50, Duration::seconds(5));
 }
 
 }  // namespace

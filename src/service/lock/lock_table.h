@@ -6,7 +6,8 @@
 // it holds (record.h). The Lock objects are derived from these records, so an unused lock takes no
 // space and cannot disagree with its owners. Invariants:
 //
-//   1. Lock::holds and Owner::held refer to each other, as do Lock::queue and the items of a wait.
+//   1. Lock::holds and Owner::held_locks refer to each other, as do Lock::queue and the items of a
+//   wait.
 //   2. A lock is exactly one of: held exclusively by one owner, shared by any number of owners, or
 //      a semaphore with at most `limit` permits in use.
 //   3. No wait could be granted now: each has an item that conflicts with a holder or with an
@@ -65,8 +66,8 @@ struct Lock {
   std::map<WaiterSortKey, QueuedRequest> queue = {};
   std::set<WaiterSortKey> exclusive_waiters =
       {};  // the exclusive waiters in `queue`, for fast lookup
-  // True while the lock is in State::touched_, the list of locks whose waiters the current command
-  // may have unblocked. The flag keeps it from being added twice.
+  // True while the lock is in State::touched_locks_, the list of locks whose waiters the current
+  // command may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
   // The last of the shared waiters at the front of `queue` that a command has found to be blocked,
   // and the number of that command (State::command_number_).
@@ -105,14 +106,14 @@ struct Wait {
 struct Owner {
   DomainId domain = {};
   std::string_view name = {};  // points into the key of the map
-  OwnerIncarnation number = {};
+  OwnerIncarnation incarnation = {};
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
   uint64_t force_released_count =
       0;  // how many locks have been force-released from this owner by Break
   Wait wait = {};
-  std::map<std::string_view, Lock*> held = {};
+  std::map<std::string_view, Lock*> held_locks = {};
 
   // Each deadlock search (WaitGraph) has a sequence number, and marks the owners with that number
   // instead of keeping a visited set. `visited_in_search` is the last search that visited this
@@ -148,13 +149,13 @@ class HoldTimes {
     Duration p50 = {};  // zero if no hold has ended yet
     Duration p99 = {};
   };
-  void add(DomainId domain, std::string_view name, Duration held);
+  void add(DomainId domain, std::string_view name, Duration hold_time);
   [[nodiscard]] Percentiles percentiles(DomainId domain, std::string_view name) const;
 
  private:
   // The maximum number of name prefixes; the least recently updated one is evicted.
-  static constexpr size_t kKindsMax = 256;
-  static constexpr size_t kHoldsMax = 128;  // number of recent samples per name prefix
+  static constexpr size_t kPrefixesMax = 256;
+  static constexpr size_t kSamplesPerPrefixMax = 128;  // number of recent samples per name prefix
   struct DurationSamples {
     std::vector<uint32_t> millis = {};
     uint64_t count = 0;
@@ -167,7 +168,7 @@ class HoldTimes {
 // Returns true if the request is re-entrant: the owner already holds the lock, so it never has to
 // wait. Always returns false for semaphores and upgrades.
 [[nodiscard]] inline bool is_reentrant(const Owner& owner, const Lock& lock, bool is_upgrade) {
-  return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.number);
+  return lock.limit == 0 && !is_upgrade && lock.holds.contains(owner.incarnation);
 }
 
 }  // namespace quorate::service::lock

@@ -56,14 +56,14 @@ struct List {
                                  .text = "List the locks in use, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/locks",
-                                 .page = "locks"};
+                                 .page_field = "locks"};
   static constexpr Rule kPrefix = {.max = limits::kLockNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kLockNameBytesMax,
                                   .text = "Continue after this name."};
   static constexpr Rule kLimit = {.text = "Maximum number of locks to return (default: 1000).",
-                                  .word = "count"};
+                                  .resp_name = "count"};
   DomainId domain = {};
   std::string_view prefix = {};
   std::string_view after = {};  // continue after this name
@@ -102,12 +102,12 @@ struct Stats {
                                  .rights = 0,
                                  .http = "GET /v1/locks:stats",
                                  .hooks = {.need = true}};
-  static constexpr Rule kWhere = {.max = limits::kKeyspacesMax,
-                                  .text = kDomain.text,
-                                  .is_local = true,
-                                  .resource = ResourceRole::kScope};
+  static constexpr Rule kRoutingDomain = {.max = limits::kKeyspacesMax,
+                                          .text = kDomain.text,
+                                          .is_local = true,
+                                          .resource = ResourceRole::kScope};
   DomainId domain = {};  // selects the group to ask; the statistics cover all its domains
-  static void fields(auto& self, auto& io) { io("domain", self.domain, kWhere); }
+  static void fields(auto& self, auto& io) { io("domain", self.domain, kRoutingDomain); }
   void need(auto&) const {}  // no rights needed: any caller may read metrics
   bool operator==(const Stats&) const = default;
 };

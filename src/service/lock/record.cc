@@ -6,7 +6,7 @@ namespace {
 
 // Bits in the `flags` byte of an owner record.
 constexpr uint8_t kTransient = 1;
-constexpr uint8_t kBroken = 2;
+constexpr uint8_t kHasForceReleasedCount = 2;
 // Bits in the `kind` byte of a stored wait.
 constexpr uint8_t kUpgrade = 1;
 constexpr uint8_t kIsRepeatedRequest = 2;
@@ -92,11 +92,12 @@ void read_wait(Reader& reader, OwnerRecord& owner) {
 
 void encode_owner(const Owner& owner, std::string& record) {
   FixedBufferWriter<48> fixed_fields;
-  fixed_fields.id(owner.number);
+  fixed_fields.id(owner.incarnation);
   fixed_fields.varint(static_cast<uint64_t>(owner.lease.micros()));
   fixed_fields.u64(static_cast<uint64_t>(owner.lease_end.micros()));
-  fixed_fields.u8(static_cast<uint8_t>((owner.is_transient ? kTransient : 0) |
-                                       (owner.force_released_count != 0 ? kBroken : 0)));
+  fixed_fields.u8(
+      static_cast<uint8_t>((owner.is_transient ? kTransient : 0) |
+                           (owner.force_released_count != 0 ? kHasForceReleasedCount : 0)));
   if (owner.force_released_count != 0) {
     fixed_fields.varint(owner.force_released_count);
   }
@@ -131,15 +132,15 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
 
 bool parse_owner(std::string_view record, OwnerRecord& owner) {
   Reader reader(record);
-  owner.number = reader.id<OwnerIncarnation>();
+  owner.incarnation = reader.id<OwnerIncarnation>();
   owner.lease = read_duration(reader);
   owner.lease_end = reader.stamp();
   const uint8_t flags = reader.u8();
   owner.is_transient = (flags & kTransient) != 0;
-  owner.force_released_count = (flags & kBroken) != 0 ? reader.varint() : 0;
+  owner.force_released_count = (flags & kHasForceReleasedCount) != 0 ? reader.varint() : 0;
   read_wait(reader, owner);
-  return reader.done() && (flags & ~(kTransient | kBroken)) == 0 && !owner.number.none() &&
-         owner.lease_end != Stamp::never();
+  return reader.done() && (flags & ~(kTransient | kHasForceReleasedCount)) == 0 &&
+         !owner.incarnation.none() && owner.lease_end != Stamp::never();
 }
 
 bool parse_hold(std::string_view record, HoldRecord& hold) {

@@ -58,7 +58,7 @@ class TableKey {
   }
 
  private:
-  static constexpr size_t kNumberBytesMax = 5;
+  static constexpr size_t kVarintBytesMax = 5;
   void append_varint(uint64_t value) {
     for (; value >= 0x80; value >>= 7) {
       bytes_[size_++] = static_cast<char>(value | 0x80);
@@ -72,7 +72,7 @@ class TableKey {
   }
 
   size_t size_ = 1;
-  char bytes_[1 + 2 * kNumberBytesMax + limits::kNameBytesMax + limits::kLockNameBytesMax];
+  char bytes_[1 + 2 * kVarintBytesMax + limits::kNameBytesMax + limits::kLockNameBytesMax];
 };
 
 // Returns the name under which the leader tracks the owner's heartbeats.
@@ -95,7 +95,7 @@ struct WaitItemRecord {
 };
 
 struct OwnerRecord {
-  OwnerIncarnation number = {};
+  OwnerIncarnation incarnation = {};
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;

@@ -35,7 +35,7 @@ Status deadlock_error(const std::vector<const Owner*>& cycle) {
     steps.push_back(
         {cycle[at]->name, is_shown ? WaitGraph::contended_lock(*cycle[at], blocker).name : "", {}});
   }
-  return Status(Code::kDeadlock, text_of(steps));
+  return Status(Code::kDeadlock, format_cycle(steps));
 }
 
 bool is_same_request(const std::vector<WaitItem>& items,
@@ -47,7 +47,7 @@ bool is_same_request(const std::vector<WaitItem>& items,
                     });
 }
 
-bool can_grant_to_newcomer(const Lock& lock, const Acquire::Item& item) {
+bool can_grant_new_request(const Lock& lock, const Acquire::Item& item) {
   switch (item.mode) {
     case Mode::kShared:
       return (lock.exclusive_waiters.empty() || MUTANT(lock_readers_overtake)) &&
@@ -85,7 +85,7 @@ Answer State::run(const OpenOwner& command, const ApplyContext& context) {
     restart_lease(*owner, context.at);
   }
   save(*owner);
-  return OwnerLease{owner->number, is_new, owner->lease_end, owner->force_released_count};
+  return OwnerLease{owner->incarnation, is_new, owner->lease_end, owner->force_released_count};
 }
 
 Answer State::run(const Renew& command, const ApplyContext& context) {
@@ -95,7 +95,7 @@ Answer State::run(const Renew& command, const ApplyContext& context) {
   }
   renew(*owner, context.at);
   save(*owner);
-  return OwnerLease{owner->number, false, owner->lease_end, owner->force_released_count};
+  return OwnerLease{owner->incarnation, false, owner->lease_end, owner->force_released_count};
 }
 
 Answer State::run(const CloseOwner& command, const ApplyContext& context) {
@@ -103,7 +103,7 @@ Answer State::run(const CloseOwner& command, const ApplyContext& context) {
   if (owner == nullptr) {
     return CloseResult{};
   }
-  const uint64_t released = owner->held.size();
+  const uint64_t released = owner->held_locks.size();
   close_owner(*owner, context.at);
   return CloseResult{released};
 }
@@ -198,8 +198,8 @@ Status State::check_acquire(const Acquire& command, const Owner* owner) const {
   if (hold_count_ + queued_count_ + command.items.size() > limits::kLockHoldsMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
-  const size_t held = owner == nullptr ? 0 : owner->held.size();
-  if (held + command.items.size() > limits::kLockOwnerHoldsMax) {
+  const size_t held_count = owner == nullptr ? 0 : owner->held_locks.size();
+  if (held_count + command.items.size() > limits::kLockOwnerHoldsMax) {
     return Status(Code::kQuotaExceeded, "the owner has reached its limit of locks");
   }
   return Status::success();
@@ -236,7 +236,7 @@ bool State::can_grant_now(const Acquire& command, const Owner* owner) const {
                     [owner](const Lock* lock, const Acquire::Item& item) {
                       return lock == nullptr ||
                              (lock->limit == 0 && find_hold(owner, lock) != nullptr) ||
-                             can_grant_to_newcomer(*lock, item);
+                             can_grant_new_request(*lock, item);
                     });
 }
 
@@ -268,12 +268,12 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
     const bool is_new = enqueue(owner, item);
     ASSERT(is_new);
   }
-  yields_.add(owner.held.size());
+  yields_.add(owner.held_locks.size());
   const bool may_block_others =
-      std::any_of(owner.held.begin(), owner.held.end(),
+      std::any_of(owner.held_locks.begin(), owner.held_locks.end(),
                   [](const auto& held) { return !held.second->queue.empty(); });
   if (may_block_others && !MUTANT(lock_deadlocks_are_let_be)) {
-    const std::vector<const Owner*> cycle = graph_.find_deadlock(owner);
+    const std::vector<const Owner*> cycle = wait_graph_.find_deadlock(owner);
     if (!cycle.empty()) {
       Status error = deadlock_error(cycle);
       last_deadlock_ = error.message();
@@ -327,7 +327,7 @@ Answer State::arm_wait(Owner& owner, Duration lease, Stamp now) {
 
 Answer State::queued_result(const Owner& owner) {
   return AcquireResult{.ticket = owner.wait.ticket,
-                       .ahead = count_waiters_ahead(owner),
+                       .waiters_ahead = count_waiters_ahead(owner),
                        .deadline = owner.wait.deadline,
                        .lease_end = owner.lease_end};
 }
@@ -382,7 +382,7 @@ Answer State::run(const Downgrade& command, const ApplyContext& context) {
   if (is_waiting_for(*owner, *lock)) {
     return already_waiting_error();
   }
-  Hold& downgraded = lock->holds.at(owner->number);
+  Hold& downgraded = lock->holds.at(owner->incarnation);
   downgraded.mode = Mode::kShared;
   save(*lock, downgraded);
   touch(*lock);
@@ -417,20 +417,20 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   if (command.count > held->count) {
     return Status(Code::kPreconditionFailed, "the count is larger than what this owner holds");
   }
-  const uint64_t left = command.count == 0 ? 0 : held->count - command.count;
-  if (left > 0) {
-    Hold& remaining_hold = lock->holds.at(owner->number);
+  const uint64_t remaining_count = command.count == 0 ? 0 : held->count - command.count;
+  if (remaining_count > 0) {
+    Hold& remaining_hold = lock->holds.at(owner->incarnation);
     if (lock->limit != 0) {
-      lock->used_permits -= remaining_hold.count - left;
+      lock->used_permits -= remaining_hold.count - remaining_count;
     }
-    remaining_hold.count = left;
+    remaining_hold.count = remaining_count;
     save(*lock, remaining_hold);
     touch(*lock);
   } else {
     remove_hold(*owner, *lock, context.at);
     close_if_idle(*owner, context.at);
   }
-  return ReleaseResult{left};
+  return ReleaseResult{remaining_count};
 }
 
 Answer State::run(const Cancel& command, const ApplyContext& context) {
@@ -470,7 +470,7 @@ Answer State::run(const Break& command, const ApplyContext& context) {
   }
   for (Owner* const owner : holders) {
     if (is_waiting_for(*owner, *lock)) {
-      end_wait(*owner, WaitState::kBroken, context.at);
+      end_wait(*owner, WaitState::kForceReleased, context.at);
     }
     remove_hold(*owner, *lock, context.at);
     ++owner->force_released_count;
@@ -484,12 +484,12 @@ Answer State::run(const Break& command, const ApplyContext& context) {
 
 Answer State::run(const ExpireDue& command, const ApplyContext& context) {
   LiveOwners live_owners;
-  for (const ExpireDue::LiveOwner& live_owner : command.heard) {
+  for (const ExpireDue::LiveOwner& live_owner : command.live_owners) {
     live_owners.emplace(NameView(live_owner.owner.domain, live_owner.owner.owner),
-                        live_owner.silence);
+                        live_owner.heartbeat_age);
   }
   const Stamp through = std::min(command.through, context.at);
-  const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
+  const uint64_t max = effective_limit(command.limit, limits::kExpireItemsMax);
   ExpireResult expired;
   for (uint64_t done = 0; done < max && timers_.next() <= through; ++done) {
     const size_t held = hold_count_;
@@ -539,7 +539,7 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
   if (owner == nullptr || lock == nullptr) {
     return nullptr;
   }
-  const auto found = lock->holds.find(owner->number);
+  const auto found = lock->holds.find(owner->incarnation);
   if (found == lock->holds.end()) {
     return nullptr;
   }
@@ -558,12 +558,12 @@ bool State::is_waiting_for(const Owner& owner, const Lock& lock) {
 // `token`; an owner that already holds the lock keeps its token. REQUIRES: the lock can be granted.
 Token State::add_hold(Owner& owner, const WaitItem& item, Token token, Stamp now) {
   Lock& lock = *item.lock;
-  const auto [position, is_new] = lock.holds.try_emplace(owner.number);
+  const auto [position, is_new] = lock.holds.try_emplace(owner.incarnation);
   Hold& hold = position->second;
   const uint64_t count = item.mode == Mode::kPermits ? item.permits : 1;
   if (is_new) {
     hold = {&owner, item.mode, count, token, now};
-    owner.held.emplace(lock.name, &lock);
+    owner.held_locks.emplace(lock.name, &lock);
     ++hold_count_;
   } else {
     hold.count += count;
@@ -578,7 +578,7 @@ Token State::add_hold(Owner& owner, const WaitItem& item, Token token, Stamp now
 // Converts a shared hold to an exclusive one. REQUIRES: the owner is the only holder.
 void State::upgrade_hold(Owner& owner, Lock& lock, Stamp now) {
   ASSERT(lock.holds.size() == 1);
-  Hold& hold = lock.holds.at(owner.number);
+  Hold& hold = lock.holds.at(owner.incarnation);
   hold.mode = Mode::kExclusive;
   hold.token = ++counters_.last_token;
   hold.since = now;
@@ -587,14 +587,14 @@ void State::upgrade_hold(Owner& owner, Lock& lock, Stamp now) {
 }
 
 void State::remove_hold(Owner& owner, Lock& lock, Stamp now) {
-  const auto found = lock.holds.find(owner.number);
+  const auto found = lock.holds.find(owner.incarnation);
   ASSERT(found != lock.holds.end());
   if (lock.limit != 0) {
     lock.used_permits -= found->second.count;
   }
   hold_times_.add(lock.domain, lock.name, now - found->second.since);
   lock.holds.erase(found);
-  owner.held.erase(lock.name);
+  owner.held_locks.erase(lock.name);
   --hold_count_;
   const bool erased = table_.erase(TableKey(owner.domain, owner.name, lock.name).view());
   ASSERT(erased);
@@ -720,16 +720,16 @@ void State::grant_wait(Owner& owner, Stamp now) {
 void State::touch(Lock& lock) {
   if (!lock.is_touched) {
     lock.is_touched = true;
-    touched_.push_back(&lock);
+    touched_locks_.push_back(&lock);
   }
 }
 
-// Grants the waits that the current command has unblocked. touched_ lists the locks to check. It
-// can grow during the loop: an owner may wait for several locks, and a grant removes it from all
+// Grants the waits that the current command has unblocked. touched_locks_ lists the locks to check.
+// It can grow during the loop: an owner may wait for several locks, and a grant removes it from all
 // their queues.
 void State::grant_waiters(const ApplyContext& context) {
-  for (size_t next = 0; next < touched_.size(); ++next) {
-    Lock& lock = *touched_[next];
+  for (size_t next = 0; next < touched_locks_.size(); ++next) {
+    Lock& lock = *touched_locks_[next];
     lock.is_touched = false;
     grant_waiters(lock, context);
     if (!lock.is_touched) {
@@ -737,7 +737,7 @@ void State::grant_waiters(const ApplyContext& context) {
     }
     yields_.add(2);
   }
-  touched_.clear();
+  touched_locks_.clear();
 }
 
 // A chain of grants can touch the same lock thousands of times. So a scan resumes after the shared
@@ -778,11 +778,11 @@ NameView name_prefix_of(DomainId domain, std::string_view name) {
 
 }  // namespace
 
-void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
+void HoldTimes::add(DomainId domain, std::string_view name, Duration hold_time) {
   const NameView key = name_prefix_of(domain, name);
   auto found = samples_by_prefix_.find(key);
   if (found == samples_by_prefix_.end()) {
-    if (samples_by_prefix_.size() == kKindsMax) {
+    if (samples_by_prefix_.size() == kPrefixesMax) {
       samples_by_prefix_.erase(
           std::min_element(samples_by_prefix_.begin(), samples_by_prefix_.end(),
                            [](const auto& left, const auto& right) {
@@ -793,11 +793,11 @@ void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
   }
   DurationSamples& samples = found->second;
   // Durations are rounded up to at least 1 ms, because zero means unknown.
-  const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(held.millis(), 1, UINT32_MAX));
-  if (samples.millis.size() < kHoldsMax) {
+  const auto millis = static_cast<uint32_t>(std::clamp<int64_t>(hold_time.millis(), 1, UINT32_MAX));
+  if (samples.millis.size() < kSamplesPerPrefixMax) {
     samples.millis.push_back(millis);
   } else {
-    samples.millis[samples.count % kHoldsMax] = millis;
+    samples.millis[samples.count % kSamplesPerPrefixMax] = millis;
   }
   ++samples.count;
   samples.last_update = ++sample_count_;
@@ -810,10 +810,10 @@ HoldTimes::Percentiles HoldTimes::percentiles(DomainId domain, std::string_view 
   }
   std::vector<uint32_t> sorted = found->second.millis;
   std::sort(sorted.begin(), sorted.end());
-  const auto at = [&sorted](size_t percent) {
+  const auto percentile = [&sorted](size_t percent) {
     return Duration::millis(sorted[(sorted.size() * percent + 99) / 100 - 1]);
   };
-  return {at(50), at(99)};
+  return {percentile(50), percentile(99)};
 }
 
 // ---- owners and their leases
@@ -829,16 +829,16 @@ Stamp lease_end_with_slack(const Owner& owner, Stamp now) { return now + lease_w
 
 }  // namespace
 
-void State::add_timer(DeadlineKind kind, const Owner& owner, Stamp now) {
-  timers_.add(now, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
+void State::add_timer(DeadlineKind kind, const Owner& owner, Stamp when) {
+  timers_.add(when, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
-void State::remove_timer(DeadlineKind kind, const Owner& owner, Stamp now) {
-  timers_.remove(now, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
+void State::remove_timer(DeadlineKind kind, const Owner& owner, Stamp when) {
+  timers_.remove(when, TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
-bool State::has_timer(DeadlineKind kind, const Owner& owner, Stamp now) const {
-  return timers_.contains(now,
+bool State::has_timer(DeadlineKind kind, const Owner& owner, Stamp when) const {
+  return timers_.contains(when,
                           TableKey(owner.domain, owner.name).timer_key(static_cast<char>(kind)));
 }
 
@@ -860,7 +860,7 @@ Owner& State::open_owner(const OwnerRef& owner_ref, Duration lease, Stamp now) {
   ASSERT(is_new);
   Owner& owner = position->second;
   owner.name = position->first.second;
-  owner.number = OwnerIncarnation(++counters_.last_id);
+  owner.incarnation = OwnerIncarnation(++counters_.last_id);
   owner.lease_end = lease_end_with_slack(owner, now);
   add_timer(DeadlineKind::kLease, owner, owner.lease_end);
   return owner;
@@ -870,8 +870,8 @@ void State::close_owner(Owner& owner, Stamp now) {
   if (owner.wait.is_waiting()) {
     end_wait(owner, WaitState::kCancelled, now);
   }
-  while (!owner.held.empty()) {
-    remove_hold(owner, *owner.held.begin()->second, now);
+  while (!owner.held_locks.empty()) {
+    remove_hold(owner, *owner.held_locks.begin()->second, now);
   }
   remove_timer(DeadlineKind::kLease, owner, owner.lease_end);
   table_.erase(TableKey(owner.domain, owner.name).view());
@@ -882,8 +882,8 @@ void State::close_owner(Owner& owner, Stamp now) {
 // If a forced release (Break) has ended the owner's wait, the owner is kept, so that its client can
 // still read the outcome.
 void State::close_if_idle(Owner& owner, Stamp now) {
-  if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
-      owner.wait.state != WaitState::kBroken) {
+  if (owner.is_transient && owner.held_locks.empty() && !owner.wait.is_waiting() &&
+      owner.wait.state != WaitState::kForceReleased) {
     close_owner(owner, now);
   }
 }
@@ -947,40 +947,40 @@ std::string State::due_command(Stamp now) const {
 // The command covers all timers up to the time `through`. If the scan of the timers stops early,
 // `through` is the time of the last timer examined. A later time would expire live owners that the
 // scan has not added to the command's list.
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
+ExpiryDecision State::expiry_decision(Stamp now, const HeartbeatView& heartbeats) const {
   constexpr size_t kLiveOwnersPerCommandMax = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
   Duration next_check_delay = Duration::seconds(3'600);
   bool is_due = false;
   bool is_batch_full = false;
   size_t scanned = 0;
-  Stamp last;
-  const Stamp next = timers_.for_each_due(now, [&](Stamp end, std::string_view item) {
+  Stamp previous_deadline;
+  const Stamp next = timers_.for_each_due(now, [&](Stamp end, std::string_view timer_key) {
     // The expiry command will handle all timers up to and including the time `through`, so the scan
     // must not stop between two timers with the same time.
-    if (is_batch_full && end != last) {
-      command.through = last;
+    if (is_batch_full && end != previous_deadline) {
+      command.through = previous_deadline;
       return false;
     }
-    last = end;
-    const Owner& owner = owner_of_timer(item);
-    if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
+    previous_deadline = end;
+    const Owner& owner = owner_of_timer(timer_key);
+    if (static_cast<DeadlineKind>(timer_key.front()) == DeadlineKind::kWait) {
       is_due = true;
     } else {
-      const Duration silence = heartbeats.silence_of(ServiceId::kLock, item.substr(1));
-      const Duration left = lease_with_slack(owner) - silence;
-      if (left > Duration()) {
-        command.heard.push_back({{owner.domain, owner.name}, silence});
-        next_check_delay = std::min(next_check_delay, left);
+      const Duration heartbeat_age = heartbeats.silence_of(ServiceId::kLock, timer_key.substr(1));
+      const Duration lease_remaining = lease_with_slack(owner) - heartbeat_age;
+      if (lease_remaining > Duration()) {
+        command.live_owners.push_back({{owner.domain, owner.name}, heartbeat_age});
+        next_check_delay = std::min(next_check_delay, lease_remaining);
       } else {
         is_due = true;
       }
     }
-    is_batch_full =
-        ++scanned >= limits::kExpireItemsMax || command.heard.size() >= kLiveOwnersPerCommandMax;
+    is_batch_full = ++scanned >= limits::kExpireItemsMax ||
+                    command.live_owners.size() >= kLiveOwnersPerCommandMax;
     return true;
   });
-  if (is_due || command.heard.size() >= kLiveOwnersPerCommandMax) {
+  if (is_due || command.live_owners.size() >= kLiveOwnersPerCommandMax) {
     std::string bytes;
     write_verb<Command>(Command(command), bytes);
     return {std::move(bytes), {}};
@@ -988,16 +988,16 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
   return {{}, next == Stamp::never() ? next_check_delay : std::min(next_check_delay, next - now)};
 }
 
-const Owner& State::owner_of_timer(std::string_view item) const {
+const Owner& State::owner_of_timer(std::string_view timer_key) const {
   ParsedTableKey parsed_key;
-  const bool is_owner = parse_key(item.substr(1), parsed_key) && !parsed_key.is_hold;
+  const bool is_owner = parse_key(timer_key.substr(1), parsed_key) && !parsed_key.is_hold;
   ASSERT(is_owner);
   const Owner* const owner = find_owner({parsed_key.domain, parsed_key.owner});
   ASSERT(owner != nullptr);
   return *owner;
 }
 
-void State::subjects(const Query& query, std::vector<std::string>& out) const {
+void State::append_renewed_leases(const Query& query, std::vector<std::string>& out) const {
   if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
     for (const OwnerRef& owner : heartbeat->owners) {
       if (find_owner(owner) != nullptr) {
@@ -1007,17 +1007,17 @@ void State::subjects(const Query& query, std::vector<std::string>& out) const {
   }
 }
 
-bool State::has_subject(std::string_view subject) const {
+bool State::has_lease(std::string_view subject) const {
   ParsedTableKey parsed_key;
   return parse_key(subject, parsed_key) && !parsed_key.is_hold &&
          find_owner({parsed_key.domain, parsed_key.owner}) != nullptr;
 }
 
 void State::expire_earliest_timer(Stamp now, const LiveOwners& live_owners, ExpireResult& expired) {
-  const std::string_view item = timers_.first_item();
-  const Owner& timer_owner = owner_of_timer(item);
+  const std::string_view timer_key = timers_.first_item();
+  const Owner& timer_owner = owner_of_timer(timer_key);
   Owner& owner = *find_owner({timer_owner.domain, timer_owner.name});
-  if (static_cast<DeadlineKind>(item.front()) == DeadlineKind::kWait) {
+  if (static_cast<DeadlineKind>(timer_key.front()) == DeadlineKind::kWait) {
     end_wait(owner, WaitState::kTimedOut, now);
     ++expired.waits;
     return;
@@ -1039,7 +1039,7 @@ WaitStatus status_of(const Owner& owner, uint64_t ahead) {
   return {.state = owner.wait.state,
           .ticket = owner.wait.ticket,
           .token = owner.wait.token,
-          .ahead = ahead,
+          .waiters_ahead = ahead,
           .deadline = owner.wait.deadline,
           .lease_end = owner.lease_end,
           .cycle = owner.wait.cycle};
@@ -1061,7 +1061,7 @@ LockSummary summary_of(const Lock& lock) {
   return {.name = lock.name,
           .mode = mode,
           .limit = lock.limit,
-          .used = lock.used_permits,
+          .used_permits = lock.used_permits,
           .holders = lock.holds.size(),
           .waiters = lock.queue.size(),
           .owner = lock.holds.empty() ? std::string_view() : lock.holds.begin()->second.owner->name,
@@ -1117,12 +1117,12 @@ Answer State::answer(const Info& query) const {
     return Status(Code::kNotFound, "nobody holds this lock or waits for it");
   }
   LockDetails details{.limit = lock->limit,
-                      .used = lock->used_permits,
+                      .used_permits = lock->used_permits,
                       .holder_count = lock->holds.size(),
                       .waiter_count = lock->queue.size()};
   const HoldTimes::Percentiles percentiles = hold_times_.percentiles(query.domain, query.name);
-  details.held_p50 = percentiles.p50;
-  details.held_p99 = percentiles.p99;
+  details.hold_time_p50 = percentiles.p50;
+  details.hold_time_p99 = percentiles.p99;
   for (const auto& [number, hold] : lock->holds) {
     if (details.holders.size() == limits::kLockListedClientsMax) {
       break;
@@ -1141,7 +1141,7 @@ Answer State::answer(const Info& query) const {
 }
 
 Answer State::answer(const List& query) const {
-  const uint64_t max = bounded(query.limit, limits::kLockListedClientsMax);
+  const uint64_t max = effective_limit(query.limit, limits::kLockListedClientsMax);
   LockPage page;
   auto at = locks_.lower_bound(NameView(query.domain, std::max(query.prefix, query.after)));
   for (; at != locks_.end() && at->first.first == query.domain; ++at) {
@@ -1166,20 +1166,21 @@ Answer State::answer(const GetOwner& query) const {
   if (owner == nullptr) {
     return Status(Code::kNotFound, "there is no such owner");
   }
-  OwnerDetails details{.number = owner->number,
+  OwnerDetails details{.incarnation = owner->incarnation,
                        .lease = owner->lease,
                        .is_transient = owner->is_transient,
-                       .held_count = owner->held.size(),
+                       .held_count = owner->held_locks.size(),
                        .wait = status_of(*owner, count_waiters_ahead(*owner))};
-  for (auto at = owner->held.upper_bound(query.after);
-       at != owner->held.end() && details.held.size() < limits::kLockListedClientsMax; ++at) {
-    const Hold& hold = at->second->holds.at(owner->number);
-    details.held.push_back({at->first, hold.mode, hold.count, hold.token});
+  for (auto at = owner->held_locks.upper_bound(query.after);
+       at != owner->held_locks.end() && details.held_locks.size() < limits::kLockListedClientsMax;
+       ++at) {
+    const Hold& hold = at->second->holds.at(owner->incarnation);
+    details.held_locks.push_back({at->first, hold.mode, hold.count, hold.token});
   }
   for (const WaitItem& item : owner->wait.items) {
     details.waits_for.push_back(item.lock->name);
   }
-  details.broken = owner->force_released_count;
+  details.force_released_count = owner->force_released_count;
   return details;
 }
 
@@ -1192,27 +1193,27 @@ Answer State::answer(const Stats&) const {
                    .queued = counters_.queued,
                    .timed_out = counters_.timed_out,
                    .leases_lost = counters_.leases_lost,
-                   .broken = counters_.force_released,
+                   .force_released = counters_.force_released,
                    .deadlocks_detected = counters_.deadlocks,
                    .deadlocks_resolved = counters_.deadlocks};
 }
 
 // Responds to a client's heartbeat with the lease of each owner. The replicated state does not
-// change: the leader records heartbeats only in its own memory (see subjects()).
+// change: the leader records heartbeats only in its own memory (see append_renewed_leases()).
 Answer State::answer(const Heartbeat& query, Stamp now) const {
   HeartbeatResult result;
   for (const OwnerRef& owner_ref : query.owners) {
-    HeartbeatResult::LeaseStatus& lease_status = result.lives.emplace_back();
+    HeartbeatResult::LeaseStatus& lease_status = result.leases.emplace_back();
     if (const Owner* const owner = find_owner(owner_ref)) {
-      lease_status.number = owner->number;
+      lease_status.incarnation = owner->incarnation;
       lease_status.lease_end = std::max(owner->lease_end, now + owner->lease);
-      lease_status.broken = owner->force_released_count;
+      lease_status.force_released_count = owner->force_released_count;
     }
   }
   return result;
 }
 
-bool State::ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
+bool State::waits_ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
   if (wake_count > wake_count_ || wake_count_ - wake_count > ended_tickets_.size()) {
     return false;
   }
@@ -1262,7 +1263,7 @@ Answer State::answer(const GetWaitEdges& query) const {
           edges + WaitGraph::count_semaphore_holders(*at->second) < limits::kLockGraphEdgesMax;
       WaitEdges wait = may_fit ? edges_of(*at->second) : WaitEdges();
       if (!may_fit || edges + wait.size() > limits::kLockGraphEdgesMax) {
-        graph.cut = true;
+        graph.is_truncated = true;
         continue;
       }
       edges += wait.size();
@@ -1308,8 +1309,9 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_by_name_.clear();
   ended_tickets_.clear();
-  // A node learns from ended_since() which of its blocked clients can continue. That history was
-  // just cleared. Changing the counter makes ended_since() fail, so that all waits are checked.
+  // A node learns from waits_ended_since() which of its blocked clients can continue. That history
+  // was just cleared. Changing the counter makes waits_ended_since() fail, so that all waits are
+  // checked.
   ++wake_count_;
   counters_ = {};
 }
@@ -1347,7 +1349,7 @@ bool State::restore_owner(std::string_view key, std::string_view bytes) {
                                                   Owner{.domain = parsed_key.domain});
   Owner& owner = position->second;
   owner.name = position->first.second;
-  owner.number = record.number;
+  owner.incarnation = record.incarnation;
   owner.lease = record.lease;
   owner.lease_end = record.lease_end;
   owner.is_transient = record.is_transient;
@@ -1389,9 +1391,9 @@ bool State::restore_hold(std::string_view key, std::string_view bytes) {
     return false;
   }
   const auto [position, is_new] = lock->holds.try_emplace(
-      owner->number, Hold{owner, record.mode, record.count, record.token, record.since});
+      owner->incarnation, Hold{owner, record.mode, record.count, record.token, record.since});
   lock->used_permits += record.mode == Mode::kPermits ? record.count : 0;
-  owner->held.emplace(lock->name, lock);
+  owner->held_locks.emplace(lock->name, lock);
   ++hold_count_;
   return is_new;
 }
@@ -1410,14 +1412,14 @@ uint64_t State::digest() const {
 void State::check_invariants() const {
   table_.check_invariants();
   timers_.check_invariants();
-  ASSERT(touched_.empty());
+  ASSERT(touched_locks_.empty());
   size_t holds = 0;
   size_t waits = 0;
   size_t queued = 0;
   for (const auto& [key, owner] : owners_) {
     check_owner(owner);
     queued += owner.wait.items.size();
-    holds += owner.held.size();
+    holds += owner.held_locks.size();
     waits += owner.wait.is_waiting() ? 1 : 0;
   }
   ASSERT(holds == hold_count_ && waits == waiting_.size() && waits == waiting_by_name_.size());
@@ -1437,8 +1439,8 @@ void State::check_owner(const Owner& owner) const {
   encode_owner(owner, record);
   ASSERT(table_.find(TableKey(owner.domain, owner.name).view()) == record);
   ASSERT(has_timer(DeadlineKind::kLease, owner, owner.lease_end));
-  ASSERT(owner.number.value() <= counters_.last_id);
-  for (const auto& [name, lock] : owner.held) {
+  ASSERT(owner.incarnation.value() <= counters_.last_id);
+  for (const auto& [name, lock] : owner.held_locks) {
     const Hold* const hold = find_hold(&owner, lock);
     ASSERT(hold != nullptr && hold->token <= counters_.last_token);
     record.clear();
@@ -1458,26 +1460,26 @@ void State::check_owner(const Owner& owner) const {
     all_grantable = all_grantable && can_grant_item(owner, item);
   }
   ASSERT(!all_grantable, "an owner still waits although all its locks could be granted");
-  ASSERT(graph_.find_deadlock(owner).empty(), "the wait-for graph has an unresolved deadlock");
+  ASSERT(wait_graph_.find_deadlock(owner).empty(), "the wait-for graph has an unresolved deadlock");
 }
 
 void State::check_lock(const Lock& lock) const {
   ASSERT(!lock.is_touched && !(lock.holds.empty() && lock.queue.empty()));
   uint64_t used = 0;
   for (const auto& [number, hold] : lock.holds) {
-    ASSERT(hold.owner->number == number && hold.owner->held.contains(lock.name));
+    ASSERT(hold.owner->incarnation == number && hold.owner->held_locks.contains(lock.name));
     ASSERT((hold.mode == Mode::kPermits) == (lock.limit != 0));
     ASSERT(hold.mode != Mode::kExclusive || lock.holds.size() == 1);
     used += lock.limit != 0 ? hold.count : 0;
   }
   ASSERT(used == lock.used_permits && used <= lock.limit);
-  size_t exclusives = 0;
+  size_t exclusive_count = 0;
   for (const auto& [key, queued] : lock.queue) {
     ASSERT(queued.owner->wait.is_waiting() && queued.owner->wait.key() == key);
-    exclusives += lock.exclusive_waiters.contains(key) ? 1 : 0;
+    exclusive_count += lock.exclusive_waiters.contains(key) ? 1 : 0;
     ASSERT(lock.exclusive_waiters.contains(key) == (queued.mode == Mode::kExclusive));
   }
-  ASSERT(exclusives == lock.exclusive_waiters.size());
+  ASSERT(exclusive_count == lock.exclusive_waiters.size());
 }
 
 // Returns an estimate; kNodeBytes is the assumed overhead of one std::map node.

@@ -67,7 +67,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Fills `tickets` with the ids of the waits that have ended since wake_count() returned
   // `wake_count`, oldest first. Only a limited history is kept. Returns false if it does not reach
   // back that far; the caller must then check every wait.
-  [[nodiscard]] bool ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
+  [[nodiscard]] bool waits_ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
@@ -88,9 +88,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
 
   [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
-  void subjects(const Query& query, std::vector<std::string>& out) const;
-  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now, const HeartbeatView& heartbeats) const;
+  void append_renewed_leases(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_lease(std::string_view subject) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
@@ -145,9 +145,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] static WaitEdges edges_of(const Owner& owner);
 
   enum class DeadlineKind : char { kLease = 'e', kWait = 'w' };
-  void add_timer(DeadlineKind kind, const Owner& owner, Stamp now);
-  void remove_timer(DeadlineKind kind, const Owner& owner, Stamp now);
-  [[nodiscard]] bool has_timer(DeadlineKind kind, const Owner& owner, Stamp now) const;
+  void add_timer(DeadlineKind kind, const Owner& owner, Stamp when);
+  void remove_timer(DeadlineKind kind, const Owner& owner, Stamp when);
+  [[nodiscard]] bool has_timer(DeadlineKind kind, const Owner& owner, Stamp when) const;
 
   // Owners and their leases.
   [[nodiscard]] Owner* find_owner(const OwnerRef& owner);
@@ -160,7 +160,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   void set_lease_end(Owner& owner, Stamp end);
   void save(const Owner& owner);
   void close_if_idle(Owner& owner, Stamp now);
-  [[nodiscard]] const Owner& owner_of_timer(std::string_view item) const;
+  [[nodiscard]] const Owner& owner_of_timer(std::string_view timer_key) const;
   using LiveOwners = std::map<NameView, Duration>;
   void expire_earliest_timer(Stamp now, const LiveOwners& live_owners, ExpireResult& expired);
 
@@ -229,14 +229,14 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   std::string last_deadlock_;
   HoldTimes hold_times_;
   std::deque<Ticket> ended_tickets_;  // tickets of the most recently ended waits
-  std::vector<Lock*> touched_;        // locks whose waiters the current command may have unblocked
+  std::vector<Lock*> touched_locks_;  // locks whose waiters the current command may have unblocked
   // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
   // if the lock does not exist yet.
   std::vector<Lock*> requested_locks_;
   std::string record_buffer_;    // scratch buffer for encoding
   uint64_t command_number_ = 0;  // counts the commands that this process has applied
   mutable state::YieldCounter yields_;
-  mutable WaitGraph graph_{yields_};
+  mutable WaitGraph wait_graph_{yields_};
 };
 
 static_assert(Machine<State>);

@@ -63,10 +63,10 @@ class LockScript final : public MachineScript<State> {
   std::string run_due(const Line& line) {
     ExpireResult sum;
     while (machine().next_due() <= now()) {
-      const ExpiryDecision step = machine().due_step(now(), Known(line));
+      const ExpiryDecision step = machine().expiry_decision(now(), Known(line));
       if (step.command.empty()) {
         return "ended " + text(sum.owners) + " owners, " + text(sum.waits) +
-               " waits; those that are due were heard, look again in " + seconds(step.pause);
+               " waits; those that are due were heard, look again in " + seconds(step.retry_delay);
       }
       const ExpireResult expired =
           std::get<ExpireResult>(apply(*State::decode_command(step.command)));
@@ -150,7 +150,7 @@ class LockScript final : public MachineScript<State> {
     }
     if (line.verb == "list") {
       return List{domain, line.has_arg(0) ? line.arg(0) : std::string_view(),
-                  line.has("after") ? line.option("after") : std::string_view(),
+                  line.has_option("after") ? line.option("after") : std::string_view(),
                   line.option_number("limit", 0)};
     }
     if (line.verb == "owner") {
@@ -182,7 +182,7 @@ class LockScript final : public MachineScript<State> {
 
   std::string show(const Line&, const Status& status) { return status.to_string(); }
   std::string show(const Line& line, const OwnerLease& owned) {
-    return line.arg(0) + (owned.opened ? " is there until " : " lives on until ") +
+    return line.arg(0) + (owned.created ? " is there until " : " lives on until ") +
            in(owned.lease_end);
   }
   std::string show(const Line& line, const CloseResult& closed) {
@@ -192,12 +192,13 @@ class LockScript final : public MachineScript<State> {
     if (acquired.granted) {
       return line.arg(0) + " holds it, token " + text(acquired.token.value());
     }
-    return line.arg(0) + " waits, " + text(acquired.ahead) + " before it, for " +
+    return line.arg(0) + " waits, " + text(acquired.waiters_ahead) + " before it, for " +
            in(acquired.deadline);
   }
   std::string show(const Line& line, const ReleaseResult& released) {
-    return released.left == 0 ? line.arg(0) + " released it"
-                              : line.arg(0) + " still holds " + text(released.left);
+    return released.remaining_count == 0
+               ? line.arg(0) + " released it"
+               : line.arg(0) + " still holds " + text(released.remaining_count);
   }
   std::string show(const Line& line, const CancelResult& cancelled) {
     return line.arg(0) + (cancelled.cancelled ? " waits no more" : " was not waiting");
@@ -209,18 +210,20 @@ class LockScript final : public MachineScript<State> {
     if (wait.state == WaitState::kGranted) {
       printed += ", token " + text(wait.token.value());
     } else if (wait.state == WaitState::kWaiting) {
-      printed += ", " + text(wait.ahead) + " before it, for " + in(wait.deadline);
+      printed += ", " + text(wait.waiters_ahead) + " before it, for " + in(wait.deadline);
     }
     return printed + ", lease " + in(wait.lease_end) +
            (wait.cycle.empty() ? "" : ", " + std::string(wait.cycle));
   }
   std::string show(const Line& line, const HeartbeatResult& alive) {
     std::string printed;
-    for (size_t at = 0; at < alive.lives.size(); ++at) {
-      const HeartbeatResult::LeaseStatus& life = alive.lives[at];
+    for (size_t at = 0; at < alive.leases.size(); ++at) {
+      const HeartbeatResult::LeaseStatus& life = alive.leases[at];
       printed += line.arg(at) + " ";
-      printed += life.number.none() ? "is lost" : "for " + in(life.lease_end);
-      printed += (life.broken == 0 ? "" : ", broken " + text(life.broken)) + "\n";
+      printed += life.incarnation.none() ? "is lost" : "for " + in(life.lease_end);
+      printed +=
+          (life.force_released_count == 0 ? "" : ", broken " + text(life.force_released_count)) +
+          "\n";
     }
     return printed;
   }
@@ -234,7 +237,7 @@ class LockScript final : public MachineScript<State> {
         printed += item.limit == 0 ? "" : " " + text(item.permits) + "/" + text(item.limit);
         for (const Blocker& blocker : item.blockers) {
           printed += " <" + std::string(blocker.owner) +
-                     (blocker.count == 0 ? "" : " x" + text(blocker.count)) + ">";
+                     (blocker.permits == 0 ? "" : " x" + text(blocker.permits)) + ">";
         }
       }
       printed += "\n";
@@ -244,7 +247,7 @@ class LockScript final : public MachineScript<State> {
   std::string show(const Line&, const LockDetails& details) {
     std::string printed;
     if (details.limit != 0) {
-      printed += text(details.used) + " of " + text(details.limit) + " permits\n";
+      printed += text(details.used_permits) + " of " + text(details.limit) + " permits\n";
     }
     for (const Holder& holder : details.holders) {
       printed += "held " + std::string(name_of(holder.mode)) + " by " + std::string(holder.owner) +
@@ -270,10 +273,13 @@ class LockScript final : public MachineScript<State> {
     return printed + (page.more ? "more" : "end");
   }
   std::string show(const Line& line, const OwnerDetails& details) {
-    std::string printed = line.arg(0) + (details.is_transient ? " (transient)" : "") + " lease " +
-                          seconds(details.lease) + ", ends in " + in(details.wait.lease_end) +
-                          (details.broken == 0 ? "" : ", broken " + text(details.broken)) + "\n";
-    for (const HeldLock& held : details.held) {
+    std::string printed =
+        line.arg(0) + (details.is_transient ? " (transient)" : "") + " lease " +
+        seconds(details.lease) + ", ends in " + in(details.wait.lease_end) +
+        (details.force_released_count == 0 ? ""
+                                           : ", broken " + text(details.force_released_count)) +
+        "\n";
+    for (const HeldLock& held : details.held_locks) {
       printed += "holds " + std::string(held.name) + " " + std::string(name_of(held.mode)) + " x" +
                  text(held.count) + "\n";
     }
@@ -286,7 +292,7 @@ class LockScript final : public MachineScript<State> {
     return text(usage.locks) + " locks, " + text(usage.holds) + " holds, " + text(usage.waits) +
            " waits, " + text(usage.owners) + " owners\n" + text(usage.grants) + " grants, " +
            text(usage.queued) + " queued, " + text(usage.timed_out) + " timed out, " +
-           text(usage.leases_lost) + " leases lost, " + text(usage.broken) + " broken, " +
+           text(usage.leases_lost) + " leases lost, " + text(usage.force_released) + " broken, " +
            text(usage.deadlocks_detected) + " deadlocks, " + text(usage.deadlocks_resolved) +
            " resolved";
   }
@@ -328,7 +334,7 @@ TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
     now = now + Duration::seconds(3'600);
     size_t steps = 0;
     for (; state.next_due() <= now; ++steps) {
-      const ExpiryDecision step = state.due_step(now, HeardNow());
+      const ExpiryDecision step = state.expiry_decision(now, HeardNow());
       if (step.command.empty()) {
         break;  // the few remaining owners have sent heartbeats too, and need no command
       }

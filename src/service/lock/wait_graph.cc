@@ -107,7 +107,7 @@ void add_blockers(const Owner& owner, const WaitItem& item, Blockers& blockers) 
 
 }  // namespace
 
-std::string text_of(const std::vector<CycleStep>& cycle) {
+std::string format_cycle(const std::vector<CycleStep>& cycle) {
   std::string text;
   for (size_t at = 0; at < cycle.size() && at < kShownCycleMax; ++at) {
     if (at != 0) {
@@ -213,10 +213,10 @@ class WaitGraph::GraphReduction {
       ++semaphores;
     }
     for (const Owner* const blocker : blockers) {
-      waiters_by_blocker_[blocker->number].push_back(&owner);
+      waiters_by_blocker_[blocker->incarnation].push_back(&owner);
       graph_.yields_.add(4);
     }
-    if ((blocker_counts_[owner.number] = blockers.size() + semaphores) == 0) {
+    if ((blocker_counts_[owner.incarnation] = blockers.size() + semaphores) == 0) {
       unblocked_.push_back(&owner);
     }
     graph_.yields_.add(4 + 4 * semaphores);
@@ -224,17 +224,17 @@ class WaitGraph::GraphReduction {
 
   void mark_unblocked(const Owner& owner) {
     owner.cleared_in_search = graph_.search_id_;
-    for (const Owner* const waiter : waiters_by_blocker_[owner.number]) {
+    for (const Owner* const waiter : waiters_by_blocker_[owner.incarnation]) {
       remove_blocker(*waiter);
     }
-    for (const auto& [name, lock] : owner.held) {
+    for (const auto& [name, lock] : owner.held_locks) {
       const auto found = semaphores_.find(name);
       if (found != semaphores_.end() && !MUTANT(lock_permits_never_return)) {
-        found->second.available += lock->holds.at(owner.number).count;
+        found->second.available += lock->holds.at(owner.incarnation).count;
         grant_permits(found->second);
       }
     }
-    graph_.yields_.add(4 + 4 * owner.held.size());
+    graph_.yields_.add(4 + 4 * owner.held_locks.size());
   }
 
   // A waiter returns its permits when it finishes, so granting them leaves `available` unchanged.
@@ -247,7 +247,7 @@ class WaitGraph::GraphReduction {
   }
 
   void remove_blocker(const Owner& owner) {
-    if (--blocker_counts_.at(owner.number) == 0) {
+    if (--blocker_counts_.at(owner.incarnation) == 0) {
       unblocked_.push_back(&owner);
     }
     graph_.yields_.add(4);
@@ -266,7 +266,7 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
     return {};
   }
   GraphReduction(*this).run();
-  if (is_cleared(owner)) {
+  if (is_deadlock_free(owner)) {
     return Blockers();
   }
   return shortest_cycle(owner);
@@ -319,7 +319,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
     for (const Owner* const blocker : new_blockers_of(*queue[at])) {
       if (blocker == &owner) {
         Blockers cycle;
-        for (const Owner* it = queue[at]; it != &owner; it = predecessors.at(it->number)) {
+        for (const Owner* it = queue[at]; it != &owner; it = predecessors.at(it->incarnation)) {
           cycle.push_back(it);
         }
         cycle.push_back(&owner);
@@ -329,7 +329,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
       if (blocker->cleared_in_search != previous_search &&
           blocker->visited_in_search != search_id_) {
         blocker->visited_in_search = search_id_;
-        predecessors.emplace(blocker->number, queue[at]);
+        predecessors.emplace(blocker->incarnation, queue[at]);
         queue.push_back(blocker);
         yields_.add(4);
       }

@@ -41,7 +41,7 @@ inline constexpr size_t kShownCycleMax = 16;
 
 // Formats a cycle as "a waits for x of b, b waits for y of a". Here "x of b" means the lock x, on
 // which the owner b blocks the waiter. Long names and long cycles are truncated.
-[[nodiscard]] std::string text_of(const std::vector<CycleStep>& cycle);
+[[nodiscard]] std::string format_cycle(const std::vector<CycleStep>& cycle);
 
 class WaitGraph {
  public:
@@ -69,7 +69,7 @@ class WaitGraph {
   // semaphore wait for the same holders, so a search gets those only once.
   [[nodiscard]] std::vector<const Owner*> new_blockers_of(const Owner& owner);
   [[nodiscard]] bool reaches_itself(const Owner& owner);
-  [[nodiscard]] bool is_cleared(const Owner& owner) const {
+  [[nodiscard]] bool is_deadlock_free(const Owner& owner) const {
     return owner.cleared_in_search == search_id_;
   }
   [[nodiscard]] std::vector<const Owner*> shortest_cycle(const Owner& owner);

@@ -30,7 +30,7 @@ struct Settings {
   bool is_paused = false;
   uint64_t partitions = 1;
   Duration fence_lifetime = {};  // zero: kFenceLifetimeDefault
-  static constexpr Rule kAppended = {.since = 1, .omit_default = true};
+  static constexpr Rule kAddedInVersion1 = {.since = 1, .omit_default = true};
   static void fields(auto& self, auto& io) {
     io("lease", self.lease);
     io("deliveries_max", self.deliveries_max);
@@ -41,7 +41,7 @@ struct Settings {
     io("drops_oldest", self.drops_oldest);
     io("paused", self.is_paused);
     io("partitions", self.partitions);
-    io("fence_lifetime", self.fence_lifetime, kAppended);
+    io("fence_lifetime", self.fence_lifetime, kAddedInVersion1);
   }
   bool operator==(const Settings&) const = default;
 };
@@ -72,7 +72,7 @@ struct MessageCounts {
                                          .is_counter = true};
   static constexpr Rule kExpired = {
       .text = "Messages whose TTL expired.", .metric = "expired", .is_counter = true};
-  static constexpr Rule kDied = {
+  static constexpr Rule kDeadLettered = {
       .text = "Messages that reached the delivery limit.", .metric = "died", .is_counter = true};
   static constexpr Rule kDropped = {
       .text = "Messages that were purged, or evicted from a full queue.",
@@ -88,9 +88,9 @@ struct MessageCounts {
   uint64_t delivered = 0;
   uint64_t redelivered = 0;  // deliveries that were not the first one of their message
   uint64_t acknowledged = 0;
-  uint64_t expired = 0;  // messages whose TTL ran out
-  uint64_t died = 0;     // messages that reached the delivery limit (dead letters)
-  uint64_t dropped = 0;  // messages evicted from a full queue, or purged
+  uint64_t expired = 0;        // messages whose TTL ran out
+  uint64_t dead_lettered = 0;  // messages that reached the delivery limit (dead letters)
+  uint64_t dropped = 0;        // messages evicted from a full queue, or purged
   static void fields(auto& self, auto& io) {
     io("waiting", self.waiting, kWaiting);
     io("delayed", self.delayed, kDelayed);
@@ -102,7 +102,7 @@ struct MessageCounts {
     io("redelivered", self.redelivered, kRedelivered);
     io("acknowledged", self.acknowledged, kAcknowledged);
     io("expired", self.expired, kExpired);
-    io("died", self.died, kDied);
+    io("died", self.dead_lettered, kDeadLettered);
     io("dropped", self.dropped, kDropped);
   }
   bool operator==(const MessageCounts&) const = default;
@@ -129,18 +129,18 @@ struct ProduceResult {
 
   struct ClientForm {
     std::vector<MessageId> ids = {};
-    uint64_t known = 0;
+    uint64_t duplicate_count = 0;
     static void fields(auto& self, auto& io) {
       io("ids", self.ids);
-      io("known", self.known);
+      io("known", self.duplicate_count);
     }
   };
-  [[nodiscard]] ClientForm shown() const {
+  [[nodiscard]] ClientForm client_form() const {
     ClientForm form;
     for (const ProducedId& produced : messages) {
       form.ids.push_back(produced.id);
       if (!produced.is_new) {
-        ++form.known;
+        ++form.duplicate_count;
       }
     }
     return form;
@@ -153,12 +153,13 @@ struct ConsumeResult {
   QueueIncarnation queue = {};
   Stamp lease_end = {};
   std::vector<MessageView> messages = {};
-  std::vector<Receipt> stale = {};  // the receipts of Consume::ack that acknowledged nothing
+  std::vector<Receipt> stale_receipts =
+      {};  // the receipts of Consume::ack that acknowledged nothing
   static void fields(auto& self, auto& io) {
     io("queue", self.queue);
     io("lease_end", self.lease_end);
     io("messages", self.messages);
-    io("stale", self.stale);
+    io("stale", self.stale_receipts);
   }
   [[nodiscard]] Receipt receipt_of(const MessageView& message) const {
     return {queue, message.id, message.delivery};
@@ -175,11 +176,11 @@ struct ConsumeResult {
     uint64_t deliveries = 0;
     Stamp produced_at = {};
     static void fields(auto& self, auto& io) {
-      io("receipt", self.receipt, kShownIfSet);
+      io("receipt", self.receipt, kOmitIfDefault);
       io("id", self.id);
       io("body", self.body);
-      io("key", self.key, kShownIfSet);
-      io("headers", self.headers, kShownIfSet);
+      io("key", self.key, kOmitIfDefault);
+      io("headers", self.headers, kOmitIfDefault);
       io("priority", self.priority);
       io("deliveries", self.deliveries);
       io("produced_at", self.produced_at);
@@ -193,15 +194,15 @@ struct ConsumeResult {
   struct ClientForm {
     std::vector<Delivery> messages = {};
     Stamp lease_end = {};
-    std::vector<Receipt> stale = {};
+    std::vector<Receipt> stale_receipts = {};
     static void fields(auto& self, auto& io) {
       io("messages", self.messages);
       io("lease_end", self.lease_end, kLeaseEnd);
-      io("stale", self.stale, kShownIfSet);
+      io("stale", self.stale_receipts, kOmitIfDefault);
     }
   };
-  [[nodiscard]] ClientForm shown() const {
-    ClientForm form{{}, messages.empty() ? Stamp() : lease_end, stale};
+  [[nodiscard]] ClientForm client_form() const {
+    ClientForm form{{}, messages.empty() ? Stamp() : lease_end, stale_receipts};
     for (const MessageView& message : messages) {
       form.messages.push_back(delivery_of(message));
     }
@@ -210,16 +211,16 @@ struct ConsumeResult {
   bool operator==(const ConsumeResult&) const = default;
 };
 
-struct SettleResult {
-  uint64_t done = 0;
+struct ReceiptBatchResult {
+  uint64_t processed_count = 0;
   Stamp lease_end = {};  // the new end of the lease; set only by Extend
-  std::vector<Receipt> stale = {};
+  std::vector<Receipt> stale_receipts = {};
   static void fields(auto& self, auto& io) {
-    io("done", self.done);
+    io("done", self.processed_count);
     io("lease_end", self.lease_end, kLeaseEnd);
-    io("stale", self.stale);
+    io("stale", self.stale_receipts);
   }
-  bool operator==(const SettleResult&) const = default;
+  bool operator==(const ReceiptBatchResult&) const = default;
 };
 
 struct BulkOperationResult {
@@ -227,11 +228,11 @@ struct BulkOperationResult {
   bool more = false;
   // A Purge or Redrive runs in several batches, and must not affect messages that arrive meanwhile.
   // This is the last id that it affects; the caller must pass it to the next batch.
-  MessageId through = {};
+  MessageId last_message_id = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("more", self.more, kInternal);
-    io("through", self.through, kInternal);
+    io("through", self.last_message_id, kInternal);
   }
   bool operator==(const BulkOperationResult&) const = default;
 };
@@ -242,7 +243,7 @@ struct DropResult {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
-  [[nodiscard]] ClientForm shown() const { return {}; }
+  [[nodiscard]] ClientForm client_form() const { return {}; }
   bool operator==(const DropResult&) const = default;
 };
 
@@ -255,15 +256,15 @@ struct RunDueResult {
 inline constexpr Rule kOldest = {.age_field = "oldest_age", .omit_default = true};
 struct QueueDetails {
   static constexpr Verb kInternal = {.name = "queue_details", .text = {}, .version = 1};
-  QueueIncarnation number = {};
+  QueueIncarnation incarnation = {};
   Settings settings = {};
   MessageCounts counts = {};
-  Stamp oldest = {};  // when the oldest live message was produced; zero if none
+  Stamp oldest_produced_at = {};  // when the oldest live message was produced; zero if none
   static void fields(auto& self, auto& io) {
-    io("number", self.number, queue::kInternal);
+    io("number", self.incarnation, queue::kInternal);
     io("settings", self.settings);
     MessageCounts::fields(self.counts, io);
-    io("oldest", self.oldest, kOldest);
+    io("oldest", self.oldest_produced_at, kOldest);
   }
   bool operator==(const QueueDetails&) const = default;
 };
@@ -323,26 +324,26 @@ struct ExportPage {
   };
   struct DedupEntry {
     std::string_view id = {};
-    MessageId number = {};
-    Stamp end = {};
+    MessageId message_id = {};
+    Stamp expires_at = {};
     static void fields(auto& self, auto& io) {
       io("id", self.id);
-      io("number", self.number);
-      io("end", self.end);
+      io("number", self.message_id);
+      io("end", self.expires_at);
     }
     bool operator==(const DedupEntry&) const = default;
   };
   std::vector<Message> messages = {};
-  std::vector<DedupEntry> ids = {};
+  std::vector<DedupEntry> dedup_entries = {};
   // Zero while more pages of messages follow. From the last page of messages on, it is the newest
   // message id that the queue had assigned at that point. After a restore, new messages get larger
   // ids.
-  MessageId through = {};
+  MessageId last_message_id = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
     io("messages", self.messages);
-    io("ids", self.ids);
-    io("through", self.through);
+    io("ids", self.dedup_entries);
+    io("through", self.last_message_id);
     io("more", self.more);
   }
   bool operator==(const ExportPage&) const = default;
@@ -360,7 +361,7 @@ struct PartitionMismatch {
   }
   // The error that the client receives. It is transient, so the group must not store it as the
   // result for an idempotency key.
-  [[nodiscard]] static Status refusal() {
+  [[nodiscard]] static Status client_error() {
     return Status(Code::kUnavailable,
                   "the partitions of the queue have just changed: repeat the request");
   }
@@ -371,12 +372,12 @@ struct PartitionList {
   struct PartitionInfo {
     uint64_t partition = 0;
     GroupId group = {};
-    NodeId node = {};  // the leader of the group
+    NodeId leader = {};  // the leader of the group
     MessageCounts counts = {};
     static void fields(auto& self, auto& io) {
       io("partition", self.partition);
       io("group", self.group);
-      io("node", self.node);
+      io("node", self.leader);
       MessageCounts::fields(self.counts, io);
     }
     bool operator==(const PartitionInfo&) const = default;
@@ -388,8 +389,9 @@ struct PartitionList {
 
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
-using Answer = std::variant<Status, ConfigureResult, ProduceResult, ConsumeResult, SettleResult,
-                            BulkOperationResult, DropResult, RunDueResult, QueueDetails, QueuePage,
-                            MessagePage, QueueStats, ExportPage, PartitionMismatch, PartitionList>;
+using Answer =
+    std::variant<Status, ConfigureResult, ProduceResult, ConsumeResult, ReceiptBatchResult,
+                 BulkOperationResult, DropResult, RunDueResult, QueueDetails, QueuePage,
+                 MessagePage, QueueStats, ExportPage, PartitionMismatch, PartitionList>;
 
 }  // namespace quorate::service::queue

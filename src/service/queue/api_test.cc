@@ -67,7 +67,7 @@ TEST_F(QueueApiTest, a_client_that_does_not_wait_is_answered_at_once) {
   send("x");
   (void)consume(a, 1, Instant());
   EXPECT_EQ(a, "x");
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
 TEST_F(QueueApiTest, waiting_for_an_empty_queue_writes_nothing) {
@@ -88,7 +88,8 @@ TEST_F(QueueApiTest, one_command_acknowledges_a_message_and_delivers_the_next_of
   const Consume next = {.queue = "q", .ack = {*Receipt::parse("1-1-1")}};
   EXPECT_EQ(call(next)->messages.size(), 1u);
   EXPECT_EQ(group.index, before.next());
-  EXPECT_EQ(call(next, {.wait_until = kSoon})->stale, next.ack) << "a stale receipt ends the wait";
+  EXPECT_EQ(call(next, {.wait_until = kSoon})->stale_receipts, next.ack)
+      << "a stale receipt ends the wait";
   EXPECT_EQ(counts().acknowledged, 1u);
 }
 
@@ -97,7 +98,7 @@ TEST_F(QueueApiTest, one_command_delivers_and_removes_messages) {
   send("x");
   send(spilled);
   const Index before = group.index;
-  api.call(Consume{.queue = "q", .limit = 2, .removes = true}, {},
+  api.call(Consume{.queue = "q", .limit = 2, .auto_ack = true}, {},
            [this](const Result<ConsumeResult>& answer, const AnswerOrigin&) { a = shown(answer); });
   EXPECT_EQ(a, "x " + spilled);
   EXPECT_EQ(group.index, before.next());
@@ -106,11 +107,11 @@ TEST_F(QueueApiTest, one_command_delivers_and_removes_messages) {
 
 TEST_F(QueueApiTest, the_first_waiting_consumer_gets_the_next_message) {
   int woken = 0;
-  api.waiters().on_wait([&woken] { ++woken; });
+  api.waiters().set_wake_callback([&woken] { ++woken; });
   (void)consume(a);
   (void)consume(b);
   EXPECT_EQ(woken, 2);
-  EXPECT_EQ(api.waiters().waiting(), 2u);
+  EXPECT_EQ(api.waiters().waiting_count(), 2u);
   EXPECT_EQ(api.waiters().next_poll(), kSoon) << "nothing is to be done before the waits end";
   const Index before = group.index;
   group.tell();
@@ -122,7 +123,7 @@ TEST_F(QueueApiTest, the_first_waiting_consumer_gets_the_next_message) {
   send("y");
   poll(Instant());
   EXPECT_EQ(b, "y") << "a poll looks too";
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
 TEST_F(QueueApiTest, a_message_produced_after_an_empty_consume_in_the_same_entry_is_delivered) {
@@ -162,7 +163,7 @@ TEST_F(QueueApiTest, a_waiting_consumer_retries_after_a_short_delay_if_two_consu
 TEST_F(QueueApiTest, a_waiting_consumer_polls_the_leader_after_the_local_replica_is_removed) {
   (void)consume(a);
   size_t woken = 0;
-  api.on_wait([&woken] { ++woken; });
+  api.set_wake_callback([&woken] { ++woken; });
   group.reads_here = false;
   group.tell();
   EXPECT_EQ(woken, 1u);
@@ -188,19 +189,19 @@ TEST_F(QueueApiTest, a_wait_that_times_out_returns_no_messages) {
   EXPECT_EQ(a, "");
   poll(kSoon);
   EXPECT_EQ(a, "nothing");
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
   EXPECT_EQ(api.waiters().next_poll(), Instant::never());
 }
 
 TEST_F(QueueApiTest, a_message_that_no_client_received_is_requeued_without_counting_a_delivery) {
   const uint64_t idle = consume(a);
-  api.give_up(idle);
+  api.cancel_call(idle);
   send("x");
   group.tell();
   EXPECT_EQ(a, "");
   group.holds_answers = true;
   const uint64_t asked = consume(b);
-  api.give_up(asked);
+  api.cancel_call(asked);
   group.holds_answers = false;
   group.held.front()();
   EXPECT_EQ(b, "");
@@ -248,7 +249,7 @@ TEST_F(QueueApiTest, a_wait_that_never_reaches_the_group_does_not_report_an_empt
   (void)consume(a);
   poll(kSoon);
   EXPECT_EQ(a, "unavailable: no leader");
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
 TEST_F(QueueApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_each_second) {
@@ -284,7 +285,7 @@ TEST_F(QueueApiTest, a_fence_applies_only_to_commands_on_messages) {
   EXPECT_EQ(a, "x");
   const Ack ack{"q", {{QueueIncarnation(1), MessageId(1), DeliveryNumber(1)}}};
   EXPECT_EQ(call(ack, {.fence = older}).status().code(), Code::kPreconditionFailed);
-  EXPECT_EQ(call(ack, {.fence = newer})->done, 1u);
+  EXPECT_EQ(call(ack, {.fence = newer})->processed_count, 1u);
   EXPECT_EQ(call(Drop{"q"}, {.fence = newer}).status().message(),
             "this command does not support a fence");
   EXPECT_EQ(call(ack, {.fence = {{}, "leader", {}}}).status().message(),
@@ -368,7 +369,7 @@ struct FullGroups final : Proposer {
     done({}, answer, {});
     bytes_max = std::max(bytes_max, mallinfo2().uordblks);
   }
-  LocalReadView read_here(GroupId, ServiceId, ReadMode) override { return {}; }
+  LocalReadView read_local(GroupId, ServiceId, ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return 40; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
   size_t bytes_max = 0;

@@ -3,11 +3,12 @@
 // the pages back.
 //
 // When Export reads the last page of messages, it returns the queue's newest message id as
-// `through`. The backup covers the messages up to that id. Messages that were acknowledged before
-// their page was read are left out.
+// `last_message_id`. The backup covers the messages up to that id. Messages that were acknowledged
+// before their page was read are left out.
 //
-// The backup must not contain the deduplication ids of messages after `through`. Those messages are
-// missing after a restore, and would be dropped as duplicates if their producer sent them again.
+// The backup must not contain the deduplication ids of messages after `last_message_id`. Those
+// messages are missing after a restore, and would be dropped as duplicates if their producer sent
+// them again.
 #pragma once
 
 #include <cstdint>
@@ -32,11 +33,11 @@ struct Export {
           "the deduplication ids. While `more` is set, request the next page by passing the last "
           "message number, the last deduplication id and `through` from the response.",
       .rights = rights::kRead,
-      .word = "-"};
+      .command_name = "-"};
   static constexpr Rule kAfter = {.text = "Continue after this message."};
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
-  static constexpr Rule kThrough = {
+  static constexpr Rule kLastMessageId = {
       .text =
           "Copy this from the previous response. It is 0 until all messages have been read, and "
           "then the number of the last message."};
@@ -45,14 +46,14 @@ struct Export {
 
   std::string_view queue = {};
   MessageId after = {};
-  std::string_view after_id = {};
-  MessageId through = {};
+  std::string_view after_dedup_id = {};
+  MessageId last_message_id = {};
   uint64_t partition = 0;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("after", self.after, kAfter);
-    io("after_id", self.after_id, kAfterId);
-    io("through", self.through, kThrough);
+    io("after_id", self.after_dedup_id, kAfterId);
+    io("through", self.last_message_id, kLastMessageId);
     io("partition", self.partition, kPartition);
   }
   bool operator==(const Export&) const = default;
@@ -66,7 +67,7 @@ struct Restore {
                                      "its number if the queue has not used that number yet.",
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/queues/{queue...}/restore",
-                                 .word = "-",
+                                 .command_name = "-",
                                  .may_grow = true,
                                  .hooks = {.error = true}};
   // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
@@ -80,7 +81,7 @@ struct Restore {
     static constexpr Rule kDeadFor = {.text = "For a dead message, how long it has been dead.",
                                       .example = R"("10m")"};
 
-    MessageId number = {};
+    MessageId message_id = {};
     std::string_view body = {};
     std::string_view key = {};
     std::vector<MessageHeader> headers = {};
@@ -91,7 +92,7 @@ struct Restore {
     Duration age = {};
     std::optional<Duration> dead_for = {};
     static void fields(auto& self, auto& io) {
-      io("number", self.number, kNumber);
+      io("number", self.message_id, kNumber);
       io("body", self.body, Produce::Message::kBody);
       io("key", self.key, Produce::Message::kKey);
       io("headers", self.headers, Produce::Message::kHeaders);
@@ -108,20 +109,20 @@ struct Restore {
   struct DedupEntry {
     static constexpr Rule kId = {
         .min = 1, .max = limits::kNameBytesMax, .text = "The id.", .example = R"("upload-4711")"};
-    static constexpr Rule kLeft = {
+    static constexpr Rule kRemainingTtl = {
         .min = 1,
         .max = limits::kQueueDedupMillisMax,
         .text = "The remaining time in the deduplication window of this id.",
         .example = R"("4m")"};
     std::string_view id = {};
-    MessageId number = {};
-    Duration left = {};
+    MessageId message_id = {};
+    Duration remaining_ttl = {};
     static void fields(auto& self, auto& io) {
       io("id", self.id, kId);
-      io("number", self.number, kOfMessage);
-      io("left", self.left, kLeft);
+      io("number", self.message_id, kMessageNumber);
+      io("left", self.remaining_ttl, kRemainingTtl);
     }
-    static constexpr Rule kOfMessage = {
+    static constexpr Rule kMessageNumber = {
         .min = 1,
         .max = INT64_MAX,
         .text = "Number of the message that has this deduplication id.",
@@ -131,20 +132,20 @@ struct Restore {
   static constexpr Rule kMessages = {.max = limits::kBatchItemsMax,
                                      .text = "The messages, in the order of their numbers."};
   static constexpr Rule kIds = {.max = limits::kBatchItemsMax, .text = "The deduplication ids."};
-  static constexpr Rule kThrough = {
+  static constexpr Rule kLastMessageId = {
       .max = INT64_MAX,
       .text =
           "The newest message number at the time of the backup. New messages get larger numbers."};
 
   std::string_view queue = {};
   std::vector<Message> messages = {};
-  std::vector<DedupEntry> ids = {};
-  MessageId through = {};
+  std::vector<DedupEntry> dedup_entries = {};
+  MessageId last_message_id = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("messages", self.messages, kMessages);
-    io("ids", self.ids, kIds);
-    io("through", self.through, kThrough);
+    io("ids", self.dedup_entries, kIds);
+    io("through", self.last_message_id, kLastMessageId);
   }
   [[nodiscard]] FieldError error() const { return validate_bodies(messages); }
   bool operator==(const Restore&) const = default;

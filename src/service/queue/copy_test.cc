@@ -49,12 +49,12 @@ Pages copy_all(State& state, Between between) {
                                 message.message.state};
       copy.after = message.message.id;
     }
-    for (const ExportPage::DedupEntry& id : page.ids) {
-      pages.ids.emplace(id.id, id.number.value());
+    for (const ExportPage::DedupEntry& id : page.dedup_entries) {
+      pages.ids.emplace(id.id, id.message_id.value());
       after_id = id.id;
     }
-    copy.after_id = after_id;
-    copy.through = pages.through = page.through;
+    copy.after_dedup_id = after_id;
+    copy.last_message_id = pages.through = page.last_message_id;
     more = page.more;
     between();
   }
@@ -68,7 +68,7 @@ TEST(queue_copy, a_paged_export_has_each_message_once_despite_concurrent_changes
   for (const char first : {'a', 'b', 'c', 'd', 'e'}) {
     const std::string body = first + large;
     done<ProduceResult>(
-        state, Produce{"q", {{.body = body, .dedup = std::string_view(body).substr(0, 1)}}});
+        state, Produce{"q", {{.body = body, .dedup_id = std::string_view(body).substr(0, 1)}}});
   }
   // The messages become dead letters one after another, in order.
   const Pages pages = copy_all(state, [&state] {
@@ -76,7 +76,7 @@ TEST(queue_copy, a_paged_export_has_each_message_once_despite_concurrent_changes
       const Answer answer = state.apply(Consume{.queue = "q"}, kContext);
       const auto& taken = std::get<ConsumeResult>(answer);
       if (!taken.messages.empty()) {
-        done<SettleResult>(state, Nack{"q", {taken.receipt_of(taken.messages.front())}});
+        done<ReceiptBatchResult>(state, Nack{"q", {taken.receipt_of(taken.messages.front())}});
       }
     }
   });
@@ -92,14 +92,14 @@ TEST(queue_copy, a_paged_export_has_each_message_once_despite_concurrent_changes
 
 TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
   State state;
-  const Restore::Message dead{.number = MessageId(3),
+  const Restore::Message dead{.message_id = MessageId(3),
                               .body = "dead",
                               .deliveries = 20,
                               .age = Duration::seconds(9),
                               .dead_for = Duration::seconds(2)};
   const Restore::Message next{
-      .number = MessageId(7), .body = "next", .key = "k", .priority = 5, .deliveries = 2};
-  const Restore::Message later{.number = MessageId(8),
+      .message_id = MessageId(7), .body = "next", .key = "k", .priority = 5, .deliveries = 2};
+  const Restore::Message later{.message_id = MessageId(8),
                                .body = "later",
                                .key = "k",
                                .delay = Duration::seconds(5),
@@ -114,14 +114,14 @@ TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
   EXPECT_EQ(messages[0].id, MessageId(7));
   EXPECT_EQ(messages[0].deliveries, 2u);
   EXPECT_EQ(messages[1].state, MessageState::kDelayed);
-  EXPECT_EQ(messages[1].until, kContext.at + Duration::seconds(5));
+  EXPECT_EQ(messages[1].state_timestamp, kContext.at + Duration::seconds(5));
   const Answer died = state.query(Peek{.queue = "q", .dead = true}, kContext.at);
   const MessageView& buried = std::get<MessagePage>(died).messages.at(0);
   EXPECT_EQ(buried.id, MessageId(3));
-  EXPECT_EQ(buried.until, kContext.at - Duration::seconds(2));
+  EXPECT_EQ(buried.state_timestamp, kContext.at - Duration::seconds(2));
 
   const ProduceResult known =
-      done<ProduceResult>(state, Produce{"q", {{.body = "again", .dedup = "id"}}});
+      done<ProduceResult>(state, Produce{"q", {{.body = "again", .dedup_id = "id"}}});
   EXPECT_EQ(known, (ProduceResult{{{MessageId(7), false}}}));
   const ProduceResult fresh = done<ProduceResult>(state, Produce{"q", {{.body = "new"}}});
   EXPECT_EQ(fresh, (ProduceResult{{{MessageId(13), true}}}));
@@ -131,7 +131,7 @@ TEST(queue_copy, restored_messages_are_appended_after_existing_messages) {
   State state;
   done<ProduceResult>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
   done<BulkOperationResult>(
-      state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
+      state, Restore{"q", {{.message_id = MessageId(1), .body = "c"}}, {}, MessageId(1)});
   const Answer answer = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(answer).messages;
   ASSERT_EQ(messages.size(), 3u);

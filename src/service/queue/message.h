@@ -49,7 +49,7 @@ struct MessageHeader {
   bool operator==(const MessageHeader&) const = default;
 };
 
-inline constexpr Rule kShownIfSet = {.omit_default = true};
+inline constexpr Rule kOmitIfDefault = {.omit_default = true};
 inline constexpr Rule kInternal = {.internal = true};
 
 enum class MessageState : uint8_t {
@@ -66,7 +66,8 @@ struct MessageView {
   DeliveryNumber delivery = {};  // the latest delivery; none if never delivered, or nacked
   uint64_t deliveries = 0;
   Stamp produced_at = {};
-  Stamp until = {};  // when the delay or lease ends, or when the message became a dead letter
+  Stamp state_timestamp =
+      {};  // when the delay or lease ends, or when the message became a dead letter
   uint64_t priority = 0;
   std::string_view key = {};
   std::vector<MessageHeader> headers = {};
@@ -77,10 +78,10 @@ struct MessageView {
     io("delivery", self.delivery, kInternal);
     io("deliveries", self.deliveries);
     io("produced_at", self.produced_at);
-    io("until", self.until, kUntil);
+    io("until", self.state_timestamp, kUntil);
     io("priority", self.priority);
-    io("key", self.key, kShownIfSet);
-    io("headers", self.headers, kShownIfSet);
+    io("key", self.key, kOmitIfDefault);
+    io("headers", self.headers, kOmitIfDefault);
     io("body", self.body);
   }
   bool operator==(const MessageView&) const = default;

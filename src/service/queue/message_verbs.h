@@ -50,7 +50,7 @@ inline constexpr Rule kReceipts = {.min = 1,
   return FieldError();
 }
 
-[[nodiscard]] inline FieldError too_many_bytes() {
+[[nodiscard]] inline FieldError batch_too_large_error() {
   return {Code::kTooLarge, "the bodies of a batch must have at most 16 MiB together"};
 }
 
@@ -61,7 +61,7 @@ template <class Message>
     bytes += message.body.size();
   }
   if (bytes > limits::kRequestBytesMax) {
-    return too_many_bytes();
+    return batch_too_large_error();
   }
   return FieldError();
 }
@@ -75,7 +75,7 @@ struct Produce {
           "disk. Its field `known` counts the duplicates, which are detected by their id.",
       .rights = rights::kWrite,
       .http = "POST /v1/queues/{queue...}/produce",
-      .reply = "ids",
+      .reply_field = "ids",
       .may_grow = true,
       .hooks = {.error = true}};
 
@@ -90,7 +90,7 @@ struct Produce {
     static constexpr Rule kHeaders = {.max = limits::kQueueHeadersMax,
                                       .text = "Names and values that are delivered with the body.",
                                       .example = R"({"type":"image"})",
-                                      .word = "header"};
+                                      .resp_name = "header"};
     static constexpr Rule kPriority = {
         .max = limits::kQueuePriorityMax,
         .text = "Priority, from 0 (default) to 9. Higher priorities are delivered first.",
@@ -110,7 +110,7 @@ struct Produce {
     uint64_t priority = 0;
     Duration delay = {};
     Duration ttl = {};
-    std::string_view dedup = {};
+    std::string_view dedup_id = {};
     static void fields(auto& self, auto& io) {
       io("body", self.body, kBody);
       io("key", self.key, kKey);
@@ -118,7 +118,7 @@ struct Produce {
       io("priority", self.priority, kPriority);
       io("delay", self.delay, kDelay);
       io("ttl", self.ttl, kTtl);
-      io("id", self.dedup, kId);
+      io("id", self.dedup_id, kId);
     }
     [[nodiscard]] FieldError error() const { return validate_headers(headers); }
     bool operator==(const Message&) const = default;
@@ -148,7 +148,7 @@ struct Append {
           "Send messages, all or none. The writer numbers its messages. Messages with numbers "
           "that were already received are skipped; `known` in the response counts them.",
       .rights = rights::kWrite,
-      .reply = "known",
+      .reply_field = "known",
       .cli_text = "known before: {known}",
       .may_grow = true,
       .hooks = {.error = true}};
@@ -156,7 +156,7 @@ struct Append {
                                    .max = limits::kNameBytesMax,
                                    .text = "Name of the writer, which sends one batch at a time.",
                                    .example = R"("import-4711")"};
-  static constexpr Rule kFirst = {
+  static constexpr Rule kFirstSequence = {
       .min = 1,
       .text = "Sequence number of the first message. The others are numbered consecutively.",
       .example = "1"};
@@ -168,16 +168,16 @@ struct Append {
 
   std::string_view queue = {};
   std::string_view writer = {};
-  uint64_t first = 0;
+  uint64_t first_sequence = 0;
   std::vector<std::string_view> bodies = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("writer", self.writer, kWriter);
-    io("first", self.first, kFirst);
+    io("first", self.first_sequence, kFirstSequence);
     io("bodies", self.bodies, kBodies);
   }
   [[nodiscard]] FieldError error() const {
-    if (first > UINT64_MAX - limits::kBatchItemsMax) {
+    if (first_sequence > UINT64_MAX - limits::kBatchItemsMax) {
       return {Code::kInvalidArgument, "the numbers of the messages are too large"};
     }
     size_t bytes = 0;
@@ -185,7 +185,7 @@ struct Append {
       bytes += body.size();
     }
     if (bytes > limits::kRequestBytesMax) {
-      return too_many_bytes();
+      return batch_too_large_error();
     }
     return FieldError();
   }
@@ -194,12 +194,13 @@ struct Append {
 
 // Returns the key under which a blocked consumer waits (see Waiters). The key has the queue's name
 // and the number of partitions that the consumer assumes. If the queue has a different number,
-// State::ready() wakes the consumer. Its next Consume then fails and reports the correct number.
+// State::ready_count() wakes the consumer. Its next Consume then fails and reports the correct
+// number.
 [[nodiscard]] inline std::string consumer_wait_key(std::string_view queue, uint64_t partitions) {
-  std::string subject;
-  Writer(subject).varint(partitions);
-  subject.append(queue);
-  return subject;
+  std::string wait_key;
+  Writer(wait_key).varint(partitions);
+  wait_key.append(queue);
+  return wait_key;
 }
 
 struct Nack;
@@ -218,7 +219,7 @@ struct Consume {
           "are delivered again. If the queue has no message, wait for one.",
       .rights = kConsumeRights,
       .http = "POST /v1/queues/{queue...}/consume",
-      .reply = "messages",
+      .reply_field = "messages",
       .hooks = {.is_empty = true,
                 .subject = true,
                 .demand = true,
@@ -230,7 +231,7 @@ struct Consume {
                                   .max = limits::kBatchItemsMax,
                                   .text = "Maximum number of messages to return (default: 1).",
                                   .example = "10",
-                                  .word = "count"};
+                                  .resp_name = "count"};
   static constexpr Rule kAck = {
       .max = limits::kBatchItemsMax,
       .text =
@@ -242,28 +243,28 @@ struct Consume {
   uint64_t limit = 1;
   Duration lease = {};
   std::vector<Receipt> ack = {};
-  bool removes = false;  // acknowledge the delivered messages too: delivery is at most once
+  bool auto_ack = false;  // acknowledge the delivered messages too: delivery is at most once
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("limit", self.limit, kLimit);
     io("lease", self.lease, kLease);
     io("ack", self.ack, kAck);
-    io("removes", self.removes, kInternal);
+    io("removes", self.auto_ack, kInternal);
   }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] std::string subject() const { return consumer_wait_key(queue, 1); }
   [[nodiscard]] static bool is_empty(const ConsumeResult& answer) {
-    return answer.messages.empty() && answer.stale.empty();
+    return answer.messages.empty() && answer.stale_receipts.empty();
   }
   void on_empty() { ack.clear(); }
   [[nodiscard]] bool only_takes() const { return ack.empty(); }
-  [[nodiscard]] bool is_at_most_once() const { return removes; }
+  [[nodiscard]] bool is_at_most_once() const { return auto_ack; }
   [[nodiscard]] inline Nack undo(const ConsumeResult& answer) const;
   bool operator==(const Consume&) const = default;
 };
 
 struct Ack {
-  using Answer = SettleResult;
+  using Answer = ReceiptBatchResult;
   static constexpr Verb kVerb = {
       .name = "ack",
       .text =
@@ -271,7 +272,7 @@ struct Ack {
           "stale; otherwise the response lists the stale ones.",
       .rights = kConsumeRights,
       .http = "POST /v1/queues/{queue...}/ack",
-      .reply = "done",
+      .reply_field = "done",
       .cli_text = "acknowledged {done}",
       .unprocessed_field = "stale"};
 
@@ -285,12 +286,12 @@ struct Ack {
 };
 
 struct Nack {
-  using Answer = SettleResult;
+  using Answer = ReceiptBatchResult;
   static constexpr Verb kVerb = {
       .name = "nack",
       .text = "Return messages to the queue, to be redelivered now or after a delay.",
       .rights = kConsumeRights,
-      .reply = "done",
+      .reply_field = "done",
       .cli_text = "returned {done}",
       .unprocessed_field = "stale"};
   static constexpr Rule kDelay = {
@@ -322,12 +323,12 @@ inline Nack Consume::undo(const ConsumeResult& answer) const {
 }
 
 struct Extend {
-  using Answer = SettleResult;
+  using Answer = ReceiptBatchResult;
   static constexpr Verb kVerb = {
       .name = "extend",
       .text = "Extend the lease of delivered messages. The new lease starts now.",
       .rights = kConsumeRights,
-      .reply = "done",
+      .reply_field = "done",
       .cli_text = "extended {done}",
       .unprocessed_field = "stale"};
 

@@ -114,7 +114,8 @@ class Walk {
     ASSERT_EQ(details.counts.waiting + details.counts.delayed + details.counts.in_flight,
               model_.living.size());
     ASSERT_EQ(details.counts.dead, model_.dead);
-    ASSERT_EQ(details.oldest, model_.living.empty() ? Stamp() : model_.living.front().came);
+    ASSERT_EQ(details.oldest_produced_at,
+              model_.living.empty() ? Stamp() : model_.living.front().came);
   }
 
   // A snapshot must restore the state at freeze(), even if the queue is purged while it is written.
@@ -191,7 +192,7 @@ class Walk {
     const Answer answer = verb == 0   ? apply(Extend{"q", {receipt}, Duration::seconds(2)})
                           : verb == 1 ? apply(Nack{"q", {receipt}, delay, false})
                                       : apply(Ack{"q", {receipt}});
-    ASSERT_EQ(std::holds_alternative<SettleResult>(answer), is_good);
+    ASSERT_EQ(std::holds_alternative<ReceiptBatchResult>(answer), is_good);
     if (!is_good) {
       return;
     }

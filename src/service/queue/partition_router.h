@@ -68,7 +68,7 @@ class PartitionRouter {
   PartitionRouter(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
   // Routes a call to the partitions of its queue. Returns true if it has sent the call and moved
-  // from `done`. For a blocking call, `call_id` then holds the id to pass to give_up(). Returns
+  // from `done`. For a blocking call, `call_id` then holds the id to pass to cancel_call(). Returns
   // false, with `done` untouched, if no routing is needed, as for an unpartitioned queue. The
   // caller must then send the call to the queue's own group.
   template <class V>
@@ -77,9 +77,9 @@ class PartitionRouter {
   // Called when the Consume of a blocked consumer has failed. If the number of partitions has
   // changed since the consumer began to wait, moves the wait to the new partitions and returns
   // true.
-  template <class Kept>
+  template <class RetainedCall>
   [[nodiscard]] bool rewait_if_repartitioned(uint64_t wait_id,
-                                             const std::shared_ptr<Kept>& retained);
+                                             const std::shared_ptr<RetainedCall>& retained);
   // Updates the cached number of partitions after the group `from` has rejected a command for
   // assuming the wrong number. Only the group of partition 0 is authoritative; a rejection by
   // another group just clears the cache entry. A queue that does not exist counts as having one
@@ -96,9 +96,9 @@ class PartitionRouter {
 
  private:
   template <class V>
-  using Joined = std::vector<Result<typename V::Answer>>;
+  using PartitionResults = std::vector<Result<typename V::Answer>>;
   template <class V>
-  struct SettleFanOut;
+  struct BatchFanOut;
   template <class V>
   struct PartitionSweep;
 
@@ -128,12 +128,12 @@ class PartitionRouter {
                             DoneOf<V> done);
   uint64_t consume_from_any(const Consume& verb, uint64_t partitions, const CallOptions& options,
                             DoneOf<Consume> done);
-  template <class Kept>
-  void acknowledge_and_wait(uint64_t waiter_id, const std::shared_ptr<Kept>& retained,
+  template <class RetainedCall>
+  void acknowledge_and_wait(uint64_t waiter_id, const std::shared_ptr<RetainedCall>& retained,
                             uint64_t partitions);
-  template <class Kept>
+  template <class RetainedCall>
   [[nodiscard]] std::vector<Waiters::Wait> make_partition_waits(
-      const std::shared_ptr<Kept>& retained, uint64_t partitions);
+      const std::shared_ptr<RetainedCall>& retained, uint64_t partitions);
 
   // Returns the group of a partition. Partition 0 is in the group that the queue's name hashes to,
   // and the others are in the following groups. There are at least as many groups as partitions.
@@ -163,8 +163,8 @@ class PartitionRouter {
 template <class Api>
 std::optional<uint64_t> PartitionRouter<Api>::cached_partition_count(std::string_view queue) const {
   const LocalReadView view =
-      proposer_.read_here(api_.group_of(queue), Api::Machine::kService,
-                          {.consistency = Consistency::kEventual, .staleness_bound = {}});
+      proposer_.read_local(api_.group_of(queue), Api::Machine::kService,
+                           {.consistency = Consistency::kEventual, .staleness_bound = {}});
   if (const auto* const machine = machine_cast<typename Api::Machine>(view.machine)) {
     return machine->partitions_of(queue);
   }
@@ -251,7 +251,7 @@ void PartitionRouter<Api>::fetch_count_and_route(const V& verb, const CallOption
   const auto retained = api_.retain_call(verb, options, std::move(done));
   api_.template read_from<Info>(
       api_.group_of(verb.queue), Info{verb.queue},
-      {.timeout = options.timeout, .mode = options.mode, .retained_user = options.user()},
+      {.timeout = options.timeout, .mode = options.mode, .retained_user_hash = options.user_hash()},
       [this, retained, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                        const AnswerOrigin& origin) {
         if (!alive) {
@@ -325,7 +325,7 @@ struct PartitionRouter<Api>::PartitionSweep {
   uint64_t step = 0;
   // Purge and Redrive send several commands to a partition. Only the first has the idempotency key,
   // because the group would skip later commands with the same key as retries.
-  bool is_first_step = true;
+  bool is_first_command = true;
   typename V::Answer total = {};
 };
 
@@ -356,9 +356,9 @@ void PartitionRouter<Api>::configure(const V& verb, uint64_t partitions, const C
 template <class Api>
 void PartitionRouter<Api>::drop_queue(const Drop& verb, uint64_t partitions,
                                       const CallOptions& options, DoneOf<Drop> done) {
-  const Drop first = {.queue = verb.queue, .prepares = true};
+  const Drop prepare_command = {.queue = verb.queue, .is_prepare_phase = true};
   const auto sweep =
-      std::make_shared<PartitionSweep<Drop>>(first, partitions, options, std::move(done));
+      std::make_shared<PartitionSweep<Drop>>(prepare_command, partitions, options, std::move(done));
   query_all_partitions(
       Info{verb.queue}, partitions, {.timeout = options.timeout},
       [this, sweep, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
@@ -394,11 +394,11 @@ template <class Api>
 template <class V>
 void PartitionRouter<Api>::continue_sweep(std::shared_ptr<PartitionSweep<V>> sweep) {
   const uint64_t partition = sweep->partition();
-  bool has_key = std::exchange(sweep->is_first_step, false);
+  bool has_key = std::exchange(sweep->is_first_command, false);
   if constexpr (std::same_as<V, Drop>) {
     // Only the first phase of a drop carries the idempotency key. If the second phase had the same
     // key, the group would treat it as a retry and not execute it.
-    has_key = sweep->verb->prepares;
+    has_key = sweep->verb->is_prepare_phase;
   }
   const IdempotencyKey key = has_key ? sweep->key : IdempotencyKey();
   api_.template propose_to<V>(
@@ -434,16 +434,16 @@ void PartitionRouter<Api>::continue_sweep(std::shared_ptr<PartitionSweep<V>> swe
           if (sweep->verb->advance(*answer, sweep->total)) {
             return continue_sweep(sweep);
           }
-          sweep->verb->through = {};
+          sweep->verb->through_id = {};
         } else if (sweep->step == 0) {
           sweep->total = *answer;
         }
-        sweep->is_first_step = true;
+        sweep->is_first_command = true;
         if (++sweep->step < sweep->partitions) {
           return continue_sweep(sweep);
         }
         if constexpr (std::same_as<V, Drop>) {
-          if (std::exchange(sweep->verb->prepares, false)) {
+          if (std::exchange(sweep->verb->is_prepare_phase, false)) {
             sweep->step = 0;
             return continue_sweep(sweep);
           }
@@ -460,13 +460,14 @@ void PartitionRouter<Api>::continue_sweep(std::shared_ptr<PartitionSweep<V>> swe
 // ---- queries ------------------------------------------------------------------------------------
 
 inline void merge_into(const QueueDetails& part, const AnswerOrigin&, QueueDetails& total) {
-  if (total.number.none()) {
+  if (total.incarnation.none()) {
     total = part;
     return;
   }
   add_up(part.counts, total.counts);
-  if (part.oldest != Stamp() && (total.oldest == Stamp() || part.oldest < total.oldest)) {
-    total.oldest = part.oldest;
+  if (part.oldest_produced_at != Stamp() &&
+      (total.oldest_produced_at == Stamp() || part.oldest_produced_at < total.oldest_produced_at)) {
+    total.oldest_produced_at = part.oldest_produced_at;
   }
 }
 inline void merge_into(const MessagePage& part, const AnswerOrigin&, MessagePage& total) {
@@ -477,7 +478,7 @@ inline void merge_into(const PartitionList& part, const AnswerOrigin& origin,
                        PartitionList& total) {
   for (PartitionList::PartitionInfo info : part.partitions) {
     info.group = origin.group;
-    info.node = origin.node;
+    info.leader = origin.node;
     total.partitions.push_back(info);
   }
 }
@@ -576,44 +577,46 @@ std::vector<PartitionBatch<V>> PartitionRouter<Api>::split_by_partition(
     const uint64_t default_partition = options.key.none()
                                            ? round_robin_of(verb.queue).next_produce++
                                            : partition_of(options.key.name(), partitions);
-    const V rest = {.queue = verb.queue};
-    const auto choose = [&](const Produce::Message& message) -> uint64_t {
+    const V base_command = {.queue = verb.queue};
+    const auto choose_partition = [&](const Produce::Message& message) -> uint64_t {
       if (!message.key.empty()) {
         return partition_of(message.key, partitions);
       }
-      if (!message.dedup.empty()) {
-        return partition_of(message.dedup, partitions);
+      if (!message.dedup_id.empty()) {
+        return partition_of(message.dedup_id, partitions);
       }
       return default_partition % partitions;
     };
-    return split(rest, &V::messages, verb.messages, choose);
+    return split(base_command, &V::messages, verb.messages, choose_partition);
   } else if constexpr (std::same_as<V, Restore>) {
     std::vector<PartitionBatch<V>> batches = split(
         V{.queue = verb.queue}, &V::messages, verb.messages, [&](const Restore::Message& message) {
-          return message.key.empty() ? partition_of(message.number, partitions)
+          return message.key.empty() ? partition_of(message.message_id, partitions)
                                      : partition_of(message.key, partitions);
         });
     // Split the remaining fields of the Restore. Each deduplication id goes to the partition of its
-    // message. The newest message id at the time of the backup (`verb.through`) goes only to the
-    // partition that owns that id.
+    // message. The newest message id at the time of the backup (`verb.last_message_id`) goes only
+    // to the partition that owns that id.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
-      V rest{.queue = verb.queue};
-      std::copy_if(verb.ids.begin(), verb.ids.end(), std::back_inserter(rest.ids),
+      V base_command{.queue = verb.queue};
+      std::copy_if(verb.dedup_entries.begin(), verb.dedup_entries.end(),
+                   std::back_inserter(base_command.dedup_entries),
                    [&](const Restore::DedupEntry& id) {
-                     return partition_of(id.number, partitions) == partition;
+                     return partition_of(id.message_id, partitions) == partition;
                    });
-      rest.through =
-          partition_of(verb.through, partitions) == partition ? verb.through : MessageId();
-      if (!rest.ids.empty() || !rest.through.none()) {
+      base_command.last_message_id = partition_of(verb.last_message_id, partitions) == partition
+                                         ? verb.last_message_id
+                                         : MessageId();
+      if (!base_command.dedup_entries.empty() || !base_command.last_message_id.none()) {
         const auto batch = std::find_if(
             batches.begin(), batches.end(),
             [&](const PartitionBatch<V>& each) { return each.partition == partition; });
-        PartitionBatch<V>& target =
-            batch == batches.end()
-                ? batches.emplace_back(PartitionBatch<V>{.partition = partition, .verb = rest})
-                : *batch;
-        target.verb.ids = rest.ids;
-        target.verb.through = rest.through;
+        PartitionBatch<V>& target = batch == batches.end()
+                                        ? batches.emplace_back(PartitionBatch<V>{
+                                              .partition = partition, .verb = base_command})
+                                        : *batch;
+        target.verb.dedup_entries = base_command.dedup_entries;
+        target.verb.last_message_id = base_command.last_message_id;
       }
     }
     if (batches.empty()) {  // an empty request still needs a response
@@ -625,35 +628,36 @@ std::vector<PartitionBatch<V>> PartitionRouter<Api>::split_by_partition(
     // partition, so a writer must always use the same partition.
     return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
   } else {
-    V rest = verb;  // the command for each partition keeps the lease or delay
-    rest.receipts.clear();
-    return split(rest, &V::receipts, verb.receipts,
+    V base_command = verb;  // the command for each partition keeps the lease or delay
+    base_command.receipts.clear();
+    return split(base_command, &V::receipts, verb.receipts,
                  [&](const Receipt& receipt) { return partition_of(receipt.message, partitions); });
   }
 }
 
 template <class Api>
 template <class V>
-struct PartitionRouter<Api>::SettleFanOut {
-  struct PartitionReceipts {
+struct PartitionRouter<Api>::BatchFanOut {
+  struct BatchPart {
     std::vector<size_t> original_indexes = {};
     std::vector<Receipt> receipts = {};
     Result<typename V::Answer> answer =
         Status(Code::kUnavailable, "the request was not sent to this partition");
   };
 
-  void merge_part(const PartitionReceipts& part, ProduceResult& total) const {
+  void merge_part(const BatchPart& part, ProduceResult& total) const {
     for (size_t at = 0; at < part.original_indexes.size(); ++at) {
       total.messages.resize(std::max(total.messages.size(), part.original_indexes[at] + 1));
       total.messages[part.original_indexes[at]] = part.answer->messages[at];
     }
   }
-  void merge_part(const PartitionReceipts& part, SettleResult& total) const {
-    total.done += part.answer->done;
+  void merge_part(const BatchPart& part, ReceiptBatchResult& total) const {
+    total.processed_count += part.answer->processed_count;
     total.lease_end = std::max(total.lease_end, part.answer->lease_end);
-    total.stale.insert(total.stale.end(), part.answer->stale.begin(), part.answer->stale.end());
+    total.stale_receipts.insert(total.stale_receipts.end(), part.answer->stale_receipts.begin(),
+                                part.answer->stale_receipts.end());
   }
-  void merge_part(const PartitionReceipts& part, BulkOperationResult& total) const {
+  void merge_part(const BatchPart& part, BulkOperationResult& total) const {
     total.count += part.answer->count;
   }
 
@@ -661,17 +665,18 @@ struct PartitionRouter<Api>::SettleFanOut {
   // or if the outcome in any partition is unknown.
   [[nodiscard]] Result<typename V::Answer> merged_result() const {
     typename V::Answer total = {};
-    Status stale;
+    Status lease_lost_error;
     Status failure;
     size_t succeeded = 0;
-    for (const PartitionReceipts& part : parts) {
+    for (const BatchPart& part : parts) {
       if (part.answer.ok()) {
         ++succeeded;
         merge_part(part, total);
       } else if (part.answer.status().code() == Code::kLeaseLost) {
-        stale = part.answer.status();
-        if constexpr (std::same_as<typename V::Answer, SettleResult>) {
-          total.stale.insert(total.stale.end(), part.receipts.begin(), part.receipts.end());
+        lease_lost_error = part.answer.status();
+        if constexpr (std::same_as<typename V::Answer, ReceiptBatchResult>) {
+          total.stale_receipts.insert(total.stale_receipts.end(), part.receipts.begin(),
+                                      part.receipts.end());
         }
       } else if (failure.ok() || part.answer.status().code() == Code::kUnknownOutcome) {
         failure = part.answer.status();
@@ -686,12 +691,12 @@ struct PartitionRouter<Api>::SettleFanOut {
       return failure;
     }
     if (succeeded == 0) {
-      return stale;
+      return lease_lost_error;
     }
     return Result<typename V::Answer>(total);
   }
 
-  std::vector<PartitionReceipts> parts = {};
+  std::vector<BatchPart> parts = {};
   size_t pending = 0;
   DoneOf<V> done;
 };
@@ -707,9 +712,9 @@ void PartitionRouter<Api>::send_batches(std::vector<PartitionBatch<V>> batches, 
         group, Partitioned{batch.partition, partitions, std::move(batch.verb)}, options,
         std::move(done));
   }
-  using All = SettleFanOut<V>;
+  using FanOut = BatchFanOut<V>;
   const auto fan_out =
-      std::make_shared<All>(All{.pending = batches.size(), .done = std::move(done)});
+      std::make_shared<FanOut>(FanOut{.pending = batches.size(), .done = std::move(done)});
   for (PartitionBatch<V>& batch : batches) {
     auto& part = fan_out->parts.emplace_back();
     part.original_indexes = std::move(batch.original_indexes);
@@ -760,19 +765,20 @@ uint64_t PartitionRouter<Api>::consume_from_any(const Consume& verb, uint64_t pa
 // Sends the receipts of a Consume to their partitions, if it has any. Then ends the attempt, and
 // lets the consumer wait on all partitions.
 template <class Api>
-template <class Kept>
+template <class RetainedCall>
 void PartitionRouter<Api>::acknowledge_and_wait(uint64_t waiter_id,
-                                                const std::shared_ptr<Kept>& retained,
+                                                const std::shared_ptr<RetainedCall>& retained,
                                                 uint64_t partitions) {
   if (retained->verb->ack.empty()) {
     return api_.waiters().replace_waits(waiter_id, make_partition_waits(retained, partitions));
   }
   const auto on_acked = [this, waiter_id, retained, partitions, alive = api_.waiters().alive()](
-                            const Result<SettleResult>& ack_result, const AnswerOrigin& origin) {
+                            const Result<ReceiptBatchResult>& ack_result,
+                            const AnswerOrigin& origin) {
     if (!alive) {
       return;
     }
-    if (ack_result.ok() && ack_result->stale.empty()) {
+    if (ack_result.ok() && ack_result->stale_receipts.empty()) {
       retained->verb->ack.clear();
       return api_.waiters().replace_waits(waiter_id, make_partition_waits(retained, partitions));
     }
@@ -783,8 +789,9 @@ void PartitionRouter<Api>::acknowledge_and_wait(uint64_t waiter_id,
     if (!ack_result.ok() && ack_result.status().code() != Code::kLeaseLost) {
       return retained->done(ack_result.status(), origin);
     }
-    retained->done(
-        ConsumeResult{.stale = ack_result.ok() ? ack_result->stale : retained->verb->ack}, origin);
+    retained->done(ConsumeResult{.stale_receipts = ack_result.ok() ? ack_result->stale_receipts
+                                                                   : retained->verb->ack},
+                   origin);
   };
   // The Consume may go to the same group, so the Ack needs another idempotency key.
   const CallOptions options = {.timeout = retained->options.timeout,
@@ -795,32 +802,34 @@ void PartitionRouter<Api>::acknowledge_and_wait(uint64_t waiter_id,
 }
 
 template <class Api>
-template <class Kept>
+template <class RetainedCall>
 std::vector<Waiters::Wait> PartitionRouter<Api>::make_partition_waits(
-    const std::shared_ptr<Kept>& retained, uint64_t partitions) {
+    const std::shared_ptr<RetainedCall>& retained, uint64_t partitions) {
   // The timeout of one Consume on one partition. It is long enough for an election. If the group is
   // still unavailable then, the consumer tries the other partitions.
-  constexpr Duration kAttemptMax = Duration::seconds(2);
+  constexpr Duration kAttemptTimeoutMax = Duration::seconds(2);
   retained->partitions = partitions;
-  retained->options.timeout = std::min(retained->options.timeout, kAttemptMax);
+  retained->options.timeout = std::min(retained->options.timeout, kAttemptTimeoutMax);
   const std::string_view queue = retained->verb->queue;
   const uint64_t start_partition = round_robin_of(queue).next_consume++;
   std::vector<Waiters::Wait> waits;
   for (uint64_t at = 0; at < partitions; ++at) {
     const uint64_t partition = (start_partition + at) % partitions;
     const GroupId group = group_of(queue, partition);
-    Waiters::Wait wait = api_.make_wait(
-        group, retained,
-        [this, group, partition, partitions](const auto& command, const CallOptions& call_options,
-                                             auto on_answer) {
-          using Each = std::decay_t<decltype(command)>;
-          if (partitions == 1) {
-            api_.template propose_to<Each>(group, command, call_options, std::move(on_answer));
-          } else {
-            api_.template propose_to<Each>(group, Partitioned{partition, partitions, command},
-                                           call_options, std::move(on_answer));
-          }
-        });
+    Waiters::Wait wait =
+        api_.make_wait(group, retained,
+                       [this, group, partition, partitions](
+                           const auto& command, const CallOptions& call_options, auto on_answer) {
+                         using CommandType = std::decay_t<decltype(command)>;
+                         if (partitions == 1) {
+                           api_.template propose_to<CommandType>(group, command, call_options,
+                                                                 std::move(on_answer));
+                         } else {
+                           api_.template propose_to<CommandType>(
+                               group, Partitioned{partition, partitions, command}, call_options,
+                               std::move(on_answer));
+                         }
+                       });
     wait.subject = consumer_wait_key(queue, partitions);
     waits.push_back(std::move(wait));
   }
@@ -828,9 +837,9 @@ std::vector<Waiters::Wait> PartitionRouter<Api>::make_partition_waits(
 }
 
 template <class Api>
-template <class Kept>
+template <class RetainedCall>
 bool PartitionRouter<Api>::rewait_if_repartitioned(uint64_t wait_id,
-                                                   const std::shared_ptr<Kept>& retained) {
+                                                   const std::shared_ptr<RetainedCall>& retained) {
   const uint64_t partitions =
       cached_partition_count(retained->verb->queue).value_or(retained->partitions);
   if (partitions == retained->partitions) {

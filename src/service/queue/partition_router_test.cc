@@ -53,7 +53,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
       listener_->on_applied(GroupId(group));
     }
   }
-  LocalReadView read_here(GroupId group, ServiceId service, ReadMode mode) override {
+  LocalReadView read_local(GroupId group, ServiceId service, ReadMode mode) override {
     const bool is_stale = failing.contains(group) && mode.consistency != Consistency::kEventual;
     return reads_here && !is_stale
                ? LocalReadView{machine(group).service(service), now, {group, index_, {}, {}}}
@@ -130,7 +130,7 @@ TEST_F(PartitionRouterTest, a_node_that_is_cut_off_does_not_report_that_the_part
                  });
   api.waiters().poll(until);
   EXPECT_EQ(codes, std::vector{Code::kUnavailable});
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
 TEST_F(PartitionRouterTest, a_consume_acknowledges_in_all_partitions_before_it_waits) {
@@ -147,17 +147,17 @@ TEST_F(PartitionRouterTest, a_consume_acknowledges_in_all_partitions_before_it_w
     const uint64_t id = other.call(
         next, waits, [](const Result<ConsumeResult>&, const AnswerOrigin&) { ADD_FAILURE(); });
     EXPECT_EQ(call(Info{"q"})->counts.in_flight, 0u);
-    EXPECT_EQ(other.waiting(), 1u);
-    other.give_up(id);
-    EXPECT_EQ(other.waiting(), 0u);
-    EXPECT_EQ(call(next, waits)->stale, next.ack);
+    EXPECT_EQ(other.waiting_count(), 1u);
+    other.cancel_call(id);
+    EXPECT_EQ(other.waiting_count(), 0u);
+    EXPECT_EQ(call(next, waits)->stale_receipts, next.ack);
   }
 }
 
 TEST_F(PartitionRouterTest, a_consume_that_may_have_removed_a_message_is_not_repeated) {
   groups.failing[api.group_of("q")] = Status(Code::kUnknownOutcome, "the leader has changed");
   const CallOptions waits = {.wait_until = Instant() + Duration::seconds(1)};
-  EXPECT_EQ(call(Consume{.queue = "q", .removes = true}, waits).status().code(),
+  EXPECT_EQ(call(Consume{.queue = "q", .auto_ack = true}, waits).status().code(),
             Code::kUnknownOutcome);
 }
 
@@ -257,7 +257,7 @@ TEST_F(PartitionRouterTest, messages_of_a_key_stay_in_order_and_all_are_delivere
       ++bodies[body];
       receipts.push_back(receipt);
     }
-    EXPECT_EQ(call(Ack{"q", receipts})->done, receipts.size());
+    EXPECT_EQ(call(Ack{"q", receipts})->processed_count, receipts.size());
   }
   EXPECT_EQ(bodies, (std::map<std::string, int>{{"1", 20}, {"2", 20}, {"3", 20}}));
 }
@@ -294,10 +294,10 @@ TEST_F(PartitionRouterTest, one_call_acknowledges_receipts_of_several_partitions
     }
   }
   ASSERT_EQ(receipts.size(), 6u);
-  EXPECT_EQ(call(Ack{"q", {receipts[0]}})->done, 1u);
-  const Result<SettleResult> rest = call(Ack{"q", receipts});
-  EXPECT_EQ(rest->done, 5u);
-  EXPECT_EQ(rest->stale, std::vector<Receipt>{receipts[0]});
+  EXPECT_EQ(call(Ack{"q", {receipts[0]}})->processed_count, 1u);
+  const Result<ReceiptBatchResult> rest = call(Ack{"q", receipts});
+  EXPECT_EQ(rest->processed_count, 5u);
+  EXPECT_EQ(rest->stale_receipts, std::vector<Receipt>{receipts[0]});
   EXPECT_EQ(call(Ack{"q", receipts}).status().code(), Code::kLeaseLost);
 }
 
@@ -316,14 +316,14 @@ TEST_F(PartitionRouterTest, the_lease_and_delay_of_a_request_apply_in_every_part
   EXPECT_EQ(call(Extend{"q", receipts, lease})->lease_end, groups.now + lease);
   const Result<MessagePage> extended = call(Peek{.queue = "q", .limit = 9});
   for (const MessageView& message : extended->messages) {
-    EXPECT_EQ(message.until, groups.now + lease);
+    EXPECT_EQ(message.state_timestamp, groups.now + lease);
   }
-  EXPECT_EQ(call(Nack{"q", receipts, lease, true})->done, 2u);
+  EXPECT_EQ(call(Nack{"q", receipts, lease, true})->processed_count, 2u);
   const Result<MessagePage> returned = call(Peek{.queue = "q", .limit = 9});
   ASSERT_EQ(returned->messages.size(), 2u);
   for (const MessageView& message : returned->messages) {
     EXPECT_EQ(message.state, MessageState::kDelayed);
-    EXPECT_EQ(message.until, groups.now + lease);
+    EXPECT_EQ(message.state_timestamp, groups.now + lease);
     EXPECT_EQ(message.deliveries, 0u) << "no consumer has received it";
   }
 }
@@ -341,22 +341,22 @@ TEST_F(PartitionRouterTest, a_message_in_any_partition_wakes_a_waiting_consumer_
   for (const char* key : {"a", "b", "c", "d"}) {
     heard.clear();
     (void)wait();
-    EXPECT_EQ(api.waiters().waiting(), 1u);
+    EXPECT_EQ(api.waiters().waiting_count(), 1u);
     const size_t before = groups.proposals;
     groups.tell();
     EXPECT_EQ(groups.proposals, before) << "nobody asks while there is nothing";
     ASSERT_TRUE(call(Produce{"q", {{.body = key, .key = key}}}).ok());
     groups.tell();
     EXPECT_EQ(heard, key);
-    EXPECT_EQ(api.waiters().waiting(), 0u);
+    EXPECT_EQ(api.waiters().waiting_count(), 0u);
   }
   heard.clear();
-  api.give_up(wait());
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  api.cancel_call(wait());
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
   (void)wait();
   api.waiters().poll(until);
   EXPECT_EQ(heard, "nothing");
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
   EXPECT_EQ(api.waiters().next_poll(), Instant::never());
 }
 
@@ -390,7 +390,7 @@ TEST_F(PartitionRouterTest, a_leaderless_group_does_not_block_the_other_partitio
   api.waiters().poll(Instant::from_nanos(1'000'000));
   api.waiters().poll(Instant::from_nanos(200'000'000));
   EXPECT_EQ(heard, 2u) << "the message of the group that has a leader again";
-  EXPECT_EQ(api.waiters().waiting(), 0u);
+  EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
 TEST_F(PartitionRouterTest, a_request_that_may_have_been_applied_is_never_reported_as_refused) {
@@ -488,7 +488,7 @@ TEST(QueuePartition, a_refused_reconfiguration_does_not_cancel_a_pending_queue_d
   };
   const Produce produce{"q", {{.body = "x"}}};
   EXPECT_EQ(apply(3, Configure{.queue = "q"}), Code::kOk);
-  EXPECT_EQ(apply(3, Drop{.queue = "q", .prepares = true}), Code::kOk);
+  EXPECT_EQ(apply(3, Drop{.queue = "q", .is_prepare_phase = true}), Code::kOk);
   EXPECT_EQ(apply(2, Configure{.queue = "q"}), Code::kPreconditionFailed);
   EXPECT_EQ(apply(3, produce), Code::kUnavailable) << "the queue is still being removed";
   EXPECT_EQ(apply(3, Configure{.queue = "q"}), Code::kOk);
@@ -504,7 +504,7 @@ TEST_F(PartitionRouterTest, a_queue_deletion_that_fails_halfway_keeps_the_dedupl
     ids.push_back("id" + std::to_string(id));
   }
   for (const std::string& id : ids) {
-    produce.messages.push_back({.body = "x", .dedup = id});
+    produce.messages.push_back({.body = "x", .dedup_id = id});
   }
   ASSERT_TRUE(call(produce).ok());
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 12u);
@@ -535,7 +535,7 @@ TEST_F(PartitionRouterTest, a_waiting_consumer_detects_repartitioning_at_once) {
     ASSERT_TRUE(call(Configure{.queue = "q", .partitions = partitions}).ok());
     groups.tell();
     ASSERT_EQ(heard, "");
-    EXPECT_EQ(api.waiters().waiting(), 1u);
+    EXPECT_EQ(api.waiters().waiting_count(), 1u);
     std::string key = "k";
     while (partition_of(key, partitions) != partitions - 1) {
       key += "k";
@@ -641,7 +641,7 @@ TEST_F(PartitionRouterTest, a_consumer_of_a_node_without_a_replica_finds_all_par
                            heard += answer->messages.size();
                          });
     elsewhere.waiters().poll(Instant::from_nanos(100'000'000));
-    EXPECT_EQ(elsewhere.waiters().waiting(), 0u);
+    EXPECT_EQ(elsewhere.waiters().waiting_count(), 0u);
   }
   EXPECT_EQ(heard, 2u);
 }

@@ -92,17 +92,18 @@ struct PartitionBatch {
   std::vector<size_t> original_indexes = {};
 };
 
-// Splits a batch command into one smaller command (PartitionBatch) per partition. `choose(item)`
-// returns an item's partition. Each new command starts as a copy of `base_command`, the original
-// command without its items. The partition's items are then added to the member that `list` points
-// to.
-template <class V, class Item, class Choose>
+// Splits a batch command into one smaller command (PartitionBatch) per partition.
+// `choose_partition(item)` returns an item's partition. Each new command starts as a copy of
+// `base_command`, the original command without its items. The partition's items are then added to
+// the member that `list` points to.
+template <class V, class Item, class ChoosePartition>
 [[nodiscard]] std::vector<PartitionBatch<V>> split(const V& base_command,
                                                    std::vector<Item> V::*list,
-                                                   const std::vector<Item>& items, Choose choose) {
+                                                   const std::vector<Item>& items,
+                                                   ChoosePartition choose_partition) {
   std::vector<PartitionBatch<V>> batches;
   for (size_t at = 0; at < items.size(); ++at) {
-    const uint64_t partition = choose(items[at]);
+    const uint64_t partition = choose_partition(items[at]);
     auto batch = batches.begin();
     while (batch != batches.end() && batch->partition != partition) {
       ++batch;

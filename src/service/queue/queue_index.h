@@ -26,7 +26,7 @@ namespace quorate::service::queue {
 
 // A position in the delivery order. Higher priorities come first, then older messages.
 struct DeliverySortKey {
-  uint64_t rank = 0;
+  uint64_t priority_rank = 0;
   MessageId id = {};
   auto operator<=>(const DeliverySortKey&) const = default;
 };
@@ -43,7 +43,7 @@ class ReadySet {
   [[nodiscard]] DeliverySortKey first() const {
     const auto& [position, bits] = *bitmaps_.begin();
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
-    return {position.rank, MessageId(position.block * kRun + bit)};
+    return {position.priority_rank, MessageId(position.block * kIdsPerBlock + bit)};
   }
   // Adds a message to the set; does nothing if it is there already.
   void insert(const DeliverySortKey& key) {
@@ -66,24 +66,26 @@ class ReadySet {
     }
   }
   // Returns an estimate, which assumes 48 bytes of overhead per std::map node.
-  [[nodiscard]] size_t memory_bytes() const { return bitmaps_.size() * (sizeof(RunPosition) + 48); }
+  [[nodiscard]] size_t memory_bytes() const {
+    return bitmaps_.size() * (sizeof(BlockPosition) + 48);
+  }
   bool operator==(const ReadySet&) const = default;
 
  private:
-  static constexpr uint64_t kRun = 64;
-  struct RunPosition {
-    uint64_t rank = 0;
+  static constexpr uint64_t kIdsPerBlock = 64;
+  struct BlockPosition {
+    uint64_t priority_rank = 0;
     uint64_t block = 0;
-    auto operator<=>(const RunPosition&) const = default;
+    auto operator<=>(const BlockPosition&) const = default;
   };
-  [[nodiscard]] static RunPosition position_of(const DeliverySortKey& key) {
-    return {key.rank, key.id.value() / kRun};
+  [[nodiscard]] static BlockPosition position_of(const DeliverySortKey& key) {
+    return {key.priority_rank, key.id.value() / kIdsPerBlock};
   }
   [[nodiscard]] static uint64_t bit_of(const DeliverySortKey& key) {
-    return uint64_t{1} << (key.id.value() % kRun);
+    return uint64_t{1} << (key.id.value() % kIdsPerBlock);
   }
 
-  std::map<RunPosition, uint64_t> bitmaps_;
+  std::map<BlockPosition, uint64_t> bitmaps_;
   size_t size_ = 0;
 };
 
@@ -92,11 +94,11 @@ class ReadySet {
 }
 
 // The share of one queue in a QueueSummary (queue_summary.h).
-struct SummaryShare {
+struct SummaryContribution {
   QueueStats stats = {};
   size_t memory_bytes = 0;
   Stamp remove_at = Stamp::never();
-  bool operator==(const SummaryShare&) const = default;
+  bool operator==(const SummaryContribution&) const = default;
 };
 
 struct Queue {
@@ -107,9 +109,9 @@ struct Queue {
   std::map<std::string, std::set<MessageId>, std::less<>> ids_by_key = {};
   uint64_t live_bytes = 0;             // size of the records and bodies of live messages
   uint64_t dedup_and_fence_count = 0;  // the records for which is_dedup_or_fence() is true
-  SummaryShare share = {};             // as of the last QueueSummary::update()
-  bool is_changed = false;             // the current command has changed the queue
-  bool is_dirty = false;               // that includes its record, which must be saved
+  SummaryContribution summary_contribution = {};  // as of the last QueueSummary::update()
+  bool is_changed = false;                        // the current command has changed the queue
+  bool is_dirty = false;                          // that includes its record, which must be saved
 
   [[nodiscard]] MessageCounts& counts() { return record.counts; }
   [[nodiscard]] const MessageCounts& counts() const { return record.counts; }

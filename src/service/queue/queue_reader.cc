@@ -43,13 +43,14 @@ class MessageCursor {
 }  // namespace
 
 MessageRecord QueueReader::message_of(MessageId id) const {
-  const auto record = table_.find(key_of(RecordKind::kMessage, queue_.record.number, id));
+  const auto record = table_.find(key_of(RecordKind::kMessage, queue_.record.incarnation, id));
   ASSERT(record.has_value());
   return parse_trusted<MessageRecord>(*record);
 }
 
 DeliveryState QueueReader::delivery_state_of(MessageId id) const {
-  const auto record = table_.find(key_of(RecordKind::kDeliveryState, queue_.record.number, id));
+  const auto record =
+      table_.find(key_of(RecordKind::kDeliveryState, queue_.record.incarnation, id));
   return record.has_value() ? parse_trusted<DeliveryState>(*record) : DeliveryState();
 }
 
@@ -66,15 +67,15 @@ MessageView QueueReader::view(MessageId id, MessageRecord message,
 }
 
 QueueDetails QueueReader::details() const {
-  QueueDetails details{.number = queue_.record.number,
+  QueueDetails details{.incarnation = queue_.record.incarnation,
                        .settings = queue_.record.settings,
                        .counts = queue_.counts()};
-  const std::string prefix = prefix_of(RecordKind::kMessage, queue_.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue_.record.incarnation);
   const Table::Cursor first = table_.at_or_after(prefix);
   if (first.valid() && first.key().starts_with(prefix)) {
     MessageRecord oldest = parse_trusted<MessageRecord>(first.record());
     load_spilled_body(oldest);
-    details.oldest = oldest.produced_at;
+    details.oldest_produced_at = oldest.produced_at;
   }
   return details;
 }
@@ -82,11 +83,11 @@ QueueDetails QueueReader::details() const {
 MessagePage QueueReader::peek(const Peek& query) const {
   const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
   const RecordKind kind = query.dead ? RecordKind::kDead : RecordKind::kMessage;
-  const std::string prefix = prefix_of(kind, queue_.record.number);
+  const std::string prefix = prefix_of(kind, queue_.record.incarnation);
   MessagePage page;
   size_t bytes = 0;  // an estimate for the page that is merged from all partitions
   for (Table::Cursor cursor =
-           table_.at_or_after(key_of(kind, queue_.record.number, query.after.next()));
+           table_.at_or_after(key_of(kind, queue_.record.incarnation, query.after.next()));
        cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
     ParsedTableKey parsed_key;
     MessageRecord message;
@@ -110,15 +111,15 @@ MessagePage QueueReader::peek(const Peek& query) const {
 }
 
 ExportPage QueueReader::export_page(const Export& query) const {
-  ExportPage page{.through = query.through};
-  if (page.through.none()) {
+  ExportPage page{.last_message_id = query.last_message_id};
+  if (page.last_message_id.none()) {
     if (!export_messages(query.after, page)) {
       page.more = true;
       return page;
     }
-    page.through = queue_.record.last_message;
+    page.last_message_id = queue_.record.last_message;
   }
-  page.more = !export_dedup_ids(query.after_id, page);
+  page.more = !export_dedup_ids(query.after_dedup_id, page);
   return page;
 }
 
@@ -126,8 +127,8 @@ ExportPage QueueReader::export_page(const Export& query) const {
 // ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
 // that happens between two pages.
 bool QueueReader::export_messages(MessageId after, ExportPage& page) const {
-  MessageCursor live(table_, RecordKind::kMessage, queue_.record.number, after);
-  MessageCursor dead(table_, RecordKind::kDead, queue_.record.number, after);
+  MessageCursor live(table_, RecordKind::kMessage, queue_.record.incarnation, after);
+  MessageCursor dead(table_, RecordKind::kDead, queue_.record.incarnation, after);
   size_t bytes = 0;
   while (!live.id().none() || !dead.id().none()) {
     const bool is_dead = live.id().none() || (!dead.id().none() && dead.id() < live.id());
@@ -152,8 +153,8 @@ bool QueueReader::export_messages(MessageId after, ExportPage& page) const {
 }
 
 bool QueueReader::export_dedup_ids(std::string_view after, ExportPage& page) const {
-  const std::string prefix = prefix_of(RecordKind::kDedup, queue_.record.number);
-  const std::string begin = key_of(RecordKind::kDedup, queue_.record.number, after);
+  const std::string prefix = prefix_of(RecordKind::kDedup, queue_.record.incarnation);
+  const std::string begin = key_of(RecordKind::kDedup, queue_.record.incarnation, after);
   // The number of deduplication ids that still fit into this page of the backup.
   size_t remaining = limits::kBatchItemsMax;
   for (Table::Cursor cursor = table_.at_or_after(begin);
@@ -168,7 +169,7 @@ bool QueueReader::export_dedup_ids(std::string_view after, ExportPage& page) con
     const bool is_valid_key = parse_key(cursor.key(), parsed_key);
     ASSERT(is_valid_key);
     const DedupRecord dedup = parse_trusted<DedupRecord>(cursor.record());
-    page.ids.push_back({parsed_key.name, dedup.message, dedup.end});
+    page.dedup_entries.push_back({parsed_key.name, dedup.message, dedup.expires_at});
   }
   return true;
 }

@@ -7,7 +7,7 @@
 namespace quorate::service::queue {
 namespace {
 
-SummaryShare summary_share_of(const Queue& queue) {
+SummaryContribution contribution_of(const Queue& queue) {
   constexpr size_t kNodeBytes = 48;  // the assumed overhead of one map or set node
   return {.stats = {.queues = queue.record.partition == 0 ? 1u : 0u, .counts = queue.counts()},
           .memory_bytes = sizeof(Queue) + queue.name.size() + 3 * kNodeBytes +
@@ -18,26 +18,27 @@ SummaryShare summary_share_of(const Queue& queue) {
 
 }  // namespace
 
-void QueueSummary::update(Queue& queue) { set_share(queue, summary_share_of(queue)); }
+void QueueSummary::update(Queue& queue) { set_contribution(queue, contribution_of(queue)); }
 
-void QueueSummary::remove(Queue& queue) { set_share(queue, {}); }
+void QueueSummary::remove(Queue& queue) { set_contribution(queue, {}); }
 
-void QueueSummary::set_share(Queue& queue, const SummaryShare& share) {
-  const SummaryShare previous = std::exchange(queue.share, share);
-  stats_.queues += share.stats.queues - previous.stats.queues;
+void QueueSummary::set_contribution(Queue& queue, const SummaryContribution& contribution) {
+  const SummaryContribution previous = std::exchange(queue.summary_contribution, contribution);
+  stats_.queues += contribution.stats.queues - previous.stats.queues;
   subtract(previous.stats.counts, stats_.counts);
-  add_up(share.stats.counts, stats_.counts);
-  memory_bytes_ += share.memory_bytes - previous.memory_bytes;
-  if (const uint64_t died = share.stats.counts.died; died != previous.stats.counts.died) {
-    died_.erase(queue.name);
-    if (died != 0) {
-      died_.emplace(queue.name, died);
+  add_up(contribution.stats.counts, stats_.counts);
+  memory_bytes_ += contribution.memory_bytes - previous.memory_bytes;
+  if (const uint64_t dead_lettered = contribution.stats.counts.dead_lettered;
+      dead_lettered != previous.stats.counts.dead_lettered) {
+    dead_lettered_counts_.erase(queue.name);
+    if (dead_lettered != 0) {
+      dead_lettered_counts_.emplace(queue.name, dead_lettered);
     }
   }
-  if (share.remove_at != previous.remove_at) {
-    unused_.erase({previous.remove_at, queue.record.number});
-    if (share.remove_at != Stamp::never()) {
-      unused_.emplace(share.remove_at, queue.record.number);
+  if (contribution.remove_at != previous.remove_at) {
+    unused_by_removal_time_.erase({previous.remove_at, queue.record.incarnation});
+    if (contribution.remove_at != Stamp::never()) {
+      unused_by_removal_time_.emplace(contribution.remove_at, queue.record.incarnation);
     }
   }
 }
@@ -45,12 +46,13 @@ void QueueSummary::set_share(Queue& queue, const SummaryShare& share) {
 void QueueSummary::check_invariants(const Queues& queues) const {
   QueueSummary rebuilt;
   for (const auto& [name, queue] : queues) {
-    ASSERT(queue.share == summary_share_of(queue));
+    ASSERT(queue.summary_contribution == contribution_of(queue));
     Queue empty{.name = name, .record = queue.record};
-    rebuilt.set_share(empty, queue.share);
+    rebuilt.set_contribution(empty, queue.summary_contribution);
   }
   ASSERT(rebuilt.stats_ == stats_ && rebuilt.memory_bytes_ == memory_bytes_);
-  ASSERT(rebuilt.died_ == died_ && rebuilt.unused_ == unused_);
+  ASSERT(rebuilt.dead_lettered_counts_ == dead_lettered_counts_ &&
+         rebuilt.unused_by_removal_time_ == unused_by_removal_time_);
 }
 
 }  // namespace quorate::service::queue

@@ -25,23 +25,28 @@ class QueueSummary {
   [[nodiscard]] const QueueStats& stats() const { return stats_; }
   // An estimate of the memory of all Queue objects and their indexes.
   [[nodiscard]] size_t memory_bytes() const { return memory_bytes_; }
-  // MessageCounts::died of each queue for which it is not zero, by name.
-  [[nodiscard]] const std::map<std::string_view, uint64_t>& died() const { return died_; }
+  // MessageCounts::dead_lettered of each queue for which it is not zero, by name.
+  [[nodiscard]] const std::map<std::string_view, uint64_t>& dead_lettered_counts() const {
+    return dead_lettered_counts_;
+  }
   // The earliest QueueRecord::remove_at of an unused queue, or Stamp::never() if there is none.
   [[nodiscard]] Stamp next_removal() const {
-    return unused_.empty() ? Stamp::never() : unused_.begin()->first;
+    return unused_by_removal_time_.empty() ? Stamp::never()
+                                           : unused_by_removal_time_.begin()->first;
   }
   // The queue with that time. REQUIRES: there is one.
-  [[nodiscard]] QueueIncarnation first_unused() const { return unused_.begin()->second; }
+  [[nodiscard]] QueueIncarnation first_unused() const {
+    return unused_by_removal_time_.begin()->second;
+  }
   void check_invariants(const Queues& queues) const;
 
  private:
-  void set_share(Queue& queue, const SummaryShare& share);
+  void set_contribution(Queue& queue, const SummaryContribution& contribution);
 
   QueueStats stats_;
   size_t memory_bytes_ = 0;
-  std::map<std::string_view, uint64_t> died_;  // the keys are Queue::name
-  std::set<std::pair<Stamp, QueueIncarnation>> unused_;
+  std::map<std::string_view, uint64_t> dead_lettered_counts_;  // the keys are Queue::name
+  std::set<std::pair<Stamp, QueueIncarnation>> unused_by_removal_time_;
 };
 
 }  // namespace quorate::service::queue

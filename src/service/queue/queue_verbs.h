@@ -19,7 +19,7 @@
 
 namespace quorate::service::queue {
 
-inline constexpr Rule kDeadInstead = {.text = "Only the dead messages.", .example = "false"};
+inline constexpr Rule kDeadOnly = {.text = "Only the dead messages.", .example = "false"};
 
 // Changes the given settings, and creates the queue if it does not exist.
 struct Configure {
@@ -29,39 +29,39 @@ struct Configure {
       .text = "Create a queue, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/queues/{queue...}",
-      .word = "set",
-      .reply = "ok",
+      .command_name = "set",
+      .reply_field = "ok",
       .cli_text = "{created?created:changed}",
       .version = 1,
       .levels = {0, kFenceLifetimeLevel}};
-  static constexpr Rule kOwnLease = {.min = 1,
-                                     .max = limits::kSessionTtlMillisMax,
-                                     .text = "Default acknowledgement timeout (default: 30s).",
-                                     .example = R"("1m")"};
+  static constexpr Rule kDefaultLease = {.min = 1,
+                                         .max = limits::kSessionTtlMillisMax,
+                                         .text = "Default acknowledgement timeout (default: 30s).",
+                                         .example = R"("1m")"};
   static constexpr Rule kDeliveries = {.text =
                                            "Maximum number of deliveries before a message becomes "
                                            "a dead letter (default: 20). 0 means no limit.",
                                        .example = "5",
-                                       .word = "deliveries"};
+                                       .resp_name = "deliveries"};
   static constexpr Rule kTtl = {.text = "Default TTL of messages (default: 0, no expiry).",
                                 .example = R"("1d")"};
-  static constexpr Rule kWindow = {
+  static constexpr Rule kDedupWindow = {
       .max = limits::kQueueDedupMillisMax,
       .text = "How long deduplication ids are remembered (default: 5m).",
       .example = R"("10m")",
-      .word = "remember"};
+      .resp_name = "remember"};
   static constexpr Rule kMessages = {.text = "Maximum number of messages (default: 0, no limit).",
                                      .example = "1000000",
-                                     .word = "messages"};
+                                     .resp_name = "messages"};
   static constexpr Rule kBytes = {.text = "Maximum size in bytes (default: 0, no limit).",
                                   .example = "1000000000",
-                                  .word = "bytes"};
-  static constexpr Rule kDrops = {
+                                  .resp_name = "bytes"};
+  static constexpr Rule kDropsOldest = {
       .text =
           "A full queue drops its oldest messages, instead of refusing new ones (default: false).",
       .example = "false",
-      .word = "full",
-      .choice = "refuse|drop"};
+      .resp_name = "full",
+      .resp_flag_words = "refuse|drop"};
   static constexpr Rule kPaused = {.text = "Pause the delivery of messages (default: false).",
                                    .example = "false"};
   static constexpr Rule kPartitions = {
@@ -91,13 +91,13 @@ struct Configure {
   std::optional<Duration> fence_lifetime = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("lease", self.lease, kOwnLease);
+    io("lease", self.lease, kDefaultLease);
     io("deliveries_max", self.deliveries_max, kDeliveries);
     io("ttl", self.ttl, kTtl);
-    io("dedup_window", self.dedup_window, kWindow);
+    io("dedup_window", self.dedup_window, kDedupWindow);
     io("messages_max", self.messages_max, kMessages);
     io("bytes_max", self.bytes_max, kBytes);
-    io("drops_oldest", self.drops_oldest, kDrops);
+    io("drops_oldest", self.drops_oldest, kDropsOldest);
     io("paused", self.paused, kPaused);
     io("partitions", self.partitions, kPartitions);
     io("fence_lifetime", self.fence_lifetime, kFenceLifetime);
@@ -107,30 +107,30 @@ struct Configure {
 
 inline constexpr Rule kThrough = {.internal = true};
 
-// Removes the messages with ids up to `through`. One command removes a limited number, and is
-// repeated until all are gone. If `through` is unset, the first command sets it to the newest id,
-// so messages that arrive during the purge are kept.
+// Removes the messages with ids up to `through_id`. One command removes a limited number, and is
+// repeated until all are gone. If `through_id` is unset, the first command sets it to the newest
+// id, so messages that arrive during the purge are kept.
 struct Purge {
   using Answer = BulkOperationResult;
   static constexpr Verb kVerb = {.name = "purge",
                                  .text = "Remove all messages, including those in flight.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/queues/{queue...}/messages",
-                                 .reply = "count",
+                                 .reply_field = "count",
                                  .cli_text = "removed {count}",
                                  .hooks = {.advance = true}};
 
   std::string_view queue = {};
   bool dead = false;
-  MessageId through = {};
+  MessageId through_id = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("dead", self.dead, kDeadInstead);
-    io("through", self.through, kThrough);
+    io("dead", self.dead, kDeadOnly);
+    io("through", self.through_id, kThrough);
   }
   [[nodiscard]] bool advance(const BulkOperationResult& step, BulkOperationResult& total) {
-    through = step.through;
-    total = {total.count + step.count, step.more, step.through};
+    through_id = step.last_message_id;
+    total = {total.count + step.count, step.more, step.last_message_id};
     return step.more;
   }
   bool operator==(const Purge&) const = default;
@@ -142,19 +142,19 @@ struct Redrive {
   static constexpr Verb kVerb = {.name = "redrive",
                                  .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
-                                 .reply = "count",
+                                 .reply_field = "count",
                                  .cli_text = "sent again: {count}",
                                  .hooks = {.advance = true}};
 
   std::string_view queue = {};
-  MessageId through = {};
+  MessageId through_id = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("through", self.through, kThrough);
+    io("through", self.through_id, kThrough);
   }
   [[nodiscard]] bool advance(const BulkOperationResult& step, BulkOperationResult& total) {
-    through = step.through;
-    total = {total.count + step.count, step.more, step.through};
+    through_id = step.last_message_id;
+    total = {total.count + step.count, step.more, step.last_message_id};
     return step.more;
   }
   bool operator==(const Redrive&) const = default;
@@ -165,18 +165,18 @@ struct ResetFence {
   static constexpr Verb kVerb = {.name = "reset_fence",
                                  .text = "Forget the largest fencing token of a lock.",
                                  .rights = rights::kAdmin,
-                                 .word = "resetfence",
-                                 .reply = "count",
+                                 .command_name = "resetfence",
+                                 .reply_field = "count",
                                  .cli_text = "tokens forgotten: {count}",
-                                 .details = verb::kResetDetails};
+                                 .details = verb::kResetFenceDetails};
 
   std::string_view queue = {};
   std::string_view lock = {};
   verb::DomainId domain = {};
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("lock", self.lock, verb::kResetLock);
-    io("domain", self.domain, verb::kResetDomain);
+    io("lock", self.lock, verb::kResetFenceLock);
+    io("domain", self.domain, verb::kResetFenceDomain);
   }
   bool operator==(const ResetFence&) const = default;
 };
@@ -188,19 +188,19 @@ struct Drop {
       .text = "Remove a queue. Fails with precondition_failed if it has messages.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/queues/{queue...}",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "removed"};
 
-  static constexpr Rule kPrepares = {.internal = true};
+  static constexpr Rule kIsPreparePhase = {.internal = true};
 
   std::string_view queue = {};
   // A partitioned queue is dropped in two phases, and this flag marks the first. After that phase,
   // the partition still exists but rejects all commands, until a second Drop removes it or a
   // Configure reopens it.
-  bool prepares = false;
+  bool is_prepare_phase = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("prepares", self.prepares, kPrepares);
+    io("prepares", self.is_prepare_phase, kIsPreparePhase);
   }
   bool operator==(const Drop&) const = default;
 };
@@ -237,7 +237,7 @@ struct List {
                                  .text = "List queues with their counts, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/queues",
-                                 .page = "queues",
+                                 .page_field = "queues",
                                  .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
@@ -245,7 +245,7 @@ struct List {
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
   static constexpr Rule kLimit = {.text = "Maximum number of queues to return (default: 10000).",
-                                  .word = "count"};
+                                  .resp_name = "count"};
 
   std::string_view prefix = {};
   std::string_view after = {};
@@ -255,7 +255,7 @@ struct List {
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
   }
-  [[nodiscard]] uint64_t page_size() const { return bounded(limit, limits::kScanItemsMax); }
+  [[nodiscard]] uint64_t page_size() const { return effective_limit(limit, limits::kScanItemsMax); }
   // Merges the pages of all groups into one. Each group returns up to a full page, so no queue can
   // be missing from the first page_size() merged names. A partitioned queue appears in several
   // groups, and its counts are summed.
@@ -290,10 +290,10 @@ struct Peek {
       .text = "Show messages in order of arrival, without consuming them.",
       .rights = rights::kRead,
       .http = "GET /v1/queues/{queue...}/messages",
-      .reply = "messages"};
+      .reply_field = "messages"};
   static constexpr Rule kAfter = {.text = "Continue after this id."};
   static constexpr Rule kLimit = {.text = "Maximum number of messages to return (default: 10).",
-                                  .word = "count"};
+                                  .resp_name = "count"};
 
   std::string_view queue = {};
   bool dead = false;
@@ -301,7 +301,7 @@ struct Peek {
   uint64_t limit = 10;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
-    io("dead", self.dead, kDeadInstead);
+    io("dead", self.dead, kDeadOnly);
     io("after", self.after, kAfter);
     io("limit", self.limit, kLimit);
   }

@@ -9,13 +9,13 @@
 namespace quorate::service::queue {
 namespace {
 
-constexpr uint8_t kExpiryTime = 0x10;
+constexpr uint8_t kHasExpiry = 0x10;
 constexpr uint8_t kIsSpilled = 0x20;
 constexpr uint8_t kPriorityMask = 0x0f;
 
 }  // namespace
 
-std::string counters_key() { return std::string(1, static_cast<char>(RecordKind::kNumbers)); }
+std::string counters_key() { return std::string(1, static_cast<char>(RecordKind::kCounters)); }
 
 std::string removed_counts_key() {
   return std::string(1, static_cast<char>(RecordKind::kRemovedCounts));
@@ -54,7 +54,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   }
   parsed_key.kind = static_cast<RecordKind>(kind);
   switch (parsed_key.kind) {
-    case RecordKind::kNumbers:
+    case RecordKind::kCounters:
     case RecordKind::kRemovedCounts: return reader.done();
     case RecordKind::kQueue:
       parsed_key.name = reader.rest();
@@ -105,7 +105,7 @@ std::string encode_without_body(const MessageRecord& message) {
   Writer writer(record);
   const bool has_expiry = message.expires_at != Stamp::never();
   const bool is_spilled = !message.spilled.none();
-  writer.u8(static_cast<uint8_t>(message.priority | (has_expiry ? kExpiryTime : 0) |
+  writer.u8(static_cast<uint8_t>(message.priority | (has_expiry ? kHasExpiry : 0) |
                                  (is_spilled ? kIsSpilled : 0)));
   if (!is_spilled) {
     writer.stamp(message.produced_at);
@@ -137,11 +137,11 @@ void decode_spilled(std::string_view bytes, MessageRecord& message) {
   message.body = reader.rest();
 }
 
-std::string encode_dead_letter_prefix(const DeliveryState& delivery_state, Stamp at) {
+std::string encode_dead_letter_prefix(const DeliveryState& delivery_state, Stamp dead_lettered_at) {
   std::string record;
   Writer writer(record);
   writer.varint(delivery_state.deliveries);
-  writer.stamp(at);
+  writer.stamp(dead_lettered_at);
   return record;
 }
 
@@ -149,10 +149,10 @@ MessageView view_of(MessageId id, const MessageRecord& message,
                     const DeliveryState& delivery_state) {
   return {.id = id,
           .state = delivery_state.state,
-          .delivery = delivery_state.delivery,
+          .delivery = delivery_state.delivery_number,
           .deliveries = delivery_state.deliveries,
           .produced_at = message.produced_at,
-          .until = delivery_state.until,
+          .state_timestamp = delivery_state.deadline,
           .priority = message.priority,
           .key = message.key,
           .headers = decode_headers(message.headers),
@@ -165,7 +165,7 @@ bool parse(std::string_view record, MessageRecord& message) {
   message.priority = flags & kPriorityMask;
   const bool is_spilled = (flags & kIsSpilled) != 0;
   message.produced_at = is_spilled ? Stamp() : reader.stamp();
-  message.expires_at = (flags & kExpiryTime) != 0 ? reader.stamp() : Stamp::never();
+  message.expires_at = (flags & kHasExpiry) != 0 ? reader.stamp() : Stamp::never();
   message.key = reader.bytes();
   message.headers = reader.bytes();
   message.spilled = {};
@@ -179,24 +179,25 @@ bool parse(std::string_view record, MessageRecord& message) {
       (message.body.empty() && !message.spilled.none() && message.spilled.bytes > sizeof(Stamp) &&
        message.spilled.bytes - sizeof(Stamp) <= limits::kValueBytesMax);
   return reader.ok() && is_body_valid &&
-         (flags & ~(kPriorityMask | kExpiryTime | kIsSpilled)) == 0 &&
+         (flags & ~(kPriorityMask | kHasExpiry | kIsSpilled)) == 0 &&
          message.priority <= limits::kQueuePriorityMax;
 }
 
 bool parse(std::string_view record, DeliveryState& delivery_state) {
   return read_value(record, delivery_state) && !delivery_state.is_default() &&
          delivery_state.state != MessageState::kDead &&
-         (delivery_state.state == MessageState::kWaiting || delivery_state.until != Stamp::never());
+         (delivery_state.state == MessageState::kWaiting ||
+          delivery_state.deadline != Stamp::never());
 }
 
 bool parse(std::string_view record, QueueRecord& queue) {
-  return read_value(record, queue) && !queue.number.none() &&
+  return read_value(record, queue) && !queue.incarnation.none() &&
          queue.partition < queue.settings.partitions &&
          queue.settings.fence_lifetime <= kFenceLifetimeMax;
 }
 
 bool parse(std::string_view record, DedupRecord& dedup) {
-  return read_value(record, dedup) && dedup.end != Stamp::never();
+  return read_value(record, dedup) && dedup.expires_at != Stamp::never();
 }
 
 bool parse_dead_letter(std::string_view record, DeliveryState& delivery_state,
@@ -204,7 +205,7 @@ bool parse_dead_letter(std::string_view record, DeliveryState& delivery_state,
   Reader reader(record);
   delivery_state.state = MessageState::kDead;
   delivery_state.deliveries = reader.varint();
-  delivery_state.until = reader.stamp();
+  delivery_state.deadline = reader.stamp();
   return reader.ok() && parse(reader.rest(), message);
 }
 

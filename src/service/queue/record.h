@@ -42,7 +42,7 @@
 namespace quorate::service::queue {
 
 enum class RecordKind : char {
-  kNumbers = 0,
+  kCounters = 0,
   kQueue = 1,
   kMessage = 2,
   kDeliveryState = 3,
@@ -74,7 +74,7 @@ enum class RecordKind : char {
 [[nodiscard]] std::string prefix_of(RecordKind kind, QueueIncarnation queue);
 
 struct ParsedTableKey {
-  RecordKind kind = RecordKind::kNumbers;
+  RecordKind kind = RecordKind::kCounters;
   QueueIncarnation queue = {};
   MessageId id = {};
   std::string_view name = {};
@@ -107,28 +107,28 @@ void decode_spilled(std::string_view bytes, MessageRecord& message);
 struct DeliveryState {
   MessageState state = MessageState::kWaiting;
   uint64_t deliveries = 0;
-  DeliveryNumber delivery = {};
-  Stamp until = {};
+  DeliveryNumber delivery_number = {};
+  Stamp deadline = {};
   // Returns true if the message was never delayed or delivered. This is the default state, so it is
   // not written to the table.
   [[nodiscard]] bool is_default() const { return *this == DeliveryState(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("deliveries", self.deliveries);
-    io("delivery", self.delivery);
-    io("until", self.until);
+    io("delivery", self.delivery_number);
+    io("until", self.deadline);
   }
   bool operator==(const DeliveryState&) const = default;
 };
 
 struct QueueRecord {
-  QueueIncarnation number = {};
+  QueueIncarnation incarnation = {};
   MessageId last_message = {};
   DeliveryNumber last_delivery = {};
   Settings settings = {};
   MessageCounts counts = {};
   uint64_t partition = 0;    // the index of this partition
-  bool is_dropping = false;  // being dropped; accepts no more messages (Drop::prepares)
+  bool is_dropping = false;  // being dropped; accepts no more messages (Drop::is_prepare_phase)
   // Configure sets this flag from format level 3 on. Before, only changed settings show it.
   bool is_configured = false;
   // If the queue is unused (Queue::is_unused()), the time of its removal. Zero otherwise, and for
@@ -142,34 +142,34 @@ struct QueueRecord {
     return last_message;
   }
   static void fields(auto& self, auto& io) {
-    io("number", self.number);
+    io("number", self.incarnation);
     io("last_message", self.last_message);
     io("last_delivery", self.last_delivery);
     io("settings", self.settings);
     io("counts", self.counts);
     io("partition", self.partition);
     io("leaving", self.is_dropping);
-    io("configured", self.is_configured, Settings::kAppended);
-    io("remove_at", self.remove_at, Settings::kAppended);
-    io("fence_lifetime", self.settings.fence_lifetime, Settings::kAppended);
+    io("configured", self.is_configured, Settings::kAddedInVersion1);
+    io("remove_at", self.remove_at, Settings::kAddedInVersion1);
+    io("fence_lifetime", self.settings.fence_lifetime, Settings::kAddedInVersion1);
   }
   bool operator==(const QueueRecord&) const = default;
 };
 
 struct DedupRecord {
   MessageId message = {};
-  Stamp end = {};
+  Stamp expires_at = {};
   Duration clock_jumps =
-      {};  // total of the clock jumps (ApplyContext::clock_jumps) when `end` was set
+      {};  // total of the clock jumps (ApplyContext::clock_jumps) when `expires_at` was set
 
   // Returns the end of the deduplication window. If the clock has jumped forward since the record
   // was written, the end moves by the same amount, so that a jump cannot shorten the window.
-  [[nodiscard]] Stamp adjusted_end(const ApplyContext& context) const {
-    return end + (context.clock_jumps - clock_jumps);
+  [[nodiscard]] Stamp adjusted_expiry(const ApplyContext& context) const {
+    return expires_at + (context.clock_jumps - clock_jumps);
   }
   static void fields(auto& self, auto& io) {
     io("message", self.message);
-    io("end", self.end);
+    io("end", self.expires_at);
     io("leapt", self.clock_jumps);
   }
   bool operator==(const DedupRecord&) const = default;
@@ -184,7 +184,8 @@ struct DedupRecord {
 // record, the caller appends it.
 [[nodiscard]] std::string encode_without_body(const MessageRecord& message);
 // Encodes the prefix that turns a message record into the record of a dead message.
-[[nodiscard]] std::string encode_dead_letter_prefix(const DeliveryState& delivery_state, Stamp at);
+[[nodiscard]] std::string encode_dead_letter_prefix(const DeliveryState& delivery_state,
+                                                    Stamp dead_lettered_at);
 
 // These functions parse untrusted snapshot data and return false if it is malformed. Headers are
 // validated separately by are_valid_headers(), to keep ordinary reads cheap.
@@ -192,7 +193,8 @@ struct DedupRecord {
 [[nodiscard]] bool parse(std::string_view record, DeliveryState& delivery_state);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
-// Parses the record of a dead message. `delivery_state.until` receives the time at which it died.
+// Parses the record of a dead message. `delivery_state.deadline` receives the time at which it
+// died.
 [[nodiscard]] bool parse_dead_letter(std::string_view record, DeliveryState& delivery_state,
                                      MessageRecord& message);
 

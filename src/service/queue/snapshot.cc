@@ -11,28 +11,28 @@ namespace quorate::service::queue {
 namespace {
 
 // The maximum size of one table entry in a snapshot, including the message body that follows it.
-constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
+constexpr size_t kSnapshotEntryBytesMax = 2 * limits::kValueBytesMax;
 
 // Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
 struct SnapshotItemSize {
   size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
-  SpillHandle body = {};
+  SpillHandle body_handle = {};
 };
 
-SnapshotItemSize measure_first_entry(std::string_view image) {
-  Reader reader(image);
+SnapshotItemSize measure_first_entry(std::string_view snapshot_bytes) {
+  Reader reader(snapshot_bytes);
   const uint64_t key_size_plus_one = reader.varint();
   if (key_size_plus_one == 0) {  // the trailer: a count and a digest
     (void)reader.varint();
     (void)reader.u64();
-    return {.bytes = reader.ok() ? image.size() - reader.remaining() : 0};
+    return {.bytes = reader.ok() ? snapshot_bytes.size() - reader.remaining() : 0};
   }
   const uint64_t record_bytes = reader.varint();
   const std::string_view key = reader.raw(static_cast<size_t>(key_size_plus_one - 1));
   const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
-  return reader.ok()
-             ? SnapshotItemSize{image.size() - reader.remaining(), spilled_body_of(key, record)}
-             : SnapshotItemSize();
+  return reader.ok() ? SnapshotItemSize{snapshot_bytes.size() - reader.remaining(),
+                                        spilled_body_of(key, record)}
+                     : SnapshotItemSize();
 }
 
 // Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
@@ -63,8 +63,8 @@ class SnapshotWithBodies final : public SnapshotSource {
       ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
       out.append(remaining_.substr(0, entry.bytes));
       remaining_.remove_prefix(entry.bytes);
-      if (!entry.body.none()) {
-        (void)spill_.append(entry.body, out);
+      if (!entry.body_handle.none()) {
+        (void)spill_.read_into(entry.body_handle, out);
       }
     }
     return has_more_ || !remaining_.empty() || spill_.is_damaged();
@@ -90,16 +90,16 @@ Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
   while (!remaining.empty()) {
     const SnapshotItemSize entry = measure_first_entry(remaining);
     const std::string_view rest = remaining.substr(entry.bytes);
-    const bool is_complete = entry.bytes != 0 && rest.size() >= entry.body.bytes;
-    if (!is_complete && remaining.size() <= kImageEntryBytesMax) {
+    const bool is_complete = entry.bytes != 0 && rest.size() >= entry.body_handle.bytes;
+    if (!is_complete && remaining.size() <= kSnapshotEntryBytesMax) {
       break;  // the entry continues in the next piece
     }
     // Bytes that cannot be a valid entry are passed on too, so that the table reports the error.
     const Entry next = {.table_entry = is_complete ? remaining.substr(0, entry.bytes) : remaining,
-                        .body = entry.body,
-                        .body_bytes = rest.substr(0, entry.body.bytes)};
+                        .body_handle = entry.body_handle,
+                        .body_bytes = rest.substr(0, entry.body_handle.bytes)};
     RETURN_IF_ERROR(on_entry(next));
-    remaining = is_complete ? rest.substr(entry.body.bytes) : std::string_view();
+    remaining = is_complete ? rest.substr(entry.body_handle.bytes) : std::string_view();
   }
   buffer_.erase(0, buffer_.size() - remaining.size());
   return Status::success();

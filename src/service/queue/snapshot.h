@@ -25,7 +25,7 @@ class SnapshotParser {
  public:
   struct Entry {
     std::string_view table_entry = {};  // the input for Table::restore_piece()
-    SpillHandle body = {};
+    SpillHandle body_handle = {};
     std::string_view body_bytes = {};
   };
   using OnEntry = std::function<Status(const Entry&)>;

@@ -86,8 +86,8 @@ Queue* State::find(std::string_view name) {
   return const_cast<Queue*>(std::as_const(*this).find(name));
 }
 
-Queue* State::find(QueueIncarnation number) {
-  const auto found = queues_by_incarnation_.find(number);
+Queue* State::find(QueueIncarnation incarnation) {
+  const auto found = queues_by_incarnation_.find(incarnation);
   return found == queues_by_incarnation_.end() ? nullptr : found->second;
 }
 
@@ -104,8 +104,8 @@ Queue* State::find_or_create(std::string_view name, const ApplyContext& context)
   const auto position = queues_.emplace(std::string(name), Queue()).first;
   Queue& queue = position->second;
   queue.name = position->first;
-  queue.record.number = ++last_incarnation_;
-  queues_by_incarnation_.emplace(queue.record.number, &queue);
+  queue.record.incarnation = ++last_incarnation_;
+  queues_by_incarnation_.emplace(queue.record.incarnation, &queue);
   are_counters_dirty_ = true;
   mark_dirty(queue);
   return &queue;
@@ -115,7 +115,7 @@ void State::erase_queue(Queue& queue) {
   ASSERT(!queue.is_changed);
   summary_.remove(queue);
   table_.erase(queue_key(queue.name));
-  queues_by_incarnation_.erase(queue.record.number);
+  queues_by_incarnation_.erase(queue.record.incarnation);
   queues_.erase(queues_.find(queue.name));
 }
 
@@ -160,7 +160,7 @@ void State::save_dirty(const ApplyContext& context) {
   for (Queue* const queue : changed_queues_) {
     const bool is_unused = context.level >= kQueueRemovalLevel && queue->is_unused();
     if (const bool is_scheduled = queue->record.remove_at != Stamp(); is_unused != is_scheduled) {
-      queue->record.remove_at = is_unused ? context.at + kUnusedQueueKept : Stamp();
+      queue->record.remove_at = is_unused ? context.at + kUnusedQueueRetention : Stamp();
       queue->is_dirty = true;
     }
     if (std::exchange(queue->is_dirty, false)) {
@@ -274,7 +274,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   if (queue->live_count() + queue->counts().dead != 0) {
     return not_empty_error(queue->live_count(), queue->counts().dead);
   }
-  if (command.prepares) {
+  if (command.is_prepare_phase) {
     queue->record.is_dropping = true;
     mark_dirty(*queue);
     return DropResult{};
@@ -324,9 +324,9 @@ State::MessageTotals State::count_new_messages(const Queue* queue, const Produce
   std::set<std::string_view> ids;
   for (const Produce::Message& message : produce.messages) {
     const bool is_duplicate =
-        !message.dedup.empty() &&
-        ((is_dedup_enabled && !ids.insert(message.dedup).second) ||
-         (queue != nullptr && !find_duplicate(*queue, message.dedup, context).none()));
+        !message.dedup_id.empty() &&
+        ((is_dedup_enabled && !ids.insert(message.dedup_id).second) ||
+         (queue != nullptr && !find_duplicate(*queue, message.dedup_id, context).none()));
     if (!is_duplicate) {
       ++incoming.messages;
       incoming.bytes += message.body.size();
@@ -346,7 +346,7 @@ Status State::enforce_queue_limits(Queue& queue, const MessageTotals& incoming) 
   uint64_t messages_over = excess(queue.live_count(), incoming.messages, settings.messages_max);
   uint64_t bytes_over = excess(queue.live_bytes, incoming.bytes, settings.bytes_max);
   std::vector<MessageId> oldest;
-  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.incarnation);
   size_t scanned = 0;
   for (Table::Cursor cursor = table_.at_or_after(prefix);
        (messages_over > 0 || bytes_over > 0) && settings.drops_oldest && scanned < kDropScanMax &&
@@ -380,7 +380,7 @@ ProduceResult::ProducedId State::add_message(Queue& queue, const Produce::Messag
                                              const ApplyContext& context) {
   const Stamp now = context.at;
   const Settings& settings = queue.record.settings;
-  if (const MessageId original_id = find_duplicate(queue, message.dedup, context);
+  if (const MessageId original_id = find_duplicate(queue, message.dedup_id, context);
       !original_id.none()) {
     return {original_id, false};
   }
@@ -392,12 +392,12 @@ ProduceResult::ProducedId State::add_message(Queue& queue, const Produce::Messag
   stored.body = message.body;
   DeliveryState delivery_state;
   if (message.delay != Duration()) {
-    delivery_state = {.state = MessageState::kDelayed, .until = now + message.delay};
+    delivery_state = {.state = MessageState::kDelayed, .deadline = now + message.delay};
   }
   const MessageId id = store_message(queue, stored, delivery_state);
   ++queue.counts().produced;
-  if (!message.dedup.empty()) {
-    store_dedup_id(queue, message.dedup, {id, now + settings.dedup_window, context.clock_jumps});
+  if (!message.dedup_id.empty()) {
+    store_dedup_id(queue, message.dedup_id, {id, now + settings.dedup_window, context.clock_jumps});
   }
   return {id, true};
 }
@@ -407,21 +407,21 @@ MessageId State::find_duplicate(const Queue& queue, std::string_view id,
   if (id.empty() || MUTANT(queue_forgets_ids)) {
     return {};
   }
-  const auto record = table_.find(key_of(RecordKind::kDedup, queue.record.number, id));
+  const auto record = table_.find(key_of(RecordKind::kDedup, queue.record.incarnation, id));
   const DedupRecord dedup =
       record.has_value() ? parse_trusted<DedupRecord>(*record) : DedupRecord();
-  return record.has_value() && dedup.adjusted_end(context) > context.at ? dedup.message
-                                                                        : MessageId();
+  return record.has_value() && dedup.adjusted_expiry(context) > context.at ? dedup.message
+                                                                           : MessageId();
 }
 
 void State::store_dedup_id(Queue& queue, std::string_view id, const DedupRecord& dedup) {
-  const std::string key = key_of(RecordKind::kDedup, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDedup, queue.record.incarnation, id);
   if (const auto before = table_.find(key)) {
-    timers_.remove(parse_trusted<DedupRecord>(*before).end, key);
+    timers_.remove(parse_trusted<DedupRecord>(*before).expires_at, key);
   } else {
     count_dedup_or_fence(&queue, key, 1);
   }
-  timers_.add(dedup.end, key);
+  timers_.add(dedup.expires_at, key);
   table_.put(key, encode_record(dedup));
 }
 
@@ -438,8 +438,8 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     }
   }
   ConsumeResult delivered = deliver(queue, command, context);
-  delivered.stale = std::move(stale_receipts);
-  if (!command.removes) {
+  delivered.stale_receipts = std::move(stale_receipts);
+  if (!command.auto_ack) {
     return delivered;
   }
   const ConsumeResult& copy = *owned_result_.emplace(delivered);
@@ -461,7 +461,7 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
     return delivered;
   }
   const Duration lease = command.lease != Duration() ? command.lease : queue->record.settings.lease;
-  delivered.queue = queue->record.number;
+  delivered.queue = queue->record.incarnation;
   delivered.lease_end = context.at + lease;
   std::vector<std::pair<MessageId, DeliveryState>> leased;
   size_t bytes = 0;
@@ -491,8 +491,8 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
         std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
     const DeliveryState delivery_state = {.state = MessageState::kInFlight,
                                           .deliveries = before.deliveries + 1,
-                                          .delivery = ++queue->record.last_delivery,
-                                          .until = delivered.lease_end};
+                                          .delivery_number = ++queue->record.last_delivery,
+                                          .deadline = delivered.lease_end};
     set_delivery_state(*queue, id, message, before, delivery_state);
     leased.emplace_back(id, delivery_state);
   }
@@ -513,16 +513,16 @@ template <class Action>
 Answer State::for_each_valid_receipt(std::string_view name, const std::vector<Receipt>& receipts,
                                      Action action) {
   Queue* const queue = find(name);
-  SettleResult result;
+  ReceiptBatchResult result;
   for (const Receipt& receipt : receipts) {
     if (const std::optional<DeliveryState> delivery_state = resolve_receipt(queue, receipt)) {
-      ++result.done;
+      ++result.processed_count;
       action(*queue, receipt.message, *delivery_state);
     } else {
-      result.stale.push_back(receipt);
+      result.stale_receipts.push_back(receipt);
     }
   }
-  if (result.done == 0) {
+  if (result.processed_count == 0) {
     return stale_receipt_error();
   }
   mark_dirty(*queue);
@@ -545,7 +545,7 @@ Answer State::run(const Nack& command, const ApplyContext& context) {
                                          before.deliveries - (command.undelivered ? 1 : 0)};
         if (command.delay != Duration()) {
           delivery_state.state = MessageState::kDelayed;
-          delivery_state.until = context.at + command.delay;
+          delivery_state.deadline = context.at + command.delay;
         }
         if (command.undelivered) {
           set_delivery_state(queue, id, delivery_state);
@@ -567,10 +567,10 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
                                // An expired lease can still be extended, unless the message has
                                // been delivered again.
                                delivery_state.state = MessageState::kInFlight;
-                               delivery_state.until = end;
+                               delivery_state.deadline = end;
                                set_delivery_state(queue, id, delivery_state);
                              });
-  if (SettleResult* const result = std::get_if<SettleResult>(&answer)) {
+  if (ReceiptBatchResult* const result = std::get_if<ReceiptBatchResult>(&answer)) {
     result->lease_end = end;
   }
   return answer;
@@ -599,7 +599,7 @@ std::vector<MessageId> State::next_id_batch(const Queue& queue, RecordKind kind,
     through = queue.record.last_message;
   }
   std::vector<MessageId> ids;
-  const std::string prefix = prefix_of(kind, queue.record.number);
+  const std::string prefix = prefix_of(kind, queue.record.incarnation);
   for (Table::Cursor cursor = table_.at_or_after(prefix);
        cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
     ParsedTableKey parsed_key;
@@ -619,11 +619,11 @@ Answer State::run(const Purge& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  BulkOperationResult result{.through = command.through};
+  BulkOperationResult result{.last_message_id = command.through_id};
   const bool is_dead = command.dead;
   for (const MessageId id :
-       next_id_batch(*queue, is_dead ? RecordKind::kDead : RecordKind::kMessage, result.through,
-                     result.more)) {
+       next_id_batch(*queue, is_dead ? RecordKind::kDead : RecordKind::kMessage,
+                     result.last_message_id, result.more)) {
     ++result.count;
     if (is_dead) {
       DeliveryState delivery_state;
@@ -645,9 +645,10 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  BulkOperationResult result{.through = command.through};
+  BulkOperationResult result{.last_message_id = command.through_id};
   size_t bytes = 0;  // limited, because reading bodies from disk stalls every replica
-  for (const MessageId id : next_id_batch(*queue, RecordKind::kDead, result.through, result.more)) {
+  for (const MessageId id :
+       next_id_batch(*queue, RecordKind::kDead, result.last_message_id, result.more)) {
     if (bytes >= limits::kScanBytesMax) {
       result.more = true;
       break;
@@ -671,7 +672,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
-  const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
+  const uint64_t max = effective_limit(command.limit, limits::kExpireItemsMax);
   RunDueResult result;
   for (; result.count < max && timers_.next() <= through; ++result.count) {
     fire_earliest_timer(context);
@@ -686,12 +687,12 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
 
 // If only unused queues are due, the command must wait for their format level. It then also raises
 // the level of a group that has had no command since the upgrade.
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView&) const {
+ExpiryDecision State::expiry_decision(Stamp now, const HeartbeatView&) const {
   if (timers_.next() <= now) {
     return {.command = due_command(now)};
   }
   return {.command = due_command(now),
-          .pause = std::min(timers_.next(), now + kUnusedQueueKept) - now,
+          .retry_delay = std::min(timers_.next(), now + kUnusedQueueRetention) - now,
           .level = kQueueRemovalLevel};
 }
 
@@ -730,10 +731,10 @@ MessageId State::store_message(Queue& queue, MessageRecord message,
   const std::string head = encode_without_body(message);
   queue.live_bytes += head.size() + message.body_bytes();
   queue.counts().bytes += head.size() + message.body_bytes();
-  table_.put(table_.locate(key_of(RecordKind::kMessage, queue.record.number, id)),
+  table_.put(table_.locate(key_of(RecordKind::kMessage, queue.record.incarnation, id)),
              {head, message.body});
   if (!delivery_state.is_default()) {
-    table_.put(key_of(RecordKind::kDeliveryState, queue.record.number, id),
+    table_.put(key_of(RecordKind::kDeliveryState, queue.record.incarnation, id),
                encode_record(delivery_state));
   }
   return id;
@@ -743,7 +744,7 @@ MessageId State::store_message(Queue& queue, MessageRecord message,
 // removes it. Neither writes to the table, so views into the table stay valid.
 void State::add_to_indexes(Queue& queue, MessageId id, const MessageRecord& message,
                            const DeliveryState& delivery_state) {
-  const QueueIncarnation number = queue.record.number;
+  const QueueIncarnation incarnation = queue.record.incarnation;
   if (delivery_state.state == MessageState::kWaiting) {
     ++queue.counts().waiting;
     const bool is_first = message.key.empty() ||
@@ -755,26 +756,26 @@ void State::add_to_indexes(Queue& queue, MessageId id, const MessageRecord& mess
   } else {
     ++(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    timers_.add(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
+    timers_.add(delivery_state.deadline, key_of(RecordKind::kDeliveryState, incarnation, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    timers_.add(message.expires_at, key_of(RecordKind::kMessage, number, id));
+    timers_.add(message.expires_at, key_of(RecordKind::kMessage, incarnation, id));
   }
 }
 
 void State::remove_from_indexes(Queue& queue, MessageId id, const MessageRecord& message,
                                 const DeliveryState& delivery_state) {
-  const QueueIncarnation number = queue.record.number;
+  const QueueIncarnation incarnation = queue.record.incarnation;
   if (delivery_state.state == MessageState::kWaiting) {
     --queue.counts().waiting;
     queue.ready.erase(delivery_key_of(message, id));
   } else {
     --(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
                                                       : queue.counts().in_flight);
-    timers_.remove(delivery_state.until, key_of(RecordKind::kDeliveryState, number, id));
+    timers_.remove(delivery_state.deadline, key_of(RecordKind::kDeliveryState, incarnation, id));
   }
   if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
-    timers_.remove(message.expires_at, key_of(RecordKind::kMessage, number, id));
+    timers_.remove(message.expires_at, key_of(RecordKind::kMessage, incarnation, id));
   }
 }
 
@@ -822,7 +823,7 @@ void State::set_delivery_state(Queue& queue, MessageId id, const MessageRecord& 
                                const DeliveryState& before, const DeliveryState& delivery_state) {
   remove_from_indexes(queue, id, message, before);
   add_to_indexes(queue, id, message, delivery_state);
-  const std::string key = key_of(RecordKind::kDeliveryState, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDeliveryState, queue.record.incarnation, id);
   if (delivery_state.is_default()) {
     table_.erase(key);
   } else {
@@ -832,7 +833,7 @@ void State::set_delivery_state(Queue& queue, MessageId id, const MessageRecord& 
 
 SpillHandle State::erase_message_record(Queue& queue, MessageId id,
                                         const DeliveryState& delivery_state) {
-  const std::string key = key_of(RecordKind::kMessage, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kMessage, queue.record.incarnation, id);
   const std::string_view record = *table_.find(key);
   const MessageRecord message = parse_trusted<MessageRecord>(record);
   const size_t bytes = record.size() + message.spilled.bytes;
@@ -842,13 +843,13 @@ SpillHandle State::erase_message_record(Queue& queue, MessageId id,
   queue.counts().bytes -= bytes;
   table_.erase(key);
   if (!delivery_state.is_default()) {
-    table_.erase(key_of(RecordKind::kDeliveryState, queue.record.number, id));
+    table_.erase(key_of(RecordKind::kDeliveryState, queue.record.incarnation, id));
   }
   return message.spilled;
 }
 
 std::string State::extract_dead_letter(Queue& queue, MessageId id) {
-  const std::string key = key_of(RecordKind::kDead, queue.record.number, id);
+  const std::string key = key_of(RecordKind::kDead, queue.record.incarnation, id);
   std::string record(*table_.find(key));
   DeliveryState delivery_state;
   MessageRecord message;
@@ -863,17 +864,18 @@ std::string State::extract_dead_letter(Queue& queue, MessageId id) {
 // Moves a message that has reached the delivery limit to the dead messages, where it stays until it
 // is purged or redriven.
 void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp now) {
-  const std::string message(*table_.find(key_of(RecordKind::kMessage, queue.record.number, id)));
+  const std::string message(
+      *table_.find(key_of(RecordKind::kMessage, queue.record.incarnation, id)));
   const std::string dead_letter_prefix =
       encode_dead_letter_prefix(reader_of(queue).delivery_state_of(id), now);
   const SpillHandle body = erase_message_record(queue, id, reader_of(queue).delivery_state_of(id));
-  ++queue.counts().died;
+  ++queue.counts().dead_lettered;
   if (MUTANT(queue_forgets_the_dead)) {
     return remove_spilled_body(body);
   }
   ++queue.counts().dead;
   queue.counts().bytes += dead_letter_prefix.size() + message.size() + body.bytes;
-  table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number, id)),
+  table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.incarnation, id)),
              {dead_letter_prefix, message});
 }
 
@@ -896,7 +898,7 @@ void State::fire_earliest_timer(const ApplyContext& context) {
   if (parsed_key.kind == RecordKind::kDedup) {
     const DedupRecord dedup = parse_trusted<DedupRecord>(*table_.find(key));
     // If a clock jump has postponed the end of the deduplication window, reschedule the timer.
-    if (const Stamp end = dedup.adjusted_end(context); end > context.at) {
+    if (const Stamp end = dedup.adjusted_expiry(context); end > context.at) {
       timers_.remove_first();
       timers_.add(end, key);
       table_.put(key, encode_record(DedupRecord{dedup.message, end, context.clock_jumps}));
@@ -921,7 +923,7 @@ void State::fire_earliest_timer(const ApplyContext& context) {
   DeliveryState delivery_state = reader_of(queue).delivery_state_of(parsed_key.id);
   const bool was_in_flight = delivery_state.state == MessageState::kInFlight;
   delivery_state.state = MessageState::kWaiting;
-  delivery_state.until = Stamp();
+  delivery_state.deadline = Stamp();
   if (was_in_flight) {
     requeue_or_dead_letter(queue, parsed_key.id, delivery_state, context.at);
   } else {
@@ -932,12 +934,12 @@ void State::fire_earliest_timer(const ApplyContext& context) {
 // Returns the delivery state of the message, or nothing if the receipt is stale.
 std::optional<DeliveryState> State::resolve_receipt(const Queue* queue,
                                                     const Receipt& receipt) const {
-  const bool is_same_queue = queue != nullptr && receipt.queue == queue->record.number;
+  const bool is_same_queue = queue != nullptr && receipt.queue == queue->record.incarnation;
   const DeliveryState delivery_state =
       is_same_queue ? reader_of(*queue).delivery_state_of(receipt.message) : DeliveryState();
   const bool is_valid_receipt =
-      !delivery_state.delivery.none() &&
-      (delivery_state.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
+      !delivery_state.delivery_number.none() &&
+      (delivery_state.delivery_number == receipt.delivery || MUTANT(queue_takes_stale_receipts));
   return is_valid_receipt ? std::optional(delivery_state) : std::nullopt;
 }
 
@@ -959,7 +961,7 @@ Status State::check_fence_capacity(const Queue* queue, const Fenced& command) co
       ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_valid_receipt);
   const bool has_watermark =
       queue != nullptr && table_
-                              .find(key_of(RecordKind::kFenceWatermark, queue->record.number,
+                              .find(key_of(RecordKind::kFenceWatermark, queue->record.incarnation,
                                            watermark_name(command.fence)))
                               .has_value();
   return frees_space || has_watermark ? Status::success() : check_capacity(0);
@@ -968,7 +970,7 @@ Status State::check_fence_capacity(const Queue* queue, const Fenced& command) co
 Status State::check_and_advance_fence(Queue& queue, const Fence& fence,
                                       const ApplyContext& context) {
   const std::string key =
-      key_of(RecordKind::kFenceWatermark, queue.record.number, watermark_name(fence));
+      key_of(RecordKind::kFenceWatermark, queue.record.incarnation, watermark_name(fence));
   const auto record = table_.find(key);
   const FenceWatermark before = record.has_value() ? watermark_of(*record) : FenceWatermark{};
   const Duration lifetime = queue.record.settings.fence_lifetime;
@@ -977,11 +979,11 @@ Status State::check_and_advance_fence(Queue& queue, const Fence& fence,
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {
-      timers_.remove(before.end, key);
+      timers_.remove(before.expires_at, key);
     } else {
       count_dedup_or_fence(&queue, key, 1);
     }
-    timers_.add(after->end, key);
+    timers_.add(after->expires_at, key);
     table_.put(key, encode_watermark(*after));
   }
   return Status::success();
@@ -992,13 +994,13 @@ Answer State::run(const ResetFence& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  const std::string key = key_of(RecordKind::kFenceWatermark, queue->record.number,
+  const std::string key = key_of(RecordKind::kFenceWatermark, queue->record.incarnation,
                                  watermark_name({command.domain, command.lock}));
   const auto record = table_.find(key);
   if (!record.has_value()) {
     return BulkOperationResult{};
   }
-  timers_.remove(watermark_of(*record).end, key);
+  timers_.remove(watermark_of(*record).expires_at, key);
   table_.erase(key);
   count_dedup_or_fence(queue, key, -1);
   return BulkOperationResult{.count = 1};
@@ -1008,10 +1010,10 @@ Answer State::run(const ResetFence& command, const ApplyContext&) {
 // the last sequence number that a producer has sent, and when that record expires.
 FenceWatermark State::writer_watermark(const Queue& queue, std::string_view writer,
                                        Stamp now) const {
-  const auto record = table_.find(key_of(RecordKind::kWriter, queue.record.number, writer));
+  const auto record = table_.find(key_of(RecordKind::kWriter, queue.record.incarnation, writer));
   FenceWatermark watermark = record.has_value() ? watermark_of(*record) : FenceWatermark();
-  if (watermark.end <= now) {
-    watermark.largest = Token();
+  if (watermark.expires_at <= now) {
+    watermark.largest_token = Token();
   }
   return watermark;
 }
@@ -1020,29 +1022,32 @@ Answer State::run(const Append& command, const ApplyContext& context) {
   const size_t count = command.bodies.size();
   const Queue* const found = find(command.queue);
   const uint64_t last =
-      found == nullptr ? 0 : writer_watermark(*found, command.writer, context.at).largest.value();
+      found == nullptr ? 0
+                       : writer_watermark(*found, command.writer, context.at).largest_token.value();
   const uint64_t duplicate_count =
-      last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
+      last < command.first_sequence ? 0
+                                    : std::min<uint64_t>(last - command.first_sequence + 1, count);
   ProduceResult result{std::vector<ProduceResult::ProducedId>(duplicate_count)};
   if (duplicate_count == count) {
     return result;
   }
-  Produce rest{command.queue, {}};
+  Produce new_messages{command.queue, {}};
   for (size_t at = duplicate_count; at < count; ++at) {
-    rest.messages.push_back({.body = command.bodies[at]});
+    new_messages.messages.push_back({.body = command.bodies[at]});
   }
-  Answer answer = run(rest, context);
+  Answer answer = run(new_messages, context);
   if (const auto* const produced = std::get_if<ProduceResult>(&answer)) {
     Queue& queue = *find(command.queue);
-    const std::string key = key_of(RecordKind::kWriter, queue.record.number, command.writer);
-    if (const Stamp end = writer_watermark(queue, command.writer, context.at).end; end != Stamp()) {
+    const std::string key = key_of(RecordKind::kWriter, queue.record.incarnation, command.writer);
+    if (const Stamp end = writer_watermark(queue, command.writer, context.at).expires_at;
+        end != Stamp()) {
       timers_.remove(end, key);
     } else {
       count_dedup_or_fence(&queue, key, 1);
     }
-    const FenceWatermark after{Token(command.first + count - 1),
+    const FenceWatermark after{Token(command.first_sequence + count - 1),
                                context.at + kFenceLifetimeDefault};
-    timers_.add(after.end, key);
+    timers_.add(after.expires_at, key);
     table_.put(key, encode_watermark(after));
     result.messages.insert(result.messages.end(), produced->messages.begin(),
                            produced->messages.end());
@@ -1066,7 +1071,7 @@ const Queue* State::find_active(std::string_view name) const {
   return queue == nullptr || queue->record.is_dropping ? nullptr : queue;
 }
 
-uint64_t State::ready(std::string_view subject) const {
+uint64_t State::ready_count(std::string_view subject) const {
   Reader reader(subject);
   const uint64_t partitions = reader.varint();
   const std::string_view name = reader.rest();
@@ -1152,11 +1157,13 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
   for (const Restore::Message& message : command.messages) {
     add_from_backup(*queue, message, context.at);
   }
-  for (const Restore::DedupEntry& id : command.ids) {
-    store_dedup_id(*queue, id.id, {id.number, context.at + id.left, context.clock_jumps});
+  for (const Restore::DedupEntry& id : command.dedup_entries) {
+    store_dedup_id(*queue, id.id,
+                   {id.message_id, context.at + id.remaining_ttl, context.clock_jumps});
   }
-  if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
-    queue->record.last_message = std::max(queue->record.last_message, command.through);
+  if (partition_of(command.last_message_id, queue->record.settings.partitions) ==
+      queue->record.partition) {
+    queue->record.last_message = std::max(queue->record.last_message, command.last_message_id);
   }
   mark_dirty(*queue);
   return BulkOperationResult{.count = command.messages.size()};
@@ -1166,9 +1173,9 @@ void State::add_from_backup(Queue& queue, const Restore::Message& message, Stamp
   const uint64_t partitions = queue.record.settings.partitions;
   // If the id from the backup is larger than all ids so far, keep it: set the counter so that
   // allocate_message_id() returns this id next.
-  if (message.number > queue.record.last_message &&
-      partition_of(message.number, partitions) == queue.record.partition) {
-    queue.record.last_message = message.number - partitions;
+  if (message.message_id > queue.record.last_message &&
+      partition_of(message.message_id, partitions) == queue.record.partition) {
+    queue.record.last_message = message.message_id - partitions;
   }
   const std::string headers = encode_headers(message.headers);
   MessageRecord stored{.priority = message.priority,
@@ -1184,14 +1191,14 @@ void State::add_from_backup(Queue& queue, const Restore::Message& message, Stamp
                                encode_without_body(stored);
     ++queue.counts().dead;
     queue.counts().bytes += record.size() + stored.body_bytes();
-    table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.number,
+    table_.put(table_.locate(key_of(RecordKind::kDead, queue.record.incarnation,
                                     queue.record.allocate_message_id())),
                {record, stored.body});
     return;
   }
   if (message.delay != Duration()) {
     delivery_state.state = MessageState::kDelayed;
-    delivery_state.until = now + message.delay;
+    delivery_state.deadline = now + message.delay;
   }
   (void)store_message(queue, stored, delivery_state);
 }
@@ -1227,16 +1234,16 @@ Status State::restore_piece(std::string_view piece) {
 }
 
 Status State::restore_entry(const SnapshotParser::Entry& entry) {
-  const auto& [table_entry, body, bytes] = entry;
+  const auto& [table_entry, body_handle, bytes] = entry;
   RETURN_IF_ERROR(table_.restore_piece(table_entry, this));
-  if (body.none()) {
+  if (body_handle.none()) {
     return Status::success();
   }
-  if (!spill_.is_valid_address(body, spill_end_) || crc32c(bytes) != body.checksum) {
+  if (!spill_.is_valid_address(body_handle, spill_end_) || crc32c(bytes) != body_handle.checksum) {
     return Status(Code::kCorrupted, "the body of a message does not match its record");
   }
-  spill_.put(body, bytes, SpillStore::SpillTiming::kRestoring);
-  spilled_bytes_ += body.bytes;
+  spill_.put(body_handle, bytes, SpillStore::SpillTiming::kRestoring);
+  spilled_bytes_ += body_handle.bytes;
   return Status::success();
 }
 
@@ -1266,7 +1273,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     count_dedup_or_fence(find(parsed_key.queue), key, 1);
   }
   switch (parsed_key.kind) {
-    case RecordKind::kNumbers: {
+    case RecordKind::kCounters: {
       Reader reader(record);
       last_incarnation_ = reader.id<QueueIncarnation>();
       spill_end_ = reader.varint();
@@ -1280,14 +1287,15 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     case RecordKind::kDedup: {
       DedupRecord dedup;
       const bool is_valid = parse(record, dedup);
-      timers_.add(is_valid ? dedup.end : Stamp(), key);
+      timers_.add(is_valid ? dedup.expires_at : Stamp(), key);
       return is_valid;
     }
     case RecordKind::kFenceWatermark:
     case RecordKind::kWriter: {
       FenceWatermark watermark;
-      const bool is_valid = parse_watermark(record, watermark) && watermark.end != Stamp::never();
-      timers_.add(is_valid ? watermark.end : Stamp(), key);
+      const bool is_valid =
+          parse_watermark(record, watermark) && watermark.expires_at != Stamp::never();
+      timers_.add(is_valid ? watermark.expires_at : Stamp(), key);
       return is_valid;
     }
   }
@@ -1297,7 +1305,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 // The counts are reset, because restore_message() counts each message of the snapshot again.
 bool State::restore_queue(std::string_view name, std::string_view record) {
   QueueRecord stored;
-  if (!parse(record, stored) || queues_by_incarnation_.contains(stored.number)) {
+  if (!parse(record, stored) || queues_by_incarnation_.contains(stored.incarnation)) {
     return false;
   }
   const auto position = queues_.emplace(std::string(name), Queue()).first;
@@ -1306,7 +1314,7 @@ bool State::restore_queue(std::string_view name, std::string_view record) {
   queue.record = stored;
   MessageCounts& counts = queue.counts();
   counts.waiting = counts.delayed = counts.in_flight = counts.dead = counts.bytes = 0;
-  queues_by_incarnation_.emplace(stored.number, &queue);
+  queues_by_incarnation_.emplace(stored.incarnation, &queue);
   if (stored.settings.partitions != 1) {
     ++partitioned_count_;
   }
@@ -1417,19 +1425,19 @@ void State::check_dedup_and_fence_counts() const {
   }
   ASSERT(fences == fences_);
   for (const auto& [name, queue] : queues_) {
-    ASSERT(queue.dedup_and_fence_count == counts[queue.record.number]);
+    ASSERT(queue.dedup_and_fence_count == counts[queue.record.incarnation]);
   }
 }
 
 void State::check_queue(const Queue& queue) const {
-  ASSERT(queues_by_incarnation_.at(queue.record.number) == &queue &&
-         queue.record.number <= last_incarnation_);
+  ASSERT(queues_by_incarnation_.at(queue.record.incarnation) == &queue &&
+         queue.record.incarnation <= last_incarnation_);
   ASSERT(table_.find(queue_key(queue.name)) == encode_record(queue.record));
   ReadySet expected_ready;
   std::map<std::string_view, MessageId> first_id_by_key;
   uint64_t keyed_count = 0;
   uint64_t live_count = 0;
-  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.number);
+  const std::string prefix = prefix_of(RecordKind::kMessage, queue.record.incarnation);
   for (Table::Cursor cursor = table_.at_or_after(prefix);
        cursor.valid() && cursor.key().starts_with(prefix); cursor.next(), ++live_count) {
     ParsedTableKey parsed_key;
@@ -1446,7 +1454,7 @@ void State::check_queue(const Queue& queue) const {
     }
     ASSERT(is_first || delivery_state.state != MessageState::kInFlight,
            "only the oldest message with a given key may be in flight");
-    ASSERT(delivery_state.delivery <= queue.record.last_delivery);
+    ASSERT(delivery_state.delivery_number <= queue.record.last_delivery);
   }
   ASSERT(expected_ready == queue.ready && live_count == queue.live_count());
   ASSERT(partition_of(queue.record.last_message, queue.record.settings.partitions) ==

@@ -16,8 +16,8 @@
 //   5. A rejected command changes nothing, except that it may raise a fence mark.
 //   6. A body of more than kInlineBytesMax is stored outside the table, in spill_. Its message
 //      record has the address. No two messages share an address.
-//   7. A queue that stays unused (Queue::is_unused()) for kUnusedQueueKept is removed. Its number
-//   is
+//   7. A queue that stays unused (Queue::is_unused()) for kUnusedQueueRetention is removed. Its
+//   number is
 //      never used again, so its receipts stay stale.
 #pragma once
 
@@ -49,7 +49,7 @@
 namespace quorate::service::queue {
 
 // How long an unused queue stays. A queue that is used every few minutes keeps its counts.
-inline constexpr Duration kUnusedQueueKept = Duration::seconds(30 * 60);
+inline constexpr Duration kUnusedQueueRetention = Duration::seconds(30 * 60);
 // The format level from which unused queues are removed.
 inline constexpr uint8_t kQueueRemovalLevel = 3;
 
@@ -90,7 +90,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
   // Returns how many messages are available to blocked consumers. `subject` identifies what they
   // wait for (see awaited()): the queue's name and the partition count that the consumers assume.
-  [[nodiscard]] uint64_t ready(std::string_view subject) const;
+  [[nodiscard]] uint64_t ready_count(std::string_view subject) const;
 
   // A counter that tells blocked consumers when to check again. It increases when a message becomes
   // deliverable in a queue that had nothing to deliver, and when a queue's partitions change. It is
@@ -101,7 +101,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] const QueueSummary& summary() const { return summary_; }
 
   [[nodiscard]] Stamp next_due() const { return std::min(timers_.next(), summary_.next_removal()); }
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView&) const;
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now, const HeartbeatView&) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
@@ -165,7 +165,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Counts a deduplication id, fence or writer that is added (`sign` is 1) or removed (-1). `queue`
   // is null if the record's queue has been dropped.
   void count_dedup_or_fence(Queue* queue, std::string_view key, int64_t sign);
-  [[nodiscard]] Queue* find(QueueIncarnation number);
+  [[nodiscard]] Queue* find(QueueIncarnation incarnation);
   [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.

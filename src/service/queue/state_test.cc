@@ -31,7 +31,7 @@ class QueueScript final : public MachineScript<State> {
     if (line.verb == "ready") {
       std::string printed;
       for (const std::string_view queue : line.args) {
-        printed += text(machine().ready(consumer_wait_key(queue, 1))) + " ";
+        printed += text(machine().ready_count(consumer_wait_key(queue, 1))) + " ";
       }
       return printed + "ready";
     }
@@ -45,12 +45,12 @@ class QueueScript final : public MachineScript<State> {
 
   static Produce::Message message_of(const Line& line, std::string_view body) {
     Produce::Message message{.body = body};
-    message.key = line.has("key") ? line.option("key") : std::string_view();
+    message.key = line.has_option("key") ? line.option("key") : std::string_view();
     message.priority = line.option_number("priority", 0);
     message.delay = duration_of(line, "delay");
     message.ttl = duration_of(line, "ttl");
-    message.dedup = line.has("id") ? line.option("id") : std::string_view();
-    if (line.has("header")) {
+    message.dedup_id = line.has_option("id") ? line.option("id") : std::string_view();
+    if (line.has_option("header")) {
       message.headers = {{"h", line.option("header")}};
     }
     return message;
@@ -82,14 +82,14 @@ class QueueScript final : public MachineScript<State> {
     } else if (line.verb == "ack") {
       fenced.op = Ack{line.arg(0), receipts_of(line)};
     } else if (line.verb == "nack") {
-      fenced.op =
-          Nack{line.arg(0), receipts_of(line), duration_of(line, "delay"), line.has("unheard")};
+      fenced.op = Nack{line.arg(0), receipts_of(line), duration_of(line, "delay"),
+                       line.has_option("unheard")};
     } else if (line.verb == "extend") {
       fenced.op = Extend{line.arg(0), receipts_of(line), duration_of(line, "lease")};
     } else {
       return std::nullopt;
     }
-    if (line.has("fence")) {
+    if (line.has_option("fence")) {
       const std::string_view fence = line.option("fence");
       const size_t colon = fence.find(':');
       fenced.fence = {
@@ -110,7 +110,7 @@ class QueueScript final : public MachineScript<State> {
       return append;
     }
     if (line.verb == "purge") {
-      return Purge{line.arg(0), line.has("dead"), through};
+      return Purge{line.arg(0), line.has_option("dead"), through};
     }
     if (line.verb == "redrive") {
       return Redrive{line.arg(0), through};
@@ -123,13 +123,15 @@ class QueueScript final : public MachineScript<State> {
     }
     Configure configure{.queue = line.arg(0)};
     const auto number = [&line](std::string_view name) {
-      return line.has(name) ? std::optional<uint64_t>(line.option_number(name, 0)) : std::nullopt;
+      return line.has_option(name) ? std::optional<uint64_t>(line.option_number(name, 0))
+                                   : std::nullopt;
     };
     const auto duration = [&line](std::string_view name) {
-      return line.has(name) ? std::optional<Duration>(duration_of(line, name)) : std::nullopt;
+      return line.has_option(name) ? std::optional<Duration>(duration_of(line, name))
+                                   : std::nullopt;
     };
     const auto flag = [&line](std::string_view name) {
-      return line.has(name) ? std::optional<bool>(line.option(name) == "yes") : std::nullopt;
+      return line.has_option(name) ? std::optional<bool>(line.option(name) == "yes") : std::nullopt;
     };
     configure.lease = duration("lease");
     configure.ttl = duration("ttl");
@@ -148,11 +150,11 @@ class QueueScript final : public MachineScript<State> {
     }
     if (line.verb == "list") {
       return List{line.has_arg(0) ? line.arg(0) : std::string_view(),
-                  line.has("after") ? line.option("after") : std::string_view(),
+                  line.has_option("after") ? line.option("after") : std::string_view(),
                   line.option_number("limit", 0)};
     }
     if (line.verb == "peek") {
-      return Peek{line.arg(0), line.has("dead"), MessageId(line.option_number("after", 0)),
+      return Peek{line.arg(0), line.has_option("dead"), MessageId(line.option_number("after", 0)),
                   line.option_number("limit", 100)};
     }
     if (line.verb == "stats") {
@@ -198,17 +200,17 @@ class QueueScript final : public MachineScript<State> {
     }
     return printed;
   }
-  std::string show(const SettleResult& answer) {
-    std::string printed = text(answer.done) + " done";
+  std::string show(const ReceiptBatchResult& answer) {
+    std::string printed = text(answer.processed_count) + " done";
     printed += answer.lease_end == Stamp() ? "" : ", for " + seconds(answer.lease_end - now());
-    for (const Receipt& receipt : answer.stale) {
+    for (const Receipt& receipt : answer.stale_receipts) {
       printed += ", stale " + text_of(receipt);
     }
     return printed;
   }
   static std::string show(const BulkOperationResult& answer) {
     return text(answer.count) + " moved" +
-           (answer.more ? ", more through " + text(answer.through.value()) : "");
+           (answer.more ? ", more through " + text(answer.last_message_id.value()) : "");
   }
   static std::string show(const DropResult&) { return "gone"; }
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
@@ -223,7 +225,8 @@ class QueueScript final : public MachineScript<State> {
   }
   std::string show(const QueueDetails& answer) {
     return show(answer.counts) + "\nlease " + seconds(answer.settings.lease) + ", oldest " +
-           (answer.oldest == Stamp() ? "none" : seconds(now() - answer.oldest)) +
+           (answer.oldest_produced_at == Stamp() ? "none"
+                                                 : seconds(now() - answer.oldest_produced_at)) +
            (answer.settings.is_paused ? ", paused" : "");
   }
   static std::string show(const QueuePage& answer) {
@@ -240,7 +243,7 @@ class QueueScript final : public MachineScript<State> {
           message.state == MessageState::kDelayed || message.state == MessageState::kInFlight;
       printed += text(message.id.value()) + " " +
                  std::string(kNamesOf<MessageState>[static_cast<size_t>(message.state)]) +
-                 (lasts ? " for " + seconds(message.until - now()) : "") + ": " +
+                 (lasts ? " for " + seconds(message.state_timestamp - now()) : "") + ": " +
                  show_message(message) + "\n";
     }
     return printed + (answer.more ? "more" : "end");
@@ -277,10 +280,11 @@ TEST(queue_state, an_empty_state_machine_has_a_zero_digest) { EXPECT_EQ(State().
 TEST(queue_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
-  (void)state.apply(Produce{"q",
-                            {{.body = "a", .key = "k", .ttl = Duration::seconds(9), .dedup = "id"},
-                             {.body = "b", .delay = Duration::seconds(1)}}},
-                    context);
+  (void)state.apply(
+      Produce{"q",
+              {{.body = "a", .key = "k", .ttl = Duration::seconds(9), .dedup_id = "id"},
+               {.body = "b", .delay = Duration::seconds(1)}}},
+      context);
   (void)state.apply(Consume{.queue = "q"}, context);
   expect_cut_images_to_be_refused(state);
 }
@@ -297,13 +301,13 @@ TEST(queue_state, a_large_queue_is_purged_incrementally) {
   for (bool more = true; more; ++steps) {
     const BulkOperationResult moved = std::get<BulkOperationResult>(state.apply(purge, context));
     (void)state.apply(Produce{"q", {{.body = "new"}}}, context);
-    purge.through = moved.through;
+    purge.through_id = moved.last_message_id;
     count += moved.count;
     more = moved.more;
   }
   EXPECT_EQ(count, kMessages);
   EXPECT_EQ(steps, 3u);
-  EXPECT_EQ(state.ready(consumer_wait_key("q", 1)), steps);
+  EXPECT_EQ(state.ready_count(consumer_wait_key("q", 1)), steps);
   state.check_invariants();
 }
 
@@ -323,12 +327,12 @@ TEST(queue_state, large_dead_letters_are_redriven_incrementally) {
   std::vector<uint64_t> counts;
   for (bool more = true; more;) {
     const BulkOperationResult moved = std::get<BulkOperationResult>(state.apply(redrive, context));
-    redrive.through = moved.through;
+    redrive.through_id = moved.last_message_id;
     counts.push_back(moved.count);
     more = moved.more;
   }
   EXPECT_EQ(counts, (std::vector<uint64_t>{3, 2}));
-  EXPECT_EQ(state.ready(consumer_wait_key("q", 1)), kMessages);
+  EXPECT_EQ(state.ready_count(consumer_wait_key("q", 1)), kMessages);
   state.check_invariants();
 }
 

@@ -93,7 +93,7 @@ TEST_F(UnusedQueuesTest, an_empty_queue_is_removed_and_its_receipts_stay_stale) 
   };
   const Receipt old_receipt = deliver_one();
   ASSERT_EQ(code_of(Ack{"q", {old_receipt}}), Code::kOk);
-  advance(kUnusedQueueKept - kMinute);
+  advance(kUnusedQueueRetention - kMinute);
   restart();
   EXPECT_TRUE(exists("q"));
   advance(kMinute);
@@ -110,9 +110,9 @@ TEST_F(UnusedQueuesTest, an_empty_queue_is_removed_and_its_receipts_stay_stale) 
 
 TEST_F(UnusedQueuesTest, a_new_message_postpones_the_removal) {
   use_once("q");
-  advance(kUnusedQueueKept - kMinute);
+  advance(kUnusedQueueRetention - kMinute);
   use_once("q");
-  advance(kUnusedQueueKept - kMinute);
+  advance(kUnusedQueueRetention - kMinute);
   EXPECT_TRUE(exists("q"));
   (void)apply(Produce{"q", {{.body = "x"}}});
   EXPECT_EQ(queues().next_due(), Stamp::never()) << "an idle queue with messages has no timer";
@@ -122,7 +122,7 @@ TEST_F(UnusedQueuesTest, a_queue_stays_while_it_stores_anything_or_is_configured
   (void)apply(Configure{.queue = "configured"});
   (void)apply(Produce{"delayed", {{.body = "x", .delay = kFenceLifetimeDefault * 9}}});
   (void)apply(Restore{"dead", {{.body = "x", .dead_for = kMinute}}});
-  (void)apply(Restore{.queue = "id", .ids = {{"id", MessageId(1), kHour * 5}}});
+  (void)apply(Restore{.queue = "id", .dedup_entries = {{"id", MessageId(1), kHour * 5}}});
   (void)apply(Append{"writer", "w", 1, {"x"}});
   (void)apply(Purge{"writer"});
   use_once("fence");

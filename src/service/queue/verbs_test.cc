@@ -40,7 +40,7 @@ std::vector<GoldenEncoding<Command>> commands() {
                  .priority = 9,
                  .delay = kSecond,
                  .ttl = kSecond,
-                 .dedup = "id"}}},
+                 .dedup_id = "id"}}},
        "010171010200620"
        "16b020168017601690009c0843dc0843d026964"},
       {Consume{"q", 2, {}, {kReceipt}, true}, "02017102000103ac022a01"},
@@ -53,7 +53,7 @@ std::vector<GoldenEncoding<Command>> commands() {
       {Fenced{kFence, Ack{"q", {kReceipt}}}, "0901066c6561646572070201710103ac022a"},
       {RunDue{Stamp::from_micros(1), 2}, "0a010000000000000002"},
       {Restore{"q",
-               {{.number = MessageId(300),
+               {{.message_id = MessageId(300),
                  .body = "b",
                  .key = "k",
                  .headers = {{"h", "v"}},
@@ -97,7 +97,7 @@ std::vector<Answer> answers() {
           ConfigureResult{true},
           ProduceResult{{{MessageId(1), true}, {MessageId(300), false}}},
           ConsumeResult{QueueIncarnation(2), at, {message}, {kReceipt}},
-          SettleResult{2, at, {kReceipt}},
+          ReceiptBatchResult{2, at, {kReceipt}},
           BulkOperationResult{3, true, MessageId(9)},
           DropResult{},
           RunDueResult{4},
@@ -184,7 +184,7 @@ TEST(queue_verbs, the_error_for_an_exceeded_limit_names_the_field) {
       {one({}), Status()},
       {one({.body = body}), large("'messages[0].body' must have at most 8 MiB")},
       {one({.key = long_name}), large("'messages[0].key' must have at most 255 bytes")},
-      {one({.dedup = long_name}), large("'messages[0].id' must have at most 255 bytes")},
+      {one({.dedup_id = long_name}), large("'messages[0].id' must have at most 255 bytes")},
       {Produce{"q", {{}, {.priority = 10}}}, bad("'messages[1].priority' must be from 0 to 9")},
       {one({.headers = {{"h", value}}}),
        large("the headers of a message must have at most 16 KiB")},
@@ -289,14 +289,15 @@ TEST(queue_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
     return code_from_bytes(state, command, {Stamp::from_millis(1), Index(++index)});
   };
   EXPECT_EQ(run(Configure{.queue = name, .deliveries_max = 1}), Code::kOk);
-  EXPECT_EQ(run(Produce{name, {{.body = body, .key = name, .headers = headers, .dedup = name}}}),
+  EXPECT_EQ(run(Produce{name, {{.body = body, .key = name, .headers = headers, .dedup_id = name}}}),
             Code::kOk);
   const Answer taken = state.apply(Consume{.queue = name}, {Stamp::from_millis(1), Index(++index)});
   const auto& delivered = std::get<ConsumeResult>(taken);
   ASSERT_EQ(delivered.messages.size(), 1u);
   const Receipt receipt = delivered.receipt_of(delivered.messages.front());
   EXPECT_EQ(run(Nack{name, {receipt}}), Code::kOk) << "it is dead then, with a record of its own";
-  Restore::Message restored{.number = MessageId(9), .body = body, .key = name, .headers = headers};
+  Restore::Message restored{
+      .message_id = MessageId(9), .body = body, .key = name, .headers = headers};
   restored.dead_for = Duration::seconds(1);
   EXPECT_EQ(run(Restore{.queue = name, .messages = {restored}}), Code::kOk);
   state.check_invariants();

@@ -34,10 +34,10 @@ enum class JobState : uint8_t {
 // How an attempt to run a job has ended.
 enum class AttemptOutcome : uint8_t {
   kFinished = 0,
-  kBroken = 1,    // a transient error outside the job: retry
-  kFatal = 2,     // an error in the job itself: do not retry
-  kReturned = 3,  // the worker did not start the job, or is stopping; not a failure
-  kFull = 4,      // a sink is full: retry until it has room
+  kTransientError = 1,  // a transient error outside the job: retry
+  kFatal = 2,           // an error in the job itself: do not retry
+  kReturned = 3,        // the worker did not start the job, or is stopping; not a failure
+  kSinkFull = 4,        // a sink is full: retry until it has room
 };
 
 }  // namespace quorate::service::stream
@@ -55,7 +55,7 @@ namespace quorate::service::stream {
 
 // ---- the progress and state of a job, used in both results and records
 
-inline constexpr Rule kOmitted = {.omit_default = true};
+inline constexpr Rule kOmitIfDefault = {.omit_default = true};
 
 // The number of rows that a job has read from one of its source tables.
 struct SourceRowCount {
@@ -80,19 +80,20 @@ struct JobLoadMetrics {
       .max = 100,
       .text = "Percent of the time in which the job waited for its sinks and checkpoints.",
       .example = "2"};
-  static constexpr Rule kTook = {.text = "Duration of the previous checkpoint.",
-                                 .example = R"("12ms")"};
-  static constexpr Rule kSlowest = {.max = limits::kStreamScriptBytesMax,
-                                    .text =
-                                        "The table whose event time is furthest behind. It holds "
-                                        "back the watermark, and so delays the closing of windows.",
-                                    .example = R"("visits")",
-                                    .omit_default = true};
+  static constexpr Rule kCheckpointTime = {.text = "Duration of the previous checkpoint.",
+                                           .example = R"("12ms")"};
+  static constexpr Rule kSlowestSource = {
+      .max = limits::kStreamScriptBytesMax,
+      .text =
+          "The table whose event time is furthest behind. It holds "
+          "back the watermark, and so delays the closing of windows.",
+      .example = R"("visits")",
+      .omit_default = true};
   static constexpr Rule kSources = {
       .max = limits::kStreamSourcesMax,
       .text = "The job's source tables, with the number of rows read from each. At most 4 KiB.",
       .example = R"([{"name":"visits","rows":1000}])",
-      .word = "source",
+      .resp_name = "source",
       .omit_default = true};
   static constexpr Rule kLate = {
       .text = "Rows that arrived after their window had closed, or whose event time is NULL.",
@@ -100,16 +101,16 @@ struct JobLoadMetrics {
   static constexpr Rule kSkipped = {.text = "Lines that could not be read, and were skipped.",
                                     .example = "0"};
   uint64_t lag = 0;
-  uint64_t busy = 0;
-  uint64_t blocked = 0;
+  uint64_t busy_percent = 0;
+  uint64_t blocked_percent = 0;
   Duration checkpoint_time = {};
-  std::string_view slowest = {};
+  std::string_view slowest_source = {};
   std::vector<SourceRowCount> sources = {};
-  uint64_t late = 0;
-  uint64_t skipped = 0;
+  uint64_t late_rows = 0;
+  uint64_t skipped_lines = 0;
   // Returns the size of the table names, with 16 more bytes for each source.
   [[nodiscard]] size_t name_bytes() const {
-    size_t bytes = slowest.size();
+    size_t bytes = slowest_source.size();
     for (const SourceRowCount& source : sources) {
       bytes += source.name.size() + 16;
     }
@@ -117,13 +118,13 @@ struct JobLoadMetrics {
   }
   static constexpr void fields(auto& self, auto& io) {
     io("lag", self.lag, kLag);
-    io("busy", self.busy, kBusy);
-    io("blocked", self.blocked, kBlocked);
-    io("checkpoint_time", self.checkpoint_time, kTook);
-    io("slowest", self.slowest, kSlowest);
+    io("busy", self.busy_percent, kBusy);
+    io("blocked", self.blocked_percent, kBlocked);
+    io("checkpoint_time", self.checkpoint_time, kCheckpointTime);
+    io("slowest", self.slowest_source, kSlowestSource);
     io("sources", self.sources, kSources);
-    io("late", self.late, kLate);
-    io("skipped", self.skipped, kSkipped);
+    io("late", self.late_rows, kLate);
+    io("skipped", self.skipped_lines, kSkipped);
   }
   bool operator==(const JobLoadMetrics&) const = default;
 };
@@ -131,7 +132,7 @@ struct JobLoadMetrics {
 // Returns true if a job cannot keep up with its sources: it is busy and still lags, or its sinks
 // apply backpressure.
 [[nodiscard]] constexpr bool is_slow(const JobLoadMetrics& load) {
-  return (load.busy >= 90 && load.lag > 0) || load.blocked >= 50;
+  return (load.busy_percent >= 90 && load.lag > 0) || load.blocked_percent >= 50;
 }
 
 // The progress of a job. This struct is also the storage format, so fields may only be appended.
@@ -174,14 +175,14 @@ struct JobStatus {
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("attempt", self.attempt);
-    io("token", self.token, kOmitted);
-    io("worker", self.worker, kOmitted);
+    io("token", self.token, kOmitIfDefault);
+    io("worker", self.worker, kOmitIfDefault);
     io("failures", self.failures);
-    io("error", self.error, kOmitted);
+    io("error", self.error, kOmitIfDefault);
     io("submitted_at", self.submitted_at);
-    io("started_at", self.started_at, kOmitted);
-    io("ended_at", self.ended_at, kOmitted);
-    io("resume_at", self.resume_at, kOmitted);
+    io("started_at", self.started_at, kOmitIfDefault);
+    io("ended_at", self.ended_at, kOmitIfDefault);
+    io("resume_at", self.resume_at, kOmitIfDefault);
   }
   bool operator==(const JobStatus&) const = default;
 };
@@ -221,13 +222,13 @@ struct RemoveResult {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
-  [[nodiscard]] ClientForm shown() const { return {}; }
+  [[nodiscard]] ClientForm client_form() const { return {}; }
   bool operator==(const RemoveResult&) const = default;
 };
 
 struct RescaleResult {
-  uint64_t parallel = 0;
-  static void fields(auto& self, auto& io) { io("parallel", self.parallel); }
+  uint64_t parallelism = 0;
+  static void fields(auto& self, auto& io) { io("parallel", self.parallelism); }
   bool operator==(const RescaleResult&) const = default;
 };
 
@@ -238,19 +239,19 @@ struct SavepointResult {
 };
 
 // A complete checkpoint of a job. A small state is stored inline in `state`. A large one is in a
-// file, and `place` is its path or URL.
+// file, and `location` is its path or URL.
 struct Checkpoint {
   static constexpr Rule kOwner = {.internal = true};
   uint64_t number = 0;  // 0: there is none
-  std::string_view place = {};
+  std::string_view location = {};
   std::string_view state = {};
   // Empty if this job wrote the state file itself. If this job was started from another job's
   // state, `owner` names the job that wrote the file and is responsible for deleting it.
   std::string_view owner = {};
   static void fields(auto& self, auto& io) {
     io("number", self.number);
-    io("place", self.place, kOmitted);
-    io("state", self.state, kOmitted);
+    io("place", self.location, kOmitIfDefault);
+    io("state", self.state, kOmitIfDefault);
     io("owner", self.owner, kOwner);
   }
   bool operator==(const Checkpoint&) const = default;
@@ -263,7 +264,7 @@ struct Assignment {
   uint64_t attempt = 0;
   std::string_view script = {};
   Duration interval = {};
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   std::string_view runner = {};
   Checkpoint checkpoint = {};
   Stamp submitted_at = {};  // tells this job apart from earlier jobs with the same name
@@ -273,8 +274,8 @@ struct Assignment {
     io("attempt", self.attempt);
     io("script", self.script);
     io("interval", self.interval);
-    io("parallel", self.parallel);
-    io("runner", self.runner, kOmitted);
+    io("parallel", self.parallelism);
+    io("runner", self.runner, kOmitIfDefault);
     io("checkpoint", self.checkpoint);
     io("submitted_at", self.submitted_at);
   }
@@ -289,8 +290,8 @@ struct LeasedJobs {
 
 struct CommitResult {
   // The state files that are still needed after this checkpoint. The worker may delete the others.
-  std::vector<std::string_view> keep = {};
-  static void fields(auto& self, auto& io) { io("keep", self.keep); }
+  std::vector<std::string_view> files_to_keep = {};
+  static void fields(auto& self, auto& io) { io("keep", self.files_to_keep); }
   bool operator==(const CommitResult&) const = default;
 };
 
@@ -326,7 +327,7 @@ struct JobDetails {
   Progress progress = {};
   std::vector<uint64_t> savepoints = {};
   Duration interval = {};
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   std::string_view runner = {};
   std::string_view script = {};
   JobReport report = {};
@@ -339,8 +340,8 @@ struct JobDetails {
     Progress::fields(self.progress, io);
     io("savepoints", self.savepoints);
     io("interval", self.interval);
-    io("parallel", self.parallel);
-    io("runner", self.runner, kOmitted);
+    io("parallel", self.parallelism);
+    io("runner", self.runner, kOmitIfDefault);
     io("script", self.script);
     io("", self.report);
     io("failures_max", self.failures_max);

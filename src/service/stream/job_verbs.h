@@ -35,11 +35,11 @@ inline constexpr Rule kParallel = {
     .example = "4"};
 
 // Submits a job. The name of a job that has ended may be reused. The new job starts with empty
-// state unless `from` names a job whose state it takes over.
+// state unless `from_job` names a job whose state it takes over.
 //
 // A script can do anything that the workers of the pool can do (docs/guide/streams.md), so
-// submitting requires the right to write to the pool. It also requires the right to read `from`,
-// because the script sees the rows in that job's state.
+// submitting requires the right to write to the pool. It also requires the right to read
+// `from_job`, because the script sees the rows in that job's state.
 struct Submit {
   using Answer = SubmitResult;
   static constexpr Verb kVerb = {
@@ -47,7 +47,7 @@ struct Submit {
       .text = "Run an SQL script until its input ends or the job is cancelled.",
       .rights = rights::kWrite,
       .http = "POST /v1/jobs/{job...}/submit",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "submitted",
       .version = 2,
       .details =
@@ -69,7 +69,7 @@ struct Submit {
       .max = 1'000'000,
       .text = "Maximum number of restarts after consecutive failures (default: 10).",
       .example = "10",
-      .word = "failures"};
+      .resp_name = "failures"};
   static constexpr Rule kFrom = {
       .max = limits::kNameBytesMax,
       .text =
@@ -88,7 +88,7 @@ struct Submit {
           "Append ,state=rocksdb to keep the state on disk.",
       .example = R"("flink=http://flink:8083")"};
 
-  static constexpr Rule kHeld = {
+  static constexpr Rule kHoldReason = {
       .max = limits::kNameBytesMax,
       .text =
           "If set, the job is stored but not started, and this text is shown as the reason. Such a "
@@ -103,11 +103,11 @@ struct Submit {
   std::string_view pool = kDefaultPool;
   Duration interval = Duration::millis(200);
   uint64_t failures_max = 10;
-  std::string_view from = {};
+  std::string_view from_job = {};
   uint64_t savepoint = 0;
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   std::string_view runner = {};
-  std::string_view held = {};
+  std::string_view hold_reason = {};
   // A new job replaces an ended job of the same name. If this flag is set, the submission fails if
   // that would discard the only copy of the old job's checkpoint. A worker validates the script
   // only later, so without this check an invalid script could destroy the old state.
@@ -118,18 +118,18 @@ struct Submit {
     io("pool", self.pool, kPool);
     io("interval", self.interval, kInterval);
     io("failures_max", self.failures_max, kFailures);
-    io("from", self.from, kFrom);
+    io("from", self.from_job, kFrom);
     io("savepoint", self.savepoint, kSavepoint);
-    io("parallel", self.parallel, kParallel);
+    io("parallel", self.parallelism, kParallel);
     io("runner", self.runner, kRunner);
-    io("held", self.held, kHeld);
+    io("held", self.hold_reason, kHoldReason);
     io("keeps_checkpoint", self.keeps_checkpoint, kKeepsCheckpoint);
   }
   void need(auto& needs) const {
     needs.name(rights::kWrite, job);
     needs.name(rights::kWrite, pool);
-    if (!from.empty()) {
-      needs.name(rights::kRead, from);
+    if (!from_job.empty()) {
+      needs.name(rights::kRead, from_job);
     }
   }
   bool operator==(const Submit&) const = default;
@@ -142,14 +142,14 @@ struct Rescale {
   static constexpr Verb kVerb = {.name = "rescale",
                                  .text = "Change how many threads read the sources of a job.",
                                  .rights = rights::kWrite,
-                                 .reply = "parallel",
+                                 .reply_field = "parallel",
                                  .cli_text = "{parallel} threads"};
   std::string_view job = {};
-  uint64_t parallel = 0;
+  uint64_t parallelism = 0;
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
-    io("parallel", self.parallel, kParallel);
+    io("parallel", self.parallelism, kParallel);
     io("pool", self.pool, kPool);
   }
   bool operator==(const Rescale&) const = default;
@@ -162,7 +162,7 @@ struct Cancel {
                                      "End a job. Its last checkpoint stays until the job is "
                                      "removed.",
                                  .rights = rights::kWrite,
-                                 .reply = "state",
+                                 .reply_field = "state",
                                  .cli_text = "{state}"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
@@ -181,7 +181,7 @@ struct Remove {
           "Remove a job and its state. Fails with precondition_failed if the job has not ended.",
       .rights = rights::kWrite,
       .http = "DELETE /v1/jobs/{job...}",
-      .reply = "ok",
+      .reply_field = "ok",
       .cli_text = "removed"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
@@ -201,17 +201,17 @@ struct Savepoint {
                                      "Save the state of a job, so that a later job can start from "
                                      "it (see the `from` option of submit).",
                                  .rights = rights::kWrite,
-                                 .reply = "savepoint",
+                                 .reply_field = "savepoint",
                                  .cli_text = "savepoint {savepoint}"};
   static constexpr Rule kDrop = {
       .text = "Delete the savepoint with this number instead of creating one.", .example = "3"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
-  uint64_t drop = 0;
+  uint64_t savepoint_to_drop = 0;
   static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
-    io("drop", self.drop, kDrop);
+    io("drop", self.savepoint_to_drop, kDrop);
   }
   bool operator==(const Savepoint&) const = default;
 };
@@ -260,7 +260,7 @@ struct List {
       .text = "All jobs, by name.",
       .rights = rights::kRead,
       .http = "GET /v1/jobs",
-      .word = "ls",
+      .command_name = "ls",
       .details = "A very long list omits source tables and shortens errors.",
       .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,

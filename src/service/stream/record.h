@@ -58,13 +58,13 @@ struct JobRecord {
   Progress progress = {};
   // Position among the jobs that wait for a worker; the smallest is assigned first. It is usually
   // the log index at which the job began to wait.
-  uint64_t turn = 0;
+  uint64_t queue_position = 0;
   uint64_t interruptions = 0;  // how often the job lost its worker since its last checkpoint
   JobHealth health = {};
   static void fields(auto& self, auto& io) {
     io("course", self.job_status);
     io("progress", self.progress);
-    io("turn", self.turn);
+    io("turn", self.queue_position);
     io("interruptions", self.interruptions);
     JobHealth::fields(self.health, io);
   }
@@ -74,18 +74,18 @@ struct JobRecord {
 struct JobSpec {
   Duration interval = {};
   uint64_t failures_max = 0;
-  uint64_t parallel = 1;
+  uint64_t parallelism = 1;
   std::string_view runner = {};
   std::string_view script = {};
-  std::string_view from = {};  // the job and savepoint that provided the initial state
+  std::string_view from_job = {};  // the job and savepoint that provided the initial state
   uint64_t savepoint = 0;
   static void fields(auto& self, auto& io) {
     io("interval", self.interval);
     io("failures_max", self.failures_max);
-    io("parallel", self.parallel);
+    io("parallel", self.parallelism);
     io("runner", self.runner);
     io("script", self.script);
-    io("from", self.from);
+    io("from", self.from_job);
     io("savepoint", self.savepoint);
   }
   bool operator==(const JobSpec&) const = default;

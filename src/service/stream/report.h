@@ -13,27 +13,27 @@
 
 namespace quorate::service::stream {
 
-inline constexpr Rule kPartName = {.min = 1, .max = limits::kStreamMetricBytesMax};
+inline constexpr Rule kMetricName = {.min = 1, .max = limits::kStreamMetricBytesMax};
 
 struct JobReport {
   // A table that the job reads or writes, or an operator between them.
   struct StepReport {
     static constexpr Rule kList = {.max = limits::kStreamMetricsMax};
     static constexpr Rule kHotKey = {.max = limits::kStreamMetricBytesMax, .omit_default = true};
-    static constexpr Rule kIfAny = {.omit_default = true};
+    static constexpr Rule kOmitIfDefault = {.omit_default = true};
     std::string_view name = {};
     std::vector<uint64_t> inputs = {};  // indexes of the upstream steps
     uint64_t rows_per_second = 0;
-    std::vector<uint64_t> busy = {};  // percent of the time, by thread
-    std::string_view hot_key = {};    // for a grouping operator, its most frequent recent key
-    uint64_t hot_share = 0;           // percent of the rows that have that key
+    std::vector<uint64_t> busy_percent = {};  // percent of the time, by thread
+    std::string_view hot_key = {};  // for a grouping operator, its most frequent recent key
+    uint64_t hot_share = 0;         // percent of the rows that have that key
     static void fields(auto& self, auto& io) {
-      io("name", self.name, kPartName);
+      io("name", self.name, kMetricName);
       io("inputs", self.inputs, kList);
       io("rows_per_second", self.rows_per_second);
-      io("busy", self.busy, kList);
+      io("busy", self.busy_percent, kList);
       io("hot_key", self.hot_key, kHotKey);
-      io("hot_share", self.hot_share, kIfAny);
+      io("hot_share", self.hot_share, kOmitIfDefault);
     }
     bool operator==(const StepReport&) const = default;
   };
@@ -50,17 +50,17 @@ struct JobReport {
     bool operator==(const PartitionLag&) const = default;
   };
   struct CheckpointSummary {
-    static constexpr Rule kAt = {.age_field = "age"};
-    static constexpr Rule kTook = {.omit_default = true};
+    static constexpr Rule kCompletedAt = {.age_field = "age"};
+    static constexpr Rule kDuration = {.omit_default = true};
     uint64_t number = 0;
-    Stamp at = {};
-    Duration took = {};  // zero until the worker reports it, with the next checkpoint
+    Stamp completed_at = {};
+    Duration duration = {};  // zero until the worker reports it, with the next checkpoint
     uint64_t bytes = 0;
     bool is_full = false;  // false for an incremental checkpoint
     static void fields(auto& self, auto& io) {
       io("number", self.number);
-      io("at", self.at, kAt);
-      io("took", self.took, kTook);
+      io("at", self.completed_at, kCompletedAt);
+      io("took", self.duration, kDuration);
       io("bytes", self.bytes);
       io("whole", self.is_full);
     }
@@ -75,7 +75,7 @@ struct JobReport {
     io("steps", self.steps);
     io("partitions", self.partitions);
     io("checkpoints", self.checkpoints);
-    io("url", self.url, StepReport::kIfAny);
+    io("url", self.url, StepReport::kOmitIfDefault);
   }
   bool operator==(const JobReport&) const = default;
 };

@@ -58,7 +58,7 @@ TEST_F(JobReportTest, step_and_partition_statistics_are_kept_until_the_next_repo
 
 TEST_F(JobReportTest, each_checkpoint_reports_the_duration_of_the_previous_one) {
   (void)complete({.bytes = 5});
-  (void)complete({.bytes = 2, .load = {.checkpoint_time = kStep}, .changes = true});
+  (void)complete({.bytes = 2, .load = {.checkpoint_time = kStep}, .is_incremental = true});
   const std::vector<JobReport::CheckpointSummary> expected = {
       {1, Stamp() + kStep * 3, kStep, 5, true}, {2, Stamp() + kStep * 4, {}, 2, false}};
   EXPECT_EQ(report().checkpoints, expected);
@@ -86,7 +86,7 @@ TEST_F(JobReportTest, operator_metrics_without_a_name_or_with_oversized_lists_ar
   EXPECT_EQ(code_of({"visits"}), Code::kOk);
   EXPECT_EQ(code_of({""}), Code::kInvalidArgument);
   EXPECT_EQ(code_of({.name = "visits", .inputs = many}), Code::kTooLarge);
-  EXPECT_EQ(code_of({.name = "visits", .busy = many}), Code::kTooLarge);
+  EXPECT_EQ(code_of({.name = "visits", .busy_percent = many}), Code::kTooLarge);
 }
 
 // A table record has a maximum size. A logged command that exceeded it would crash every replica,
@@ -112,8 +112,8 @@ TEST_F(JobReportTest, job_metrics_of_maximum_size_are_stored_or_refused_as_too_l
   const std::vector<SourceRowCount> tables(40, {table, 1});
   EXPECT_EQ(complete_by_bytes({.load = {.sources = tables}}), Code::kTooLarge);
   EXPECT_EQ(complete_by_bytes({.steps = hot, .partitions = partitions}), Code::kTooLarge);
-  EXPECT_EQ(complete_by_bytes(
-                {.load = {.slowest = table, .sources = {tables.begin(), tables.begin() + 6}}}),
+  EXPECT_EQ(complete_by_bytes({.load = {.slowest_source = table,
+                                        .sources = {tables.begin(), tables.begin() + 6}}}),
             Code::kOk);
   EXPECT_EQ(complete_by_bytes({.steps = {steps.begin(), steps.begin() + 500}}), Code::kOk);
   EXPECT_EQ(complete_by_bytes({.steps = wide}), Code::kOk);
@@ -133,7 +133,7 @@ TEST_F(JobReportTest, reports_count_against_the_size_limit_of_the_group) {
   command.steps = {{name}};
   EXPECT_EQ(run(command), Code::kOk);
   command.number = 2;  // it replaces a report of the same size
-  command.load.slowest = name;
+  command.load.slowest_source = name;
   EXPECT_EQ(run(command), Code::kOk);
   command.number = 3;
   command.partitions = {{name}};

@@ -44,7 +44,7 @@ Stamp event_stamp(uint64_t micros) {
 std::vector<JobReport::StepReport> clamp_step_metrics(std::vector<JobReport::StepReport> steps) {
   for (JobReport::StepReport& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
-    for (uint64_t& busy : step.busy) {
+    for (uint64_t& busy : step.busy_percent) {
       busy = std::min<uint64_t>(busy, 100);
     }
     step.hot_share = std::min<uint64_t>(step.hot_share, 100);
@@ -144,7 +144,7 @@ void State::update_indexes(std::string_view key, const JobRecord& job, bool add)
                  std::string(scoped_name.name));
   } else if (job.job_status.state == JobState::kWaiting && job.job_status.resume_at == Stamp()) {
     update_index(waiting_by_pool_, std::string(scoped_name.pool),
-                 std::pair(job.turn, std::string(scoped_name.name)));
+                 std::pair(job.queue_position, std::string(scoped_name.name)));
     if (add) {
       ++wake_count_;
     }
@@ -204,18 +204,18 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   const PoolScopedName scoped_name{command.pool, command.job};
   const JobSpec spec{.interval = command.interval,
                      .failures_max = command.failures_max,
-                     .parallel = command.parallel,
+                     .parallelism = command.parallelism,
                      .runner = command.runner,
                      .script = command.script,
-                     .from = command.from,
+                     .from_job = command.from_job,
                      .savepoint = command.savepoint};
-  const bool is_on_hold = !command.held.empty();
-  JobRecord before;
-  JobSpec old;
-  const bool exists = find(RecordKind::kJob, scoped_name, before);
-  if (exists && (is_on_hold || is_active(before.job_status.state))) {
-    (void)find(RecordKind::kSpec, scoped_name, old);
-    if (old == spec) {
+  const bool is_on_hold = !command.hold_reason.empty();
+  JobRecord existing_job;
+  JobSpec existing_spec;
+  const bool exists = find(RecordKind::kJob, scoped_name, existing_job);
+  if (exists && (is_on_hold || is_active(existing_job.job_status.state))) {
+    (void)find(RecordKind::kSpec, scoped_name, existing_spec);
+    if (existing_spec == spec) {
       return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
     }
     return Status(Code::kAlreadyExists,
@@ -223,14 +223,15 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                              : "a job with this name exists and has not ended; cancel it first");
   }
   if (command.keeps_checkpoint) {
-    RETURN_IF_ERROR(check_checkpoint_is_kept(command));
+    RETURN_IF_ERROR(check_checkpoint_preserved(command));
   }
   if (!exists && job_count_ >= limits::kStreamJobsMax) {
     return quota_error("jobs");
   }
-  if (!command.from.empty() && find(RecordKind::kSpec, {command.pool, command.from}, old) &&
-      (engine_of(old.runner) != engine_of(command.runner) ||
-       (!command.runner.empty() && command.from != command.job))) {
+  if (!command.from_job.empty() &&
+      find(RecordKind::kSpec, {command.pool, command.from_job}, existing_spec) &&
+      (engine_of(existing_spec.runner) != engine_of(command.runner) ||
+       (!command.runner.empty() && command.from_job != command.job))) {
     return Status(Code::kPreconditionFailed,
                   "the state of a job cannot move into or out of Flink, or to another job or "
                   "gateway there; submit it without 'from'");
@@ -242,10 +243,10 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   job.job_status.submitted_at = context.at;
   if (is_on_hold) {
     job.job_status.state = JobState::kCancelled;
-    job.job_status.error = command.held;
+    job.job_status.error = command.hold_reason;
     job.job_status.ended_at = context.at;
   }
-  job.turn = context.index.value();
+  job.queue_position = context.index.value();
   table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
   save(scoped_name, job);
   return SubmitResult{true};
@@ -253,9 +254,9 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
 
 // Protects the checkpoint of a job that the submission replaces. Fails if that checkpoint would be
 // lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
-Status State::check_checkpoint_is_kept(const Submit& command) const {
+Status State::check_checkpoint_preserved(const Submit& command) const {
   const PoolScopedName scoped_name{command.pool, command.job};
-  if (command.from == command.job && command.savepoint == 0) {
+  if (command.from_job == command.job && command.savepoint == 0) {
     return Status::success();
   }
   const auto checkpoint = table_.find(key_of(RecordKind::kCheckpoint, scoped_name));
@@ -295,11 +296,11 @@ Status State::check_capacity(uint64_t bytes, std::initializer_list<std::string> 
 Status State::set_initial_state(const Submit& command, const PoolScopedName& job,
                                 JobRecord& record) {
   const std::string key = key_of(RecordKind::kCheckpoint, job);
-  if (command.from.empty()) {
+  if (command.from_job.empty()) {
     table_.erase(key);
     return Status::success();
   }
-  const PoolScopedName from{command.pool, command.from};
+  const PoolScopedName from{command.pool, command.from_job};
   const auto found = table_.find(command.savepoint == 0 ? key_of(RecordKind::kCheckpoint, from)
                                                         : savepoint_key(from, command.savepoint));
   if (!found.has_value()) {
@@ -307,7 +308,7 @@ Status State::set_initial_state(const Submit& command, const PoolScopedName& job
   }
   const std::string record_copy(*found);
   Checkpoint checkpoint = decode_record<Checkpoint>(record_copy);
-  if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
+  if (command.savepoint == 0 && command.from_job != command.job && !checkpoint.location.empty()) {
     // The new job cannot start from another job's checkpoint file, because the other job deletes
     // that file after its next checkpoint. The file of a savepoint is not deleted in this way.
     return Status(Code::kPreconditionFailed,
@@ -316,8 +317,8 @@ Status State::set_initial_state(const Submit& command, const PoolScopedName& job
   }
   // The state file is not copied. Record which job wrote it, so that check_files_unreferenced()
   // keeps that job from deleting the file while the new job needs it.
-  if (!checkpoint.place.empty()) {
-    const std::string_view owner = checkpoint.owner.empty() ? command.from : checkpoint.owner;
+  if (!checkpoint.location.empty()) {
+    const std::string_view owner = checkpoint.owner.empty() ? command.from_job : checkpoint.owner;
     checkpoint.owner = owner == command.job ? std::string_view() : owner;
   }
   const std::string state = encode_record(checkpoint);
@@ -356,10 +357,10 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   }
   JobSpec spec;
   (void)find(RecordKind::kSpec, scoped_name, spec);
-  if (spec.parallel == command.parallel) {
-    return RescaleResult{command.parallel};  // nothing to change; a retry also ends here
+  if (spec.parallelism == command.parallelism) {
+    return RescaleResult{command.parallelism};  // nothing to change; a retry also ends here
   }
-  spec.parallel = command.parallel;
+  spec.parallelism = command.parallelism;
   table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
   (void)find(RecordKind::kJob, scoped_name,
              job);  // read again: put() invalidated the views in `job`
@@ -369,7 +370,7 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
     requeue_at_front(command.pool, job, context);
     save(scoped_name, job);
   }
-  return RescaleResult{command.parallel};
+  return RescaleResult{command.parallelism};
 }
 
 Answer State::run(const Remove& command, const ApplyContext&) {
@@ -402,17 +403,18 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
   if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
-  if (command.drop != 0) {
-    const std::string key = savepoint_key(scoped_name, command.drop);
+  if (command.savepoint_to_drop != 0) {
+    const std::string key = savepoint_key(scoped_name, command.savepoint_to_drop);
     const auto savepoint = table_.find(key);
     if (!savepoint.has_value()) {
       return Status(Code::kNotFound, "there is no such savepoint");
     }
-    if (const std::string_view path = decode_record<Checkpoint>(*savepoint).place; !path.empty()) {
+    if (const std::string_view path = decode_record<Checkpoint>(*savepoint).location;
+        !path.empty()) {
       RETURN_IF_ERROR(check_files_unreferenced(scoped_name, {path}));
     }
     table_.erase(key);
-    return SavepointResult{command.drop};
+    return SavepointResult{command.savepoint_to_drop};
   }
   if (is_in_flink(scoped_name)) {
     return Status(Code::kPreconditionFailed,
@@ -477,7 +479,7 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   (void)find(RecordKind::kSpec, scoped_name, spec);
   assignment.script = spec.script;
   assignment.interval = spec.interval;
-  assignment.parallel = spec.parallel;
+  assignment.parallelism = spec.parallelism;
   assignment.runner = spec.runner;
   if (!MUTANT(stream_forgets_checkpoints)) {
     (void)find(RecordKind::kCheckpoint, scoped_name, assignment.checkpoint);
@@ -522,7 +524,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
     job.job_status.error = {};
   }
   if (!command.url.empty()) {  // Flink measures the job and restarts it by itself
-    progress.rows_per_second = command.rate;
+    progress.rows_per_second = command.rows_per_second;
     job.job_status.error = command.last_error;
   }
   progress.checkpoint = command.number;
@@ -537,7 +539,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
     save({command.pool, command.worker}, worker);
   }
   table_.put(key_of(RecordKind::kCheckpoint, scoped_name),
-             encode_record(Checkpoint{command.number, command.place, command.state}));
+             encode_record(Checkpoint{command.number, command.location, command.state}));
   save_report(scoped_name, command, context.at);
   update_counters([](EventCounters& totals) { ++totals.checkpoints; });
   return CommitResult{referenced_state_files(scoped_name)};
@@ -551,12 +553,12 @@ void State::save_report(const PoolScopedName& job, const CommitCheckpoint& comma
   // The command carries the duration of the previous checkpoint, because a worker knows a
   // checkpoint's duration only after that checkpoint is complete.
   if (!checkpoints.empty()) {
-    checkpoints.back().took = command.load.checkpoint_time;
+    checkpoints.back().duration = command.load.checkpoint_time;
   }
   checkpoints.push_back({.number = command.number,
-                         .at = now,
+                         .completed_at = now,
                          .bytes = std::max<uint64_t>(command.bytes, command.state.size()),
-                         .is_full = !command.changes});
+                         .is_full = !command.is_incremental});
   if (checkpoints.size() > limits::kStreamCheckpointsListedMax) {
     checkpoints.erase(checkpoints.begin());
   }
@@ -584,7 +586,7 @@ void State::requeue(JobRecord& job, const ApplyContext& context, Duration backof
   end_attempt(job);
   job.job_status.worker = {};
   job.job_status.resume_at = backoff == Duration() ? Stamp() : context.at + backoff;
-  job.turn = context.index.value();
+  job.queue_position = context.index.value();
 }
 
 Duration State::backoff_after(uint64_t failures) {
@@ -597,7 +599,7 @@ void State::requeue_at_front(std::string_view pool, JobRecord& job,
                              const ApplyContext& context) const {
   requeue(job, context, {});
   if (const auto waiting = waiting_by_pool_.find(pool); waiting != waiting_by_pool_.end()) {
-    job.turn = std::max<uint64_t>(waiting->second.begin()->first, 1) - 1;
+    job.queue_position = std::max<uint64_t>(waiting->second.begin()->first, 1) - 1;
   }
 }
 
@@ -624,7 +626,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
     save(scoped_name, job);
     return JobEndResult{JobState::kWaiting};
   }
-  if (command.outcome == AttemptOutcome::kFull) {
+  if (command.outcome == AttemptOutcome::kSinkFull) {
     job_status.error = command.error;
     requeue(job, context, kSinkFullRetryInterval);
     save(scoped_name, job);
@@ -703,7 +705,7 @@ uint64_t State::remove_worker(const PoolScopedName& scoped_name, const ApplyCont
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
-  const RenewedLeases renewed(command.heard);
+  const RenewedLeases renewed(command.live_workers);
   RunDueResult result;
   while (result.count < limits::kExpireItemsMax && timers_.next() <= through) {
     const std::string key(timers_.first_item());
@@ -714,7 +716,7 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
       JobRecord job;
       (void)find(RecordKind::kJob, parsed_key.scoped_name, job);
       job.job_status.resume_at = {};
-      job.turn = context.index.value();
+      job.queue_position = context.index.value();
       save(parsed_key.scoped_name, job);
       continue;
     }
@@ -739,7 +741,7 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
+ExpiryDecision State::expiry_decision(Stamp now, const HeartbeatView& heartbeats) const {
   const auto lease_of = [this](std::string_view item) {
     return static_cast<RecordKind>(item.front()) == RecordKind::kWorker
                ? std::optional(decode_record<WorkerRecord>(*table_.find(item)).lease)
@@ -752,7 +754,7 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
 std::vector<std::string_view> State::referenced_state_files(const PoolScopedName& job) const {
   std::vector<std::string_view> paths;
   const auto add = [&paths](std::string_view record) {
-    if (const auto path = decode_record<Checkpoint>(record).place; !path.empty()) {
+    if (const auto path = decode_record<Checkpoint>(record).location; !path.empty()) {
       paths.push_back(path);
     }
   };
@@ -777,7 +779,7 @@ Status State::check_files_unreferenced(const PoolScopedName& owner,
     for (Table::Cursor cursor = table_.at_or_after(prefix);
          !paths.empty() && cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
       const Checkpoint other = decode_record<Checkpoint>(cursor.record());
-      if (other.owner != owner.name || std::ranges::count(paths, other.place) == 0) {
+      if (other.owner != owner.name || std::ranges::count(paths, other.location) == 0) {
         continue;
       }
       ParsedTableKey parsed_key;
@@ -800,7 +802,7 @@ Answer State::query(const Query& query, Stamp) const {
   return std::visit([this](const auto& fields) { return answer(fields); }, query);
 }
 
-uint64_t State::ready(std::string_view pool) const {
+uint64_t State::ready_count(std::string_view pool) const {
   const auto found = waiting_by_pool_.find(pool);
   if (found == waiting_by_pool_.end()) {
     return 0;
@@ -821,7 +823,7 @@ Answer State::answer(const Info& query) const {
                      .job_status = job.job_status,
                      .progress = job.progress,
                      .interval = spec.interval,
-                     .parallel = spec.parallel,
+                     .parallelism = spec.parallelism,
                      .runner = spec.runner,
                      .script = spec.script,
                      .failures_max = spec.failures_max,
@@ -866,7 +868,7 @@ Answer State::answer(const List& query) const {
       JobRecord job = decode_record<JobRecord>(cursor.record());
       details_bytes += job.progress.load.name_bytes() + job.job_status.error.size();
       if (details_bytes > limits::kStreamListDetailsBytesMax) {
-        job.progress.load.slowest = {};
+        job.progress.load.slowest_source = {};
         job.progress.load.sources.clear();
         job.job_status.error = job.job_status.error.substr(0, kShortErrorBytes);
       }
@@ -922,16 +924,16 @@ Answer State::answer(const Stats&) const {
   return stats;
 }
 
-void State::subjects(const Query& query, std::vector<std::string>& out) const {
+void State::append_renewed_leases(const Query& query, std::vector<std::string>& out) const {
   if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
     if (std::string key = key_of(RecordKind::kWorker, {heartbeat->pool, heartbeat->worker});
-        has_subject(key)) {
+        has_lease(key)) {
       out.push_back(std::move(key));
     }
   }
 }
 
-bool State::has_subject(std::string_view subject) const { return table_.find(subject).has_value(); }
+bool State::has_lease(std::string_view subject) const { return table_.find(subject).has_value(); }
 
 // ---- snapshots and invariants -------------------------------------------------------------------
 

@@ -55,16 +55,16 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns the number of jobs of the pool that wait for a worker.
-  [[nodiscard]] uint64_t ready(std::string_view pool) const;
+  [[nodiscard]] uint64_t ready_count(std::string_view pool) const;
   // A counter that increases when a job starts to wait for a worker. A change tells the node that a
   // blocked worker may now get a job. The counter is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
-  void subjects(const Query& query, std::vector<std::string>& out) const;
-  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now, const HeartbeatView& heartbeats) const;
+  void append_renewed_leases(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_lease(std::string_view subject) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze() { return table_.freeze(); }
   void restore_begin() override;
@@ -119,7 +119,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Status check_capacity(uint64_t bytes,
                                       std::initializer_list<std::string> replaced = {}) const;
   [[nodiscard]] bool is_in_flink(const PoolScopedName& job) const;
-  [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
+  [[nodiscard]] Status check_checkpoint_preserved(const Submit& command) const;
   [[nodiscard]] Status set_initial_state(const Submit& command, const PoolScopedName& job,
                                          JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> referenced_state_files(
@@ -151,8 +151,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   size_t job_count_ = 0;
   size_t worker_count_ = 0;
   JobStats stats_;  // without its totals; the console asks for it every second
-  // The jobs of each pool that wait for a worker, as pairs of queue position (JobRecord::turn) and
-  // job name.
+  // The jobs of each pool that wait for a worker, as pairs of queue position
+  // (JobRecord::queue_position) and job name.
   std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_by_pool_;
   // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> jobs_by_worker_;

@@ -19,7 +19,7 @@ using testing::TranscriptError;
 std::string text(uint64_t number) { return std::to_string(number); }
 
 std::string_view text_of(const Line& line, std::string_view option) {
-  return line.has(option) ? line.option(option) : std::string_view();
+  return line.has_option(option) ? line.option(option) : std::string_view();
 }
 
 class StreamScript final : public MachineScript<State> {
@@ -43,15 +43,15 @@ class StreamScript final : public MachineScript<State> {
                     .script = line.arg(1),
                     .interval = duration_of(line, "interval", Duration::millis(200)),
                     .failures_max = line.option_number("failures", 10),
-                    .from = text_of(line, "from"),
+                    .from_job = text_of(line, "from"),
                     .savepoint = line.option_number("savepoint", 0),
-                    .parallel = line.option_number("parallel", 1),
+                    .parallelism = line.option_number("parallel", 1),
                     .runner = text_of(line, "runner"),
-                    .held = text_of(line, "held"),
+                    .hold_reason = text_of(line, "held"),
                     .keeps_checkpoint = line.option_number("guarded", 0) != 0};
     }
     if (line.verb == "rescale") {
-      return Rescale{.job = line.arg(0), .parallel = testing::parse_number(line.arg(1))};
+      return Rescale{.job = line.arg(0), .parallelism = testing::parse_number(line.arg(1))};
     }
     if (line.verb == "cancel") {
       return Cancel{.job = line.arg(0)};
@@ -60,7 +60,7 @@ class StreamScript final : public MachineScript<State> {
       return Remove{.job = line.arg(0)};
     }
     if (line.verb == "savepoint") {
-      return Savepoint{.job = line.arg(0), .drop = line.option_number("drop", 0)};
+      return Savepoint{.job = line.arg(0), .savepoint_to_drop = line.option_number("drop", 0)};
     }
     if (line.verb == "take") {
       return LeaseJobs{.worker = line.arg(0), .slots = line.option_number("slots", 1)};
@@ -71,7 +71,7 @@ class StreamScript final : public MachineScript<State> {
                               .job = line.arg(1),
                               .token = token,
                               .number = testing::parse_number(line.arg(3)),
-                              .place = text_of(line, "place"),
+                              .location = text_of(line, "place"),
                               .state = text_of(line, "state"),
                               .rows = line.option_number("rows", 0),
                               .load = {.lag = line.option_number("lag", 0)}};
@@ -146,23 +146,23 @@ class StreamScript final : public MachineScript<State> {
     const Assignment& job = answer.jobs.front();
     std::string printed = std::string(job.job) + " token " + text(job.token.value()) + " attempt " +
                           text(job.attempt) + ": " + std::string(job.script);
-    printed += job.parallel == 1 ? "" : ", by " + text(job.parallel);
+    printed += job.parallelism == 1 ? "" : ", by " + text(job.parallelism);
     if (job.checkpoint.number != 0) {
-      printed += ", from " + text(job.checkpoint.number) + " " + std::string(job.checkpoint.place) +
-                 std::string(job.checkpoint.state);
+      printed += ", from " + text(job.checkpoint.number) + " " +
+                 std::string(job.checkpoint.location) + std::string(job.checkpoint.state);
     }
     return printed;
   }
   static std::string show(const CommitResult& answer) {
     std::string printed = "complete";
-    for (const std::string_view place : answer.keep) {
+    for (const std::string_view place : answer.files_to_keep) {
       printed += ", keep " + std::string(place);
     }
     return printed;
   }
-  static std::string show(const RescaleResult& answer) { return "by " + text(answer.parallel); }
+  static std::string show(const RescaleResult& answer) { return "by " + text(answer.parallelism); }
   static std::string show(const Checkpoint& answer) {
-    return text(answer.number) + " " + std::string(answer.place) + std::string(answer.state);
+    return text(answer.number) + " " + std::string(answer.location) + std::string(answer.state);
   }
   static std::string show(const LeaveResult& answer) {
     return text(answer.jobs) + " jobs given back";
@@ -248,11 +248,11 @@ TEST(stream_state, savepoints_and_jobs_started_from_them_count_against_the_byte_
   EXPECT_EQ(apply(complete), Code::kOk);
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kOk);
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kQuotaExceeded);
-  const Submit copy{.job = "b", .script = "x", .from = "a", .savepoint = 4};
+  const Submit copy{.job = "b", .script = "x", .from_job = "a", .savepoint = 4};
   EXPECT_EQ(apply(copy), Code::kQuotaExceeded);
   complete.number = 2;  // replaces a state of the same size, so the job can go on
   EXPECT_EQ(apply(complete), Code::kOk);
-  EXPECT_EQ(apply(Savepoint{.job = "a", .drop = 4}), Code::kOk);
+  EXPECT_EQ(apply(Savepoint{.job = "a", .savepoint_to_drop = 4}), Code::kOk);
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kOk);
 }
 

@@ -53,7 +53,7 @@ std::vector<GoldenEncoding<Command>> commands() {
                         "e"},
        "0501770170016a07030261740173050608090a0bc0843d017602017605017701"
        "0c0d0101730100010102016b090101760304010175020165"},
-      {EndAttempt{"w", "p", "j", Token(7), AttemptOutcome::kBroken, "why"},
+      {EndAttempt{"w", "p", "j", Token(7), AttemptOutcome::kTransientError, "why"},
        "0601770170016a070103776879"},
       {Leave{"w", "p"}, "0701770170"},
       {RunDue{kAt, {{"s", kSecond}}}, "086300000000000000010173c0843d"},
@@ -158,11 +158,11 @@ TEST(stream_verbs, each_command_needs_its_rights) {
     uint8_t needs;
   } kRows[] = {
       {Submit{.job = "a/j", .script = "x", .pool = "a/p"}, rights::kWrite},
-      {Submit{.job = "a/j", .script = "x", .pool = "a/p", .from = "a/f"}, kWorkerRights},
+      {Submit{.job = "a/j", .script = "x", .pool = "a/p", .from_job = "a/f"}, kWorkerRights},
       {Cancel{.job = "a/j"}, rights::kWrite},
       {Remove{.job = "a/j"}, rights::kWrite},
       {Savepoint{.job = "a/j"}, rights::kWrite},
-      {Rescale{.job = "a/j", .parallel = 2}, rights::kWrite},
+      {Rescale{.job = "a/j", .parallelism = 2}, rights::kWrite},
       {LeaseJobs{.worker = "w", .pool = "a/p"}, kWorkerRights},
       {CommitCheckpoint{.worker = "w", .pool = "a/p"}, kWorkerRights},
       {EndAttempt{.worker = "w", .pool = "a/p"}, kWorkerRights},
@@ -180,7 +180,7 @@ TEST(stream_verbs, each_command_needs_its_rights) {
   const Caller ada = with(rights::kAll);
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, Cancel{.job = "b"}).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, Submit{.job = "a/j", .pool = "b"}).ok());
-  const Submit of_others{.job = "a/j", .pool = "a/p", .from = "b"};
+  const Submit of_others{.job = "a/j", .pool = "a/p", .from_job = "b"};
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, of_others).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, LeaseJobs{.worker = "a/w"}).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, Command(RunDue{})).ok());

@@ -31,7 +31,7 @@ inline constexpr Rule kWorkerName = {
     .max = limits::kNameBytesMax,
     .text = "Name of the worker. It must be unique for each process, such as host-pid.",
     .example = R"("host-4711")"};
-inline constexpr Rule kTakenJob = {
+inline constexpr Rule kAssignedJob = {
     .min = 1, .max = limits::kNameBytesMax, .text = "Name of the job.", .example = R"("clicks")"};
 inline constexpr Rule kToken = {
     .min = 1,
@@ -49,7 +49,7 @@ struct LeaseJobs {
                                  .text = "Get a job to run. If there is none, wait for one.",
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/take",
-                                 .reply = "jobs",
+                                 .reply_field = "jobs",
                                  .hooks = {.is_empty = true, .undo = true}};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
@@ -66,7 +66,7 @@ struct LeaseJobs {
   Duration lease = Duration::seconds(1);
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("slots", self.slots, kSlots);
     io("lease", self.lease, kLease);
   }
@@ -86,14 +86,14 @@ struct CommitCheckpoint {
                                      "The response lists the files that are still needed.",
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
-                                 .reply = "keep",
+                                 .reply_field = "keep",
                                  .hooks = {.error = true}};
   static constexpr Rule kNumber = {
       .min = 1,
       .text = "Number of the checkpoint: one more than the previous one.",
       .example = "3"};
-  static constexpr Rule kPlace = {.max = limits::kStreamLocationBytesMax,
-                                  .text = "Where the job's state is stored, if not in `state`."};
+  static constexpr Rule kLocation = {.max = limits::kStreamLocationBytesMax,
+                                     .text = "Where the job's state is stored, if not in `state`."};
   static constexpr Rule kState = {.max = limits::kStreamStateBytesMax,
                                   .text = "The job's state at this checkpoint."};
   static constexpr Rule kBytes = {.text = "Size of the state in bytes."};
@@ -107,18 +107,19 @@ struct CommitCheckpoint {
           "rows with the key `hot_key`. If the list is omitted, the previous one is kept.",
       .example = R"([{"name":"group by page","inputs":[0],"rows_per_second":37105,)"
                  R"("busy":[40,38],"hot_key":"home","hot_share":31}])",
-      .word = "step"};
+      .resp_name = "step"};
   static constexpr Rule kPartitions = {
       .max = limits::kStreamMetricsMax,
       .text =
           "The partitions that the job reads, the slowest first. `event_time` is in microseconds "
           "since 1970, and `lag` is the number of unread rows.",
       .example = R"([{"name":"visits/3","event_time":1766431906000000,"lag":120}])",
-      .word = "partition"};
-  static constexpr Rule kChanges = {.text = "The checkpoint is incremental."};
+      .resp_name = "partition"};
+  static constexpr Rule kIsIncremental = {.text = "The checkpoint is incremental."};
   static constexpr Rule kUrl = {.max = limits::kStreamLocationBytesMax,
                                 .text = "For a job in Flink: its page in Flink's web interface."};
-  static constexpr Rule kRate = {.text = "For a job in Flink: the rows that it reads per second."};
+  static constexpr Rule kRowsPerSecond = {
+      .text = "For a job in Flink: the rows that it reads per second."};
   static constexpr Rule kLastError = {
       .max = limits::kStreamErrorBytesMax,
       .text = "For a job in Flink: the last error after which Flink restarted it."};
@@ -128,7 +129,7 @@ struct CommitCheckpoint {
     uint64_t event_time = 0;
     uint64_t lag = 0;
     static void fields(auto& self, auto& io) {
-      io("name", self.name, kPartName);
+      io("name", self.name, kMetricName);
       io("event_time", self.event_time);
       io("lag", self.lag);
     }
@@ -140,7 +141,7 @@ struct CommitCheckpoint {
   std::string_view job = {};
   Token token = {};
   uint64_t number = 0;
-  std::string_view place = {};
+  std::string_view location = {};
   std::string_view state = {};
   uint64_t bytes = 0;
   uint64_t rows = 0;
@@ -148,17 +149,17 @@ struct CommitCheckpoint {
   JobLoadMetrics load = {};
   std::vector<JobReport::StepReport> steps = {};
   std::vector<PartitionLag> partitions = {};
-  bool changes = false;
+  bool is_incremental = false;
   std::string_view url = {};
-  uint64_t rate = 0;
+  uint64_t rows_per_second = 0;
   std::string_view last_error = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
-    io("job", self.job, kTakenJob);
+    io("pool", self.pool, kWorkerPool);
+    io("job", self.job, kAssignedJob);
     io("token", self.token, kToken);
     io("number", self.number, kNumber);
-    io("place", self.place, kPlace);
+    io("place", self.location, kLocation);
     io("state", self.state, kState);
     io("bytes", self.bytes, kBytes);
     io("rows", self.rows, kRows);
@@ -166,22 +167,22 @@ struct CommitCheckpoint {
     io("", self.load);
     io("steps", self.steps, kSteps);
     io("partitions", self.partitions, kPartitions);
-    io("changes", self.changes, kChanges);
+    io("changes", self.is_incremental, kIsIncremental);
     io("url", self.url, kUrl);
-    io("rate", self.rate, kRate);
+    io("rate", self.rows_per_second, kRowsPerSecond);
     io("last_error", self.last_error, kLastError);
   }
   // A worker reports the job's metrics with each checkpoint. This estimates their encoded size,
   // which is limited. A percentage takes one byte, a step index up to two bytes, and any other
   // number up to ten.
   [[nodiscard]] size_t report_bytes() const {
-    size_t size = load.slowest.size() + url.size() + last_error.size();
+    size_t size = load.slowest_source.size() + url.size() + last_error.size();
     for (const SourceRowCount& source : load.sources) {
       size += source.name.size() + 10;
     }
     for (const JobReport::StepReport& step : steps) {
-      size +=
-          step.name.size() + step.hot_key.size() + step.busy.size() + 2 * step.inputs.size() + 11;
+      size += step.name.size() + step.hot_key.size() + step.busy_percent.size() +
+              2 * step.inputs.size() + 11;
     }
     for (const PartitionLag& partition : partitions) {
       size += partition.name.size() + 20;
@@ -207,7 +208,7 @@ struct ReportHealth {
       .text = "Report whether a running job is stalled, and the latency of its records.",
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/report",
-      .reply = "state",
+      .reply_field = "state",
       .levels = {kHealthLevel}};
   static constexpr Rule kStalledOn = {
       .max = limits::kStreamStalledOnBytesMax,
@@ -226,8 +227,8 @@ struct ReportHealth {
   Duration latency_p99 = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
-    io("job", self.job, kTakenJob);
+    io("pool", self.pool, kWorkerPool);
+    io("job", self.job, kAssignedJob);
     io("token", self.token, kToken);
     io("stalled_on", self.stalled_on, kStalledOn);
     io("latency_p50", self.latency_p50, kLatency);
@@ -244,7 +245,7 @@ struct EndAttempt {
       .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/end",
-      .reply = "state"};
+      .reply_field = "state"};
   static constexpr Rule kOutcome = {
       .text =
           "How the attempt ended: finished, broken (transient error; the job is retried), fatal "
@@ -262,8 +263,8 @@ struct EndAttempt {
   std::string_view error = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
-    io("job", self.job, kTakenJob);
+    io("pool", self.pool, kWorkerPool);
+    io("job", self.job, kAssignedJob);
     io("token", self.token, kToken);
     io("outcome", self.outcome, kOutcome);
     io("error", self.error, kError);
@@ -287,12 +288,12 @@ struct Leave {
                                  .text = "Unregister a worker. Other workers take over its jobs.",
                                  .rights = kWorkerRights,
                                  .http = "DELETE /v1/stream-workers/{worker...}",
-                                 .reply = "jobs"};
+                                 .reply_field = "jobs"};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
   }
   bool operator==(const Leave&) const = default;
 };
@@ -306,13 +307,13 @@ struct Heartbeat {
       .text = "Send a worker's heartbeat. The response lists the jobs it should run.",
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/beat",
-      .reply = "jobs",
+      .reply_field = "jobs",
       .is_heartbeat = true};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
   }
   bool operator==(const Heartbeat&) const = default;
 };
@@ -322,10 +323,10 @@ struct Heartbeat {
 struct RunDue {
   using Answer = RunDueResult;
   Stamp through = {};
-  std::vector<LiveWorker> heard = {};
+  std::vector<LiveWorker> live_workers = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
-    io("heard", self.heard);
+    io("heard", self.live_workers);
   }
   bool operator==(const RunDue&) const = default;
 };

@@ -24,15 +24,15 @@ namespace quorate::service::task {
 
 // ---- responses to workers, and the results that workers report
 
-inline constexpr Rule kShownIfSet = {.omit_default = true};
-inline constexpr Rule kNeedName = {.min = 1, .max = limits::kNameBytesMax};
+inline constexpr Rule kOmitIfDefault = {.omit_default = true};
+inline constexpr Rule kRequirementName = {.min = 1, .max = limits::kNameBytesMax};
 
 // A fact that a worker reports about itself, such as its load. The scheduler does not read it.
 struct WorkerAttribute {
   std::string_view name = {};
   std::string_view value = {};
   static void fields(auto& self, auto& io) {
-    io("name", self.name, kNeedName);
+    io("name", self.name, kRequirementName);
     io("value", self.value);
   }
   bool operator==(const WorkerAttribute&) const = default;
@@ -44,7 +44,7 @@ struct ResourceAmount {
   std::string_view name = {};
   uint64_t count = 1;
   static void fields(auto& self, auto& io) {
-    io("name", self.name, kNeedName);
+    io("name", self.name, kRequirementName);
     io("count", self.count, kCount);
   }
   bool operator==(const ResourceAmount&) const = default;
@@ -68,7 +68,7 @@ struct LeasedTask {
     io("name", self.name);
     io("payload", self.payload);
     io("tries", self.tries);
-    io("time_limit", self.time_limit, kShownIfSet);
+    io("time_limit", self.time_limit, kOmitIfDefault);
   }
   bool operator==(const LeasedTask&) const = default;
 };
@@ -80,11 +80,11 @@ struct LeaseResult {
   struct Run {
     RunNumber run = {};  // matches AttemptId::run
     std::string_view name = {};
-    std::string_view shared = {};
+    std::string_view shared_data = {};
     static void fields(auto& self, auto& io) {
       io("run", self.run);
       io("name", self.name);
-      io("shared", self.shared);
+      io("shared", self.shared_data);
     }
     bool operator==(const Run&) const = default;
   };
@@ -93,11 +93,11 @@ struct LeaseResult {
   // The sequence number of the worker's newest task lease. It is set only in push mode
   // (LeaseTasks::push), in which the cluster assigns tasks without being polled. The worker passes
   // it to the query FetchAssigned as a cursor, to fetch only newer leases.
-  Sequence last = {};
+  Sequence last_lease_sequence = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
     io("runs", self.runs);
-    io("last", self.last);
+    io("last", self.last_lease_sequence);
   }
   bool operator==(const LeaseResult&) const = default;
 };
@@ -120,7 +120,7 @@ struct TaskResult {
       .example = R"("passed")"};
   static constexpr Rule kDuration = {
       .text = "How long the task ran.", .example = R"("12ms")", .omit_default = true};
-  static constexpr Rule kCode = {
+  static constexpr Rule kExitCode = {
       .max = 255,
       .text = "Exit code of the task's process, or 128 plus the number of a signal.",
       .example = "0",
@@ -150,7 +150,7 @@ struct TaskResult {
   AttemptId attempt = {};
   Verdict verdict = Verdict::kNone;
   Duration duration = {};
-  uint64_t code = 0;
+  uint64_t exit_code = 0;
   std::string_view message = {};
   std::string_view output = {};
   uint64_t output_size = 0;
@@ -160,7 +160,7 @@ struct TaskResult {
     io("attempt", self.attempt, kAttempt);
     io("verdict", self.verdict, kVerdict);
     io("duration", self.duration, kDuration);
-    io("code", self.code, kCode);
+    io("code", self.exit_code, kExitCode);
     io("message", self.message, kMessage);
     io("output", self.output, kOutput);
     io("output_size", self.output_size, kOutputSize);
@@ -202,12 +202,13 @@ struct LeaveResult {
   bool operator==(const LeaveResult&) const = default;
 };
 
-// The response to a heartbeat. `stop` lists the attempts whose processes the worker must end.
+// The response to a heartbeat. `attempts_to_stop` lists the attempts whose processes the worker
+// must end.
 struct HeartbeatResult {
-  std::vector<AttemptId> stop = {};
+  std::vector<AttemptId> attempts_to_stop = {};
   bool draining = false;
   static void fields(auto& self, auto& io) {
-    io("stop", self.stop);
+    io("stop", self.attempts_to_stop);
     io("draining", self.draining);
   }
   bool operator==(const HeartbeatResult&) const = default;
@@ -240,9 +241,9 @@ struct TaskCounts {
       .text = "Attempts started: each assignment of a task to a worker counts as one.",
       .metric = "attempts",
       .is_counter = true};
-  static constexpr Rule kExpired = {.text = "Task attempts whose worker was lost.",
-                                    .metric = "attempts_lost",
-                                    .is_counter = true};
+  static constexpr Rule kAttemptsLost = {.text = "Task attempts whose worker was lost.",
+                                         .metric = "attempts_lost",
+                                         .is_counter = true};
   static constexpr Rule kSuperseded = {
       .text = "Results that came too late to count.", .metric = "superseded", .is_counter = true};
 
@@ -271,7 +272,7 @@ struct TaskCounts {
     io("not_run", self.not_run, kNotRun);
     io("flaky", self.flaky, kFlaky);
     io("attempts", self.attempts, kAttempts);
-    io("attempts_lost", self.attempts_lost, kExpired);
+    io("attempts_lost", self.attempts_lost, kAttemptsLost);
     io("superseded", self.superseded, kSuperseded);
   }
   [[nodiscard]] uint64_t unfinished() const { return blocked + waiting + running; }
@@ -297,11 +298,11 @@ struct OwnedText {
 struct WaitReason {
   static constexpr Rule kStuck = {
       .text = "No worker of the pool can run these tasks, so waiting does not help."};
-  OwnedText why = {};
+  OwnedText reason = {};
   bool is_stuck = false;
   uint64_t tasks = 0;
   static void fields(auto& self, auto& io) {
-    io("why", self.why);
+    io("why", self.reason);
     io("stuck", self.is_stuck, kStuck);
     io("tasks", self.tasks);
   }
@@ -310,7 +311,7 @@ struct WaitReason {
 
 inline constexpr Rule kCreated = {.age_field = "age"};
 // A timestamp is omitted until it is set.
-inline constexpr Rule kWhenEnded = {.omit_default = true};
+inline constexpr Rule kOptionalStamp = {.omit_default = true};
 struct RunView {
   std::string_view name = {};
   std::string_view pool = {};
@@ -322,30 +323,30 @@ struct RunView {
   uint64_t weight = 0;
   uint64_t tasks = 0;
   TaskCounts counts = {};
-  Duration expected_left = {};  // sum of the known durations of the unfinished tasks
+  Duration expected_remaining = {};  // sum of the known durations of the unfinished tasks
   Stamp created_at = {};
   Stamp ended_at = {};
   // Workers that have refused the tasks of this run, with their reasons: "build-4: no /src".
-  std::vector<std::string_view> unfit = {};
+  std::vector<std::string_view> worker_refusals = {};
   // The reasons why tasks have not started. Those that need the user's action, such as a pool
   // without workers, come first.
-  std::vector<WaitReason> waits = {};
+  std::vector<WaitReason> wait_reasons = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
     io("number", self.number);
     io("state", self.state);
     io("outcome", self.outcome);
-    io("reason", self.reason, kShownIfSet);
+    io("reason", self.reason, kOmitIfDefault);
     io("priority", self.priority);
     io("weight", self.weight);
     io("tasks", self.tasks);
     io("", self.counts);
-    io("expected_left", self.expected_left);
+    io("expected_left", self.expected_remaining);
     io("created_at", self.created_at, kCreated);
-    io("ended_at", self.ended_at, kWhenEnded);
-    io("unfit", self.unfit, kShownIfSet);
-    io("waits", self.waits, kShownIfSet);
+    io("ended_at", self.ended_at, kOptionalStamp);
+    io("unfit", self.worker_refusals, kOmitIfDefault);
+    io("waits", self.wait_reasons, kOmitIfDefault);
   }
   bool operator==(const RunView&) const = default;
 };
@@ -391,7 +392,8 @@ struct AttemptView {
 struct TaskView {
   static constexpr Rule kSequence = {
       .text = "Increasing sequence number of the task's last change; the cursor for `events`."};
-  static constexpr Rule kWhy = {.text = "Why the task has not started.", .omit_default = true};
+  static constexpr Rule kWaitReason = {.text = "Why the task has not started.",
+                                       .omit_default = true};
   static constexpr Rule kRetryAt = {.remaining_field = "retry_in", .omit_default = true};
   TaskNumber task = {};
   std::string_view name = {};
@@ -405,26 +407,27 @@ struct TaskView {
   // The result of the newest attempt. For a finished task, this is its final result. The output and
   // the return value are included only if the query asks for them.
   TaskResult result = {};
-  std::vector<AttemptView> others = {};  // earlier attempts; only if the query asks for details
+  std::vector<AttemptView> other_attempts =
+      {};  // earlier attempts; only if the query asks for details
   std::string_view arguments = {};
   std::string_view payload = {};  // only if the query asks for payloads
-  OwnedText why = {};
+  OwnedText wait_reason = {};
   Stamp retry_at = {};  // the end of the backoff before the next attempt
   static void fields(auto& self, auto& io) {
     io("task", self.task);
     io("name", self.name);
     io("state", self.state);
-    io("flaky", self.flaky, kShownIfSet);
+    io("flaky", self.flaky, kOmitIfDefault);
     io("tries", self.tries);
     io("sequence", self.sequence, kSequence);
-    io("worker", self.worker, kShownIfSet);
-    io("address", self.address, kShownIfSet);
-    io("started_at", self.started_at, kWhenEnded);
+    io("worker", self.worker, kOmitIfDefault);
+    io("address", self.address, kOmitIfDefault);
+    io("started_at", self.started_at, kOptionalStamp);
     io("", self.result);
-    io("others", self.others, kShownIfSet);
-    io("arguments", self.arguments, kShownIfSet);
-    io("payload", self.payload, kShownIfSet);
-    io("why", self.why, kWhy);
+    io("others", self.other_attempts, kOmitIfDefault);
+    io("arguments", self.arguments, kOmitIfDefault);
+    io("payload", self.payload, kOmitIfDefault);
+    io("why", self.wait_reason, kWaitReason);
     io("retry_at", self.retry_at, kRetryAt);
   }
   bool operator==(const TaskView&) const = default;
@@ -460,13 +463,13 @@ struct EventPage {
 struct SubmitResult {
   static constexpr Rule kFirst = {
       .text = "The index, within the run, of the first task that this request submitted."};
-  uint64_t first = 0;
+  uint64_t first_position = 0;
   uint64_t added = 0;
-  uint64_t known = 0;  // tasks that were skipped because an earlier request had added them
+  uint64_t duplicates = 0;  // tasks that were skipped because an earlier request had added them
   static void fields(auto& self, auto& io) {
-    io("first", self.first, kFirst);
+    io("first", self.first_position, kFirst);
     io("added", self.added);
-    io("known", self.known);
+    io("known", self.duplicates);
   }
   bool operator==(const SubmitResult&) const = default;
 };
@@ -522,16 +525,16 @@ struct WorkerView {
     io("cpu_used", self.cpu_used);
     io("memory", self.memory);
     io("memory_used", self.memory_used);
-    io("slots", self.slots, kShownIfSet);
-    io("labels", self.labels, kShownIfSet);
-    io("address", self.address, kShownIfSet);
+    io("slots", self.slots, kOmitIfDefault);
+    io("labels", self.labels, kOmitIfDefault);
+    io("address", self.address, kOmitIfDefault);
     io("draining", self.draining);
     io("running", self.running);
     io("done", self.done);
     io("failed", self.failed);
     io("registered_at", self.registered_at, kCreated);
-    io("status", self.status, kShownIfSet);
-    io("attributes", self.attributes, kShownIfSet);
+    io("status", self.status, kOmitIfDefault);
+    io("attributes", self.attributes, kOmitIfDefault);
   }
   bool operator==(const WorkerView&) const = default;
 };
@@ -552,17 +555,17 @@ struct WorkerPage {
 struct AuditEntry {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
-  Sequence token = {};    // log index of the lease; unset if the task never ran
-  Sequence counted = {};  // log index at which the verdict was recorded
+  Sequence token = {};          // log index of the lease; unset if the task never ran
+  Sequence verdict_index = {};  // log index at which the verdict was recorded
   uint64_t tries = 0;
   uint64_t superseded = 0;  // late results, which do not count
   static void fields(auto& self, auto& io) {
     io("task", self.task);
     io("verdict", self.verdict);
     io("token", self.token);
-    io("counted", self.counted);
+    io("counted", self.verdict_index);
     io("tries", self.tries);
-    io("superseded", self.superseded, kShownIfSet);
+    io("superseded", self.superseded, kOmitIfDefault);
   }
   bool operator==(const AuditEntry&) const = default;
 };
@@ -585,22 +588,23 @@ struct AuditPage {
 
 // The history of a test in its suite: a weighted mean of its durations, and its last results.
 struct TestHistoryView {
-  static constexpr Rule kLast = {.text =
-                                     "Recent results, newest first, one letter each: p = passed, F "
-                                     "= failed, f = passed after a retry."};
+  static constexpr Rule kRecentResults = {
+      .text =
+          "Recent results, newest first, one letter each: p = passed, F "
+          "= failed, f = passed after a retry."};
   std::string_view name = {};
-  Duration expected = {};
+  Duration expected_duration = {};
   uint64_t runs = 0;
   uint64_t failures = 0;
   uint64_t flakes = 0;
-  std::string_view last = {};
+  std::string_view recent_results = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
-    io("expected", self.expected);
+    io("expected", self.expected_duration);
     io("runs", self.runs);
     io("failures", self.failures);
     io("flakes", self.flakes);
-    io("last", self.last, kLast);
+    io("last", self.recent_results, kRecentResults);
   }
   bool operator==(const TestHistoryView&) const = default;
 };

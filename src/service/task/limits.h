@@ -64,7 +64,7 @@ inline constexpr size_t kTaskBatchDependenciesMax = 100'000;
 // no longer retried, because it may be the cause of the crashes.
 inline constexpr uint64_t kTaskWorkerLossesMax = 10;
 // The maximum number of tasks that depend on one task. All of them are updated when that task ends.
-inline constexpr size_t kTaskFollowersMax = 20'000;
+inline constexpr size_t kTaskDependentsMax = 20'000;
 // Cancelling, erasing or requeuing many tasks is spread over several commands, to avoid blocking
 // the event loop. This is the maximum number of tasks that each command processes.
 inline constexpr uint64_t kTasksPerCommandMax = 1'000;

@@ -43,7 +43,8 @@ class TaskLimitsTest : public ::testing::Test {
   }
   // Takes up to `limit` tasks, and reports `result` for each.
   void work(uint64_t limit, const TaskResult& result) {
-    const LeaseResult lease_result = *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limit});
+    const LeaseResult lease_result =
+        *apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = limit});
     std::vector<TaskResult> results;
     for (const LeasedTask& lease : lease_result.tasks) {
       results.push_back(result);
@@ -55,7 +56,7 @@ class TaskLimitsTest : public ::testing::Test {
   void run_due(Duration silence) {
     for (int steps = 0; state.next_due() <= context.at; ++steps) {
       ASSERT_LT(steps, 100);
-      const ExpiryDecision step = state.due_step(context.at, AllSilent(silence));
+      const ExpiryDecision step = state.expiry_decision(context.at, AllSilent(silence));
       if (step.command.empty()) {
         return;
       }
@@ -132,7 +133,7 @@ TEST_F(TaskLimitsTest, the_mean_of_the_longest_durations_does_not_overflow) {
   const HistoryPage page = ask(History{.suite = "s"});
   ASSERT_EQ(page.tests.size(), 1u);
   EXPECT_EQ(page.tests[0].runs, 4u);
-  EXPECT_EQ(page.tests[0].expected, kLongest);
+  EXPECT_EQ(page.tests[0].expected_duration, kLongest);
 }
 
 // Ending the first run removes its tasks' deadlines. The command therefore gets further through the
@@ -161,12 +162,15 @@ TEST_F(TaskLimitsTest, a_task_still_times_out_after_its_lost_worker_registers_ag
   ASSERT_TRUE(
       apply(Submit{.run = "r", .tasks = {{.name = "t", .time_limit = Duration::seconds(30)}}})
           .ok());
-  const AttemptId attempt = apply(LeaseTasks{.worker = "w", .number = 1})->tasks.at(0).attempt;
+  const AttemptId attempt =
+      apply(LeaseTasks{.worker = "w", .request_number = 1})->tasks.at(0).attempt;
   context.at = context.at + Duration::seconds(11);
   run_due(Duration::seconds(11));
   ASSERT_EQ(ask(Stats{}).workers, 0u);
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
-  ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 1, .limit = 0, .held = {attempt}}).ok());
+  ASSERT_TRUE(
+      apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = 0, .held_attempts = {attempt}})
+          .ok());
   ASSERT_EQ(ask(Info{.run = "r"}).counts.running, 1u);
   context.at = context.at + Duration::seconds(80);
   run_due(Duration());
@@ -205,8 +209,8 @@ TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements
   ASSERT_TRUE(apply(submit).ok());
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 10'000}).ok());
   for (uint64_t number = 1; number <= 3; ++number) {
-    const LeaseResult result =
-        *apply(LeaseTasks{.worker = "w", .number = number, .limit = limits::kTasksPerWorkerMax});
+    const LeaseResult result = *apply(
+        LeaseTasks{.worker = "w", .request_number = number, .limit = limits::kTasksPerWorkerMax});
     EXPECT_EQ(result.tasks.size(), limits::kTaskRequirementChecksMax / locks.size());
   }
 }
@@ -217,8 +221,9 @@ TEST_F(TaskLimitsTest, finishing_tasks_costs_no_more_than_submitting_their_depen
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   const std::vector<Submit::Task> first(limits::kTaskDependenciesMax, {.name = "build", .cpu = 0});
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = first}).ok());
-  ASSERT_EQ(apply(LeaseTasks{.worker = "w", .number = 1, .limit = first.size()})->tasks.size(),
-            first.size());
+  ASSERT_EQ(
+      apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = first.size()})->tasks.size(),
+      first.size());
   Submit::Task follower = {.name = "test"};
   for (uint64_t number = 1; number <= first.size(); ++number) {
     follower.after.emplace_back(number);
@@ -247,7 +252,8 @@ TEST_F(TaskLimitsTest, the_cost_of_a_lease_request_does_not_grow_with_the_used_s
   const std::clock_t begin = std::clock();
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector(1'000, task)}).ok());
   const std::clock_t submitted = std::clock();
-  ASSERT_EQ(apply(LeaseTasks{.worker = "w", .number = 1, .limit = 1'000})->tasks.size(), 1'000u);
+  ASSERT_EQ(apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = 1'000})->tasks.size(),
+            1'000u);
   EXPECT_LT(std::clock() - submitted, 100 * (submitted - begin));
 }
 
@@ -266,13 +272,13 @@ TEST_F(TaskLimitsTest, dependents_of_a_cancelled_task_are_counted_after_a_restar
 TEST_F(TaskLimitsTest, a_lease_response_with_large_task_payloads_stays_within_the_size_limit) {
   const std::string text(limits::kTaskPayloadBytesMax, 'x');
   const Submit::Task task = {
-      .name = "t", .payload = text, .family = "f", .expected = Duration::micros(100)};
+      .name = "t", .payload = text, .family = "f", .expected_duration = Duration::micros(100)};
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   for (int part = 0; part < 4; ++part) {
     ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector<Submit::Task>(60, task)}).ok());
   }
   const LeaseResult result =
-      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTasksPerWorkerMax});
+      *apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = limits::kTasksPerWorkerMax});
   EXPECT_GT(result.tasks.size(), 1u);
   EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 }
@@ -280,18 +286,19 @@ TEST_F(TaskLimitsTest, a_lease_response_with_large_task_payloads_stays_within_th
 TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
   const std::string text(limits::kTaskSharedBytesMax, 'x');
   const auto submit = [&](const std::string& run) {
-    return apply(Submit{.run = run, .tasks = {{.name = "t"}}, .settings = {.shared = text}}).ok();
+    return apply(Submit{.run = run, .tasks = {{.name = "t"}}, .settings = {.shared_data = text}})
+        .ok();
   };
   for (int run = 0; run < 100; ++run) {
     ASSERT_TRUE(submit("run " + std::to_string(run)));
   }
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
   const LeaseResult result =
-      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTasksPerWorkerMax});
+      *apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = limits::kTasksPerWorkerMax});
   EXPECT_GT(result.tasks.size(), 1u);
   EXPECT_LE(bytes_of(result), limits::kEntryBytesMax);
 
-  ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 2, .limit = 0, .push = true}).ok());
+  ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .request_number = 2, .limit = 0, .push = true}).ok());
   const LeaseResult next = ask(FetchAssigned{.worker = "w"});
   EXPECT_GT(next.tasks.size(), 1u);
   EXPECT_LE(bytes_of(next), limits::kEntryBytesMax);
@@ -315,7 +322,7 @@ TEST_F(FullTaskMachineTest, a_result_is_accepted_but_its_output_is_dropped) {
 }
 
 TEST_F(FullTaskMachineTest, shared_payloads_are_refused) {
-  const SettingsUpdate plan = {.shared = text};
+  const SettingsUpdate plan = {.shared_data = text};
   for (const std::string_view run : {"a", "b", "c", "d"}) {
     ASSERT_TRUE(apply(Configure{.run = run, .settings = plan}).ok());
   }

@@ -143,7 +143,7 @@ class Walk {
     entry.expected = Duration::millis(static_cast<int64_t>(prng_.below(4)) * 100);
     entry.lock = prng_.bernoulli(1, 3) ? "l" : "";
     entry.needs_success = prng_.bernoulli(1, 2);
-    Submit::Task task{.name = "t", .cpu = entry.cpu, .expected = entry.expected};
+    Submit::Task task{.name = "t", .cpu = entry.cpu, .expected_duration = entry.expected};
     for (uint64_t other = 1; other < entry.number; ++other) {
       if (prng_.bernoulli(1, 2 * entry.number)) {
         entry.after.push_back(other);
@@ -154,7 +154,7 @@ class Walk {
     if (!entry.lock.empty()) {
       task.locks = {entry.lock};
     }
-    ASSERT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = {task}})).first,
+    ASSERT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = {task}})).first_position,
               entry.number);
     model_.tasks.push_back(entry);
     model_.end_the_doomed();
@@ -164,11 +164,11 @@ class Walk {
     LeaseTasks command{.worker = worker};
     for (const Entry& entry : model_.tasks) {
       if (entry.state == TaskState::kRunning && entry.worker == worker) {
-        command.held.push_back(entry.attempt);
+        command.held_attempts.push_back(entry.attempt);
       }
     }
     Entry* const expected = model_.next_for(worker);
-    ASSERT_EQ(state_.ready(make_wait_key(kAwaitTasks, kDefaultPool, worker)),
+    ASSERT_EQ(state_.ready_count(make_wait_key(kAwaitTasks, kDefaultPool, worker)),
               expected == nullptr ? 0u : 1u);
     const LeaseResult result = std::get<LeaseResult>(apply(command));
     ASSERT_EQ(result.tasks.size(), expected == nullptr ? 0u : 1u);
@@ -191,7 +191,7 @@ class Walk {
     if (!older_.empty() && prng_.bernoulli(1, 4)) {
       Older& older = older_[prng_.below(older_.size())];
       const ResultDisposition expected =
-          older.is_open ? ResultDisposition::kSuperseded : ResultDisposition::kKnown;
+          older.is_open ? ResultDisposition::kSuperseded : ResultDisposition::kDuplicate;
       ASSERT_EQ(report(older.attempt, verdict), expected);
       older.is_open = false;
       return;
@@ -207,12 +207,12 @@ class Walk {
                          (entry.state == TaskState::kWaiting && entry.verdict == Verdict::kLost);
     const ResultDisposition disposition = report(entry.attempt, verdict);
     if (!is_open) {
-      ASSERT_EQ(disposition, ResultDisposition::kKnown);
+      ASSERT_EQ(disposition, ResultDisposition::kDuplicate);
       return;
     }
     model_.record_result(entry, verdict);
     ASSERT_EQ(disposition, entry.state == TaskState::kEnded ? ResultDisposition::kCounted
-                                                            : ResultDisposition::kRepeated);
+                                                            : ResultDisposition::kWillRetry);
     counted_ += disposition == ResultDisposition::kCounted ? 1 : 0;
   }
   ResultDisposition report(const AttemptId& attempt, Verdict verdict) {

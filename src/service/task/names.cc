@@ -16,15 +16,15 @@ Result<AttemptId> AttemptId::parse(std::string_view text) {
   uint64_t numbers[3] = {};
   const char* at = text.data();
   const char* const end = at + text.size();
-  bool is_attempt = !text.empty();
-  for (size_t n = 0; n < 3 && is_attempt; ++n) {
+  bool is_valid = !text.empty();
+  for (size_t n = 0; n < 3 && is_valid; ++n) {
     const auto [next, error] = std::from_chars(at, end, numbers[n]);
     const bool is_last = n == 2;
-    is_attempt = error == std::errc() && numbers[n] != 0 &&
-                 (is_last ? next == end : next != end && *next == '-');
-    at = is_last ? next : next + (is_attempt ? 1 : 0);
+    is_valid = error == std::errc() && numbers[n] != 0 &&
+               (is_last ? next == end : next != end && *next == '-');
+    at = is_last ? next : next + (is_valid ? 1 : 0);
   }
-  if (!is_attempt || numbers[1] > UINT32_MAX) {
+  if (!is_valid || numbers[1] > UINT32_MAX) {
     return Status(Code::kInvalidArgument,
                   "an attempt must look like 3-17-4711, as take returned it");
   }

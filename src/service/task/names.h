@@ -85,7 +85,7 @@ enum class Verdict : uint8_t {
   kCancelled = 9,  // the task or its run was cancelled
   kNotRun = 10,    // a required dependency did not succeed
 };
-inline constexpr size_t kVerdicts = 11;
+inline constexpr size_t kVerdictCount = 11;
 
 [[nodiscard]] constexpr bool is_success(Verdict verdict) {
   return verdict >= Verdict::kPassed && verdict <= Verdict::kUnexpectedPass;
@@ -98,8 +98,8 @@ inline constexpr size_t kVerdicts = 11;
 // Says what the cluster did with a result that a worker has reported.
 enum class ResultDisposition : uint8_t {
   kCounted = 0,     // the result became the verdict of the task
-  kRepeated = 1,    // the result was stored, and the task will be retried
-  kKnown = 2,       // the same result was reported before
+  kWillRetry = 1,   // the result was stored, and the task will be retried
+  kDuplicate = 2,   // the same result was reported before
   kSuperseded = 3,  // the result was stored, but came too late to count
   kUnknown = 4,     // the run or the attempt no longer exists
 };
@@ -128,7 +128,7 @@ template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::TaskState> = {
     "blocked", "delayed", "waiting", "running", "ended"};
 template <>
-inline constexpr std::array<std::string_view, service::task::kVerdicts>
+inline constexpr std::array<std::string_view, service::task::kVerdictCount>
     kNamesOf<service::task::Verdict> = {
         "none",    "passed",    "skipped", "expected_failure", "unexpected_pass", "failed",
         "crashed", "timed_out", "lost",    "cancelled",        "not_run"};

@@ -34,7 +34,7 @@ class TaskComponentTest : public ::testing::Test {
   }
   AttemptId lease(task::Run& of, TaskNumber task, Worker& to) {
     const Sequence token = of.next_sequence(next());
-    ++to.record->leases;
+    ++to.record->last_lease_number;
     tasks.lease(of, task, to, token, context);
     return {of.number, task, token};
   }

@@ -19,12 +19,12 @@
 namespace quorate::service::task {
 
 inline constexpr Rule kAfterTask = {.text = "Continue after this position in the run."};
-inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return (default: 1000).",
-                                      .word = "count"};
-inline constexpr uint64_t kPageDefault = 1'000;
+inline constexpr Rule kPageLimit = {.text = "Maximum number of items to return (default: 1000).",
+                                    .resp_name = "count"};
+inline constexpr uint64_t kDefaultPageSize = 1'000;
 [[nodiscard]] constexpr uint64_t page_size_for(uint64_t limit) {
   if (limit == 0) {
-    return kPageDefault;
+    return kDefaultPageSize;
   }
   return std::min<uint64_t>(limit, limits::kScanItemsMax);
 }
@@ -53,7 +53,7 @@ struct Wait {
                                      "`ended` is false and the counts are zero.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/end",
-                                 .reply = "outcome",
+                                 .reply_field = "outcome",
                                  .hooks = {.is_empty = true, .subject = true}};
 
   std::string_view run = {};
@@ -80,26 +80,26 @@ struct List {
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = ResourceRole::kName};
-  static constexpr Rule kOfPool = {
+  static constexpr Rule kPoolFilter = {
       .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = ResourceRole::kName};
-  static constexpr Rule kBefore = {
+  static constexpr Rule kCreatedBefore = {
       .text = "Only runs created before this Unix time in milliseconds (created_at_ms)."};
-  static constexpr Rule kWhich = {
+  static constexpr Rule kStateFilter = {
       .text =
           "Which runs to list: all, running, failed, passed or cancelled (default: all). `failed` "
           "includes runs that timed out, and unfinished runs with a failed task."};
 
   std::string_view prefix = {};
   std::string_view pool = {};
-  uint64_t before = 0;
+  uint64_t created_before = 0;
   uint64_t limit = 0;
-  StateFilter which = StateFilter::kAll;
+  StateFilter state_filter = StateFilter::kAll;
   static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
-    io("pool", self.pool, kOfPool);
-    io("before", self.before, kBefore);
-    io("limit", self.limit, kLimitOfPage);
-    io("which", self.which, kWhich);
+    io("pool", self.pool, kPoolFilter);
+    io("before", self.created_before, kCreatedBefore);
+    io("limit", self.limit, kPageLimit);
+    io("which", self.state_filter, kStateFilter);
   }
   [[nodiscard]] RunPage merge(const std::vector<RunPage>& pages) const {
     return merge_pages(
@@ -117,11 +117,12 @@ struct ListResults {
                                  .text = "List the tasks of a run in order, with their results.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/tasks",
-                                 .reply = "tasks"};
-  static constexpr Rule kWhich = {.text =
-                                      "Which tasks to list: all, failed, flaky, waiting, running "
-                                      "or ended (default: all). `failed` includes tasks that "
-                                      "crashed, timed out, were lost, or had a failed dependency."};
+                                 .reply_field = "tasks"};
+  static constexpr Rule kStateFilter = {
+      .text =
+          "Which tasks to list: all, failed, flaky, waiting, running "
+          "or ended (default: all). `failed` includes tasks that "
+          "crashed, timed out, were lost, or had a failed dependency."};
   static constexpr Rule kDetails = {
       .text =
           "Also return each task's output, return value and earlier attempts (default: false)."};
@@ -131,7 +132,7 @@ struct ListResults {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  StateFilter which = StateFilter::kAll;
+  StateFilter state_filter = StateFilter::kAll;
   bool details = false;
   uint64_t after = 0;
   uint64_t limit = 0;
@@ -141,10 +142,10 @@ struct ListResults {
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
-    io("which", self.which, kWhich);
+    io("which", self.state_filter, kStateFilter);
     io("details", self.details, kDetails);
     io("after", self.after, kAfterTask);
-    io("limit", self.limit, kLimitOfPage);
+    io("limit", self.limit, kPageLimit);
     io("payloads", self.payloads, kPayloads);
     io("name", self.name, kName);
   }
@@ -164,30 +165,30 @@ struct ListEvents {
           "last changes. If there are none, wait.",
       .rights = rights::kRead,
       .http = "GET /v1/runs/{run...}/events",
-      .reply = "tasks",
+      .reply_field = "tasks",
       .hooks = {.is_empty = true, .subject = true}};
   static constexpr Rule kAfter = {
       .text = "The last sequence number that was received (default: 0, from the beginning)."};
-  static constexpr Rule kOnlyEnds = {.text = "Only tasks that have ended (default: false)."};
+  static constexpr Rule kOnlyEnded = {.text = "Only tasks that have ended (default: false)."};
   static constexpr Rule kValues = {
       .text = "Also include the return values of the tasks (default: false)."};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   Sequence after = {};
-  bool only_ends = false;
+  bool only_ended = false;
   uint64_t limit = 0;
   bool values = false;
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("after", self.after, kAfter);
-    io("only_ends", self.only_ends, kOnlyEnds);
-    io("limit", self.limit, kLimitOfPage);
+    io("only_ends", self.only_ended, kOnlyEnded);
+    io("limit", self.limit, kPageLimit);
     io("values", self.values, kValues);
   }
   [[nodiscard]] std::string subject() const {
-    return make_wait_key(only_ends ? kAwaitTaskEndEvents : kAwaitEvents, pool, run, after);
+    return make_wait_key(only_ended ? kAwaitTaskEndEvents : kAwaitEvents, pool, run, after);
   }
   [[nodiscard]] static bool is_empty(const EventPage& answer) {
     return answer.tasks.empty() && !answer.ended;
@@ -204,9 +205,9 @@ struct ListWorkers {
                                  .text = "List the workers of all pools, sorted by name.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/workers",
-                                 .reply = "workers",
+                                 .reply_field = "workers",
                                  .hooks = {.merge = true}};
-  static constexpr Rule kOfPool = {
+  static constexpr Rule kPoolFilter = {
       .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = ResourceRole::kName};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,
                                   .text = "Continue after this name."};
@@ -215,9 +216,9 @@ struct ListWorkers {
   std::string_view after = {};
   uint64_t limit = 0;
   static constexpr void fields(auto& self, auto& io) {
-    io("pool", self.pool, kOfPool);
+    io("pool", self.pool, kPoolFilter);
     io("after", self.after, kAfter);
-    io("limit", self.limit, kLimitOfPage);
+    io("limit", self.limit, kPageLimit);
   }
   [[nodiscard]] WorkerPage merge(const std::vector<WorkerPage>& pages) const {
     WorkerPage merged =
@@ -247,7 +248,7 @@ struct Audit {
                                      "and the log entries of that attempt.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/audit",
-                                 .reply = "tasks"};
+                                 .reply_field = "tasks"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
@@ -257,7 +258,7 @@ struct Audit {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("after", self.after, kAfterTask);
-    io("limit", self.limit, kLimitOfPage);
+    io("limit", self.limit, kPageLimit);
   }
   bool operator==(const Audit&) const = default;
 };
@@ -269,7 +270,7 @@ struct History {
       .text = "Show the history of the tests of a suite: durations, failures and flakes.",
       .rights = rights::kRead,
       .http = "GET /v1/suites/{suite...}/tests",
-      .reply = "tests"};
+      .reply_field = "tests"};
   static constexpr Rule kSuite = {.min = 1,
                                   .max = limits::kNameBytesMax,
                                   .text = "The suite name that the runs were created with.",
@@ -290,7 +291,7 @@ struct History {
     io("pool", self.pool, kPool);
     io("flaky", self.flaky, kFlaky);
     io("after", self.after, kAfter);
-    io("limit", self.limit, kLimitOfPage);
+    io("limit", self.limit, kPageLimit);
   }
   bool operator==(const History&) const = default;
 };

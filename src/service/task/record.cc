@@ -7,7 +7,7 @@
 namespace quorate::service::task {
 namespace {
 
-bool is_name_of_record(std::string_view name, size_t max) {
+bool is_valid_name(std::string_view name, size_t max) {
   return !name.empty() && name.size() <= max;
 }
 
@@ -43,8 +43,8 @@ std::string run_key(RecordKind kind, RunNumber run) {
   return key;
 }
 
-std::string unfit_key(RunNumber run, std::string_view worker) {
-  return run_key(RecordKind::kUnfit, run).append(worker);
+std::string unfit_worker_key(RunNumber run, std::string_view worker) {
+  return run_key(RecordKind::kUnfitWorker, run).append(worker);
 }
 
 std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind kind) {
@@ -63,7 +63,7 @@ std::string attempt_key(const AttemptId& attempt) {
 }
 
 std::string test_key(std::string_view pool, std::string_view suite, std::string_view name) {
-  std::string key(1, static_cast<char>(RecordKind::kTest));
+  std::string key(1, static_cast<char>(RecordKind::kTestHistory));
   Writer writer(key);
   writer.bytes(pool);
   writer.bytes(suite);
@@ -81,7 +81,7 @@ void erase_prefix(Table& table, const std::string& prefix) {
 bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
-  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kTest)) {
+  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kTestHistory)) {
     return false;
   }
   parsed_key.kind = static_cast<RecordKind>(kind);
@@ -89,24 +89,24 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
     case RecordKind::kTotals: return reader.done();
     case RecordKind::kTask: return parse_task_key(reader, parsed_key);
     case RecordKind::kWorker:
-    case RecordKind::kTest:
+    case RecordKind::kTestHistory:
       parsed_key.pool = reader.bytes();
-      if (parsed_key.kind == RecordKind::kTest) {
+      if (parsed_key.kind == RecordKind::kTestHistory) {
         parsed_key.suite = reader.bytes();
       } else {
         parsed_key.suite = std::string_view();
       }
       parsed_key.name = reader.rest();
-      return reader.done() && is_name_of_record(parsed_key.pool, limits::kNameBytesMax) &&
-             is_name_of_record(parsed_key.name, limits::kTaskNameBytesMax) &&
+      return reader.done() && is_valid_name(parsed_key.pool, limits::kNameBytesMax) &&
+             is_valid_name(parsed_key.name, limits::kTaskNameBytesMax) &&
              parsed_key.suite.empty() == (parsed_key.kind == RecordKind::kWorker);
     case RecordKind::kRun:
-    case RecordKind::kShared:
-    case RecordKind::kUnfit:
+    case RecordKind::kSharedData:
+    case RecordKind::kUnfitWorker:
       parsed_key.run = RunNumber(__builtin_bswap64(reader.u64()));
       parsed_key.name = reader.rest();
       return reader.done() && !parsed_key.run.none() &&
-             parsed_key.name.empty() == (parsed_key.kind != RecordKind::kUnfit);
+             parsed_key.name.empty() == (parsed_key.kind != RecordKind::kUnfitWorker);
   }
   return false;
 }

@@ -31,10 +31,10 @@ enum class RecordKind : char {
   kTotals = 0,
   kWorker = 1,
   kRun = 2,
-  kShared = 3,
-  kUnfit = 4,
+  kSharedData = 3,
+  kUnfitWorker = 4,
   kTask = 5,
-  kTest = 6,
+  kTestHistory = 6,
 };
 enum class TaskRecordKind : uint8_t { kSpec = 0, kStatus = 1, kAttemptRecord = 2 };
 
@@ -53,10 +53,10 @@ struct ParsedTableKey {
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
-// Returns the table key of a run's record of this kind. If a run has many such records (kUnfit and
-// kTask), returns their common key prefix.
+// Returns the table key of a run's record of this kind. If a run has many such records
+// (kUnfitWorker and kTask), returns their common key prefix.
 [[nodiscard]] std::string run_key(RecordKind kind, RunNumber run);
-[[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
+[[nodiscard]] std::string unfit_worker_key(RunNumber run, std::string_view worker);
 [[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind kind);
 [[nodiscard]] std::string attempt_key(const AttemptId& attempt);
 // Returns the table key of a test's history. Without `name`, returns the prefix of the whole suite.
@@ -72,14 +72,14 @@ struct GroupCounters {
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
   // When too many test histories are stored, a scan picks one to evict. The next scan starts at
-  // this table key; see SuiteHistory::hand().
-  std::string_view hand = {};
+  // this table key; see SuiteHistory::eviction_cursor().
+  std::string_view eviction_cursor = {};
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
     io("attempts", self.attempts);
     io("attempts_lost", self.attempts_lost);
     io("superseded", self.superseded);
-    io("hand", self.hand);
+    io("hand", self.eviction_cursor);
   }
   bool operator==(const GroupCounters&) const = default;
 };
@@ -94,9 +94,9 @@ struct WorkerRecord {
   Duration lease = {};
   Stamp lease_end = {};  // as last logged; heartbeats, which are not logged, extend the lease
   bool draining = false;
-  uint64_t last_take = 0;
-  bool push = false;    // the worker receives tasks without polling; see LeaseTasks::push
-  uint64_t leases = 1;  // number of the worker's newest lease; its first lease gets 2
+  uint64_t last_request_number = 0;
+  bool is_push_mode = false;  // the worker receives tasks without polling; see LeaseTasks::push
+  uint64_t last_lease_number = 1;  // number of the worker's newest lease; its first lease gets 2
   uint64_t done = 0;
   uint64_t failed = 0;
   Stamp registered_at = {};
@@ -112,9 +112,9 @@ struct WorkerRecord {
     io("lease", self.lease);
     io("lease_end", self.lease_end);
     io("draining", self.draining);
-    io("last_take", self.last_take);
-    io("push", self.push);
-    io("leases", self.leases);
+    io("last_take", self.last_request_number);
+    io("push", self.is_push_mode);
+    io("leases", self.last_lease_number);
     io("done", self.done);
     io("failed", self.failed);
     io("registered_at", self.registered_at);
@@ -131,7 +131,7 @@ struct RunSettings {
   Duration time_limit = {};
   uint64_t retries = 0;
   Duration backoff = {};
-  Duration keep = Duration::seconds(86'400);
+  Duration retention = Duration::seconds(86'400);
   std::string_view suite = {};
   Duration seal_after = {};
   static void fields(auto& self, auto& io) {
@@ -141,7 +141,7 @@ struct RunSettings {
     io("time_limit", self.time_limit);
     io("retries", self.retries);
     io("backoff", self.backoff);
-    io("keep", self.keep);
+    io("keep", self.retention);
     io("suite", self.suite);
     io("seal_after", self.seal_after);
   }
@@ -160,11 +160,11 @@ struct RunRecord {
   bool dropped = false;          // the run was deleted; its tasks are still being erased in batches
   uint64_t tasks = 0;
   TaskCounts counts = {};
-  Duration expected_left = {};
+  Duration expected_remaining = {};
   // Worker time used, divided by the run's weight. Within a priority, the run with the smallest
   // value gets the next worker.
-  uint64_t served = 0;
-  Sequence last = {};  // the last number issued by Run::next_sequence()
+  uint64_t weighted_usage = 0;
+  Sequence last_sequence = {};  // the last number issued by Run::next_sequence()
   Stamp created_at = {};
   Stamp ended_at = {};
   Stamp changed_at = {};  // time of the last change, for RunSettings::seal_after
@@ -178,9 +178,9 @@ struct RunRecord {
     io("dropped", self.dropped);
     io("tasks", self.tasks);
     io("counts", self.counts);
-    io("expected_left", self.expected_left);
-    io("served", self.served);
-    io("last", self.last);
+    io("expected_left", self.expected_remaining);
+    io("served", self.weighted_usage);
+    io("last", self.last_sequence);
     io("created_at", self.created_at);
     io("ended_at", self.ended_at);
     io("changed_at", self.changed_at);
@@ -192,27 +192,27 @@ struct UnfitWorkerRecord {
   // A worker can declare itself unable to execute a run's tasks. This is the number of its
   // registration at that time. The worker becomes eligible again when it registers again.
   Sequence instance = {};
-  std::string_view text = {};
+  std::string_view reason = {};
   static void fields(auto& self, auto& io) {
     io("instance", self.instance);
-    io("text", self.text);
+    io("text", self.reason);
   }
   bool operator==(const UnfitWorkerRecord&) const = default;
 };
 
 // The record of one attempt to run a task. The newest attempt is stored in the task's state
-// (TaskStatus::last); each older one has its own record.
+// (TaskStatus::last_attempt); each older one has its own record.
 struct AttemptRecord {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease =
+  uint64_t lease_number =
       0;  // sequence number among the worker's leases; the query FetchAssigned pages by it
   bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;
   bool superseded = false;
   Duration duration = {};
-  uint64_t code = 0;
+  uint64_t exit_code = 0;
   std::string_view message = {};
   std::string_view output = {};
   uint64_t output_size = 0;
@@ -220,13 +220,13 @@ struct AttemptRecord {
   static void fields(auto& self, auto& io) {
     io("token", self.token);
     io("worker", self.worker);
-    io("lease", self.lease);
+    io("lease", self.lease_number);
     io("stopping", self.stopping);
     io("started_at", self.started_at);
     io("verdict", self.verdict);
     io("superseded", self.superseded);
     io("duration", self.duration);
-    io("code", self.code);
+    io("code", self.exit_code);
     io("message", self.message);
     io("output", self.output);
     io("output_size", self.output_size);
@@ -242,39 +242,40 @@ struct TaskStatus {
   uint64_t tries = 0;
   uint64_t failures = 0;
   uint64_t losses = 0;
-  Sequence changed = {};
+  Sequence change_sequence = {};
   // For a task that waits for a retry, the end of its backoff. For a running task, the time at
   // which it times out. Otherwise zero.
-  Stamp until = {};
-  AttemptRecord last = {};
+  Stamp deadline = {};
+  AttemptRecord last_attempt = {};
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("flaky", self.flaky);
     io("tries", self.tries);
     io("failures", self.failures);
     io("losses", self.losses);
-    io("changed", self.changed);
-    io("until", self.until);
-    io("last", self.last);
+    io("changed", self.change_sequence);
+    io("until", self.deadline);
+    io("last", self.last_attempt);
   }
   bool operator==(const TaskStatus&) const = default;
 };
 
 struct TestHistoryRecord {
   static constexpr size_t kResultsMax = 30;
-  Duration expected = {};
+  Duration expected_duration = {};
   uint64_t runs = 0;
   uint64_t failures = 0;
   uint64_t flakes = 0;
-  std::string_view last = {};  // the most recent results, one letter each; see TestHistoryView
-  Stamp at = {};
+  std::string_view recent_results =
+      {};  // the most recent results, one letter each; see TestHistoryView
+  Stamp last_run_at = {};
   static void fields(auto& self, auto& io) {
-    io("expected", self.expected);
+    io("expected", self.expected_duration);
     io("runs", self.runs);
     io("failures", self.failures);
     io("flakes", self.flakes);
-    io("last", self.last);
-    io("at", self.at);
+    io("last", self.recent_results);
+    io("at", self.last_run_at);
   }
   bool operator==(const TestHistoryRecord&) const = default;
 };

@@ -17,7 +17,7 @@ void assign_if_set(const std::optional<T>& from, T& to) {
 
 bool has_same_requirements(const Submit::Task& a, const Submit::Task& b) {
   return a.family == b.family && a.cpu == b.cpu && a.memory == b.memory && a.slots == b.slots &&
-         a.locks == b.locks && a.labels == b.labels && a.alone == b.alone;
+         a.locks == b.locks && a.labels == b.labels && a.is_exclusive == b.is_exclusive;
 }
 
 // Returns the number of tasks that depend on this task, including cancelled ones.
@@ -37,7 +37,7 @@ size_t size_of_task(const Submit::Task& task) {
 // Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
 // Returns that timer's name, which must be a table key. The key of the run's record already names
 // the deadline timer, so this timer borrows the key of the run's shared data.
-std::string cleanup_timer_key(RunNumber run) { return run_key(RecordKind::kShared, run); }
+std::string cleanup_timer_key(RunNumber run) { return run_key(RecordKind::kSharedData, run); }
 
 bool accepts_tasks(const RunRecord& run) {
   return run.state == RunState::kOpen && run.outcome == RunOutcome::kNone;
@@ -64,7 +64,7 @@ Stamp deadline_of(const RunRecord& run) {
     return Stamp::never();
   }
   if (run.state == RunState::kEnded) {
-    return run.ended_at + run.settings.keep;
+    return run.ended_at + run.settings.retention;
   }
   if (run.outcome != RunOutcome::kNone) {
     return Stamp::never();
@@ -106,18 +106,18 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
     return add_tasks(command, context);
   }
   const Submit::Task& task = command.tasks.front();
-  const auto existing = current->by_name.find(task.name);
-  if (existing != current->by_name.end() && current->record->outcome == RunOutcome::kNone) {
+  const auto existing = current->tasks_by_name.find(task.name);
+  if (existing != current->tasks_by_name.end() && current->record->outcome == RunOutcome::kNone) {
     if (scheduler_.task_of(*current, existing->second).spec.payload != task.payload) {
       return Status(Code::kAlreadyExists, "a different task with this id was submitted before");
     }
-    return SubmitResult{.first = existing->second.value(), .known = 1};
+    return SubmitResult{.first_position = existing->second.value(), .duplicates = 1};
   }
   if (!accepts_tasks(*current->record) || current->record->tasks == limits::kTasksPerRunMax) {
     // A rejected command must change nothing, so check first that the new run will accept the task.
     RETURN_IF_ERROR(check_tasks(nullptr, command, 1, 0));
     RETURN_IF_ERROR(check_shared_data_fits(nullptr, command.settings));
-    RETURN_IF_ERROR(scheduler_.check_room_for_run(context));
+    RETURN_IF_ERROR(scheduler_.check_run_capacity(context));
     rotate_rolling_run(*current, context);
   }
   return add_tasks(command, context);
@@ -153,15 +153,16 @@ void RunLifecycle::rotate_rolling_run(Run& run, const ApplyContext& context) {
 Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& context) {
   const Run* const existing = scheduler_.find_run(command.pool, command.run);
   const uint64_t existing_count = existing == nullptr ? 0 : existing->record->tasks;
-  const uint64_t first = command.first == 0 ? existing_count + 1 : command.first;
-  if (first > existing_count + 1) {
+  const uint64_t first_position =
+      command.first_position == 0 ? existing_count + 1 : command.first_position;
+  if (first_position > existing_count + 1) {
     return Status(Code::kPreconditionFailed, "tasks are missing before position " +
-                                                 std::to_string(first) + ": the run has " +
+                                                 std::to_string(first_position) + ": the run has " +
                                                  std::to_string(existing_count));
   }
   const size_t duplicate_count =
-      std::min<uint64_t>(command.tasks.size(), existing_count + 1 - first);
-  RETURN_IF_ERROR(check_tasks(existing, command, first, duplicate_count));
+      std::min<uint64_t>(command.tasks.size(), existing_count + 1 - first_position);
+  RETURN_IF_ERROR(check_tasks(existing, command, first_position, duplicate_count));
   RETURN_IF_ERROR(check_shared_data_fits(existing, command.settings));
   const Result<Run*> created = find_or_create_run(command.pool, command.run, context);
   RETURN_IF_ERROR(created);
@@ -171,25 +172,26 @@ Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& contex
     // Fair scheduling prefers the run that has used the least worker time. A run that had no
     // waiting tasks may have used far less than the others, and would now starve them. So raise its
     // usage to the lowest usage among the competing runs of the same priority.
-    const uint64_t rank = run.rank();
-    const auto first_of_rank = run.pool->run_queue.lower_bound({.rank = rank});
-    if (first_of_rank != run.pool->run_queue.end() && first_of_rank->rank == rank) {
-      run.record->served = std::max(run.record->served, first_of_rank->weighted_usage);
+    const uint64_t rank = run.priority_rank();
+    const auto first_of_rank = run.pool->run_queue.lower_bound({.priority_rank = rank});
+    if (first_of_rank != run.pool->run_queue.end() && first_of_rank->priority_rank == rank) {
+      run.record->weighted_usage =
+          std::max(run.record->weighted_usage, first_of_rank->weighted_usage);
     }
   }
   for (size_t at = duplicate_count; at < command.tasks.size(); ++at) {
-    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first + at)), command.tasks[at]);
+    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first_position + at)), command.tasks[at]);
   }
-  if (command.last && run.record->state == RunState::kOpen) {
+  if (command.seals_run && run.record->state == RunState::kOpen) {
     run.record->state = RunState::kSealed;
   }
   advance_run(run, context);
-  return SubmitResult{first, command.tasks.size() - duplicate_count, duplicate_count};
+  return SubmitResult{first_position, command.tasks.size() - duplicate_count, duplicate_count};
 }
 
 // Checks that the command's tasks can be added to the run. `duplicate_count` is the number of
 // leading tasks that the run already has; they are skipped.
-Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t first,
+Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t first_position,
                                  size_t duplicate_count) const {
   const uint64_t added = command.tasks.size() - duplicate_count;
   if (added == 0) {
@@ -200,7 +202,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
                   "the run accepts no more tasks: it was sealed, or has ended. Choose another "
                   "name, or drop the old run first");
   }
-  if (first + command.tasks.size() - 1 > limits::kTasksPerRunMax) {
+  if (first_position + command.tasks.size() - 1 > limits::kTasksPerRunMax) {
     return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
   }
   size_t bytes = 0;
@@ -214,9 +216,9 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
     }
     for (const auto* const dependencies : {&task.after, &task.after_success}) {
       for (const TaskNumber dependency : *dependencies) {
-        if (dependency.value() >= first + at) {
+        if (dependency.value() >= first_position + at) {
           return Status(Code::kInvalidArgument,
-                        "task " + std::to_string(first + at) + " waits for task " +
+                        "task " + std::to_string(first_position + at) + " waits for task " +
                             std::to_string(dependency.value()) + ", which must come before it");
         }
         ++dependent_counts[dependency];
@@ -224,7 +226,8 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
     }
   }
   for (const auto& [number, count] : dependent_counts) {
-    if (count + (run == nullptr ? 0 : count_dependents(*run, number)) > limits::kTaskFollowersMax) {
+    if (count + (run == nullptr ? 0 : count_dependents(*run, number)) >
+        limits::kTaskDependentsMax) {
       return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
                                               std::to_string(number.value()) +
                                               ": let them wait for an intermediate task");
@@ -247,12 +250,12 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
   return Status::success();
 }
 
-// Checks that the table has room for `update.shared`, the data that workers receive with each task
-// of the run. The check always passes if the data does not grow.
+// Checks that the table has room for `update.shared_data`, the data that workers receive with each
+// task of the run. The check always passes if the data does not grow.
 Status RunLifecycle::check_shared_data_fits(const Run* run, const SettingsUpdate& update) const {
-  const size_t size = update.shared.value_or("").size();
+  const size_t size = update.shared_data.value_or("").size();
   const auto old_data =
-      run == nullptr ? std::nullopt : table_.find(run_key(RecordKind::kShared, run->number));
+      run == nullptr ? std::nullopt : table_.find(run_key(RecordKind::kSharedData, run->number));
   const size_t old_size = old_data.value_or("").size();
   if (size > old_size && !scheduler_.has_capacity(size - old_size)) {
     return Status(Code::kQuotaExceeded,
@@ -276,14 +279,14 @@ void RunLifecycle::configure(Run& run, const SettingsUpdate& update) {
   assign_if_set(update.time_limit, settings.time_limit);
   assign_if_set(update.retries, settings.retries);
   assign_if_set(update.backoff, settings.backoff);
-  assign_if_set(update.keep, settings.keep);
+  assign_if_set(update.retention, settings.retention);
   assign_if_set(update.suite, settings.suite);
   assign_if_set(update.seal_after, settings.seal_after);
   run.record = OwnedVerb<RunRecord>(record);
   run.join_run_queue();
   update_timers(run);
-  if (update.shared.has_value()) {
-    table_.put(run_key(RecordKind::kShared, run.number), *update.shared);
+  if (update.shared_data.has_value()) {
+    table_.put(run_key(RecordKind::kSharedData, run.number), *update.shared_data);
   }
 }
 
@@ -317,18 +320,19 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
     return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
   }
   const RunSettings& settings = old->record->settings;
-  Submit submit = {.run = name,
-                   .pool = command.pool,
-                   .last = true,
-                   .settings = {.priority = settings.priority,
-                                .weight = settings.weight,
-                                .failures_max = settings.failures_max,
-                                .time_limit = settings.time_limit,
-                                .retries = settings.retries,
-                                .backoff = settings.backoff,
-                                .keep = settings.keep,
-                                .suite = settings.suite,
-                                .shared = table_.find(run_key(RecordKind::kShared, old->number))}};
+  Submit submit = {
+      .run = name,
+      .pool = command.pool,
+      .seals_run = true,
+      .settings = {.priority = settings.priority,
+                   .weight = settings.weight,
+                   .failures_max = settings.failures_max,
+                   .time_limit = settings.time_limit,
+                   .retries = settings.retries,
+                   .backoff = settings.backoff,
+                   .retention = settings.retention,
+                   .suite = settings.suite,
+                   .shared_data = table_.find(run_key(RecordKind::kSharedData, old->number))}};
   size_t dependency_count = 0;
   for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
     Result<Submit::Task> task = task_to_retry(*old, number);
@@ -366,8 +370,8 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
     for (const TaskNumber dependency : *dependencies) {
       const TaskStatus task_status = scheduler_.task_status_of(run.number, dependency);
       const bool has_ended = task_status.state == TaskState::kEnded;
-      if (!has_ended ||
-          (dependencies == &task.spec.after_success && !is_success(task_status.last.verdict))) {
+      if (!has_ended || (dependencies == &task.spec.after_success &&
+                         !is_success(task_status.last_attempt.verdict))) {
         return Status(Code::kPreconditionFailed,
                       task_label + " needs task " + std::to_string(dependency.value()) +
                           ", which has not " + (has_ended ? "succeeded" : "ended"));
@@ -384,7 +388,7 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
     const Result<const Run*> found = scheduler_.find_run_with_task(command.pool, command.name);
     RETURN_IF_ERROR(found);
     const std::string run_name((*found)->record->name);
-    return run(Cancel{run_name, command.pool, {(*found)->by_name.find(command.name)->second}},
+    return run(Cancel{run_name, command.pool, {(*found)->tasks_by_name.find(command.name)->second}},
                context);
   }
   Run* const run = scheduler_.find_run(command.pool, command.run);
@@ -478,14 +482,14 @@ bool RunLifecycle::purge(Run& run) {
     (void)parse_key(first.key(), parsed_key);
     tasks_.erase(run, parsed_key.task);
   }
-  erase_prefix(table_, run_key(RecordKind::kUnfit, run.number));
+  erase_prefix(table_, run_key(RecordKind::kUnfitWorker, run.number));
   if (run.has_cleanup_timer) {
     timers_.remove(Stamp(), cleanup_timer_key(run.number));
   }
   if (run.deadline != Stamp::never()) {
     timers_.remove(run.deadline, run_key(RecordKind::kRun, run.number));
   }
-  table_.erase(run_key(RecordKind::kShared, run.number));
+  table_.erase(run_key(RecordKind::kSharedData, run.number));
   scheduler_.remove(run);
   return true;
 }
@@ -520,7 +524,7 @@ void RunLifecycle::end_restore() {
   for (const auto& [number, run] : scheduler_.runs()) {
     Run& restored = *scheduler_.find_run(number);
     update_timers(restored);
-    scheduler_.summarize(restored);
+    scheduler_.update_summary(restored);
   }
 }
 

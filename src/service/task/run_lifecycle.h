@@ -52,7 +52,7 @@ class RunLifecycle {
   // Seals and renames the rolling run. Its unfinished tasks continue.
   void rotate_rolling_run(Run& run, const ApplyContext& context);
   void configure(Run& run, const SettingsUpdate& update);
-  [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
+  [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first_position,
                                    size_t duplicate_count) const;
   [[nodiscard]] Status check_shared_data_fits(const Run* run, const SettingsUpdate& update) const;
   // Returns the definition of a task, so that it can be run again. Fails if the task has not ended,

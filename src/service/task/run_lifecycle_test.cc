@@ -30,9 +30,9 @@ class RunLifecycleTest : public TaskComponentTest {
 TEST_F(RunLifecycleTest, resubmitted_tasks_are_deduplicated_and_gaps_in_task_numbers_are_refused) {
   EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = three})),
             (SubmitResult{1, 3, 0}));
-  EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .first = 3, .tasks = three})),
+  EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .first_position = 3, .tasks = three})),
             (SubmitResult{3, 2, 1}));
-  EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .first = 7, .tasks = three})),
+  EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .first_position = 7, .tasks = three})),
             Code::kPreconditionFailed);
   EXPECT_EQ(refusal_of(apply(Submit{.run = "new", .tasks = {{.after = {TaskNumber(1)}}}})),
             Code::kInvalidArgument);
@@ -48,11 +48,11 @@ TEST_F(RunLifecycleTest, a_cancelled_run_has_background_work_until_its_last_task
   EXPECT_EQ(refusal_of(apply(Drop{.run = "r"})), Code::kPreconditionFailed);
   work(2);
   EXPECT_EQ(run.record->state, RunState::kEnded);
-  EXPECT_EQ(due.next(), context.at + run.record->settings.keep);
+  EXPECT_EQ(due.next(), context.at + run.record->settings.retention);
 }
 
 TEST_F(RunLifecycleTest, a_dropped_run_frees_its_name_at_once_and_its_records_incrementally) {
-  apply(Submit{.run = "r", .tasks = three, .settings = {.shared = "text"}});
+  apply(Submit{.run = "r", .tasks = three, .settings = {.shared_data = "text"}});
   apply(Cancel{.run = "r"});
   apply(Drop{.run = "r"}, 2);
   EXPECT_EQ(scheduler.find_run(kDefaultPool, "r"), nullptr);

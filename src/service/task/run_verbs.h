@@ -54,21 +54,21 @@ struct SettingsUpdate {
       .example = "10"};
   static constexpr Rule kFailures = {
       .text = "Cancel the run after this many failed tasks (default: 0, never).", .example = "1"};
-  static constexpr Rule kLimit = {.text = "Cancel the run after this time (default: 0, never).",
-                                  .example = R"("1h")"};
+  static constexpr Rule kTimeLimit = {.text = "Cancel the run after this time (default: 0, never).",
+                                      .example = R"("1h")"};
   static constexpr Rule kRetries = {.max = limits::kTaskRetriesMax,
                                     .text = "Retry a failed task this many times (default: 0).",
                                     .example = "2"};
   static constexpr Rule kBackoff = {
       .text = "Delay before the first retry, doubled for each further retry (default: 0).",
       .example = R"("1s")"};
-  static constexpr Rule kKeep = {
+  static constexpr Rule kRetention = {
       .text = "Remove the run this long after it has ended (default: 1d).", .example = R"("1d")"};
   static constexpr Rule kSuite = {
       .max = limits::kNameBytesMax,
       .text = "Name of the suite under which task durations are recorded; empty: do not record.",
       .example = R"("backend")"};
-  static constexpr Rule kShared = {
+  static constexpr Rule kSharedData = {
       .max = limits::kTaskSharedBytesMax,
       .text = "Data that all tasks share; workers receive it with each task.",
       .example = R"("{\"folder\":\"/src\"}")"};
@@ -83,29 +83,29 @@ struct SettingsUpdate {
   std::optional<Duration> time_limit = {};
   std::optional<uint64_t> retries = {};
   std::optional<Duration> backoff = {};
-  std::optional<Duration> keep = {};
+  std::optional<Duration> retention = {};
   std::optional<std::string_view> suite = {};
-  std::optional<std::string_view> shared = {};
+  std::optional<std::string_view> shared_data = {};
   std::optional<Duration> seal_after = {};
   static constexpr void fields(auto& self, auto& io) {
     io("priority", self.priority, kPriority);
     io("weight", self.weight, kWeight);
     io("failures_max", self.failures_max, kFailures);
-    io("time_limit", self.time_limit, kLimit);
+    io("time_limit", self.time_limit, kTimeLimit);
     io("retries", self.retries, kRetries);
     io("backoff", self.backoff, kBackoff);
-    io("keep", self.keep, kKeep);
+    io("keep", self.retention, kRetention);
     io("suite", self.suite, kSuite);
-    io("shared", self.shared, kShared);
+    io("shared", self.shared_data, kSharedData);
     io("seal_after", self.seal_after, kSealAfter);
   }
   bool operator==(const SettingsUpdate&) const = default;
 };
 
-// Adds tasks to a run, and creates the run if necessary. `first` is the position that the first
-// task should get in the run. With `first`, the command is idempotent, because tasks whose
-// positions are already taken are skipped. Without it, the tasks are appended, and a safe retry
-// needs an idempotency key.
+// Adds tasks to a run, and creates the run if necessary. `first_position` is the position that the
+// first task should get in the run. With `first_position`, the command is idempotent, because tasks
+// whose positions are already taken are skipped. Without it, the tasks are appended, and a safe
+// retry needs an idempotency key.
 struct Submit {
   using Answer = SubmitResult;
   static constexpr Verb kVerb = {
@@ -113,7 +113,7 @@ struct Submit {
       .text = "Add tasks to a run, all or none. The run is created if it does not exist.",
       .rights = rights::kWrite,
       .http = "POST /v1/runs/{run...}/tasks",
-      .reply = "added",
+      .reply_field = "added",
       .cli_text = "{added} added",
       .version = 1,
       .levels = {0, kTaskPriorityLevel},
@@ -147,30 +147,31 @@ struct Submit {
     static constexpr Rule kLocks = {
         .max = limits::kTaskRequirementsMax,
         .text = "Lock names. Tasks of a pool that share a lock never run at the same time.",
-        .item_rule = &kNeedName};
+        .item_rule = &kRequirementName};
     static constexpr Rule kLabels = {
         .max = limits::kTaskRequirementsMax,
         .text = "Only a worker that has all of these labels may run the task.",
-        .item_rule = &kNeedName};
-    static constexpr Rule kAlone = {
+        .item_rule = &kRequirementName};
+    static constexpr Rule kExclusive = {
         .text = "Run no other task on the same worker at the same time (default: false).",
         .example = "false"};
     static constexpr Rule kAfter = {
         .max = limits::kTaskDependenciesMax,
         .text = "Positions of earlier tasks that must end before this task starts.",
         .item_rule = &kPosition};
-    static constexpr Rule kNeeds = {
+    static constexpr Rule kAfterSuccess = {
         .max = limits::kTaskDependenciesMax,
         .text = "Positions of earlier tasks. This task runs only if all of them succeed.",
         .item_rule = &kPosition};
-    static constexpr Rule kExpected = {.text =
-                                           "Expected duration (default: estimated from the suite's "
-                                           "history). The longest tasks start first.",
-                                       .example = R"("2s")"};
-    static constexpr Rule kLimit = {
+    static constexpr Rule kExpectedDuration = {
+        .text =
+            "Expected duration (default: estimated from the suite's "
+            "history). The longest tasks start first.",
+        .example = R"("2s")"};
+    static constexpr Rule kTimeLimit = {
         .text = "Time limit after which the worker stops the task (default: 0, none).",
         .example = R"("5m")"};
-    static constexpr Rule kOwnRetries = {
+    static constexpr Rule kTaskRetries = {
         .max = limits::kTaskRetriesMax,
         .text = "Retry the task this many times if it fails (default: the setting of the run).",
         .example = "0"};
@@ -178,7 +179,7 @@ struct Submit {
         .max = limits::kTaskArgumentsBytesMax,
         .text = "Display text that distinguishes the task from others with the same name.",
         .example = R"("a.png, 100")"};
-    static constexpr Rule kOwnPriority = {
+    static constexpr Rule kTaskPriority = {
         .max = 1'000'000'000,
         .text = "Within the run, tasks with a larger number start first (default: 0).",
         .example = "0",
@@ -192,10 +193,10 @@ struct Submit {
     std::vector<ResourceAmount> slots = {};
     std::vector<std::string_view> locks = {};
     std::vector<std::string_view> labels = {};
-    bool alone = false;
+    bool is_exclusive = false;
     std::vector<TaskNumber> after = {};
     std::vector<TaskNumber> after_success = {};
-    Duration expected = {};
+    Duration expected_duration = {};
     Duration time_limit = {};
     std::optional<uint64_t> retries = {};
     std::string_view arguments = {};
@@ -209,34 +210,35 @@ struct Submit {
       io("slots", self.slots, kSlots);
       io("locks", self.locks, kLocks);
       io("labels", self.labels, kLabels);
-      io("alone", self.alone, kAlone);
+      io("alone", self.is_exclusive, kExclusive);
       io("after", self.after, kAfter);
-      io("after_success", self.after_success, kNeeds);
-      io("expected", self.expected, kExpected);
-      io("time_limit", self.time_limit, kLimit);
-      io("retries", self.retries, kOwnRetries);
+      io("after_success", self.after_success, kAfterSuccess);
+      io("expected", self.expected_duration, kExpectedDuration);
+      io("time_limit", self.time_limit, kTimeLimit);
+      io("retries", self.retries, kTaskRetries);
       io("arguments", self.arguments, kArguments);
-      io("priority", self.priority, kOwnPriority);
+      io("priority", self.priority, kTaskPriority);
     }
     bool operator==(const Task&) const = default;
   };
-  static constexpr Rule kFirst = {.max = limits::kTasksPerRunMax,
-                                  .text =
-                                      "Position of the first of these tasks in the run, starting "
-                                      "at 1 (default: 0, append them).",
-                                  .example = "1"};
+  static constexpr Rule kFirstPosition = {
+      .max = limits::kTasksPerRunMax,
+      .text =
+          "Position of the first of these tasks in the run, starting "
+          "at 1 (default: 0, append them).",
+      .example = "1"};
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
                                   .text = "The tasks, in order: up to 1,000."};
-  static constexpr Rule kLast = {
+  static constexpr Rule kSealsRun = {
       .text = "No more tasks will follow, so the run ends after its last task (default: false).",
       .example = "true"};
   static constexpr Rule kRolling = {.internal = true};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  uint64_t first = 0;
+  uint64_t first_position = 0;
   std::vector<Task> tasks = {};
-  bool last = false;
+  bool seals_run = false;
   SettingsUpdate settings = {};
   // Set for a submission to kRollingRun. Its task is deduplicated by name, and opens a new run if
   // the current one accepts no more tasks.
@@ -244,14 +246,14 @@ struct Submit {
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
-    io("first", self.first, kFirst);
+    io("first", self.first_position, kFirstPosition);
     io("tasks", self.tasks, kTasks);
-    io("last", self.last, kLast);
+    io("last", self.seals_run, kSealsRun);
     io("", self.settings);
     io("rolling", self.is_rolling, kRolling);
   }
   [[nodiscard]] FieldError error() const {
-    if (is_rolling && (run != kRollingRun || tasks.size() != 1 || first != 0)) {
+    if (is_rolling && (run != kRollingRun || tasks.size() != 1 || first_position != 0)) {
       return {Code::kInvalidArgument, "a rolling submission must append one task to 'tasks'"};
     }
     size_t bytes = 0;
@@ -279,8 +281,8 @@ struct Configure {
       .text = "Change the settings of a run, or create it without tasks.",
       .rights = rights::kWrite,
       .http = "PUT /v1/runs/{run...}",
-      .word = "set",
-      .reply = "ok",
+      .command_name = "set",
+      .reply_field = "ok",
       .cli_text = "{created?made:changed}"};
 
   std::string_view run = {};
@@ -302,7 +304,7 @@ struct Cancel {
                                  .text = "Cancel a run, or some of its tasks.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/cancel",
-                                 .reply = "count",
+                                 .reply_field = "count",
                                  .cli_text = "cancelled {count}",
                                  .version = 1,
                                  .levels = {0, kTaskPriorityLevel},
@@ -349,7 +351,7 @@ struct Rerun {
                                      "settings. The old run keeps its verdicts.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/runs/{run...}/retry",
-                                 .reply = "run",
+                                 .reply_field = "run",
                                  .cli_text = "{run}",
                                  .may_grow = true};
   static constexpr Rule kTasks = {.min = 1,
@@ -376,7 +378,7 @@ struct Drop {
                                  .text = "Remove a run that has ended, with its results.",
                                  .rights = rights::kAdmin,
                                  .http = "DELETE /v1/runs/{run...}",
-                                 .reply = "ok",
+                                 .reply_field = "ok",
                                  .cli_text = "removed",
                                  .hooks = {.need = true}};
 

@@ -9,7 +9,7 @@ namespace quorate::service::task {
 namespace {
 
 std::string_view worker_to_avoid(const TaskStatus& task_status) {
-  return task_status.tries == 0 ? std::string_view() : task_status.last.worker;
+  return task_status.tries == 0 ? std::string_view() : task_status.last_attempt.worker;
 }
 
 void describe_numbers(std::string& text, const auto&... numbers) {
@@ -100,7 +100,7 @@ void Run::dequeue_task(const Task& task, RequirementClass& requirement_class) {
 
 void Run::join_run_queue() {
   if (!is_queued && waiting > 0 && record->outcome == RunOutcome::kNone) {
-    pool->run_queue.insert({rank(), record->served, number});
+    pool->run_queue.insert({priority_rank(), record->weighted_usage, number});
     is_queued = true;
     ++pool->change_count;
   }
@@ -108,7 +108,7 @@ void Run::join_run_queue() {
 
 void Run::leave_run_queue() {
   if (std::exchange(is_queued, false)) {
-    pool->run_queue.erase({rank(), record->served, number});
+    pool->run_queue.erase({priority_rank(), record->weighted_usage, number});
   }
 }
 
@@ -117,12 +117,13 @@ void Run::leave_run_queue() {
 // duration replaces the estimate.
 void Run::charge_usage(const Submit::Task& task, Duration elapsed, Duration previous_estimate) {
   const uint64_t cpus = std::max<uint64_t>(task.cpu, 1);
-  const auto units = [&](Duration time) {
+  const auto weighted_usage_of = [&](Duration time) {
     return static_cast<uint64_t>(capped_duration(time).micros()) * cpus / record->settings.weight;
   };
   leave_run_queue();
-  uint64_t& usage = record->served;
-  usage = usage + units(elapsed) - std::min(usage, units(previous_estimate));
+  uint64_t& usage = record->weighted_usage;
+  usage =
+      usage + weighted_usage_of(elapsed) - std::min(usage, weighted_usage_of(previous_estimate));
   join_run_queue();
 }
 
@@ -136,7 +137,7 @@ void Run::reserve_resources(TaskNumber task, const AttemptRecord& attempt,
   ++worker.task_count;
   if (batch.requirement_class == nullptr) {
     batch.requirement_class = &requirement_class;
-    batch.lease_number = attempt.lease;
+    batch.lease_number = attempt.lease_number;
     pool->set_cpu_used(worker, worker.cpu_used + requirement_class.requirements.cpu);
     worker.reserve(requirement_class.requirements);
     pool->locks.insert(requirement_class.requirements.locks.begin(),
@@ -181,7 +182,7 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
 // previous number plus one if that is larger. The numbers thus increase strictly, even if one log
 // entry needs several.
 Sequence Run::next_sequence(const ApplyContext& context) {
-  Sequence& last = record->last;
+  Sequence& last = record->last_sequence;
   last = std::max(last.next(), Sequence(context.index.value()));
   return last;
 }
@@ -277,7 +278,8 @@ Result<const Run*> SchedulerIndex::find_run_with_task(std::string_view pool_name
     for (auto at = pool->runs_by_name.lower_bound(kRollingRun);
          at != pool->runs_by_name.end() && at->first.starts_with(kRollingRun); ++at) {
       const Run& run = runs_.at(at->second);
-      if (run.by_name.contains(task_name) && (newest == nullptr || newest->number < run.number)) {
+      if (run.tasks_by_name.contains(task_name) &&
+          (newest == nullptr || newest->number < run.number)) {
         newest = &run;
       }
     }
@@ -329,7 +331,7 @@ Result<Run*> SchedulerIndex::find_or_create_run(std::string_view pool, std::stri
   if (name.starts_with(kClosedRunPrefix)) {
     return Status(Code::kInvalidArgument, "names that begin with 'tasks-closed-' are reserved");
   }
-  RETURN_IF_ERROR(check_room_for_run(context));
+  RETURN_IF_ERROR(check_run_capacity(context));
   Run& run =
       add_run(++mutable_totals().last_run,
               {.pool = pool, .name = name, .created_at = context.at, .changed_at = context.at});
@@ -337,7 +339,7 @@ Result<Run*> SchedulerIndex::find_or_create_run(std::string_view pool, std::stri
   return &run;
 }
 
-Status SchedulerIndex::check_room_for_run(const ApplyContext& context) const {
+Status SchedulerIndex::check_run_capacity(const ApplyContext& context) const {
   constexpr uint8_t kRunEvictionLevel = 3;
   const bool can_evict = context.level >= kRunEvictionLevel && !ended_runs_.empty();
   if (runs_.size() >= limits::kTaskRunsMax && !can_evict) {
@@ -346,7 +348,7 @@ Status SchedulerIndex::check_room_for_run(const ApplyContext& context) const {
   return Status::success();
 }
 
-void SchedulerIndex::summarize(Run& run) {
+void SchedulerIndex::update_summary(Run& run) {
   const RunRecord& record = *run.record;
   subtract(std::exchange(run.summed_counts, record.counts), task_counts_);
   add_up(record.counts, task_counts_);
@@ -415,7 +417,7 @@ void SchedulerIndex::mark_dirty(Worker& worker) {
 void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
   for (Run* const run : dirty_runs_) {
     run->is_dirty = false;
-    summarize(*run);
+    update_summary(*run);
     table_.put(run_key(RecordKind::kRun, run->number), encode_record(*run->record));
   }
   for (Worker* const worker : dirty_workers_) {
@@ -424,7 +426,7 @@ void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
   }
   if (std::exchange(are_totals_dirty_, false)) {
     GroupCounters totals = totals_;
-    totals.hand = eviction_cursor;
+    totals.eviction_cursor = eviction_cursor;
     table_.put(totals_key(), encode_record(totals));
   }
   dirty_runs_.clear();
@@ -444,7 +446,7 @@ void SchedulerIndex::clear() {
 
 void SchedulerIndex::restore(const GroupCounters& totals) {
   totals_ = totals;
-  totals_.hand = {};  // the view would dangle: it points into the snapshot data
+  totals_.eviction_cursor = {};  // the view would dangle: it points into the snapshot data
 }
 
 bool SchedulerIndex::restore(const ParsedTableKey& parsed_key, std::string_view record) {
@@ -452,7 +454,7 @@ bool SchedulerIndex::restore(const ParsedTableKey& parsed_key, std::string_view 
     return restore_run(parsed_key.run, record);
   }
   Run* const run = find_run(parsed_key.run);
-  if (run == nullptr || parsed_key.kind == RecordKind::kShared) {
+  if (run == nullptr || parsed_key.kind == RecordKind::kSharedData) {
     return run != nullptr;
   }
   UnfitWorkerRecord unfit;
@@ -474,7 +476,7 @@ bool SchedulerIndex::restore_run(RunNumber number, std::string_view record) {
   stored.counts = {.attempts = stored.counts.attempts,
                    .attempts_lost = stored.counts.attempts_lost,
                    .superseded = stored.counts.superseded};
-  stored.expected_left = {};
+  stored.expected_remaining = {};
   const Run& run = add_run(number, stored);
   return stored.dropped || run.pool->runs_by_name.emplace(stored.name, run.number).second;
 }
@@ -495,7 +497,7 @@ std::string SchedulerIndex::debug_string() const {
       text += lock;
     }
     for (const RunSortKey& sort_key : pool.run_queue) {
-      add(sort_key.rank, sort_key.weighted_usage, sort_key.run.value());
+      add(sort_key.priority_rank, sort_key.weighted_usage, sort_key.run.value());
     }
     for (const auto& [name, worker] : pool.workers) {
       text += name + encode_record(*worker.record);
@@ -558,7 +560,7 @@ void SchedulerIndex::check_invariants() const {
     for (const auto& [name, worker] : pool.workers) {
       ASSERT(worker.running() == worker.attempts().size());
       ASSERT(worker.batches.size() <= 1 ||
-             !worker.batches.begin()->second.requirement_class->requirements.alone);
+             !worker.batches.begin()->second.requirement_class->requirements.is_exclusive);
     }
   }
 }

@@ -39,7 +39,7 @@ struct Requirements {
   std::vector<ResourceAmount> slots = {};
   std::vector<std::string_view> locks = {};
   std::vector<std::string_view> labels = {};
-  bool alone = false;
+  bool is_exclusive = false;
   static void fields(auto& self, auto& io) {
     io("family", self.family);
     io("cpu", self.cpu);
@@ -47,13 +47,13 @@ struct Requirements {
     io("slots", self.slots);
     io("locks", self.locks);
     io("labels", self.labels);
-    io("alone", self.alone);
+    io("alone", self.is_exclusive);
   }
 };
 
 [[nodiscard]] inline std::string requirements_key(const Submit::Task& task) {
   return encode_record(Requirements{task.family, task.cpu, task.memory, task.slots, task.locks,
-                                    task.labels, task.alone});
+                                    task.labels, task.is_exclusive});
 }
 
 // A task as read from the table. Its views are valid until the table changes.
@@ -83,8 +83,8 @@ struct TaskSortKey {
   uint64_t inverted_duration = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
   [[nodiscard]] static TaskSortKey of(TaskNumber task, const Submit::Task& spec) {
-    return {~static_cast<uint32_t>(spec.priority), spec.expected > Duration(),
-            ~static_cast<uint64_t>(spec.expected.micros()), task};
+    return {~static_cast<uint32_t>(spec.priority), spec.expected_duration > Duration(),
+            ~static_cast<uint64_t>(spec.expected_duration.micros()), task};
   }
   auto operator<=>(const TaskSortKey&) const = default;
 };
@@ -129,7 +129,7 @@ struct Run {
   std::map<Sequence, TaskNumber> unfinished_by_sequence =
       {};  // like `ended_by_sequence`, for unfinished tasks
   // The newest task with each name. Only kRollingRun and its predecessors have this index.
-  std::unordered_map<std::string, TaskNumber, TaskNameHash, std::equal_to<>> by_name = {};
+  std::unordered_map<std::string, TaskNumber, TaskNameHash, std::equal_to<>> tasks_by_name = {};
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
   // running. They keep their resources and locks until the worker confirms the exit.
   std::set<std::pair<TaskNumber, Sequence>> stopping = {};
@@ -147,7 +147,7 @@ struct Run {
 
   void index_name(const Task& task) {
     if (record->name == kRollingRun || record->name.starts_with(kClosedRunPrefix)) {
-      by_name.insert_or_assign(std::string(task.spec.name), task.number);
+      tasks_by_name.insert_or_assign(std::string(task.spec.name), task.number);
     }
   }
   // enqueue_task() adds a task to the run's queues of waiting tasks (`wait_queues`), and
@@ -156,13 +156,13 @@ struct Run {
   void enqueue_task(const Task& task, RequirementClass& requirement_class);
   void dequeue_task(const Task& task, RequirementClass& requirement_class);
   // join_run_queue() adds the run to the scheduling queue (Pool::run_queue), and leave_run_queue()
-  // removes it. The queue is sorted by priority and by used worker time (`served`), so remove the
-  // run before changing either.
+  // removes it. The queue is sorted by priority and by used worker time (`weighted_usage`), so
+  // remove the run before changing either.
   void join_run_queue();
   void leave_run_queue();
-  // Adds `elapsed` to the run's used worker time (RunRecord::served), on which fair scheduling is
-  // based. A task is charged an estimate when it starts. To correct the estimate later, pass it as
-  // `previous_estimate`, which is subtracted.
+  // Adds `elapsed` to the run's used worker time (RunRecord::weighted_usage), on which fair
+  // scheduling is based. A task is charged an estimate when it starts. To correct the estimate
+  // later, pass it as `previous_estimate`, which is subtracted.
   void charge_usage(const Submit::Task& task, Duration elapsed, Duration previous_estimate);
   // reserve_resources() reserves the worker resources and the locks of an attempt;
   // release_resources() releases them.
@@ -178,7 +178,7 @@ struct Run {
   // required dependency has failed or, once the run has been stopped, any unfinished task.
   [[nodiscard]] std::optional<TaskNumber> next_task_to_abort() const;
   // The sort key for the priority: a higher priority has a smaller rank.
-  [[nodiscard]] uint64_t rank() const {
+  [[nodiscard]] uint64_t priority_rank() const {
     return SettingsUpdate::kPriority.max - record->settings.priority;
   }
 };
@@ -196,7 +196,8 @@ struct Run {
 // process, so the whole batch reserves only the resources of a single task.
 struct LeasedBatch {
   const RequirementClass* requirement_class = nullptr;
-  uint64_t lease_number = 0;  // counts the leases granted to this worker; see AttemptRecord::lease
+  uint64_t lease_number =
+      0;  // counts the leases granted to this worker; see AttemptRecord::lease_number
   std::set<TaskNumber> tasks = {};
 };
 
@@ -220,7 +221,7 @@ struct Worker {
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
   uint64_t task_count = 0;  // the tasks of all batches
   bool is_dirty = false;
-  mutable uint64_t idle_at_change =
+  mutable uint64_t change_count_when_idle =
       0;  // value of Pool::change_count when a search last found nothing
 
   // reserve() and release() track the use of memory and named resources. Pool::set_cpu_used()
@@ -253,7 +254,7 @@ struct Worker {
 // The sort key that decides which run of a pool gets the next free worker. Runs are ordered by
 // priority, highest first, and then by used worker time divided by weight, lowest first.
 struct RunSortKey {
-  uint64_t rank = 0;  // Run::rank()
+  uint64_t priority_rank = 0;  // Run::priority_rank()
   uint64_t weighted_usage = 0;
   RunNumber run = {};
   auto operator<=>(const RunSortKey&) const = default;
@@ -284,7 +285,7 @@ struct Pool {
   void set_cpu_used(Worker& worker, uint64_t cpu_used) {
     push_workers.erase(worker.capacity_key());
     worker.cpu_used = cpu_used;
-    if (worker.record->push) {
+    if (worker.record->is_push_mode) {
       push_workers.insert(worker.capacity_key());
     }
   }
@@ -320,15 +321,16 @@ class SchedulerIndex {
     return totals_;
   }
   // Writes all dirty records to the table. `eviction_cursor` is the cursor for evicting old test
-  // histories (SuiteHistory::hand()); it is saved in the GroupCounters record.
+  // histories (SuiteHistory::eviction_cursor()); it is saved in the GroupCounters record.
   void save_dirty(std::string_view eviction_cursor);
   // Updates task_counts() and oldest_ended_run() after a change of the run. save_dirty() calls it.
-  void summarize(Run& run);
+  void update_summary(Run& run);
   void bump_wake_count() { ++wake_count_; }
 
   void clear();
   void restore(const GroupCounters& totals);
-  // Restores a kRun, kShared or kUnfit record from a snapshot. Returns false if it is malformed.
+  // Restores a kRun, kSharedData or kUnfit record from a snapshot. Returns false if it is
+  // malformed.
   [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
 
   [[nodiscard]] Run* find_run(RunNumber number);
@@ -363,7 +365,7 @@ class SchedulerIndex {
 
   // Fails at the limit of runs. From format level 3 on, an ended run can make room instead: the
   // caller of find_or_create_run() must then drop oldest_ended_run().
-  [[nodiscard]] Status check_room_for_run(const ApplyContext& context) const;
+  [[nodiscard]] Status check_run_capacity(const ApplyContext& context) const;
   // Returns the run that ended first and is not dropped. REQUIRES: there is one.
   [[nodiscard]] Run& oldest_ended_run() { return runs_.at(ended_runs_.begin()->second); }
 
@@ -394,7 +396,8 @@ class SchedulerIndex {
   std::map<RunNumber, Run> runs_;
   std::set<std::pair<Stamp, RunNumber>> ended_runs_;  // by RunRecord::ended_at; none is dropped
   TaskCounts task_counts_;
-  GroupCounters totals_;  // GroupCounters::hand is left empty here; save_dirty() fills it in
+  GroupCounters
+      totals_;  // GroupCounters::eviction_cursor is left empty here; save_dirty() fills it in
   size_t worker_count_ = 0;
   uint64_t wake_count_ = 0;
   bool are_totals_dirty_ =

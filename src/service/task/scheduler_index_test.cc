@@ -19,14 +19,15 @@ class SchedulerIndexTest : public ::testing::Test {
 TEST_F(SchedulerIndexTest, scheduler_changes_are_written_to_the_state_table_only_on_save) {
   task::Run& run = make("r");
   scheduler.mark_dirty(run);
-  run.record->served = 7;
+  run.record->weighted_usage = 7;
   EXPECT_EQ(table.size(), 0u);
   scheduler.save_dirty("hand");
   scheduler.check_invariants();
-  EXPECT_EQ(decode_record<RunRecord>(*table.find(run_key(RecordKind::kRun, run.number))).served,
-            7u);
+  EXPECT_EQ(
+      decode_record<RunRecord>(*table.find(run_key(RecordKind::kRun, run.number))).weighted_usage,
+      7u);
   EXPECT_EQ(decode_record<GroupCounters>(*table.find(totals_key())),
-            (GroupCounters{.last_run = run.number, .hand = "hand"}));
+            (GroupCounters{.last_run = run.number, .eviction_cursor = "hand"}));
   EXPECT_TRUE(scheduler.has_capacity(1'000 - table.bytes()));
   EXPECT_FALSE(scheduler.has_capacity(1'001 - table.bytes()));
 }
@@ -77,15 +78,15 @@ TEST_F(SchedulerIndexTest, invalid_records_are_refused) {
     return scheduler.restore({.kind = RecordKind::kRun, .run = RunNumber(number)},
                              encode_record(record));
   };
-  EXPECT_FALSE(scheduler.restore({.kind = RecordKind::kShared, .run = RunNumber(1)}, ""));
+  EXPECT_FALSE(scheduler.restore({.kind = RecordKind::kSharedData, .run = RunNumber(1)}, ""));
   EXPECT_FALSE(restores(1, {.name = "r"}));
   EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.priority = 10}}));
   EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.weight = 0}}));
   EXPECT_TRUE(restores(1, {.pool = "p", .name = "r"}));
   EXPECT_TRUE(restores(2, {.pool = "p", .name = "r", .dropped = true}));
   EXPECT_FALSE(restores(3, {.pool = "p", .name = "r"})) << "the name is taken";
-  EXPECT_FALSE(
-      scheduler.restore({.kind = RecordKind::kUnfit, .name = "w", .run = RunNumber(1)}, "\xff"));
+  EXPECT_FALSE(scheduler.restore(
+      {.kind = RecordKind::kUnfitWorker, .name = "w", .run = RunNumber(1)}, "\xff"));
 }
 
 }  // namespace

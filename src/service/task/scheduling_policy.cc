@@ -83,7 +83,7 @@ class CandidateSearch {
     const uint64_t skipped = random < kRandomPickThreshold ? random % pool_.run_queue.size() : 0;
     auto run_key_it = std::next(pool_.run_queue.begin(), static_cast<ptrdiff_t>(skipped));
     charge_steps(skipped / 4);
-    for (size_t workers_left = pool_.run_queue.size(); workers_left > 0; --workers_left) {
+    for (size_t runs_left = pool_.run_queue.size(); runs_left > 0; --runs_left) {
       if (const std::optional<ChosenTask> choice =
               best_task_in(scheduler_.runs().at(run_key_it->run))) {
         return choice;
@@ -96,7 +96,7 @@ class CandidateSearch {
 
   // Returns true if there is a task, or the search has run out of steps. Unlike best_task(), this
   // function does not visit the runs that have no fitting shape.
-  [[nodiscard]] bool may_have_any() {
+  [[nodiscard]] bool may_have_runnable_task() {
     return is_exhausted() || std::ranges::any_of(matching_classes_, [this](const auto& entry) {
              return std::ranges::any_of(entry.second->runs, [&](RunNumber number) {
                charge_steps(2 + entry.first.size() / 32);
@@ -140,7 +140,7 @@ class CandidateSearch {
   }
 
   [[nodiscard]] std::optional<ChosenTask> best_task_in(const Run& run) {
-    std::optional<TaskSortKey> first;
+    std::optional<TaskSortKey> best_key;
     ChosenTask choice = {.run = run.number};
     for (const auto& [key, queue] : run.wait_queues) {
       charge_steps(2);
@@ -150,13 +150,13 @@ class CandidateSearch {
       }
       for (const auto& [avoided_worker, tasks] : queue) {
         if (may_run_on_worker(run, *found->second, avoided_worker) &&
-            (!first.has_value() || *tasks.begin() < *first)) {
-          first = *tasks.begin();
-          choice = {run.number, first->task, found->second, avoided_worker.empty()};
+            (!best_key.has_value() || *tasks.begin() < *best_key)) {
+          best_key = *tasks.begin();
+          choice = {run.number, best_key->task, found->second, avoided_worker.empty()};
         }
       }
     }
-    if (!first.has_value()) {
+    if (!best_key.has_value()) {
       return std::nullopt;
     }
     return choice;
@@ -177,7 +177,7 @@ std::optional<ChosenTask> choose_task(const SchedulerIndex& scheduler, const Wor
   const std::optional<ChosenTask> choice =
       CandidateSearch(scheduler, worker, steps, steps_max).best_task();
   if (!choice.has_value() && steps < steps_max) {
-    worker.idle_at_change = worker.pool->change_count;
+    worker.change_count_when_idle = worker.pool->change_count;
   }
   return choice;
 }
@@ -186,14 +186,14 @@ std::optional<ChosenTask> choose_task(const SchedulerIndex& scheduler, const Wor
 // until the pool changes. A search that is too long for this function is left to the worker's next
 // LeaseTasks command, which can yield, and which caches its result too.
 bool may_have_work(const SchedulerIndex& scheduler, const Worker& worker) {
-  if (worker.idle_at_change == worker.pool->change_count) {
+  if (worker.change_count_when_idle == worker.pool->change_count) {
     return false;
   }
   uint64_t steps = 0;
-  const bool may_have =
-      CandidateSearch(scheduler, worker, steps, kQuickSearchStepsMax).may_have_any();
-  worker.idle_at_change = may_have ? 0 : worker.pool->change_count;
-  return may_have;
+  const bool may_have_task =
+      CandidateSearch(scheduler, worker, steps, kQuickSearchStepsMax).may_have_runnable_task();
+  worker.change_count_when_idle = may_have_task ? 0 : worker.pool->change_count;
+  return may_have_task;
 }
 
 // Builds a batch from the chosen task and the tasks that follow it in the run. Consecutive tasks
@@ -209,20 +209,20 @@ std::vector<TaskNumber> build_batch(const SchedulerIndex& scheduler, const Chose
       run.wait_queues.find(choice.requirement_class->key)->second.find("")->second;
   const uint64_t target_batch_count = kBatchesPerProcessor * std::max<uint64_t>(run.pool->cpu, 1);
   const Duration duration_max =
-      std::clamp(run.record->expected_left / static_cast<int64_t>(target_batch_count),
+      std::clamp(run.record->expected_remaining / static_cast<int64_t>(target_batch_count),
                  kBatchDurationMin, kBatchDurationMax);
   const uint64_t unestimated_max =
       std::clamp<uint64_t>(run.waiting / target_batch_count, 1, kUnestimatedTasksMax);
   const Submit::Task first = scheduler.task_of(run, choice.task).spec;
-  Duration total_duration = first.expected;
+  Duration total_duration = first.expected_duration;
   size_t bytes = first.name.size() + first.payload.size();
   uint64_t unestimated = total_duration == Duration() ? 1 : 0;
   const uint64_t end = std::min(run.record->tasks, choice.task.value() + kBatchCandidatesMax);
   for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < max; ++next) {
     const Submit::Task task = scheduler.task_of(run, next).spec;
-    total_duration = total_duration + task.expected;
+    total_duration = total_duration + task.expected_duration;
     bytes += task.name.size() + task.payload.size();
-    if (task.expected == Duration()) {
+    if (task.expected_duration == Duration()) {
       ++unestimated;
     }
     if (task.family != choice.requirement_class->requirements.family ||
@@ -241,8 +241,10 @@ size_t lease_response_bytes(const SchedulerIndex& scheduler, const AttemptId& at
   const size_t bytes =
       scheduler.table().find(task_key(attempt.run, attempt.task, TaskRecordKind::kSpec))->size();
   if (runs.insert(attempt.run).second) {
-    return bytes +
-           scheduler.table().find(run_key(RecordKind::kShared, attempt.run)).value_or("").size();
+    return bytes + scheduler.table()
+                       .find(run_key(RecordKind::kSharedData, attempt.run))
+                       .value_or("")
+                       .size();
   }
   return bytes;
 }
@@ -273,7 +275,7 @@ NewLeases leases_after(const SchedulerIndex& scheduler, const Worker& worker, Se
 }
 
 LeaseResult make_lease_result(const SchedulerIndex& scheduler, const NewLeases& leases) {
-  LeaseResult result{.last = Sequence(leases.last_lease)};
+  LeaseResult result{.last_lease_sequence = Sequence(leases.last_lease)};
   std::set<RunNumber> seen;
   for (const AttemptId& attempt : leases.attempts) {
     const Run& run = scheduler.runs().at(attempt.run);
@@ -281,7 +283,8 @@ LeaseResult make_lease_result(const SchedulerIndex& scheduler, const NewLeases& 
     result.tasks.push_back({attempt, task.spec.name, task.spec.payload, task.task_status.tries - 1,
                             task.spec.time_limit});
     if (seen.insert(attempt.run).second) {
-      const auto shared_data = scheduler.table().find(run_key(RecordKind::kShared, attempt.run));
+      const auto shared_data =
+          scheduler.table().find(run_key(RecordKind::kSharedData, attempt.run));
       result.runs.push_back(
           {attempt.run, run.record->name, shared_data.value_or(std::string_view())});
     }

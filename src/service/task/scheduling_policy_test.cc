@@ -18,9 +18,9 @@ class TaskChoice : public TaskComponentTest {
 };
 
 TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_fits) {
-  add(run, {.expected = Duration::seconds(1)});
-  const TaskNumber longer = add(run, {.expected = Duration::seconds(2)});
-  add(run, {.cpu = 3, .expected = Duration::seconds(3)});
+  add(run, {.expected_duration = Duration::seconds(1)});
+  const TaskNumber longer = add(run, {.expected_duration = Duration::seconds(2)});
+  add(run, {.cpu = 3, .expected_duration = Duration::seconds(3)});
   const TaskNumber unknown = add(run);
   EXPECT_EQ(chosen_for(worker), unknown);
   lease(run, unknown, worker);
@@ -31,7 +31,7 @@ TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kWillRetry);
   EXPECT_EQ(chosen_for(worker), task);
   Worker& other = make_worker("v", 1);
   EXPECT_EQ(chosen_for(worker), TaskNumber());
@@ -51,7 +51,7 @@ TEST_F(TaskChoice, an_idle_worker_sees_each_new_task) {
 
 TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
-    add(run, {.family = family, .expected = Duration::millis(1)});
+    add(run, {.family = family, .expected_duration = Duration::millis(1)});
   }
   const ChosenTask choice = *choose_task(scheduler, worker, steps);
   EXPECT_EQ(build_batch(scheduler, choice, 10).size(), 3u);
@@ -61,14 +61,14 @@ TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
 TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   Worker& large = make_worker("v", 3);
   lease(run, add(run), large);
-  const Sequence known(large.record->leases);
+  const Sequence known(large.record->last_lease_number);
   const AttemptId fresh = lease(run, add(run, {.name = "fresh"}), large);
   const AttemptId cancelled = lease(run, add(run), large);
   (void)tasks.abort_task(run, cancelled.task, Verdict::kCancelled, next());
   const LeaseResult result = make_lease_result(scheduler, leases_after(scheduler, large, known));
   ASSERT_EQ(result.tasks.size(), 1u);
   EXPECT_EQ(result.tasks[0].attempt, fresh);
-  EXPECT_EQ(result.last, Sequence(large.record->leases));
+  EXPECT_EQ(result.last_lease_sequence, Sequence(large.record->last_lease_number));
 }
 
 }  // namespace

@@ -53,7 +53,7 @@ Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
 
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
-  const RenewedLeases renewed(command.heard);
+  const RenewedLeases renewed(command.live_workers);
   RunDueResult result;
   for (; result.count < command.limit && runs_.has_steps_left() && worker_commands_.may_search() &&
          timers_.next() <= through;
@@ -92,7 +92,7 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const {
+ExpiryDecision State::expiry_decision(Stamp now, const HeartbeatView& heartbeats) const {
   const auto lease_of = [this](std::string_view item) {
     ParsedTableKey parsed_key;
     (void)parse_key(item, parsed_key);
@@ -105,7 +105,7 @@ ExpiryDecision State::due_step(Stamp now, const HeartbeatView& heartbeats) const
                                 kService, heartbeats, lease_of);
 }
 
-void State::subjects(const Query& query, std::vector<std::string>& out) const {
+void State::append_renewed_leases(const Query& query, std::vector<std::string>& out) const {
   if (const Heartbeat* const heartbeat = std::get_if<Heartbeat>(&query)) {
     const Worker* const worker = scheduler_.find_worker(heartbeat->pool, heartbeat->worker);
     if (worker != nullptr &&
@@ -115,7 +115,7 @@ void State::subjects(const Query& query, std::vector<std::string>& out) const {
   }
 }
 
-bool State::has_subject(std::string_view subject) const { return table_.find(subject).has_value(); }
+bool State::has_lease(std::string_view subject) const { return table_.find(subject).has_value(); }
 
 // ---- snapshots and invariants ------------------------------------------------------------------
 
@@ -145,15 +145,15 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       GroupCounters totals;
       const bool is_valid = read_value(record, totals);
       scheduler_.restore(totals);
-      suites_.restore_eviction_cursor(totals.hand);
+      suites_.restore_eviction_cursor(totals.eviction_cursor);
       return is_valid;
     }
     case RecordKind::kWorker: return worker_commands_.restore(parsed_key, record);
     case RecordKind::kRun:
-    case RecordKind::kShared:
-    case RecordKind::kUnfit: return scheduler_.restore(parsed_key, record);
+    case RecordKind::kSharedData:
+    case RecordKind::kUnfitWorker: return scheduler_.restore(parsed_key, record);
     case RecordKind::kTask: return tasks_.restore(parsed_key, record);
-    case RecordKind::kTest: return suites_.restore(record);
+    case RecordKind::kTestHistory: return suites_.restore(record);
   }
   return false;
 }
@@ -200,21 +200,22 @@ std::string_view stop_reason_of(const RunRecord& run) {
 // Returns the failure message of an attempt. A worker that stops a task for a timeout always
 // reports a message. A timeout without a message therefore came from the cluster's own deadline
 // (result_deadline() in task_lifecycle.cc).
-std::string_view message_of(const AttemptRecord& last) {
-  if (last.verdict == Verdict::kTimedOut && last.message.empty()) {
+std::string_view message_of(const AttemptRecord& attempt_record) {
+  if (attempt_record.verdict == Verdict::kTimedOut && attempt_record.message.empty()) {
     return "its worker did not stop it in time";
   }
-  return last.message;
+  return attempt_record.message;
 }
 
-TaskResult result_of(const AttemptId& attempt, const AttemptRecord& last, bool with_details) {
-  return {.attempt = last.token.none() ? AttemptId() : attempt,
-          .verdict = last.verdict,
-          .duration = last.duration,
-          .code = last.code,
-          .message = message_of(last),
-          .output = with_details ? last.output : std::string_view(),
-          .output_size = last.output_size};
+TaskResult result_of(const AttemptId& attempt, const AttemptRecord& attempt_record,
+                     bool with_details) {
+  return {.attempt = attempt_record.token.none() ? AttemptId() : attempt,
+          .verdict = attempt_record.verdict,
+          .duration = attempt_record.duration,
+          .exit_code = attempt_record.exit_code,
+          .message = message_of(attempt_record),
+          .output = with_details ? attempt_record.output : std::string_view(),
+          .output_size = attempt_record.output_size};
 }
 
 bool matches_filter(const TaskView& task, ListResults::StateFilter filter) {
@@ -261,14 +262,15 @@ RunView view_of(const SchedulerIndex& scheduler, const Run& run, WaitExplainer& 
                   .weight = record.settings.weight,
                   .tasks = record.tasks,
                   .counts = record.counts,
-                  .expected_left = record.expected_left,
+                  .expected_remaining = record.expected_remaining,
                   .created_at = record.created_at,
                   .ended_at = record.ended_at,
-                  .waits = explainer.explain(run)};
+                  .wait_reasons = explainer.explain(run)};
   for (const auto& [worker, instance] : run.refusing_workers) {
-    view.unfit.push_back(
-        decode_record<UnfitWorkerRecord>(*scheduler.table().find(unfit_key(run.number, worker)))
-            .text);
+    view.worker_refusals.push_back(
+        decode_record<UnfitWorkerRecord>(
+            *scheduler.table().find(unfit_worker_key(run.number, worker)))
+            .reason);
   }
   return view;
 }
@@ -305,7 +307,8 @@ Answer answer_query(const SchedulerIndex& scheduler, const List& query) {
     const auto created = static_cast<uint64_t>(record.created_at.millis());
     if (record.dropped || !record.name.starts_with(query.prefix) ||
         (!query.pool.empty() && record.pool != query.pool) ||
-        (query.before != 0 && created >= query.before) || !matches_filter(record, query.which)) {
+        (query.created_before != 0 && created >= query.created_before) ||
+        !matches_filter(record, query.state_filter)) {
       continue;
     }
     if (page.runs.size() >= page_size_for(query.limit) &&
@@ -323,7 +326,7 @@ Answer answer_query(const SchedulerIndex& scheduler, const List& query) {
 TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& task,
                  bool with_details) {
   const TaskStatus& task_status = task.task_status;
-  const AttemptRecord& last = task_status.last;
+  const AttemptRecord& last = task_status.last_attempt;
   const bool is_blocked = run.blocked.contains(task.number) || run.unrunnable.contains(task.number);
   TaskView view = {
       .task = task.number,
@@ -331,12 +334,12 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
       .state = is_blocked ? TaskState::kBlocked : task_status.state,
       .flaky = task_status.flaky,
       .tries = task_status.tries,
-      .sequence = task_status.changed,
+      .sequence = task_status.change_sequence,
       .worker = last.worker,
       .started_at = last.started_at,
       .result = result_of({run.number, task.number, last.token}, last, with_details),
       .arguments = task.spec.arguments,
-      .retry_at = task_status.state == TaskState::kDelayed ? task_status.until : Stamp()};
+      .retry_at = task_status.state == TaskState::kDelayed ? task_status.deadline : Stamp()};
   if (const Worker* const worker = scheduler.find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }
@@ -349,8 +352,8 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
   for (Table::Cursor cursor = scheduler.table().at_or_after(attempt_prefix);
        cursor.valid() && cursor.key().starts_with(attempt_prefix); cursor.next()) {
     const AttemptRecord other = decode_record<AttemptRecord>(cursor.record());
-    view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
-                           other.superseded, other.worker, other.started_at});
+    view.other_attempts.push_back({result_of({run.number, task.number, other.token}, other, true),
+                                   other.superseded, other.worker, other.started_at});
   }
   return view;
 }
@@ -370,7 +373,7 @@ OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Ta
   if (blocked == run.blocked.end()) {
     return explainer
         .explain(run, run.pool->requirement_classes.find(requirements_key(task.spec))->second)
-        .why;
+        .reason;
   }
   const bool is_singular = blocked->second == 1;
   if (task.spec.after.size() + task.spec.after_success.size() > kListedDependenciesMax) {
@@ -394,9 +397,9 @@ OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Ta
 // The total size of the variable-length fields of a task.
 size_t size_of(const TaskView& task) {
   size_t bytes = task.name.size() + task.arguments.size() + task.payload.size() +
-                 task.why.text.size() + task.result.message.size() + task.result.output.size() +
-                 task.result.value.size();
-  for (const AttemptView& other : task.others) {
+                 task.wait_reason.text.size() + task.result.message.size() +
+                 task.result.output.size() + task.result.value.size();
+  for (const AttemptView& other : task.other_attempts) {
     bytes += other.result.message.size() + other.result.output.size();
   }
   return bytes;
@@ -407,10 +410,10 @@ Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query
   const Result<const Run*> found = scheduler.find_run_with_task(query.pool, query.name);
   RETURN_IF_ERROR(found);
   const Run* const run = *found;
-  const Task task = scheduler.task_of(*run, run->by_name.find(query.name)->second);
+  const Task task = scheduler.task_of(*run, run->tasks_by_name.find(query.name)->second);
   explainer.reset_work_limit();
   TaskView view = view_of(scheduler, *run, task, query.details);
-  view.why = explain_wait(scheduler, *run, task, explainer);
+  view.wait_reason = explain_wait(scheduler, *run, task, explainer);
   view.payload = query.payloads ? task.spec.payload : std::string_view();
   return TaskPage{.tasks = {std::move(view)}};
 }
@@ -434,8 +437,8 @@ Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
     }
     const Task task = scheduler.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
     TaskView view = view_of(scheduler, *run, task, query.details);
-    if (matches_filter(view, query.which)) {
-      view.why = explain_wait(scheduler, *run, task, explainer);
+    if (matches_filter(view, query.state_filter)) {
+      view.wait_reason = explain_wait(scheduler, *run, task, explainer);
       view.payload = query.payloads ? task.spec.payload : std::string_view();
       bytes += size_of(view);
       page.tasks.push_back(std::move(view));
@@ -453,17 +456,18 @@ Answer answer_query(const SchedulerIndex& scheduler, const ListEvents& query) {
   size_t bytes = 0;
   // Ended and unfinished tasks are indexed separately. Merge both indexes by sequence number.
   auto ended = run->ended_by_sequence.upper_bound(query.after);
-  auto changed = query.only_ends ? run->unfinished_by_sequence.end()
-                                 : run->unfinished_by_sequence.upper_bound(query.after);
-  while (page.tasks.size() < page_size_for(query.limit) && bytes <= limits::kScanBytesMax &&
-         (ended != run->ended_by_sequence.end() || changed != run->unfinished_by_sequence.end())) {
+  auto unfinished = query.only_ended ? run->unfinished_by_sequence.end()
+                                     : run->unfinished_by_sequence.upper_bound(query.after);
+  while (
+      page.tasks.size() < page_size_for(query.limit) && bytes <= limits::kScanBytesMax &&
+      (ended != run->ended_by_sequence.end() || unfinished != run->unfinished_by_sequence.end())) {
     const bool is_from_ended =
-        changed == run->unfinished_by_sequence.end() ||
-        (ended != run->ended_by_sequence.end() && ended->first < changed->first);
-    const TaskNumber number = is_from_ended ? (ended++)->second : (changed++)->second;
+        unfinished == run->unfinished_by_sequence.end() ||
+        (ended != run->ended_by_sequence.end() && ended->first < unfinished->first);
+    const TaskNumber number = is_from_ended ? (ended++)->second : (unfinished++)->second;
     const Task task = scheduler.task_of(*run, number);
     TaskView& view = page.tasks.emplace_back(view_of(scheduler, *run, task, false));
-    view.result.value = query.values ? task.task_status.last.value : std::string_view();
+    view.result.value = query.values ? task.task_status.last_attempt.value : std::string_view();
     bytes += size_of(view);
   }
   page.ended = run->record->state == RunState::kEnded && ended == run->ended_by_sequence.end();
@@ -490,9 +494,9 @@ Answer answer_query(const SchedulerIndex& scheduler, const Audit& query) {
     const bool has_ended = task_status.state == TaskState::kEnded;
     AuditEntry entry = {.task = number, .tries = task_status.tries};
     if (has_ended) {
-      entry.verdict = task_status.last.verdict;
-      entry.token = task_status.last.token;
-      entry.counted = task_status.changed;
+      entry.verdict = task_status.last_attempt.verdict;
+      entry.token = task_status.last_attempt.token;
+      entry.verdict_index = task_status.change_sequence;
     }
     const std::string attempt_prefix =
         task_key(run->number, number, TaskRecordKind::kAttemptRecord);
@@ -561,17 +565,18 @@ Answer answer_query(const SchedulerIndex& scheduler, const Heartbeat& query) {
   RETURN_IF_ERROR(found);
   const Worker& worker = **found;
   HeartbeatResult heartbeat_result = {.draining = worker.record->draining};
-  for (const AttemptId& attempt : query.held) {
+  for (const AttemptId& attempt : query.held_attempts) {
     const auto batch = worker.batches.find({attempt.run, attempt.token});
     if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
         scheduler.is_stopping(attempt)) {
-      heartbeat_result.stop.push_back(attempt);
+      heartbeat_result.attempts_to_stop.push_back(attempt);
     }
   }
   for (const AttemptId& attempt : worker.attempts()) {
     if (scheduler.is_stopping(attempt) &&
-        std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
-      heartbeat_result.stop.push_back(attempt);
+        std::find(query.held_attempts.begin(), query.held_attempts.end(), attempt) ==
+            query.held_attempts.end()) {
+      heartbeat_result.attempts_to_stop.push_back(attempt);
     }
   }
   return heartbeat_result;
@@ -615,7 +620,7 @@ Answer State::query(const Query& query, Stamp) const {
 
 // Returns nonzero if a client that waits on `subject` (a run or a worker) should be woken. A
 // subject that no longer exists counts as ready, so that the client gets an error.
-uint64_t State::ready(std::string_view subject) const {
+uint64_t State::ready_count(std::string_view subject) const {
   Reader reader(subject);
   const auto kind = static_cast<char>(reader.u8());
   const std::string_view pool = reader.bytes();

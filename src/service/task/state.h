@@ -63,7 +63,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns 1 if the event that a blocked client waits for has happened, and otherwise 0. `subject`
   // describes the event; see subject_of().
-  [[nodiscard]] uint64_t ready(std::string_view subject) const;
+  [[nodiscard]] uint64_t ready_count(std::string_view subject) const;
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return scheduler_.wake_count(); }
@@ -73,9 +73,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
 
   [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] ExpiryDecision due_step(Stamp now, const HeartbeatView& heartbeats) const;
-  void subjects(const Query& query, std::vector<std::string>& out) const;
-  [[nodiscard]] bool has_subject(std::string_view subject) const;
+  [[nodiscard]] ExpiryDecision expiry_decision(Stamp now, const HeartbeatView& heartbeats) const;
+  void append_renewed_leases(const Query& query, std::vector<std::string>& out) const;
+  [[nodiscard]] bool has_lease(std::string_view subject) const;
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze() { return table_.freeze(); }
   void restore_begin() override;

@@ -38,7 +38,7 @@ Enum value_named(std::string_view name) {
 }
 
 std::string_view option_text(const Line& line, std::string_view option) {
-  return line.has(option) ? line.option(option) : std::string_view();
+  return line.has_option(option) ? line.option(option) : std::string_view();
 }
 
 // Splits an option "a,b".
@@ -67,7 +67,7 @@ bool is_set(const Line& line, std::string_view word) {
 
 template <class T>
 std::optional<T> given(const Line& line, std::string_view option) {
-  if (!line.has(option)) {
+  if (!line.has_option(option)) {
     return std::nullopt;
   }
   if constexpr (std::same_as<T, Duration>) {
@@ -91,8 +91,9 @@ class TaskScript final : public MachineScript<State> {
       return why(line.arg(0));
     }
     if (line.verb == "ready") {
-      return text(machine().ready(make_wait_key(line.arg(0).front(), kDefaultPool, line.arg(1),
-                                                Sequence(line.option_number("after", 0)))));
+      return text(
+          machine().ready_count(make_wait_key(line.arg(0).front(), kDefaultPool, line.arg(1),
+                                              Sequence(line.option_number("after", 0)))));
     }
     if (const std::optional<Query> query = make_query(line)) {
       return shown(ask(*query));
@@ -105,7 +106,7 @@ class TaskScript final : public MachineScript<State> {
   std::string work(const Line& line) {
     std::map<uint64_t, uint64_t> tasks;
     for (uint64_t left = line.arg_number(1); left > 0; --left) {
-      const Answer answer = apply(LeaseTasks{.worker = line.arg(0), .number = ++takes_});
+      const Answer answer = apply(LeaseTasks{.worker = line.arg(0), .request_number = ++takes_});
       for (const LeasedTask& lease : std::get<LeaseResult>(answer).tasks) {
         const AttemptId attempt = lease.attempt;  // the next command invalidates the answer's views
         ++tasks[attempt.run.value()];
@@ -124,13 +125,14 @@ class TaskScript final : public MachineScript<State> {
   std::string why(std::string_view run) {
     std::string printed;
     const Answer info = ask(Info{.run = run});
-    for (const WaitReason& wait_reason : std::get<RunView>(info).waits) {
+    for (const WaitReason& wait_reason : std::get<RunView>(info).wait_reasons) {
       printed += text(wait_reason.tasks) + (wait_reason.is_stuck ? " stuck: " : " wait: ") +
-                 wait_reason.why.text + "\n";
+                 wait_reason.reason.text + "\n";
     }
-    const Answer page = ask(ListResults{.run = run, .which = ListResults::StateFilter::kWaiting});
+    const Answer page =
+        ask(ListResults{.run = run, .state_filter = ListResults::StateFilter::kWaiting});
     for (const TaskView& task : std::get<TaskPage>(page).tasks) {
-      printed += "  " + std::string(task.name) + ": " + task.why.text + "\n";
+      printed += "  " + std::string(task.name) + ": " + task.wait_reason.text + "\n";
     }
     return printed + "end";
   }
@@ -144,17 +146,17 @@ class TaskScript final : public MachineScript<State> {
             .time_limit = given<Duration>(line, "run_limit"),
             .retries = given<uint64_t>(line, "retries"),
             .backoff = given<Duration>(line, "backoff"),
-            .keep = given<Duration>(line, "keep"),
+            .retention = given<Duration>(line, "keep"),
             .suite = given<std::string_view>(line, "suite"),
-            .shared = given<std::string_view>(line, "shared"),
+            .shared_data = given<std::string_view>(line, "shared"),
             .seal_after = given<Duration>(line, "seal_after")};
   }
 
   // submit RUN TASK... [last] [alone]. The options apply to all the tasks.
   static Command submit(const Line& line) {
     Submit submit{.run = line.arg(0),
-                  .first = line.option_number("first", 0),
-                  .last = is_set(line, "last"),
+                  .first_position = line.option_number("first", 0),
+                  .seals_run = is_set(line, "last"),
                   .settings = plan_of(line)};
     for (size_t at = 1; at < line.args.size(); ++at) {
       if (line.args[at] == "last" || line.args[at] == "alone") {
@@ -168,28 +170,28 @@ class TaskScript final : public MachineScript<State> {
                               .slots = slots_of(line),
                               .locks = list_of(line, "locks"),
                               .labels = list_of(line, "labels"),
-                              .alone = is_set(line, "alone"),
+                              .is_exclusive = is_set(line, "alone"),
                               .after = tasks_of(line, "after"),
                               .after_success = tasks_of(line, "needs"),
-                              .expected = duration_of(line, "expected"),
+                              .expected_duration = duration_of(line, "expected"),
                               .time_limit = duration_of(line, "limit"),
                               .priority = line.option_number("own_priority", 0)});
     }
     return submit;
   }
   static std::vector<ResourceAmount> slots_of(const Line& line) {
-    return line.has("gpu") ? std::vector<ResourceAmount>{{"gpu", line.option_number("gpu")}}
-                           : std::vector<ResourceAmount>();
+    return line.has_option("gpu") ? std::vector<ResourceAmount>{{"gpu", line.option_number("gpu")}}
+                                  : std::vector<ResourceAmount>();
   }
 
   // By default, the worker claims to hold all tasks that it has taken and not yet reported.
   Command parse_take(const Line& line) {
     LeaseTasks take{.worker = line.arg(0),
-                    .number = line.option_number("number", ++takes_),
+                    .request_number = line.option_number("number", ++takes_),
                     .limit = line.option_number("limit", 1),
                     .push = is_set(line, "push")};
-    if (!line.has("held")) {
-      take.held.assign(held_[line.arg(0)].begin(), held_[line.arg(0)].end());
+    if (!line.has_option("held")) {
+      take.held_attempts.assign(held_[line.arg(0)].begin(), held_[line.arg(0)].end());
     }
     taker_ = line.arg(0);
     return take;
@@ -205,7 +207,7 @@ class TaskScript final : public MachineScript<State> {
                                 .duration = duration_of(line, "time"),
                                 .message = option_text(line, "message"),
                                 .value = option_text(line, "value"),
-                                .is_final = line.has("final")});
+                                .is_final = line.has_option("final")});
       forget(attempt);
     }
     return report;
@@ -258,8 +260,9 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "return") {
       const AttemptId attempt = attempt_of(line.arg(0));
       forget(attempt);
-      return ReturnTasks{
-          .attempts = {attempt}, .unfit = line.has("unfit"), .reason = option_text(line, "unfit")};
+      return ReturnTasks{.attempts = {attempt},
+                         .refuses_runs = line.has_option("unfit"),
+                         .reason = option_text(line, "unfit")};
     }
     if (line.verb == "report") {
       return report(line);
@@ -281,12 +284,12 @@ class TaskScript final : public MachineScript<State> {
       return Wait{.run = line.arg(0)};
     }
     if (line.verb == "list") {
-      return List{.which = value_named<List::StateFilter>(line.option("which", "all"))};
+      return List{.state_filter = value_named<List::StateFilter>(line.option("which", "all"))};
     }
     if (line.verb == "results") {
       return ListResults{
           .run = line.arg(0),
-          .which = value_named<ListResults::StateFilter>(line.option("which", "all")),
+          .state_filter = value_named<ListResults::StateFilter>(line.option("which", "all")),
           .details = is_set(line, "details"),
           .after = line.option_number("after", 0),
           .limit = line.option_number("limit", 0)};
@@ -294,7 +297,7 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "events") {
       return ListEvents{.run = line.arg(0),
                         .after = Sequence(line.option_number("after", 0)),
-                        .only_ends = is_set(line, "ends"),
+                        .only_ended = is_set(line, "ends"),
                         .limit = line.option_number("limit", 0),
                         .values = is_set(line, "values")};
     }
@@ -309,7 +312,7 @@ class TaskScript final : public MachineScript<State> {
     }
     if (line.verb == "beat") {
       const std::set<AttemptId>& held = held_[line.arg(0)];
-      return Heartbeat{.worker = line.arg(0), .held = {held.begin(), held.end()}};
+      return Heartbeat{.worker = line.arg(0), .held_attempts = {held.begin(), held.end()}};
     }
     if (line.verb == "next") {
       taker_ = line.arg(0);
@@ -328,8 +331,8 @@ class TaskScript final : public MachineScript<State> {
   }
   static std::string show(const Status& status) { return status.to_string(); }
   static std::string show(const SubmitResult& answer) {
-    return text(answer.added) + " added from " + text(answer.first) +
-           (answer.known == 0 ? "" : ", " + text(answer.known) + " known");
+    return text(answer.added) + " added from " + text(answer.first_position) +
+           (answer.duplicates == 0 ? "" : ", " + text(answer.duplicates) + " known");
   }
   static std::string show(const ConfigureResult& answer) {
     return answer.created ? "made" : "changed";
@@ -343,7 +346,7 @@ class TaskScript final : public MachineScript<State> {
   }
   std::string show(const LeaseResult& answer) {
     std::string printed;
-    last_[taker_] = answer.last;
+    last_[taker_] = answer.last_lease_sequence;
     for (const LeasedTask& lease : answer.tasks) {
       held_[taker_].insert(lease.attempt);
       attempts_[std::string(lease.name)].push_back(lease.attempt);
@@ -373,7 +376,7 @@ class TaskScript final : public MachineScript<State> {
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
   static std::string show(const HeartbeatResult& answer) {
     std::string printed = answer.draining ? "draining" : "alive";
-    for (const AttemptId& attempt : answer.stop) {
+    for (const AttemptId& attempt : answer.attempts_to_stop) {
       printed += ", stop " + text_of_attempt(attempt);
     }
     return printed;
@@ -391,7 +394,7 @@ class TaskScript final : public MachineScript<State> {
     printed += run.outcome == RunOutcome::kNone ? "" : " " + named(run.outcome);
     printed += run.reason.empty() ? "" : " (" + std::string(run.reason) + ")";
     printed += ": " + text(run.tasks) + " tasks" + show(run.counts);
-    for (const std::string_view unfit : run.unfit) {
+    for (const std::string_view unfit : run.worker_refusals) {
       printed += "; unfit " + std::string(unfit);
     }
     return printed;
@@ -415,7 +418,7 @@ class TaskScript final : public MachineScript<State> {
     printed += task.tries < 2 ? "" : " in " + text(task.tries) + " tries";
     printed += task.result.message.empty() ? "" : " (" + std::string(task.result.message) + ")";
     printed += task.result.value.empty() ? "" : " = " + std::string(task.result.value);
-    for (const AttemptView& other : task.others) {
+    for (const AttemptView& other : task.other_attempts) {
       printed += "; " + text_of_attempt(other.result.attempt) + " " + named(other.result.verdict) +
                  " on " + std::string(other.worker) + (other.superseded ? " superseded" : "");
     }
@@ -449,8 +452,8 @@ class TaskScript final : public MachineScript<State> {
     std::string printed;
     for (const AuditEntry& entry : answer.tasks) {
       printed += text(entry.task.value()) + " " + named(entry.verdict) + " leased " +
-                 text(entry.token.value()) + " counted " + text(entry.counted.value()) + " tries " +
-                 text(entry.tries) +
+                 text(entry.token.value()) + " counted " + text(entry.verdict_index.value()) +
+                 " tries " + text(entry.tries) +
                  (entry.superseded == 0 ? "" : " superseded " + text(entry.superseded)) + "\n";
     }
     return printed + text(answer.ended) + " of " + text(answer.submitted) + " ended, run " +
@@ -460,8 +463,8 @@ class TaskScript final : public MachineScript<State> {
     std::string printed;
     for (const TestHistoryView& test : answer.tests) {
       printed += std::string(test.name) + " " +
-                 text(static_cast<uint64_t>(test.expected.millis())) + "ms " + text(test.runs) +
-                 " runs " + std::string(test.last) + "\n";
+                 text(static_cast<uint64_t>(test.expected_duration.millis())) + "ms " +
+                 text(test.runs) + " runs " + std::string(test.recent_results) + "\n";
     }
     return printed + (answer.more ? "more" : "end");
   }
@@ -493,7 +496,7 @@ TEST(task_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   };
   apply(Register{.worker = "w", .cpu = 2});
   apply(Submit{.run = "r", .tasks = {{.name = "a"}, {.name = "b", .after = {TaskNumber(1)}}}});
-  apply(LeaseTasks{.worker = "w", .number = 1, .limit = 2});
+  apply(LeaseTasks{.worker = "w", .request_number = 1, .limit = 2});
   expect_cut_images_to_be_refused(state);
 }
 
@@ -509,7 +512,7 @@ TEST(task_state, attempts_of_another_pool_are_not_found) {
   apply(Submit{.run = "r", .pool = "a", .tasks = {{.name = "t"}}});
   apply(Register{.worker = "w", .pool = "a"});
   apply(Register{.worker = "w", .pool = "b"});
-  const Answer taken = apply(LeaseTasks{.worker = "w", .pool = "a", .number = 1});
+  const Answer taken = apply(LeaseTasks{.worker = "w", .pool = "a", .request_number = 1});
   const AttemptId attempt = std::get<LeaseResult>(taken).tasks.at(0).attempt;
 
   apply(ReturnTasks{.pool = "b", .attempts = {attempt}});
@@ -519,7 +522,7 @@ TEST(task_state, attempts_of_another_pool_are_not_found) {
   EXPECT_EQ(std::get<ReportResult>(reported).dispositions.at(0), ResultDisposition::kUnknown);
   EXPECT_EQ(counts().running, 1u);
   apply(Leave{.worker = "w", .pool = "a"});
-  apply(LeaseTasks{.worker = "w", .pool = "b", .number = 1, .held = {attempt}});
+  apply(LeaseTasks{.worker = "w", .pool = "b", .request_number = 1, .held_attempts = {attempt}});
   EXPECT_EQ(counts().waiting, 1u) << "no worker of its pool has it";
   state.check_invariants();
 }

@@ -21,10 +21,11 @@ void SuiteHistory::record_outcome(const std::string& key, const Outcome& outcome
   TestHistoryRecord test =
       existing.has_value() ? decode_record<TestHistoryRecord>(*existing) : TestHistoryRecord();
   if (test.runs == 0) {
-    test.expected = outcome.duration;
+    test.expected_duration = outcome.duration;
   } else if (!outcome.has_failed) {
     // Update the moving average by the difference, because a weighted sum could overflow.
-    test.expected = test.expected + (outcome.duration - test.expected) / (kOldAverageWeight + 1);
+    test.expected_duration = test.expected_duration +
+                             (outcome.duration - test.expected_duration) / (kOldAverageWeight + 1);
   }
   ++test.runs;
   if (outcome.has_failed) {
@@ -39,9 +40,9 @@ void SuiteHistory::record_outcome(const std::string& key, const Outcome& outcome
   } else if (outcome.is_flaky) {
     recent_results = "f";
   }
-  recent_results.append(test.last.substr(0, TestHistoryRecord::kResultsMax - 1));
-  test.last = recent_results;
-  test.at = now;
+  recent_results.append(test.recent_results.substr(0, TestHistoryRecord::kResultsMax - 1));
+  test.recent_results = recent_results;
+  test.last_run_at = now;
   const std::string bytes = encode_record(test);
   if (!existing.has_value()) {
     ++test_count_;
@@ -59,13 +60,13 @@ void SuiteHistory::evict_if_full() {
   }
   std::string oldest;
   Stamp oldest_at = Stamp::never();
-  const std::string first(1, static_cast<char>(RecordKind::kTest));
+  const std::string first(1, static_cast<char>(RecordKind::kTestHistory));
   Table::Cursor cursor = table_.at_or_after(std::max(eviction_cursor_, first));
   for (int scanned = 0; scanned < kEvictionSampleSize; ++scanned, cursor.next()) {
     if (!cursor.valid()) {
       cursor = table_.at_or_after(first);  // wrap around; test records are the last in the table
     }
-    if (const Stamp stamp = decode_record<TestHistoryRecord>(cursor.record()).at;
+    if (const Stamp stamp = decode_record<TestHistoryRecord>(cursor.record()).last_run_at;
         stamp < oldest_at) {
       oldest_at = stamp;
       oldest = cursor.key();
@@ -92,7 +93,7 @@ Duration SuiteHistory::expected_duration(std::string_view key) const {
   if (!test.has_value()) {
     return Duration();
   }
-  return decode_record<TestHistoryRecord>(*test).expected;
+  return decode_record<TestHistoryRecord>(*test).expected_duration;
 }
 
 HistoryPage SuiteHistory::page(const History& query) const {
@@ -111,8 +112,9 @@ HistoryPage SuiteHistory::page(const History& query) const {
     }
     page.next = name;
     const TestHistoryRecord test = decode_record<TestHistoryRecord>(cursor.record());
-    if (!query.flaky || test.last.find('f') != std::string_view::npos) {
-      page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
+    if (!query.flaky || test.recent_results.find('f') != std::string_view::npos) {
+      page.tests.push_back({name, test.expected_duration, test.runs, test.failures, test.flakes,
+                            test.recent_results});
     }
   }
   if (!page.more) {

@@ -20,7 +20,7 @@ class SuiteHistoryTest : public ::testing::Test {
     const HistoryPage page = suites.page(query);
     std::string text;
     for (const TestHistoryView& test : page.tests) {
-      text += std::string(test.name) + ":" + std::string(test.last) + " ";
+      text += std::string(test.name) + ":" + std::string(test.recent_results) + " ";
     }
     return text + std::string(page.next);
   }

@@ -16,20 +16,20 @@ namespace {
 constexpr Duration kDefaultTaskDuration = Duration::millis(100);
 // The backoff before a retry doubles with each failure, up to this limit. If the configured initial
 // backoff already exceeds the limit, it is neither doubled nor shortened.
-constexpr Duration kPauseMax = Duration::seconds(3'600);
+constexpr Duration kBackoffMax = Duration::seconds(3'600);
 // One command may cancel at most kTasksPerCommandMax tasks. A task with many dependencies takes
 // longer to decode, so every kDependenciesPerStep dependencies count as one more task towards that
 // limit.
 constexpr size_t kDependenciesPerStep = 50;
 
 Duration estimated_duration(const Submit::Task& task) {
-  return task.expected == Duration() ? kDefaultTaskDuration : task.expected;
+  return task.expected_duration == Duration() ? kDefaultTaskDuration : task.expected_duration;
 }
 
 Duration backoff_after(uint64_t failures, Duration initial_backoff) {
   Duration backoff = initial_backoff;
-  for (; failures > 1 && backoff < kPauseMax && backoff > Duration(); --failures) {
-    backoff = std::min(backoff * 2, kPauseMax);
+  for (; failures > 1 && backoff < kBackoffMax && backoff > Duration(); --failures) {
+    backoff = std::min(backoff * 2, kBackoffMax);
   }
   return backoff;
 }
@@ -75,28 +75,29 @@ void index_stopping_attempt(Run& run, const Task& task, const AttemptRecord& att
 void TaskLifecycle::add_to_indexes(Run& run, const Task& task) {
   const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
-  if (!task_status.changed.none()) {
+  if (!task_status.change_sequence.none()) {
     auto& events =
         task_status.state == TaskState::kEnded ? run.ended_by_sequence : run.unfinished_by_sequence;
-    events.emplace_hint(events.end(), task_status.changed, task.number);
+    events.emplace_hint(events.end(), task_status.change_sequence, task.number);
   }
   if (task_status.state == TaskState::kEnded) {
-    ++verdict_counter(record.counts, task_status.last.verdict);
+    ++verdict_counter(record.counts, task_status.last_attempt.verdict);
     if (task_status.flaky) {
       ++record.counts.flaky;
     }
     return;
   }
-  record.expected_left = record.expected_left + capped_duration(task.spec.expected);
+  record.expected_remaining =
+      record.expected_remaining + capped_duration(task.spec.expected_duration);
   RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
   ++requirement_class.ref_count;
-  if (task_status.until != Stamp()) {
-    timers_.add(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
+  if (task_status.deadline != Stamp()) {
+    timers_.add(task_status.deadline, task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
   if (task_status.state == TaskState::kRunning) {
     ++record.counts.running;
     run.running.insert(task.number);
-    run.reserve_resources(task.number, task_status.last, requirement_class);
+    run.reserve_resources(task.number, task_status.last_attempt, requirement_class);
   } else if (task_status.state == TaskState::kDelayed) {
     ++record.counts.waiting;
     run.delayed.insert(task.number);
@@ -108,26 +109,28 @@ void TaskLifecycle::add_to_indexes(Run& run, const Task& task) {
 void TaskLifecycle::remove_from_indexes(Run& run, const Task& task) {
   const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
-  if (!task_status.changed.none()) {
+  if (!task_status.change_sequence.none()) {
     (task_status.state == TaskState::kEnded ? run.ended_by_sequence : run.unfinished_by_sequence)
-        .erase(task_status.changed);
+        .erase(task_status.change_sequence);
   }
   if (task_status.state == TaskState::kEnded) {
-    --verdict_counter(record.counts, task_status.last.verdict);
+    --verdict_counter(record.counts, task_status.last_attempt.verdict);
     if (task_status.flaky) {
       --record.counts.flaky;
     }
     return;
   }
-  record.expected_left = record.expected_left - capped_duration(task.spec.expected);
+  record.expected_remaining =
+      record.expected_remaining - capped_duration(task.spec.expected_duration);
   RequirementClass& requirement_class = run.pool->requirement_class_of(task.spec);
-  if (task_status.until != Stamp()) {
-    timers_.remove(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
+  if (task_status.deadline != Stamp()) {
+    timers_.remove(task_status.deadline,
+                   task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
   if (task_status.state == TaskState::kRunning) {
     --record.counts.running;
     run.running.erase(task.number);
-    run.release_resources(task.number, task_status.last);
+    run.release_resources(task.number, task_status.last_attempt);
   } else if (task_status.state == TaskState::kDelayed) {
     --record.counts.waiting;
     run.delayed.erase(task.number);
@@ -144,7 +147,7 @@ void TaskLifecycle::remove_from_indexes(Run& run, const Task& task) {
 void TaskLifecycle::enqueue_or_block(Run& run, const Task& task,
                                      RequirementClass& requirement_class) {
   std::map<TaskNumber, bool> dependencies;  // the dependencies; true if the dependency must succeed
-  if (task.task_status.changed.none() && !MUTANT(task_forgets_the_order)) {
+  if (task.task_status.change_sequence.none() && !MUTANT(task_forgets_the_order)) {
     for (const TaskNumber dependency : task.spec.after) {
       dependencies[dependency] = false;
     }
@@ -158,7 +161,7 @@ void TaskLifecycle::enqueue_or_block(Run& run, const Task& task,
     const bool has_ended = task_status.state == TaskState::kEnded;
     has_failed_dependency =
         has_failed_dependency ||
-        (has_ended && !is_success(task_status.last.verdict) && dependency.second);
+        (has_ended && !is_success(task_status.last_attempt.verdict) && dependency.second);
     return has_ended;
   });
   if (dependencies.empty() && !has_failed_dependency) {
@@ -223,10 +226,11 @@ void TaskLifecycle::set_status(Run& run, const Task& task, const TaskStatus& nex
 void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& spec) {
   Task task = {.number = number, .spec = spec};
   const std::string_view suite = run.record->settings.suite;
-  if (spec.expected == Duration() && !suite.empty()) {
+  if (spec.expected_duration == Duration() && !suite.empty()) {
     // Copy the duration estimate from the suite's history into the task. Waiting tasks are sorted
     // by this estimate, so it must not change when the history does.
-    task.spec.expected = suites_.expected_duration(test_key(run.pool->name, suite, spec.name));
+    task.spec.expected_duration =
+        suites_.expected_duration(test_key(run.pool->name, suite, spec.name));
   }
   run.record->tasks = number.value();
   run.index_name(task);
@@ -236,7 +240,7 @@ void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& spec) {
 
 void TaskLifecycle::erase(Run& run, TaskNumber number) {
   const Task task = scheduler_.task_of(run, number);
-  run.by_name.erase(std::string(task.spec.name));
+  run.tasks_by_name.erase(std::string(task.spec.name));
   remove_from_indexes(run, task);
   std::string prefix = task_key(run.number, number, TaskRecordKind::kSpec);
   // Without its last byte, the key is the prefix of all records of the task.
@@ -250,9 +254,9 @@ void TaskLifecycle::erase(Run& run, TaskNumber number) {
 // a late result can still be matched to the old attempt.
 void TaskLifecycle::archive_last_attempt(const Run& run, TaskNumber number,
                                          const TaskStatus& task_status) {
-  if (!task_status.last.token.none()) {
-    table_.put(attempt_key({run.number, number, task_status.last.token}),
-               encode_record(task_status.last));
+  if (!task_status.last_attempt.token.none()) {
+    table_.put(attempt_key({run.number, number, task_status.last_attempt.token}),
+               encode_record(task_status.last_attempt));
   }
 }
 
@@ -270,15 +274,15 @@ void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Seq
   // attempt's token can serve as that number. But the tasks of a batch share a token, so all except
   // the first get a new number.
   if (run.unfinished_by_sequence.contains(token)) {
-    next.changed = run.next_sequence(context);
+    next.change_sequence = run.next_sequence(context);
   } else {
-    next.changed = token;
+    next.change_sequence = token;
   }
-  next.until = result_deadline(task.spec, context.at);
-  next.last = {.token = token,
-               .worker = worker.name,
-               .lease = worker.record->leases,
-               .started_at = context.at};
+  next.deadline = result_deadline(task.spec, context.at);
+  next.last_attempt = {.token = token,
+                       .worker = worker.name,
+                       .lease_number = worker.record->last_lease_number,
+                       .started_at = context.at};
   set_status(run, task, next);
 }
 
@@ -291,9 +295,9 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   const bool has_failed = is_failure(result.verdict);
   run.charge_usage(task.spec, result.duration, estimated_duration(task.spec));
   TaskStatus next = task.task_status;
-  next.last = result;
-  next.changed = run.next_sequence(context);
-  next.until = {};
+  next.last_attempt = result;
+  next.change_sequence = run.next_sequence(context);
+  next.deadline = {};
   if (is_lost) {
     ++next.losses;
     ++run.record->counts.attempts_lost;
@@ -320,12 +324,12 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
       backoff = backoff_after(next.failures, settings.backoff);
     }
     next.state = backoff == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
-    next.until = backoff == Duration() ? Stamp() : context.at + backoff;
+    next.deadline = backoff == Duration() ? Stamp() : context.at + backoff;
     set_status(run, task, next);
-    if (next.last.stopping) {
+    if (next.last_attempt.stopping) {
       begin_stopping(run, number);
     }
-    return ResultDisposition::kRepeated;
+    return ResultDisposition::kWillRetry;
   }
   next.state = TaskState::kEnded;
   next.flaky = is_success(result.verdict) && next.failures > 0;
@@ -339,7 +343,7 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
   const SuiteHistory::Outcome outcome = {result.duration, has_failed, next.flaky};
   const bool succeeded = is_success(result.verdict);
   set_status(run, task, next);
-  if (next.last.stopping) {
+  if (next.last_attempt.stopping) {
     begin_stopping(run, number);
   }
   update_dependents(run, number, succeeded);
@@ -355,7 +359,7 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
 
 void TaskLifecycle::record_worker_lost(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = scheduler_.task_of(run, number);
-  AttemptRecord result = task.task_status.last;
+  AttemptRecord result = task.task_status.last_attempt;
   result.verdict = Verdict::kLost;
   record_result(run, task, result, context);
 }
@@ -365,10 +369,10 @@ void TaskLifecycle::on_timer(Run& run, TaskNumber number, const ApplyContext& co
   if (task.task_status.state == TaskState::kDelayed) {
     TaskStatus next = task.task_status;
     next.state = TaskState::kWaiting;
-    next.until = {};
+    next.deadline = {};
     set_status(run, task, next);
   } else {
-    AttemptRecord result = task.task_status.last;
+    AttemptRecord result = task.task_status.last_attempt;
     result.verdict = Verdict::kTimedOut;
     result.stopping = true;
     record_result(run, task, result, context);
@@ -386,15 +390,15 @@ uint64_t TaskLifecycle::abort_task(Run& run, TaskNumber number, Verdict verdict,
   const size_t dependency_count = task.spec.after.size() + task.spec.after_success.size();
   TaskStatus next = task.task_status;
   next.state = TaskState::kEnded;
-  next.changed = run.next_sequence(context);
-  next.until = {};
+  next.change_sequence = run.next_sequence(context);
+  next.deadline = {};
   if (!was_running) {
-    next.last = AttemptRecord();
+    next.last_attempt = AttemptRecord();
   }
-  next.last.verdict = verdict;
-  next.last.stopping = was_running && !MUTANT(task_frees_what_still_runs);
+  next.last_attempt.verdict = verdict;
+  next.last_attempt.stopping = was_running && !MUTANT(task_frees_what_still_runs);
   set_status(run, task, next);
-  if (next.last.stopping) {
+  if (next.last_attempt.stopping) {
     begin_stopping(run, number);
   }
   update_dependents(run, number, false);
@@ -409,29 +413,29 @@ bool TaskLifecycle::undo_lease(const AttemptId& attempt, const ApplyContext& con
     return false;
   }
   TaskStatus next = scheduler_.task_status_of(attempt.run, attempt.task);
-  if (next.last.token != attempt.token) {
+  if (next.last_attempt.token != attempt.token) {
     return false;
   }
   --next.tries;
   next.state = TaskState::kWaiting;
-  next.changed = run->next_sequence(context);
-  next.until = {};
-  next.last = {};
+  next.change_sequence = run->next_sequence(context);
+  next.deadline = {};
+  next.last_attempt = {};
   const std::string key = attempt_key(attempt);
   const Table::Cursor before = table_.before(key);
-  std::string old_key;
-  std::string old;
+  std::string previous_key;
+  std::string previous_record;
   if (before.valid() && before.key().starts_with(
                             task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord))) {
-    old_key = before.key();
-    old = before.record();
-    next.last = decode_record<AttemptRecord>(old);
+    previous_key = before.key();
+    previous_record = before.record();
+    next.last_attempt = decode_record<AttemptRecord>(previous_record);
   }
   const Task task = scheduler_.task_of(*run, attempt.task);
   run->charge_usage(task.spec, {}, estimated_duration(task.spec));
   set_status(*run, task, next);
-  if (!old_key.empty()) {
-    table_.erase(old_key);
+  if (!previous_key.empty()) {
+    table_.erase(previous_key);
   }
   return true;
 }
@@ -443,20 +447,21 @@ bool TaskLifecycle::resume(Run& run, const AttemptId& attempt, const Worker& wor
   }
   const Task task = scheduler_.task_of(run, attempt.task);
   const TaskStatus& task_status = task.task_status;
-  if (task_status.state == TaskState::kEnded || task_status.last.token != attempt.token ||
-      task_status.last.verdict != Verdict::kLost || task_status.last.worker != worker.name ||
+  if (task_status.state == TaskState::kEnded || task_status.last_attempt.token != attempt.token ||
+      task_status.last_attempt.verdict != Verdict::kLost ||
+      task_status.last_attempt.worker != worker.name ||
       !fits_now(*run.pool, worker, decode_record<Requirements>(requirements_key(task.spec)))) {
     return false;
   }
   TaskStatus next = task_status;
   next.state = TaskState::kRunning;
-  next.changed = run.next_sequence(context);
-  next.until = result_deadline(task.spec, next.last.started_at);
-  next.last.verdict = Verdict::kNone;
+  next.change_sequence = run.next_sequence(context);
+  next.deadline = result_deadline(task.spec, next.last_attempt.started_at);
+  next.last_attempt.verdict = Verdict::kNone;
   // The worker was declared lost and has registered again, so the numbering of its leases has
   // restarted. Give this lease a current number. The worker fetches only leases above the largest
   // number that it has seen, so the old, larger number would make the worker skip new leases.
-  next.last.lease = worker.record->leases;
+  next.last_attempt.lease_number = worker.record->last_lease_number;
   set_status(run, task, next);
   return true;
 }
@@ -468,28 +473,28 @@ ResultDisposition TaskLifecycle::report(Run& run, const TaskResult& result,
                                         const ApplyContext& context) {
   const AttemptId& attempt = result.attempt;
   const Task task = scheduler_.task_of(run, attempt.task);
-  const bool is_newest = task.task_status.last.token == attempt.token;
+  const bool is_newest = task.task_status.last_attempt.token == attempt.token;
   const std::string key = attempt_key(attempt);
   const auto archived = table_.find(key);
   if (!is_newest && !archived.has_value()) {
     return ResultDisposition::kUnknown;
   }
-  AttemptRecord record =
-      archived.has_value() ? decode_record<AttemptRecord>(*archived) : task.task_status.last;
+  AttemptRecord record = archived.has_value() ? decode_record<AttemptRecord>(*archived)
+                                              : task.task_status.last_attempt;
   const bool has_no_result = record.verdict == Verdict::kNone || record.verdict == Verdict::kLost;
   const bool is_authoritative = is_newest && !archived.has_value() && has_no_result &&
                                 task.task_status.state != TaskState::kEnded;
   const bool is_loss = result.verdict == Verdict::kLost;
   if ((!has_no_result && record.verdict != Verdict::kCancelled) ||
       (is_loss && record.verdict == Verdict::kLost)) {
-    return ResultDisposition::kKnown;
+    return ResultDisposition::kDuplicate;
   }
   if (is_loss && !is_authoritative) {
     return ResultDisposition::kSuperseded;  // a late report of "lost" has nothing worth storing
   }
   record.verdict = result.verdict;
   record.duration = result.duration;
-  record.code = result.code;
+  record.exit_code = result.exit_code;
   record.message = text_if_fits(result.message);
   record.output = text_if_fits(result.output);
   record.output_size = result.output_size;
@@ -521,7 +526,7 @@ std::string_view TaskLifecycle::text_if_fits(std::string_view text) const {
 
 void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
   const Task task = scheduler_.task_of(run, number);
-  index_stopping_attempt(run, task, task.task_status.last);
+  index_stopping_attempt(run, task, task.task_status.last_attempt);
 }
 
 // An attempt that was cancelled or timed out is marked `stopping` while its process may still be
@@ -534,7 +539,7 @@ bool TaskLifecycle::end_stopping(Run& run, const AttemptId& attempt) {
   Task task = scheduler_.task_of(run, attempt.task);
   std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kStatus);
   std::string record;
-  if (AttemptRecord& last = task.task_status.last; last.token == attempt.token) {
+  if (AttemptRecord& last = task.task_status.last_attempt; last.token == attempt.token) {
     run.release_resources(attempt.task, last);
     last.stopping = false;
     record = encode_record(task.task_status);
@@ -581,14 +586,15 @@ bool TaskLifecycle::restore(const ParsedTableKey& parsed_key, std::string_view r
   }
   task.spec = decode_record<Submit::Task>(*spec);
   const TaskStatus& task_status = task.task_status;
-  if (task_status.until == Stamp::never() || task_status.state == TaskState::kBlocked ||
+  if (task_status.deadline == Stamp::never() || task_status.state == TaskState::kBlocked ||
       (task_status.state == TaskState::kRunning &&
-       scheduler_.find_worker(run->pool->name, task_status.last.worker) == nullptr)) {
+       scheduler_.find_worker(run->pool->name, task_status.last_attempt.worker) == nullptr)) {
     return false;
   }
   remove_from_indexes(*run, {task.number, task.spec, {}});
   add_to_indexes(*run, task);
-  return !task_status.last.stopping || restore_stopping(*run, parsed_key.task, task_status.last);
+  return !task_status.last_attempt.stopping ||
+         restore_stopping(*run, parsed_key.task, task_status.last_attempt);
 }
 
 bool TaskLifecycle::restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt) {

@@ -16,7 +16,7 @@ TEST_F(TaskLifecycleTest, a_second_result_for_the_same_task_attempt_is_ignored) 
   EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
             ResultDisposition::kUnknown);
   EXPECT_EQ(report(attempt, Verdict::kPassed), ResultDisposition::kCounted);
-  EXPECT_EQ(report(attempt, Verdict::kFailed), ResultDisposition::kKnown);
+  EXPECT_EQ(report(attempt, Verdict::kFailed), ResultDisposition::kDuplicate);
   EXPECT_EQ(run.record->counts.passed, 1u);
   EXPECT_EQ(worker.cpu_free(), 2u);
   EXPECT_TRUE(run.pool->requirement_classes.empty());
@@ -38,7 +38,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_doubles) {
   run.record->settings.backoff = Duration::seconds(1);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {1, 2, 4}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kWillRetry);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.on_timer(run, task, next());
     EXPECT_EQ(state_of(task), TaskState::kWaiting);
@@ -51,7 +51,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   run.record->settings.backoff = Duration::seconds(2'000);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {2'000, 3'600, 3'600}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kWillRetry);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.on_timer(run, task, next());
   }
@@ -59,13 +59,13 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
 
 TEST_F(TaskLifecycleTest, a_task_that_a_worker_gives_back_does_not_use_up_an_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), ResultDisposition::kWillRetry);
   const size_t records = table.size();
-  const Sequence token = scheduler.task_status_of(run.number, task).last.token;
+  const Sequence token = scheduler.task_status_of(run.number, task).last_attempt.token;
   const AttemptId again = lease(run, task, worker);
   EXPECT_FALSE(tasks.undo_lease({run.number, task, token}, next()));
   EXPECT_TRUE(tasks.undo_lease(again, next()));
-  EXPECT_EQ(scheduler.task_status_of(run.number, task).last.token, token);
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).last_attempt.token, token);
   EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
   EXPECT_EQ(table.size(), records);
 }
@@ -98,11 +98,11 @@ TEST_F(TaskLifecycleTest, an_attempt_of_an_unknown_worker_is_not_restored) {
                                 .run = run.number,
                                 .task = add(run),
                                 .task_record_kind = TaskRecordKind::kStatus};
-  EXPECT_FALSE(tasks.restore(
-      parts, encode_record(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
+  EXPECT_FALSE(tasks.restore(parts, encode_record(TaskStatus{.state = TaskState::kRunning,
+                                                             .last_attempt = {.worker = "v"}})));
   EXPECT_FALSE(tasks.restore(parts, encode_record(TaskStatus{.state = TaskState::kBlocked})));
-  EXPECT_TRUE(tasks.restore(
-      parts, encode_record(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "w"}})));
+  EXPECT_TRUE(tasks.restore(parts, encode_record(TaskStatus{.state = TaskState::kRunning,
+                                                            .last_attempt = {.worker = "w"}})));
   EXPECT_EQ(worker.running(), 1u);
 }
 

@@ -32,10 +32,10 @@ Submit::Task full_task() {
           .slots = {{"g", 1}},
           .locks = {"l"},
           .labels = {"b"},
-          .alone = true,
+          .is_exclusive = true,
           .after = {TaskNumber(1)},
           .after_success = {TaskNumber(2)},
-          .expected = kSecond,
+          .expected_duration = kSecond,
           .time_limit = kSecond,
           .retries = 4,
           .arguments = "a"};
@@ -144,7 +144,8 @@ TEST(task_verbs, tasks_of_closed_rolling_runs_are_found_by_name_after_a_snapshot
   uint64_t index = 0;
   for (const char* const name : {"a", "b"}) {
     (void)state.apply(
-        Submit{.run = kRollingRun, .tasks = {{.name = name}}, .last = true, .is_rolling = true},
+        Submit{
+            .run = kRollingRun, .tasks = {{.name = name}}, .seals_run = true, .is_rolling = true},
         {kAt, Index(++index)});
     state.check_invariants();
   }
@@ -222,7 +223,7 @@ TEST(task_verbs, arbitrary_bytes_are_handled_safely) {
     if (const Result<Query> query = State::decode_query(bytes); query.ok()) {
       (void)state.query(*query, context.at);
     }
-    (void)state.ready(bytes);
+    (void)state.ready_count(bytes);
   }
   EXPECT_GT(applied, 1'000u);
   state.check_invariants();
@@ -303,7 +304,7 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
     return code_from_bytes(state, command, {Stamp::from_millis(1), Index(++index)});
   };
   Submit submit{.run = name, .pool = name, .tasks = std::vector<Submit::Task>(40)};
-  submit.settings = {.retries = 2, .suite = name, .shared = payload};
+  submit.settings = {.retries = 2, .suite = name, .shared_data = payload};
   for (size_t at = 0; at < submit.tasks.size(); ++at) {
     submit.tasks[at] = {.name = task_name, .payload = payload, .family = name};
   }
@@ -333,8 +334,9 @@ TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
             Code::kOk);
   EXPECT_EQ(run(LeaseTasks{.worker = name, .pool = name}), Code::kOk);
   const AttemptId second{RunNumber(1), TaskNumber(1), Sequence(index)};
-  EXPECT_EQ(run(ReturnTasks{.pool = name, .attempts = {second}, .unfit = true, .reason = name}),
-            Code::kOk);
+  EXPECT_EQ(
+      run(ReturnTasks{.pool = name, .attempts = {second}, .refuses_runs = true, .reason = name}),
+      Code::kOk);
   EXPECT_EQ(run(Cancel{.run = name, .pool = name, .reason = name}), Code::kOk);
   state.check_invariants();
 }

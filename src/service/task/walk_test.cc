@@ -67,7 +67,7 @@ class Fleet {
   // A task's name encodes the resources that it uses.
   void submit() {
     std::vector<std::string> names;
-    Submit command{.run = run(), .last = prng_.bernoulli(1, 3)};
+    Submit command{.run = run(), .seals_run = prng_.bernoulli(1, 3)};
     for (uint64_t left = 1 + prng_.below(4); left > 0; --left) {
       const std::string lock(prng_.bernoulli(1, 2) ? kLocks[prng_.below(2)] : "-");
       names.push_back(lock + std::to_string(prng_.below(3)));
@@ -96,10 +96,10 @@ class Fleet {
   }
 
   void lease_tasks(const std::string& worker) {
-    LeaseTasks command{.worker = worker, .number = ++takes_, .limit = prng_.below(3)};
+    LeaseTasks command{.worker = worker, .request_number = ++takes_, .limit = prng_.below(3)};
     command.push = prng_.bernoulli(2, 3);
     for (const auto& [attempt, process] : processes_[worker]) {
-      command.held.push_back(attempt);
+      command.held_attempts.push_back(attempt);
     }
     begin(worker, apply(command));
   }
@@ -118,7 +118,7 @@ class Fleet {
     if (result == nullptr) {
       return;
     }
-    last_[worker] = result->last;
+    last_[worker] = result->last_lease_sequence;
     for (const LeasedTask& lease : result->tasks) {
       const Process process = {std::string(lease.name.substr(0, 1)),
                                static_cast<uint64_t>(lease.name[1] - '0')};
@@ -138,11 +138,11 @@ class Fleet {
   void stop(const std::string& worker) {
     Heartbeat heartbeat{.worker = worker};
     for (const auto& [attempt, process] : processes_[worker]) {
-      heartbeat.held.push_back(attempt);
+      heartbeat.held_attempts.push_back(attempt);
     }
     const Answer answer = state_.query(heartbeat, now_);
     if (const HeartbeatResult* const heartbeat_result = std::get_if<HeartbeatResult>(&answer)) {
-      for (const AttemptId& attempt : std::vector<AttemptId>(heartbeat_result->stop)) {
+      for (const AttemptId& attempt : std::vector<AttemptId>(heartbeat_result->attempts_to_stop)) {
         ++stopped_;
         processes_[worker].erase(attempt);
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kLost}}});
@@ -154,7 +154,7 @@ class Fleet {
     RunDue command{.through = now_, .limit = 100};
     const std::string workers[] = {worker_key(kDefaultPool, "v"), worker_key(kDefaultPool, "w")};
     for (const std::string& worker : workers) {
-      command.heard.push_back({worker, Duration()});
+      command.live_workers.push_back({worker, Duration()});
     }
     (void)apply(command);
   }

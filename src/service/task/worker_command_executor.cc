@@ -22,21 +22,22 @@ Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& c
   Pool& pool = *worker.pool;
   const WorkerRecord old = *worker.record;
   pool.push_workers.erase(worker.capacity_key());
-  worker.record = OwnedVerb<WorkerRecord>({.instance = Sequence(context.index.value()),
-                                           .cpu = command.cpu,
-                                           .memory = command.memory,
-                                           .slots = command.slots,
-                                           .labels = command.labels,
-                                           .address = command.address,
-                                           .lease = command.lease,
-                                           .lease_end = old.lease_end,
-                                           .draining = old.draining,
-                                           .leases = std::max<uint64_t>(old.leases, 1),
-                                           .done = old.done,
-                                           .failed = old.failed,
-                                           .registered_at = context.at,
-                                           .status = command.status,
-                                           .attributes = command.attributes});
+  worker.record =
+      OwnedVerb<WorkerRecord>({.instance = Sequence(context.index.value()),
+                               .cpu = command.cpu,
+                               .memory = command.memory,
+                               .slots = command.slots,
+                               .labels = command.labels,
+                               .address = command.address,
+                               .lease = command.lease,
+                               .lease_end = old.lease_end,
+                               .draining = old.draining,
+                               .last_lease_number = std::max<uint64_t>(old.last_lease_number, 1),
+                               .done = old.done,
+                               .failed = old.failed,
+                               .registered_at = context.at,
+                               .status = command.status,
+                               .attributes = command.attributes});
   pool.cpu += command.cpu - old.cpu;
   extend_lease(worker, context.at + command.lease);
   ++pool.change_count;
@@ -81,12 +82,12 @@ Result<NewLeases> WorkerCommandExecutor::lease_tasks(const LeaseTasks& command,
   Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
   Pool& pool = *worker->pool;
   extend_lease(*worker, context.at + worker->record->lease);
-  if (command.number < worker->record->last_take) {
+  if (command.request_number < worker->record->last_request_number) {
     return NewLeases{};  // a stale request: the worker has already sent a later take
   }
-  worker->record->last_take = command.number;
+  worker->record->last_request_number = command.request_number;
   pool.push_workers.erase(worker->capacity_key());
-  worker->record->push = command.push;
+  worker->record->is_push_mode = command.push;
   pool.set_cpu_used(*worker, worker->cpu_used);
   reconcile_held_attempts(command, *worker, context);
   std::vector<AttemptId> leased;
@@ -107,16 +108,16 @@ Result<NewLeases> WorkerCommandExecutor::lease_tasks(const LeaseTasks& command,
       leased.push_back(attempt);
     }
   }
-  const uint64_t last = command.push ? worker->record->leases : 0;
+  const uint64_t last_lease = command.push ? worker->record->last_lease_number : 0;
   push_tasks(command.pool, context);
-  return NewLeases{std::move(leased), last};
+  return NewLeases{std::move(leased), last_lease};
 }
 
 std::vector<AttemptId> WorkerCommandExecutor::lease_batch(const ChosenTask& choice, Worker& worker,
                                                           size_t max, const ApplyContext& context) {
   Run& run = *scheduler_.find_run(choice.run);
   const Sequence token = run.next_sequence(context);
-  ++worker.record->leases;
+  ++worker.record->last_lease_number;
   std::vector<AttemptId> leased;
   // Nothing may yield between the two readings, because a snapshot also adds to the table's steps.
   const uint64_t steps_before = table_.steps();
@@ -161,16 +162,16 @@ void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyCo
     if (worker.cpu_free() == 0 && !has_zero_cpu_task) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
-    const uint64_t held = worker.running();
+    const uint64_t held_count = worker.running();
     std::optional<ChosenTask> choice;
-    if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTasksPerWorkerMax) {
+    if (std::max<uint64_t>(held_count, worker.batches.size()) < limits::kTasksPerWorkerMax) {
       choice = choose_task(scheduler_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
     }
     if (!choice.has_value()) {
       ++at;
       continue;
     }
-    (void)lease_batch(*choice, worker, limits::kTasksPerWorkerMax - held, context);
+    (void)lease_batch(*choice, worker, limits::kTasksPerWorkerMax - held_count, context);
     --batches_left;
     at = pool.push_workers.lower_bound(
         capacity_key);  // the lease has changed this worker's position in `push_workers`
@@ -182,7 +183,7 @@ void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyCo
 // list has an attempt that the cluster had declared lost, that attempt is resumed.
 void WorkerCommandExecutor::reconcile_held_attempts(const LeaseTasks& command, Worker& worker,
                                                     const ApplyContext& context) {
-  const std::set<AttemptId> held(command.held.begin(), command.held.end());
+  const std::set<AttemptId> held(command.held_attempts.begin(), command.held_attempts.end());
   for (const AttemptId& attempt : worker.attempts()) {
     if (held.contains(attempt) || MUTANT(task_forgets_held)) {
       continue;
@@ -210,17 +211,18 @@ Answer WorkerCommandExecutor::run(const ReturnTasks& command, const ApplyContext
       continue;
     }
     end_stopping(attempt, context);
-    const std::string worker(scheduler_.task_status_of(attempt.run, attempt.task).last.worker);
+    const std::string worker(
+        scheduler_.task_status_of(attempt.run, attempt.task).last_attempt.worker);
     if (!tasks_.undo_lease(attempt, context)) {
       continue;
     }
     ++returned.count;
     Run& run = *scheduler_.find_run(attempt.run);
-    if (command.unfit && runs.insert(attempt.run).second) {
+    if (command.refuses_runs && runs.insert(attempt.run).second) {
       const Sequence instance = run.pool->workers.find(worker)->second.record->instance;
       run.refusing_workers[worker] = instance;
       table_.put(
-          unfit_key(run.number, worker),
+          unfit_worker_key(run.number, worker),
           encode_record(UnfitWorkerRecord{instance, worker + ": " + std::string(command.reason)}));
     }
     runs_.advance_run(run, context);
@@ -249,7 +251,7 @@ ResultDisposition WorkerCommandExecutor::report(std::string_view pool, const Tas
     return ResultDisposition::kUnknown;
   }
   const ResultDisposition disposition = tasks_.report(*run, result, context);
-  if (disposition == ResultDisposition::kCounted || disposition == ResultDisposition::kRepeated) {
+  if (disposition == ResultDisposition::kCounted || disposition == ResultDisposition::kWillRetry) {
     runs_.advance_run(*run, context);
   }
   return disposition;

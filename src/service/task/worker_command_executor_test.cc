@@ -27,13 +27,14 @@ class WorkerCommandTest : public TaskComponentTest {
 
 TEST_F(WorkerCommandTest, a_task_whose_response_was_lost_is_leased_again) {
   const TaskNumber task = add(run);
-  const std::vector<AttemptId> lost = lease_tasks({.worker = "w", .number = 1});
-  const std::vector<AttemptId> again = lease_tasks({.worker = "w", .number = 2});
+  const std::vector<AttemptId> lost = lease_tasks({.worker = "w", .request_number = 1});
+  const std::vector<AttemptId> again = lease_tasks({.worker = "w", .request_number = 2});
   ASSERT_EQ(again.size(), 1u);
   EXPECT_NE(again, lost);
   EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
-  EXPECT_TRUE(lease_tasks({.worker = "w", .number = 1}).empty()) << "a late take changes nothing";
-  EXPECT_TRUE(lease_tasks({.worker = "w", .number = 3, .held = again}).empty());
+  EXPECT_TRUE(lease_tasks({.worker = "w", .request_number = 1}).empty())
+      << "a late take changes nothing";
+  EXPECT_TRUE(lease_tasks({.worker = "w", .request_number = 3, .held_attempts = again}).empty());
   EXPECT_EQ(worker.attempts(), again);
 }
 
@@ -53,7 +54,7 @@ TEST_F(WorkerCommandTest, the_number_of_tasks_pushed_to_one_worker_is_limited) {
   lease_tasks({.worker = "w", .push = true});
   for (size_t count = 0; count < limits::kTasksPerWorkerMax + 500; ++count) {
     Submit::Task task = {.family = "f", .cpu = 0};
-    task.expected = Duration::millis(1);
+    task.expected_duration = Duration::millis(1);
     add(run, task);
   }
   dispatcher.push_tasks(kDefaultPool, next());

@@ -13,9 +13,9 @@ namespace {
 // the worker has passed more checks.
 enum class MismatchReason : uint8_t {
   kNoWorker,
-  kLabels,
-  kSize,
-  kUnfit,
+  kMissingLabels,
+  kTooSmall,
+  kRefusedRun,
   kDraining,
   kNoFreeCapacity,
   kNone
@@ -66,13 +66,13 @@ auto find_held_lock(const Pool& pool, const Requirements& requirements) {
 MismatchReason mismatch_reason(const Run& run, const Worker& worker,
                                const Requirements& requirements) {
   if (!has_labels(worker, requirements)) {
-    return MismatchReason::kLabels;
+    return MismatchReason::kMissingLabels;
   }
   if (!is_large_enough(*worker.record, requirements)) {
-    return MismatchReason::kSize;
+    return MismatchReason::kTooSmall;
   }
   if (has_refused_run(run, worker)) {
-    return MismatchReason::kUnfit;
+    return MismatchReason::kRefusedRun;
   }
   if (worker.record->draining) {
     return MismatchReason::kDraining;
@@ -119,7 +119,7 @@ std::string no_capacity_text(const Pool& pool, const Requirements& requirements)
   if (lock != requirements.locks.end()) {
     return "another task holds the lock " + printable(*lock);
   }
-  if (requirements.alone) {
+  if (requirements.is_exclusive) {
     return "no worker is idle";
   }
   return "no worker has enough free slots (" + resources_text(requirements) + ")";
@@ -149,7 +149,8 @@ bool fits_now(const Pool& pool, const Worker& worker, const Requirements& requir
   const WorkerRecord& record = *worker.record;
   const bool has_exclusive_conflict =
       !worker.batches.empty() &&
-      (requirements.alone || worker.batches.begin()->second.requirement_class->requirements.alone);
+      (requirements.is_exclusive ||
+       worker.batches.begin()->second.requirement_class->requirements.is_exclusive);
   const bool has_capacity =
       (worker.cpu_used + requirements.cpu <= record.cpu || requirements.cpu == 0) &&
       (worker.memory_used + requirements.memory <= record.memory || record.memory == 0) &&
@@ -184,7 +185,7 @@ std::vector<WaitReason> WaitExplainer::explain(const Run& run) {
     const WaitReason& wait_reason =
         explain(run, run.pool->requirement_classes.find(at->first)->second);
     for (const auto& [avoided_worker, tasks] : at->second) {
-      counts[{!wait_reason.is_stuck, wait_reason.why.text}] += tasks.size();
+      counts[{!wait_reason.is_stuck, wait_reason.reason.text}] += tasks.size();
     }
   }
   counts[{true, std::string(kBackoffWaitReason)}] = run.delayed.size();
@@ -225,12 +226,12 @@ WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requireme
   switch (closest_mismatch) {
     case MismatchReason::kNoWorker:
       return wait_reason_of("the pool " + printable(run.pool->name) + " has no worker", true);
-    case MismatchReason::kLabels:
+    case MismatchReason::kMissingLabels:
       return wait_reason_of(missing_labels_text(requirements, missing), true);
-    case MismatchReason::kSize:
+    case MismatchReason::kTooSmall:
       return wait_reason_of("no worker is large enough (" + resources_text(requirements) + ")",
                             true);
-    case MismatchReason::kUnfit:
+    case MismatchReason::kRefusedRun:
       return wait_reason_of("the workers that fit have refused the run", true);
     case MismatchReason::kDraining:
       return wait_reason_of("the workers that fit take no more tasks", true);

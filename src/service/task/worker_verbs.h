@@ -45,7 +45,7 @@ inline constexpr Rule kInstance = {.text =
                                        "(default: 0, any process with this name).",
                                    .example = "4711"};
 inline constexpr Rule kAttempt = {.example = R"("3-17-4711")"};
-inline constexpr Rule kHeld = {
+inline constexpr Rule kHeldAttempts = {
     .max = limits::kTasksPerWorkerMax,
     .text = "All attempts of the worker whose results have not been acknowledged yet.",
     .example = R"(["3-17-4711"])",
@@ -57,7 +57,7 @@ inline constexpr Rule kWorkerStatus = {
 inline constexpr Rule kAttributes = {.max = limits::kTaskRequirementsMax,
                                      .text = "Names and values to show for the worker.",
                                      .example = R"({"cpu_usage":"80"})",
-                                     .word = "attribute"};
+                                     .resp_name = "attribute"};
 
 [[nodiscard]] inline FieldError validate_attributes(
     const std::vector<WorkerAttribute>& attributes) {
@@ -76,14 +76,14 @@ inline constexpr Rule kAttributes = {.max = limits::kTaskRequirementsMax,
 
 // Registers a process under a worker name, and fences off any earlier process with that name. When
 // the new process first asks for tasks (LeaseTasks), the tasks leased to the old process are
-// requeued, except those that it lists in LeaseTasks::held.
+// requeued, except those that it lists in LeaseTasks::held_attempts.
 struct Register {
   using Answer = RegisterResult;
   static constexpr Verb kVerb = {.name = "register",
                                  .text = "Register a worker with its resources and labels.",
                                  .rights = kWorkerRights,
                                  .http = "PUT /v1/workers/{worker...}",
-                                 .reply = "instance",
+                                 .reply_field = "instance",
                                  .cli_text = "instance {instance}",
                                  .hooks = {.error = true}};
   static constexpr Rule kCpu = {.min = 1,
@@ -97,7 +97,7 @@ struct Register {
   static constexpr Rule kLabels = {.max = limits::kTaskRequirementsMax,
                                    .text = "Capabilities of the worker that tasks may require.",
                                    .example = R"(["linux","x86"])",
-                                   .item_rule = &kNeedName};
+                                   .item_rule = &kRequirementName};
   static constexpr Rule kLease = {
       .min = 1'000,
       .max = 3'600'000,
@@ -120,7 +120,7 @@ struct Register {
   std::vector<WorkerAttribute> attributes = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("cpu", self.cpu, kCpu);
     io("memory", self.memory, kMemory);
     io("slots", self.slots, kSlots);
@@ -143,7 +143,7 @@ struct UpdateStatus {
           "attribute that is omitted keeps its value.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/status",
-      .word = "-",
+      .command_name = "-",
       .hooks = {.error = true}};
 
   std::string_view worker = {};
@@ -152,7 +152,7 @@ struct UpdateStatus {
   std::vector<WorkerAttribute> attributes = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("status", self.status, kWorkerStatus);
     io("attributes", self.attributes, kAttributes);
   }
@@ -165,11 +165,11 @@ struct ReturnTasks;
 // Leases at most `limit` tasks that fit the worker's free resources. If no task fits, the Api
 // blocks the call and tries again later.
 //
-// An attempt is one execution of a leased task. The worker lists all its attempts in `held`. If a
-// leased attempt is missing there, the cluster assumes that the worker never received it, and
-// requeues the task as if it had never been leased. So a worker must list each attempt until its
-// result is acknowledged. The worker must also send only one LeaseTasks at a time, each with a
-// higher `number`.
+// An attempt is one execution of a leased task. The worker lists all its attempts in
+// `held_attempts`. If a leased attempt is missing there, the cluster assumes that the worker never
+// received it, and requeues the task as if it had never been leased. So a worker must list each
+// attempt until its result is acknowledged. The worker must also send only one LeaseTasks at a
+// time, each with a higher `request_number`.
 struct LeaseTasks {
   using Answer = LeaseResult;
   static constexpr Verb kVerb = {
@@ -177,17 +177,18 @@ struct LeaseTasks {
       .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/take",
-      .reply = "tasks",
+      .reply_field = "tasks",
       .hooks = {.is_empty = true, .subject = true, .demand = true, .undo = true}};
-  static constexpr Rule kNumber = {.text =
-                                       "Sequence number, which must increase with each request. A "
-                                       "delayed request with an outdated number gets no tasks.",
-                                   .example = "1"};
+  static constexpr Rule kRequestNumber = {
+      .text =
+          "Sequence number, which must increase with each request. A "
+          "delayed request with an outdated number gets no tasks.",
+      .example = "1"};
   static constexpr Rule kLimit = {
       .max = limits::kTasksPerWorkerMax,
       .text = "Maximum number of tasks to lease; 0 is allowed (default: 1).",
       .example = "8",
-      .word = "count"};
+      .resp_name = "count"};
   static constexpr Rule kPush = {
       .text =
           "Return at once and enable push mode: the cluster assigns tasks to the worker as soon as "
@@ -198,17 +199,17 @@ struct LeaseTasks {
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   Sequence instance = {};
-  uint64_t number = 0;
+  uint64_t request_number = 0;
   uint64_t limit = 1;
-  std::vector<AttemptId> held = {};
+  std::vector<AttemptId> held_attempts = {};
   bool push = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("instance", self.instance, kInstance);
-    io("number", self.number, kNumber);
+    io("number", self.request_number, kRequestNumber);
     io("limit", self.limit, kLimit);
-    io("held", self.held, kHeld);
+    io("held", self.held_attempts, kHeldAttempts);
     io("push", self.push, kPush);
   }
   // Blocked LeaseTasks calls are woken per worker, not per pool, because a task that fits one
@@ -216,7 +217,7 @@ struct LeaseTasks {
   [[nodiscard]] std::string subject() const { return make_wait_key(kAwaitTasks, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) {
-    return answer.tasks.empty() && answer.last.none();
+    return answer.tasks.empty() && answer.last_lease_sequence.none();
   }
   [[nodiscard]] inline ReturnTasks undo(const LeaseResult& answer) const;
   bool operator==(const LeaseTasks&) const = default;
@@ -233,32 +234,32 @@ struct ReturnTasks {
           "if the worker cannot run them: it then gets no more tasks from the same runs.",
       .rights = kWorkerRights,
       .http = "POST /v1/attempts/return",
-      .reply = "count",
+      .reply_field = "count",
       .cli_text = "returned {count}"};
   static constexpr Rule kAttempts = {.min = 1,
                                      .max = limits::kTasksPerWorkerMax,
                                      .text = "Ids of the attempts, from the response to `take`.",
                                      .item_rule = &kAttempt};
 
-  static constexpr Rule kUnfit = {
+  static constexpr Rule kRefusesRuns = {
       .text =
           "Declare that the worker cannot run any task of these runs. This lasts until the worker "
           "registers again (default: false).",
       .example = "false"};
-  static constexpr Rule kWhy = {
+  static constexpr Rule kReason = {
       .max = limits::kNameBytesMax,
       .text = "Why the worker cannot run the tasks; shown in the status of the run.",
       .example = R"("there is no /src")"};
 
   std::string_view pool = kDefaultPool;
   std::vector<AttemptId> attempts = {};
-  bool unfit = false;
+  bool refuses_runs = false;
   std::string_view reason = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("attempts", self.attempts, kAttempts);
-    io("unfit", self.unfit, kUnfit);
-    io("reason", self.reason, kWhy);
+    io("unfit", self.refuses_runs, kRefusesRuns);
+    io("reason", self.reason, kReason);
   }
   bool operator==(const ReturnTasks&) const = default;
 };
@@ -283,7 +284,7 @@ struct Report {
           "In every case, the result is acknowledged and need not be sent again.",
       .rights = kWorkerRights,
       .http = "POST /v1/attempts/report",
-      .reply = "fates",
+      .reply_field = "fates",
       .cli_text = "counted {counted}",
       .hooks = {.error = true}};
   static constexpr Rule kResults = {
@@ -292,7 +293,7 @@ struct Report {
   std::string_view pool = kDefaultPool;
   std::vector<TaskResult> results = {};
   static constexpr void fields(auto& self, auto& io) {
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("results", self.results, kResults);
   }
   [[nodiscard]] FieldError error() const {
@@ -315,7 +316,7 @@ struct Drain {
       .text = "Give a worker no new tasks, and let it finish its current ones.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/drain",
-      .reply = "running",
+      .reply_field = "running",
       .cli_text = "{running} tasks still run there"};
   static constexpr Rule kUndo = {.text = "Let the worker receive tasks again (default: false).",
                                  .example = "false"};
@@ -325,7 +326,7 @@ struct Drain {
   bool undo = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("undo", self.undo, kUndo);
   }
   bool operator==(const Drain&) const = default;
@@ -338,14 +339,14 @@ struct Leave {
                                  .text = "Remove a worker. Its unfinished tasks run elsewhere.",
                                  .rights = kWorkerRights,
                                  .http = "DELETE /v1/workers/{worker...}",
-                                 .reply = "ok",
+                                 .reply_field = "ok",
                                  .cli_text = "removed"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
   }
   bool operator==(const Leave&) const = default;
 };
@@ -356,11 +357,11 @@ struct RunDue {
   using Answer = RunDueResult;
   Stamp through = {};
   uint64_t limit = 0;
-  std::vector<LiveWorker> heard = {};
+  std::vector<LiveWorker> live_workers = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
     io("limit", self.limit);
-    io("heard", self.heard);
+    io("heard", self.live_workers);
   }
   bool operator==(const RunDue&) const = default;
 };
@@ -377,18 +378,18 @@ struct Heartbeat {
           "not_found or lease_lost, the worker must register again.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/beat",
-      .reply = "stop",
+      .reply_field = "stop",
       .is_heartbeat = true};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   Sequence instance = {};
-  std::vector<AttemptId> held = {};
+  std::vector<AttemptId> held_attempts = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("instance", self.instance, kInstance);
-    io("held", self.held, kHeld);
+    io("held", self.held_attempts, kHeldAttempts);
   }
   bool operator==(const Heartbeat&) const = default;
 };
@@ -404,7 +405,7 @@ struct FetchAssigned {
           "The cluster does that for workers that have chosen push mode in `take`.",
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/next",
-      .reply = "tasks",
+      .reply_field = "tasks",
       .hooks = {.is_empty = true, .subject = true}};
   static constexpr Rule kAfter = {
       .text = "Skip tasks already received: pass `last` from the latest take or next response.",
@@ -416,7 +417,7 @@ struct FetchAssigned {
   Sequence after = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
-    io("pool", self.pool, kWorkPool);
+    io("pool", self.pool, kWorkerPool);
     io("instance", self.instance, kInstance);
     io("after", self.after, kAfter);
   }

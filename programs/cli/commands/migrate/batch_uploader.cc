@@ -36,7 +36,7 @@ BatchUploader::BatchUploader(CommandContext& context, std::string keyspace,
                              std::optional<uint64_t> as_of_ms)
     : context_(context), keyspace_(std::move(keyspace)), as_of_ms_(as_of_ms) {}
 
-std::string BatchUploader::target(std::string path) const {
+std::string BatchUploader::url_for(std::string path) const {
   UrlBuilder url(std::move(path));
   if (!keyspace_.empty()) {
     url.add("keyspace", keyspace_);
@@ -50,9 +50,9 @@ Status BatchUploader::add(const json::object& entry) {
   if (item.empty()) {
     return Status(Code::kInvalidArgument, "the entry has no key");
   }
-  const uint64_t end = get_number(entry, "expires_at_ms");
-  const uint64_t now = end == 0 ? 0 : as_of_ms_.value_or(now_millis());
-  const bool has_expired = end != 0 && end <= now;
+  const uint64_t expires_at_ms = get_number(entry, "expires_at_ms");
+  const uint64_t now = expires_at_ms == 0 ? 0 : as_of_ms_.value_or(now_millis());
+  const bool has_expired = expires_at_ms != 0 && expires_at_ms <= now;
   if (has_expired && skips_expired_) {
     ++expired_;
     return Status::success();
@@ -71,14 +71,14 @@ Status BatchUploader::add(const json::object& entry) {
     RETURN_IF_ERROR(finish());
   }
   copy_bytes(entry, "value", item);
-  if (const json::value* ttl = entry.if_contains("ttl"); ttl != nullptr && end == 0) {
+  if (const json::value* ttl = entry.if_contains("ttl"); ttl != nullptr && expires_at_ms == 0) {
     item["ttl"] = *ttl;
-  } else if (end != 0 && !as_of_ms_.has_value()) {
-    item["expires_at_ms"] = end;
-  } else if (end != 0) {
+  } else if (expires_at_ms != 0 && !as_of_ms_.has_value()) {
+    item["expires_at_ms"] = expires_at_ms;
+  } else if (expires_at_ms != 0) {
     // An expiry time can be further away than the largest allowed TTL, which is a hundred years.
     // Cap the TTL, so that the server accepts it.
-    const uint64_t remaining_ms = std::min<uint64_t>(end - now, limits::kTtlMillisMax);
+    const uint64_t remaining_ms = std::min<uint64_t>(expires_at_ms - now, limits::kTtlMillisMax);
     item["ttl"] = std::to_string(remaining_ms) + "ms";
   }
   if (!items_.empty()) {
@@ -99,7 +99,7 @@ Status BatchUploader::send_items() {
   }
   const Result<client::HttpResponse> response =
       context_.write({.method = "POST",
-                      .target = target("/v1/kv:put_many"),
+                      .target = url_for("/v1/kv:put_many"),
                       .body = "{\"items\":[" + std::exchange(items_, {}) + "]}"});
   RETURN_IF_ERROR(response);
   stored_ += std::exchange(items_count_, 0);
@@ -112,7 +112,7 @@ Status BatchUploader::send_deletions() {
   }
   deleted_keys_.clear();
   const json::object body = {{"keys", std::exchange(deletions_, {})}};
-  return post(context_, target("/v1/kv:delete_many"), body).status();
+  return post(context_, url_for("/v1/kv:delete_many"), body).status();
 }
 
 Status BatchUploader::finish() {

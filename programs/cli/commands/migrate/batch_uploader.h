@@ -37,7 +37,7 @@ class BatchUploader {
  private:
   [[nodiscard]] Status send_items();
   [[nodiscard]] Status send_deletions();
-  [[nodiscard]] std::string target(std::string path) const;
+  [[nodiscard]] std::string url_for(std::string path) const;
 
   CommandContext& context_;
   const std::string keyspace_;

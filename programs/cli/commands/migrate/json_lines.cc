@@ -32,8 +32,8 @@ std::string exported_line(const json::object& item) {
       line[name] = *value;
     }
   }
-  if (const uint64_t end = get_number(item, "expires_at_ms"); end != 0) {
-    line["expires_at_ms"] = end;
+  if (const uint64_t expires_at_ms = get_number(item, "expires_at_ms"); expires_at_ms != 0) {
+    line["expires_at_ms"] = expires_at_ms;
   }
   return json::serialize(line) + "\n";
 }
@@ -41,7 +41,7 @@ std::string exported_line(const json::object& item) {
 // Fails if one of the Redis databases 1 to 15 has keys to export. A JSON line does not name its
 // database, so an export covers only one database, and would silently miss those keys.
 Status check_other_databases(CommandContext& context) {
-  for (uint32_t db = 1; db < redis::kDatabases; ++db) {
+  for (uint32_t db = 1; db < redis::kDatabaseCount; ++db) {
     const std::string name = kv::name_of_database(db);
     RETURN_IF_ERROR(for_each_page(context, name, true, [&](const json::array& items) {
       if (!items.empty()) {
@@ -63,8 +63,8 @@ Status export_json(CommandContext& context, const ExportOutput& output, uint64_t
   const std::string keyspace = context.arguments().value("--keyspace").value_or("");
   return for_each_page(context, keyspace, false, [&](const json::array& items) {
     std::string lines;
-    for (const json::value& each : items) {
-      const json::object& item = each.as_object();
+    for (const json::value& element : items) {
+      const json::object& item = element.as_object();
       if (item.contains("type")) {
         return Status(Code::kPreconditionFailed,
                       "the key " + escape_for_terminal(get_bytes(item, "key")) + " holds a " +
@@ -99,13 +99,14 @@ void report_omitted_keyspaces(CommandContext& context) {
 // Checks the fields of one input line. An unknown field, such as a misspelled "ttl", is an error,
 // because it would otherwise be ignored silently.
 Status check_line(const json::object& entry) {
-  constexpr std::string_view kTexts[] = {"key", "key_base64", "value", "value_base64", "ttl"};
+  constexpr std::string_view kStringFields[] = {"key", "key_base64", "value", "value_base64",
+                                                "ttl"};
   for (const auto& [field, value] : entry) {
     const std::string name(field);
     const auto type_error = [&name](const char* expected) {
       return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
     };
-    if (std::ranges::count(kTexts, name) != 0) {
+    if (std::ranges::count(kStringFields, name) != 0) {
       if (!value.is_string()) {
         return type_error("a string");
       }
@@ -123,9 +124,9 @@ Status check_line(const json::object& entry) {
     }
   }
   const bool has_value = entry.contains("value") || entry.contains("value_base64");
-  const json::value* const end = entry.if_contains("expires_at_ms");
+  const json::value* const expiry_field = entry.if_contains("expires_at_ms");
   if ((has_value && entry.contains("gone")) ||
-      (entry.contains("ttl") && end != nullptr && !end->is_null())) {
+      (entry.contains("ttl") && expiry_field != nullptr && !expiry_field->is_null())) {
     return Status(Code::kInvalidArgument,
                   "give only one of 'value' and 'gone', and only one of 'ttl' and 'expires_at_ms'");
   }
@@ -284,14 +285,14 @@ ExitCode kv_import(CommandContext& context) {
   }
   const std::string stored = std::to_string(uploader.stored());
   const std::string expired = std::to_string(uploader.expired());
-  std::string left;
+  std::string expired_note;
   if (uploader.expired() != 0) {
-    left = ", " + expired + " already expired";
+    expired_note = ", " + expired + " already expired";
   }
   if (context.json()) {
     context.print("{\"stored\":" + stored + ",\"ended\":" + expired + "}\n");
   } else {
-    context.print("ok, " + stored + " stored" + left + "\n");
+    context.print("ok, " + stored + " stored" + expired_note + "\n");
   }
   return ExitCode::kDone;
 }

@@ -47,12 +47,12 @@ Result<std::vector<ReplyTree>> read_field_expiries(RedisEndpoint& source,
 
 // Builds an HPEXPIRETIME command for the hash fields in an HSCAN reply. Returns an empty command if
 // the reply has no such fields.
-Strings field_expiry_command(ElementCursor paging, const ReplyTree& page) {
-  if (paging.type != Type::kHash || page.is_error()) {
+Strings field_expiry_command(ElementCursor element_cursor, const ReplyTree& page) {
+  if (element_cursor.type != Type::kHash || page.is_error()) {
     return {};
   }
-  const std::vector<Strings> fields = paging.parse_page(page);
-  Strings command = {"HPEXPIRETIME", paging.key, "FIELDS", std::to_string(fields.size())};
+  const std::vector<Strings> fields = element_cursor.parse_page(page);
+  Strings command = {"HPEXPIRETIME", element_cursor.key, "FIELDS", std::to_string(fields.size())};
   for (const Strings& field : fields) {
     command.push_back(field[0]);
   }
@@ -63,38 +63,41 @@ Strings field_expiry_command(ElementCursor paging, const ReplyTree& page) {
 // recreate it. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
-  CollectionReader(RedisEndpoint& source, ElementCursor paging, KeySink& sink)
-      : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
+  CollectionReader(RedisEndpoint& source, ElementCursor element_cursor, KeySink& sink)
+      : source_(source),
+        element_cursor_(std::move(element_cursor)),
+        key_(element_cursor_.key),
+        sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
   // For a hash, `expiries` is the reply to field_expiry_command() for that page.
   Status read(ReplyTree reply, ReplyTree expiries) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
-    const bool is_stream = paging_.type == Type::kStream;
+    const bool is_stream = element_cursor_.type == Type::kStream;
     if (is_stream) {
       RETURN_IF_ERROR(read_consumer_groups());
     }
     while (!sink_.failures.contains(key_)) {
-      if (reply.is_too_large() && paging_.limit > 1) {
-        paging_.limit /= 2;
+      if (reply.is_too_large() && element_cursor_.limit > 1) {
+        element_cursor_.limit /= 2;
       } else if (check_reply(reply) && check_reply(expiries)) {
         if (is_stream) {
-          RETURN_IF_ERROR(add_entries(paging_.parse_page(reply)));
+          RETURN_IF_ERROR(add_entries(element_cursor_.parse_page(reply)));
         } else {
-          RETURN_IF_ERROR(add_with_expiries(paging_.parse_page(reply), expiries));
+          RETURN_IF_ERROR(add_with_expiries(element_cursor_.parse_page(reply), expiries));
         }
-        if (paging_.cursor.empty()) {
+        if (element_cursor_.cursor.empty()) {
           if (!is_stream) {
             return Status::success();
           }
           return finish_stream();
         }
       }
-      Result<std::vector<ReplyTree>> next = source_.run({paging_.command()});
+      Result<std::vector<ReplyTree>> next = source_.run({element_cursor_.command()});
       RETURN_IF_ERROR(next);
       reply = std::move(next->front());
       expiries = {};
-      if (const Strings command = field_expiry_command(paging_, reply); !command.empty()) {
+      if (const Strings command = field_expiry_command(element_cursor_, reply); !command.empty()) {
         next = read_field_expiries(source_, {command});
         RETURN_IF_ERROR(next);
         expiries = std::move(next->front());
@@ -135,7 +138,7 @@ class CollectionReader {
     return Status::success();
   }
 
-  static const char* add_command_of(Type type) {
+  static const char* insert_command_name(Type type) {
     switch (type) {
       case Type::kList: return "RPUSH";
       case Type::kSet: return "SADD";
@@ -145,8 +148,8 @@ class CollectionReader {
   }
 
   Status add(std::vector<Strings> elements) {
-    const Type type = paging_.type;
-    const Strings command_prefix = {add_command_of(type), key_};
+    const Type type = element_cursor_.type;
+    const Strings command_prefix = {insert_command_name(type), key_};
     Strings command = command_prefix;
     size_t bytes = 0;
     for (Strings& element : elements) {
@@ -202,9 +205,9 @@ class CollectionReader {
       }
       const int64_t now =
           std::atoll(time.at(0).text.c_str()) * 1'000 + std::atoll(time.at(1).text.c_str()) / 1'000;
-      for (const ReplyTree& each : page.items) {  // id, consumer, idle time, deliveries
-        const std::string& id = each.at(0).text;
-        if (each.at(2).number < 0) {
+      for (const ReplyTree& pending_entry : page.items) {  // id, consumer, idle time, deliveries
+        const std::string& id = pending_entry.at(0).text;
+        if (pending_entry.at(2).number < 0) {
           sink_.failures.emplace(
               key_, "it has a pending entry released with XNACK, which Quorate does not support");
         }
@@ -212,9 +215,9 @@ class CollectionReader {
         // differ from the XADD of a real entry with an empty field, because a copy is verified by
         // comparing hashes of the emitted commands.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
-        RETURN_IF_ERROR(
-            emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
-                  "FORCE", "JUSTID", "TIME", std::to_string(now - each.at(2).number)}));
+        RETURN_IF_ERROR(emit({"XCLAIM", key_, group, pending_entry.at(1).text, "0", id,
+                              "RETRYCOUNT", pending_entry.at(3).text, "FORCE", "JUSTID", "TIME",
+                              std::to_string(now - pending_entry.at(2).number)}));
       }
       RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
       RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
@@ -232,14 +235,14 @@ class CollectionReader {
     for (Strings& entry : entries) {
       entry.insert(entry.begin(), {"XADD", key_});
       RETURN_IF_ERROR(emit(std::move(entry)));
-      ++length_;
+      ++copied_entry_count_;
     }
     return Status::success();
   }
 
   Status finish_stream() {
     const std::vector<ReplyTree>& groups = stream_info_.field("groups").items;
-    if (length_ == 0 && groups.empty()) {
+    if (copied_entry_count_ == 0 && groups.empty()) {
       RETURN_IF_ERROR(emit({"XGROUP", "CREATE", key_, "new", "0", "MKSTREAM"}));
       RETURN_IF_ERROR(emit({"XGROUP", "DESTROY", key_, "new"}));
     }
@@ -251,11 +254,12 @@ class CollectionReader {
     // In Redis 7.0, a stream's maximum deleted ID can be above its last ID. Reproducing that takes
     // two XSETID commands. A target that behaves like a newer Redis rejects the second command, and
     // the key is then reported as not copied.
-    const bool is_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
+    const bool is_deleted_id_above_last = kv::parse_entry_id(last) < kv::parse_entry_id(deleted_id);
     RETURN_IF_ERROR(
-        emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
-              added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
-    if (is_above_last) {
+        emit({"XSETID", key_, is_deleted_id_above_last ? deleted_id : last, "ENTRIESADDED",
+              added.is_null() ? std::to_string(copied_entry_count_) : added.text, "MAXDELETEDID",
+              deleted_id}));
+    if (is_deleted_id_above_last) {
       RETURN_IF_ERROR(emit({"XSETID", key_, last}));
     }
     // Set each group's ENTRIESREAD last, because the target may cap it at the stream's
@@ -272,35 +276,36 @@ class CollectionReader {
   }
 
   RedisEndpoint& source_;
-  ElementCursor paging_;
+  ElementCursor element_cursor_;
   const std::string& key_;
   KeySink& sink_;
   // The remaining members are only used for a stream. stream_info_ is the reply of XINFO STREAM
   // FULL.
   ReplyTree stream_info_;
-  uint64_t length_ = 0;  // the entries copied so far, without placeholders
+  uint64_t copied_entry_count_ = 0;  // the entries copied so far, without placeholders
 };
 
 // Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
 // of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
 Result<std::vector<ReplyTree>> read_first_expiries(
-    RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
+    RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& keys_to_read,
     const std::vector<ReplyTree>& pages) {
   std::vector<Strings> commands;
   std::vector<size_t> key_indexes;
-  for (size_t at = 0; at < found.size(); ++at) {
-    if (Strings command = field_expiry_command(found[at].first, pages[at]); !command.empty()) {
+  for (size_t at = 0; at < keys_to_read.size(); ++at) {
+    if (Strings command = field_expiry_command(keys_to_read[at].first, pages[at]);
+        !command.empty()) {
       commands.push_back(std::move(command));
       key_indexes.push_back(at);
     }
   }
   Result<std::vector<ReplyTree>> replies = read_field_expiries(source, commands);
   RETURN_IF_ERROR(replies);
-  std::vector<ReplyTree> all(found.size());
+  std::vector<ReplyTree> expiries(keys_to_read.size());
   for (size_t at = 0; at < key_indexes.size(); ++at) {
-    all[key_indexes[at]] = std::move((*replies)[at]);
+    expiries[key_indexes[at]] = std::move((*replies)[at]);
   }
-  return all;
+  return expiries;
 }
 
 Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
@@ -310,7 +315,7 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
   }
   const Result<std::vector<ReplyTree>> metadata = source.run(std::exchange(commands, {}));
   RETURN_IF_ERROR(metadata);
-  std::vector<std::pair<ElementCursor, int64_t>> found;  // with the time of expiry, or 0
+  std::vector<std::pair<ElementCursor, int64_t>> keys_to_read;  // with the time of expiry, or 0
   for (size_t at = 0; at < keys.size(); ++at) {
     const std::span<const ReplyTree> key_metadata = std::span(*metadata).subspan(3 * at, 3);
     const std::optional<Type> type = kv::parse_type(key_metadata[0].text);
@@ -324,33 +329,34 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
       if (key_metadata[2].number >= 0) {
         estimated_expiry = static_cast<int64_t>(now_millis()) + key_metadata[2].number;
       }
-      found.emplace_back(
+      keys_to_read.emplace_back(
           ElementCursor{.type = *type, .key = keys[at], .limit = kElementsPerCommand},
           key_metadata[1].is_error() ? estimated_expiry
                                      : std::max<int64_t>(key_metadata[1].number, 0));
-      commands.push_back(found.back().first.command());
+      commands.push_back(keys_to_read.back().first.command());
     }
   }
   Result<std::vector<ReplyTree>> pages = source.run(commands);
   RETURN_IF_ERROR(pages);
-  const Result<std::vector<ReplyTree>> expiries = read_first_expiries(source, found, *pages);
+  const Result<std::vector<ReplyTree>> expiries = read_first_expiries(source, keys_to_read, *pages);
   RETURN_IF_ERROR(expiries);
-  for (size_t at = 0; at < found.size(); ++at) {
-    const auto& [paging, end] = found[at];
+  for (size_t at = 0; at < keys_to_read.size(); ++at) {
+    const auto& [element_cursor, expires_at_ms] = keys_to_read[at];
     ReplyTree& page = (*pages)[at];
-    if (paging.type != Type::kString) {
+    if (element_cursor.type != Type::kString) {
       RETURN_IF_ERROR(
-          CollectionReader(source, paging, sink).read(std::move(page), (*expiries)[at]));
-      if (end != 0) {
-        RETURN_IF_ERROR(
-            sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+          CollectionReader(source, element_cursor, sink).read(std::move(page), (*expiries)[at]));
+      if (expires_at_ms != 0) {
+        RETURN_IF_ERROR(sink.add_command(
+            element_cursor.key, {"PEXPIREAT", element_cursor.key, std::to_string(expires_at_ms)}));
       }
     } else if (page.is_error()) {
-      sink.failures.emplace(paging.key, page.text);
+      sink.failures.emplace(element_cursor.key, page.text);
     } else if (!page.is_null()) {
-      Strings command = {"SET", paging.key, std::move(page.text), "PXAT", std::to_string(end)};
-      command.resize(end == 0 ? 3 : 5);
-      RETURN_IF_ERROR(sink.add_command(paging.key, std::move(command)));
+      Strings command = {"SET", element_cursor.key, std::move(page.text), "PXAT",
+                         std::to_string(expires_at_ms)};
+      command.resize(expires_at_ms == 0 ? 3 : 5);
+      RETURN_IF_ERROR(sink.add_command(element_cursor.key, std::move(command)));
     }
   }
   return Status::success();
@@ -364,29 +370,29 @@ class FingerprintSink final : public KeySink {
  public:
   struct Fingerprint {
     std::vector<uint64_t> hashes;
-    int64_t end = 0;
+    int64_t expires_at_ms = 0;
   };
 
   Status add_command(const std::string& key, Strings command) override {
     Fingerprint& fingerprint = fingerprints_[key];
     const std::string name = command.front();
     if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
-      fingerprint.end = std::atoll(command.back().c_str());
+      fingerprint.expires_at_ms = std::atoll(command.back().c_str());
       command.resize(name == "SET" ? 3 : 0);
     } else if (name == "XCLAIM") {
       command.pop_back();  // ignore the delivery time, which is only approximate
     }
-    size_t width = 0;
+    size_t words_per_element = 0;
     if (name == "RPUSH" || name == "SADD") {
-      width = 1;
+      words_per_element = 1;
     } else if (name == "HSET" || name == "ZADD") {
-      width = 2;
+      words_per_element = 2;
     } else {
-      width = command.size() - 2;
+      words_per_element = command.size() - 2;
     }
-    for (size_t at = 2; at < command.size(); at += width) {
+    for (size_t at = 2; at < command.size(); at += words_per_element) {
       uint64_t hash = hash64(name, name == "RPUSH" ? fingerprint.hashes.size() : 0);
-      for (size_t word = at; word < at + width; ++word) {
+      for (size_t word = at; word < at + words_per_element; ++word) {
         // Hash a score by its numeric value, because versions of Redis print it with different
         // digits.
         if (name == "ZADD" && word == at) {
@@ -418,10 +424,11 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
                                 const FingerprintSink::Fingerprint& target) {
   constexpr int64_t kClockSkewMillisMax = 1'000;
   if (source.hashes.empty() != target.hashes.empty()) {
-    const int64_t end = std::max(source.end, target.end);
-    const bool has_ended =
-        end != 0 && end < static_cast<int64_t>(now_millis()) + kClockSkewMillisMax;
-    if (has_ended) {
+    const int64_t expires_at_ms = std::max(source.expires_at_ms, target.expires_at_ms);
+    const bool has_expired =
+        expires_at_ms != 0 &&
+        expires_at_ms < static_cast<int64_t>(now_millis()) + kClockSkewMillisMax;
+    if (has_expired) {
       return "";
     }
     if (source.hashes.empty()) {
@@ -432,7 +439,7 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
   if (source.hashes != target.hashes) {
     return "its contents differ";
   }
-  if (std::abs(source.end - target.end) > kClockSkewMillisMax) {
+  if (std::abs(source.expires_at_ms - target.expires_at_ms) > kClockSkewMillisMax) {
     return "its expiry time differs";
   }
   return "";
@@ -502,18 +509,18 @@ Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {
 Status KeyWriter::add_command(const std::string& key, Strings command) {
   const size_t bytes = size_of(command);
   if (command.front() == "DEL") {
-    collections_.push_back(key);
+    written_collection_keys_.push_back(key);
   }
   if (bytes > limits::kValueBytesMax + limits::kRedisMemberBytesMax + 2 * kTargetBatchBytes) {
     failures.emplace(key, "a value or an element is larger than 8 MiB");
   }
   if (command.front() == "HPEXPIREAT") {
-    if (!has_field_expiry_.has_value()) {
+    if (!supports_field_expiry_.has_value()) {
       const auto probe = read_field_expiries(target_, {{"HPEXPIRETIME", key, "FIELDS", "1", "f"}});
       RETURN_IF_ERROR(probe);
-      has_field_expiry_ = !probe->front().is_null();
+      supports_field_expiry_ = !probe->front().is_null();
     }
-    if (!*has_field_expiry_) {
+    if (!*supports_field_expiry_) {
       failures.emplace(key, "its fields have TTLs, which this cluster does not support");
     }
   }
@@ -544,7 +551,7 @@ Status KeyWriter::send() {
 
 Status KeyWriter::finish() {
   RETURN_IF_ERROR(send());
-  for (const std::string& key : std::exchange(collections_, {})) {
+  for (const std::string& key : std::exchange(written_collection_keys_, {})) {
     if (failures.contains(key)) {
       RETURN_IF_ERROR(target_.run_one({"DEL", key}).status());
     }

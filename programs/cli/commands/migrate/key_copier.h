@@ -48,9 +48,9 @@ class KeyWriter final : public KeySink {
   size_t bytes_ = 0;
   // The keys of the collections that this object has begun to write. If copying one of them has
   // failed, finish() deletes the partial copy.
-  Strings collections_;
+  Strings written_collection_keys_;
   // True if the target supports HPEXPIREAT. It is unset until a hash field with a TTL is copied.
-  std::optional<bool> has_field_expiry_;
+  std::optional<bool> supports_field_expiry_;
 };
 
 // Compares the keys on both sides. Returns a description of the difference for each key that

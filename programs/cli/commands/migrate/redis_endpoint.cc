@@ -45,10 +45,10 @@ Result<ReplyTree> RedisEndpoint::run_one(const Strings& command) {
 }
 
 void append_resp(const Strings& command, std::string& out) {
-  redis::ReplyWriter words(out, 2);
-  words.array(command.size());
+  redis::ReplyWriter writer(out, 2);
+  writer.array(command.size());
   for (const std::string& word : command) {
-    words.bulk(word);
+    writer.bulk(word);
   }
 }
 
@@ -56,24 +56,24 @@ Result<std::vector<ReplyTree>> KeyspaceEndpoint::run(const std::vector<Strings>&
   UrlBuilder url("/v1/kv:commands");
   add_read_flags(context_, url).add("keyspace", keyspace_);
   std::vector<ReplyTree> replies(commands.size());
-  std::vector<size_t> left(commands.size());
-  std::iota(left.begin(), left.end(), 0);
-  while (!left.empty()) {
+  std::vector<size_t> pending_indexes(commands.size());
+  std::iota(pending_indexes.begin(), pending_indexes.end(), 0);
+  while (!pending_indexes.empty()) {
     client::HttpRequest request{.method = "POST",
                                 .target = url.text(),
                                 .headers = {{"Content-Type", "application/octet-stream"}}};
-    for (const size_t at : left) {
+    for (const size_t at : pending_indexes) {
       append_resp(commands[at], request.body);
     }
     const Result<client::HttpResponse> response = context_.write(std::move(request));
     RETURN_IF_ERROR(response);
     std::string_view bytes = response->body;
-    for (const size_t at : std::exchange(left, {})) {
+    for (const size_t at : std::exchange(pending_indexes, {})) {
       if (!kv::consume_reply(bytes, replies[at])) {
         return Status(Code::kInternal, "the response does not have one reply per command");
       }
       if (replies[at].is_error() && replies[at].text.starts_with("NOTRUN")) {
-        left.push_back(at);
+        pending_indexes.push_back(at);
       }
     }
   }
@@ -276,11 +276,11 @@ RdbLoaderProcess::~RdbLoaderProcess() {
 }
 
 bool RdbLoaderProcess::is_rdb(const std::string& path) {
-  std::string start(6, ' ');
+  std::string magic(6, ' ');
   if (std::error_code ignored; std::filesystem::is_regular_file(path, ignored)) {
-    std::ifstream(path, std::ios::binary).read(start.data(), std::ssize(start));
+    std::ifstream(path, std::ios::binary).read(magic.data(), std::ssize(magic));
   }
-  return start.starts_with("REDIS") || start == "VALKEY";
+  return magic.starts_with("REDIS") || magic == "VALKEY";
 }
 
 // Tries both redis-server and valkey-server, because neither can load the other's newer RDB files.

@@ -24,7 +24,7 @@
 #include "programs/system/files.h"
 #include "programs/system/stop_signal.h"
 #include "redis/call.h"
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 
 namespace quorate::cli {
 
@@ -40,7 +40,7 @@ class KeyRecordingSink final : public KeySink {
  public:
   explicit KeyRecordingSink(KeyWriter& writer) : writer_(writer) {}
   Status add_command(const std::string& key, Strings command) override {
-    size_t& bytes = found[key];
+    size_t& bytes = bytes_by_key[key];
     for (size_t at = 2; at < command.size(); ++at) {
       bytes += redis::bulk_bytes(command[at]);
     }
@@ -50,7 +50,8 @@ class KeyRecordingSink final : public KeySink {
     return writer_.add_command(key, std::move(command));
   }
 
-  std::map<std::string, size_t> found;  // with the approximate size of a reply with all elements
+  std::map<std::string, size_t>
+      bytes_by_key;  // with the approximate size of a reply with all elements
   std::set<std::string> streams;
 
  private:
@@ -70,23 +71,23 @@ class RedisImport {
 
   // `url` is not set if the source is the RDB file `path`.
   Status run(const std::optional<RedisUrl>& url, const std::string& path) {
-    const std::string authority = context_.arguments().value("--redis-authority").value_or("");
+    const std::string ca_file = context_.arguments().value("--redis-authority").value_or("");
     if (url) {
-      RETURN_IF_ERROR(source_.connect(*url, authority));
+      RETURN_IF_ERROR(source_.connect(*url, ca_file));
     } else {
-      RETURN_IF_ERROR(file_server_.start(path, source_));
+      RETURN_IF_ERROR(rdb_loader_.start(path, source_));
     }
     RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
     if (is_from_quorate_) {
-      RETURN_IF_ERROR(check_distinct(databases_.front()));
+      RETURN_IF_ERROR(check_source_is_not_target(databases_.front()));
     }
     if (follows_) {
-      RETURN_IF_ERROR(changes_.start(*url, authority));
+      RETURN_IF_ERROR(changes_.start(*url, ca_file));
     }
-    call_counts_ = count_calls();
+    command_call_counts_ = fetch_command_call_counts();
     for (Database& database : databases_) {
       if (!mirrors_) {
-        RETURN_IF_ERROR(check_absent(database));
+        RETURN_IF_ERROR(check_no_overwrite(database));
       }
     }
     RETURN_IF_ERROR(copy_functions(follows_ ? mirrors_ : overwrites_));
@@ -113,14 +114,14 @@ class RedisImport {
   struct Database {
     uint32_t number = 0;
     std::string keyspace;
-    bool is_in_source = true;  // false if Redis has fewer databases
-    bool is_used = false;      // it has had keys in Redis or in Quorate
-    Strings keys = {};         // the keys that for_each_batch() visits
+    bool is_in_source = true;   // false if Redis has fewer databases
+    bool has_had_keys = false;  // it has had keys in Redis or in Quorate
+    Strings keys = {};          // the keys that for_each_batch() visits
     Failures failures = {};
     std::set<std::string> streams = {};
     std::set<std::string> large_keys = {};  // those that warn_if_large() has reported
   };
-  using Work = Result<Failures> (RedisImport::*)(Database&, Keys);
+  using BatchHandler = Result<Failures> (RedisImport::*)(Database&, Keys);
 
   // ---- the databases and their keys -------------------------------------------------------------
 
@@ -129,13 +130,13 @@ class RedisImport {
     RETURN_IF_ERROR(info);
     const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
     is_from_quorate_ = info->text.find("quorate_version:") != std::string::npos;
-    slots_.set();
+    source_slots_.set();
     if (is_cluster) {
       RETURN_IF_ERROR(read_slots());
     }
     const std::optional<std::string> keyspace = context_.arguments().value("--keyspace");
     if (only_db.has_value()) {
-      if (!keyspace.has_value() && *only_db >= redis::kDatabases) {
+      if (!keyspace.has_value() && *only_db >= redis::kDatabaseCount) {
         return missing_keyspace_error(*only_db);
       }
       databases_.push_back({*only_db, keyspace.value_or(name_of_database(*only_db))});
@@ -143,7 +144,7 @@ class RedisImport {
     }
     all_databases_ = true;
     const std::string parent = keyspace.value_or(name_of_database(0));
-    for (uint32_t db = 0; db < (kv::parse_database_name(parent) == 0 ? redis::kDatabases : 1);
+    for (uint32_t db = 0; db < (kv::parse_database_name(parent) == 0 ? redis::kDatabaseCount : 1);
          ++db) {
       const Result<std::vector<ReplyTree>> selected = source_.run({{"SELECT", std::to_string(db)}});
       RETURN_IF_ERROR(selected);
@@ -156,7 +157,7 @@ class RedisImport {
   // Fails if the source and the target are the same database, which the URL alone does not show.
   // The import deletes a collection in the target before refilling it, and would thus destroy the
   // source. So this writes a probe key to the target, and checks whether it appears in the source.
-  Status check_distinct(const Database& database) {
+  Status check_source_is_not_target(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
     KeyspaceEndpoint target(context_, database.keyspace);
     RETURN_IF_ERROR(select(database));
@@ -190,7 +191,7 @@ class RedisImport {
         nodes->text.substr(std::min(nodes->text.find("myself"), nodes->text.size()));
     std::istringstream words(own_line.substr(0, own_line.find('\n')));
     constexpr int kWordsBeforeSlots = 6;
-    slots_.reset();
+    source_slots_.reset();
     std::string word;
     for (int position = 0; words >> word; ++position) {
       uint32_t first = 0;
@@ -199,7 +200,7 @@ class RedisImport {
           parse_whole_number(word.substr(0, word.find('-')), first) &&
           parse_whole_number(word.substr(word.find('-') + 1), last)) {
         for (uint32_t slot = first; slot <= last && slot < kSlots; ++slot) {
-          slots_.set(slot);
+          source_slots_.set(slot);
         }
       }
     }
@@ -216,7 +217,7 @@ class RedisImport {
   // Records which Redis databases currently have keys. Fails if the import cannot copy one of them.
   Status record_used_databases() {
     if (!all_databases_) {
-      databases_.front().is_used = true;
+      databases_.front().has_had_keys = true;
       return Status::success();
     }
     const Result<ReplyTree> info = source_.run_one({"INFO", "keyspace"});
@@ -226,7 +227,7 @@ class RedisImport {
       if (number >= databases_.size()) {
         return missing_keyspace_error(number);
       }
-      databases_[number].is_used = databases_[number].is_in_source = true;
+      databases_[number].has_had_keys = databases_[number].is_in_source = true;
     }
     return Status::success();
   }
@@ -254,7 +255,7 @@ class RedisImport {
   Status list_target(Database& database) {
     return for_each_page(context_, database.keyspace, true, [&](const json::array& items) {
       for (const json::value& item : items) {
-        if (std::string key = get_bytes(item.as_object(), "key"); slots_[slot_of(key)]) {
+        if (std::string key = get_bytes(item.as_object(), "key"); source_slots_[slot_of(key)]) {
           database.keys.push_back(std::move(key));
         }
       }
@@ -264,7 +265,7 @@ class RedisImport {
 
   // Fails if the import would overwrite or delete keys in Quorate without the user's consent.
   // --follow deletes the keys that Redis does not have, so it needs an empty target or --mirror.
-  Status check_absent(Database& database) {
+  Status check_no_overwrite(Database& database) {
     if (!overwrites_ || follows_) {
       RETURN_IF_ERROR(list_target(database));
     }
@@ -315,7 +316,7 @@ class RedisImport {
                                   escape_for_terminal(target_libraries->begin()->first));
     }
     library_failures_.clear();
-    const auto change = [&](const std::string& name, const Strings& command) {
+    const auto run_library_command = [&](const std::string& name, const Strings& command) {
       const Status status = target.run_one(command).status();
       if (!status.ok()) {
         library_failures_.emplace(name, status.message());
@@ -324,14 +325,14 @@ class RedisImport {
     };
     for (const auto& [name, code] : *target_libraries) {
       if (covers_keyspace && !source_libraries->contains(name) && deletes_extra_keys()) {
-        change(name, {"FUNCTION", "DELETE", name});
+        run_library_command(name, {"FUNCTION", "DELETE", name});
       } else if (covers_keyspace && !source_libraries->contains(name)) {
         library_failures_.emplace(name, "it exists only in Quorate");
       }
     }
     libraries = 0;
     for (const auto& [name, code] : *source_libraries) {
-      if (change(name, {"FUNCTION", "LOAD", "REPLACE", code})) {
+      if (run_library_command(name, {"FUNCTION", "LOAD", "REPLACE", code})) {
         ++libraries;
       }
     }
@@ -371,9 +372,9 @@ class RedisImport {
     database.streams.merge(sink.streams);
     std::vector<Strings> deletions;
     for (const std::string& key : keys) {
-      if (!writer.failures.contains(key) && sink.found.contains(key)) {
+      if (!writer.failures.contains(key) && sink.bytes_by_key.contains(key)) {
         ++copied;
-        warn_if_large(database, key, sink.found.at(key));
+        warn_if_large(database, key, sink.bytes_by_key.at(key));
       } else if (!writer.failures.contains(key) && deletes_extra_keys()) {
         deletions.push_back({"DEL", key});
         database.streams.erase(key);
@@ -392,12 +393,12 @@ class RedisImport {
   // Compares these keys in Redis and Quorate. A key that differs is compared a second time, because
   // a hash field may have expired between reading one side and the other.
   Result<Failures> compare(Database& database, Keys keys) {
-    Failures found;
+    Failures differences;
     if (!database.is_in_source) {
       for (const std::string& key : keys) {
-        found.emplace(key, "it exists only in Quorate");
+        differences.emplace(key, "it exists only in Quorate");
       }
-      return found;
+      return differences;
     }
     KeyspaceEndpoint target(context_, database.keyspace);
     const Result<Failures> first = compare_keys(source_, target, keys);
@@ -428,11 +429,11 @@ class RedisImport {
     std::erase_if(keys, [&](const std::string& key) {
       return !redis::key_error(key).empty() || database.failures.contains(key);
     });
-    database.is_used = database.is_used || !keys.empty();
+    database.has_had_keys = database.has_had_keys || !keys.empty();
     return Status::success();
   }
 
-  Status for_each_batch(std::string_view verb, Work work) {
+  Status for_each_batch(std::string_view verb, BatchHandler handler) {
     constexpr size_t kBatchKeys = 5 * kKeysPerPipeline;
     size_t total = 0;
     for (Database& database : databases_) {
@@ -448,7 +449,7 @@ class RedisImport {
         const auto keys = rest.first(std::min(kBatchKeys, rest.size()));
         rest = rest.subspan(keys.size());
         show_progress(verb, done, total > kBatchKeys ? total : 0);
-        Result<Failures> failures = (this->*work)(database, keys);
+        Result<Failures> failures = (this->*handler)(database, keys);
         show_progress({}, 0, 0);
         RETURN_IF_ERROR(failures);
         database.failures.merge(*failures);
@@ -462,10 +463,10 @@ class RedisImport {
   // ---- following --------------------------------------------------------------------------------
 
   enum class ImportPass : uint8_t {
-    kChanged,  // copies and compares the keys that have changed
-    kRetry,    // also those that have failed
-    kLast,     // also all streams, since Redis does not report changes of their consumer groups
-    kVerdict,  // only compares the keys that have changed
+    kChanged,      // copies and compares the keys that have changed
+    kRetry,        // also those that have failed
+    kLast,         // also all streams, since Redis does not report changes of their consumer groups
+    kCompareOnly,  // only compares the keys that have changed
   };
 
   Status poll_changes() {
@@ -476,7 +477,7 @@ class RedisImport {
   }
 
   // Returns the number of calls of each command, or nothing if the server does not report them.
-  std::map<std::string, int64_t> count_calls() {
+  std::map<std::string, int64_t> fetch_command_call_counts() {
     constexpr std::string_view kCallsField = ":calls=";
     const Result<ReplyTree> info = source_.run_one({"INFO", "commandstats"});
     std::istringstream lines(info.ok() ? info->text : "");
@@ -496,15 +497,16 @@ class RedisImport {
   // ways: a counter has decreased, or the INFO counter has not grown despite our own INFO calls.
   //
   // If Redis reports no statistics, the result is true only in the last round of copying.
-  bool may_have_swapped(ImportPass round) {
-    auto before = std::exchange(call_counts_, count_calls());
-    if (call_counts_.empty()) {
+  bool may_have_run_swapdb(ImportPass round) {
+    auto before = std::exchange(command_call_counts_, fetch_command_call_counts());
+    if (command_call_counts_.empty()) {
       return round == ImportPass::kLast;
     }
-    return before.empty() || call_counts_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
-           call_counts_["cmdstat_info"] <= before["cmdstat_info"] ||
-           std::ranges::any_of(
-               before, [this](const auto& old) { return call_counts_[old.first] < old.second; });
+    return before.empty() || command_call_counts_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
+           command_call_counts_["cmdstat_info"] <= before["cmdstat_info"] ||
+           std::ranges::any_of(before, [this](const auto& old) {
+             return command_call_counts_[old.first] < old.second;
+           });
   }
 
   Status follow() {
@@ -520,10 +522,10 @@ class RedisImport {
     }
     RETURN_IF_ERROR(copy_functions(true));
     RETURN_IF_ERROR(run_round(ImportPass::kLast));
-    RETURN_IF_ERROR(run_round(ImportPass::kVerdict));
+    RETURN_IF_ERROR(run_round(ImportPass::kCompareOnly));
     for (Database& database : databases_) {
-      if (database.is_used && database.is_in_source) {
-        RETURN_IF_ERROR(list_unmatched(database));
+      if (database.has_had_keys && database.is_in_source) {
+        RETURN_IF_ERROR(list_keys_on_one_side(database));
       }
     }
     return for_each_batch("comparing", &RedisImport::compare);
@@ -533,13 +535,13 @@ class RedisImport {
   // compared successfully may be missing, because Quorate may have evicted it since. This runs
   // while the user's application is stopped for the switchover, so it saves time by skipping the
   // scan if the key counts are equal.
-  Status list_unmatched(Database& database) {
+  Status list_keys_on_one_side(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::HttpResponse> stats =
         context_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
     RETURN_IF_ERROR(stats);
     const Result<ReplyTree> size = source_.run_one({"DBSIZE"});
-    if (size.ok() && slots_.all() &&
+    if (size.ok() && source_slots_.all() &&
         get_number(response_object(stats), "keys") == static_cast<uint64_t>(size->number)) {
       return Status::success();
     }
@@ -556,7 +558,7 @@ class RedisImport {
 
   Status run_round(ImportPass round) {
     RETURN_IF_ERROR(changes_.poll());
-    const bool has_swapped = may_have_swapped(round);
+    const bool has_swapped = may_have_run_swapdb(round);
     if (std::exchange(changes_.has_flushed, false) || has_swapped) {
       changes_.keys.clear();
       return copy_everything();
@@ -565,7 +567,7 @@ class RedisImport {
     RETURN_IF_ERROR(record_used_databases());
     for (Database& database : databases_) {
       Strings& keys = database.keys;
-      keys.assign(changed.begin(), database.is_used ? changed.end() : changed.begin());
+      keys.assign(changed.begin(), database.has_had_keys ? changed.end() : changed.begin());
       if (round == ImportPass::kRetry || round == ImportPass::kLast) {
         for (const auto& [key, reason] : database.failures) {
           keys.push_back(key);
@@ -578,7 +580,7 @@ class RedisImport {
         database.failures.erase(key);
       }
     }
-    if (round != ImportPass::kVerdict) {
+    if (round != ImportPass::kCompareOnly) {
       RETURN_IF_ERROR(for_each_batch("copying", &RedisImport::copy));
     }
     RETURN_IF_ERROR(for_each_batch("comparing", &RedisImport::compare));
@@ -647,15 +649,16 @@ class RedisImport {
   const bool follows_;
   const bool mirrors_;
   const bool overwrites_;
-  RdbLoaderProcess file_server_;
+  RdbLoaderProcess rdb_loader_;
   RedisServerEndpoint source_;
   RedisChangeTracker changes_;
   bool all_databases_ = false;  // the URL names no database
   bool is_from_quorate_ = false;
-  std::bitset<kSlots> slots_;  // the hash slots that the source owns
+  std::bitset<kSlots> source_slots_;  // the hash slots that the source owns
   std::vector<Database> databases_;
   Failures library_failures_;
-  std::map<std::string, int64_t> call_counts_;  // the last result of count_calls()
+  std::map<std::string, int64_t>
+      command_call_counts_;  // the last result of fetch_command_call_counts()
 };
 
 // ---- export ------------------------------------------------------------------------------------
@@ -735,7 +738,7 @@ Status export_resp(CommandContext& context, const ExportOutput& output, uint64_t
   const bool is_single_database =
       only_keyspace.has_value() &&
       (*only_keyspace == kv::kDefaultKeyspace || kv::parse_database_name(*only_keyspace) != 0);
-  for (uint32_t number = 0; number < (is_single_database ? 1 : redis::kDatabases); ++number) {
+  for (uint32_t number = 0; number < (is_single_database ? 1 : redis::kDatabaseCount); ++number) {
     const std::string keyspace =
         name_of_database(number, only_keyspace.value_or(name_of_database(0)));
     KeyspaceEndpoint source(context, keyspace);

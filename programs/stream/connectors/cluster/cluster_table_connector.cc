@@ -65,14 +65,14 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
     for (const Item& item : items) {
       calls.push_back(send(item));
     }
-    std::vector<Item> refused;
-    Status refusal;
+    std::vector<Item> rejected;
+    Status rejection;
     Status status;
     for (size_t i = 0; i < calls.size(); ++i) {
       const Status result = status_of(calls[i].wait());
       if (is_capacity_error(result.code())) {
-        refusal = result;
-        refused.push_back(std::move(items[i]));
+        rejection = result;
+        rejected.push_back(std::move(items[i]));
       } else {
         if (status.ok()) {
           status = map_fence_error(result);
@@ -80,10 +80,10 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
       }
     }
     RETURN_IF_ERROR(status);
-    items = std::move(refused);
+    items = std::move(rejected);
     if (!items.empty()) {
       if (Clock::now() - begin >= timeout) {
-        return Status(Code::kQuotaExceeded, refusal.message());
+        return Status(Code::kQuotaExceeded, rejection.message());
       }
       std::this_thread::sleep_for(kPauseWhileFull);
     }
@@ -185,20 +185,21 @@ class RedisKeySink final : public Sink {
 
   Status add(Batch& texts) {
     std::vector<std::pair<std::string, std::string>> rows(texts.rows());
-    const size_t names = encoding_.type == Type::kSortedSet ? 2 : 1;
-    bool has_names = true;
+    const size_t identity_columns = encoding_.type == Type::kSortedSet ? 2 : 1;
+    bool has_identity = true;
     for (size_t column = 0; column < texts.columns(); ++column) {
       auto row = rows.begin();
       texts.for_each_text(column, [&](std::string_view text) {
-        has_names = has_names && (column >= names || !text.empty());
-        Writer(column < names ? row->first : row->second).bytes(text);
+        has_identity = has_identity && (column >= identity_columns || !text.empty());
+        Writer(column < identity_columns ? row->first : row->second).bytes(text);
         ++row;
       });
     }
-    if (!has_names) {
-      return Status(Code::kInvalidArgument, std::string("the key of a row is NULL or empty") +
-                                                (names == 1 ? "" : ", or its member is NULL") +
-                                                ". Exclude such rows with WHERE");
+    if (!has_identity) {
+      return Status(Code::kInvalidArgument,
+                    std::string("the key of a row is NULL or empty") +
+                        (identity_columns == 1 ? "" : ", or its member is NULL") +
+                        ". Exclude such rows with WHERE");
     }
     for (auto& [name, values] : rows) {
       if (!Reader(name).bytes().starts_with(encoding_.prefix)) {
@@ -230,17 +231,17 @@ class RedisKeySink final : public Sink {
   // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
   Pending<TxnResult> write_hash(const Row& row) const {
     const std::string key(Reader(row.first).bytes());
-    Txn::Command set = {"HSET", key};
+    Txn::Command hset_command = {"HSET", key};
     for (Reader values(row.second); values.remaining() > 0;) {
       const std::string field(values.bytes());
       if (const std::string_view value = values.bytes(); !value.empty()) {
-        set.insert(set.end(), {field, std::string(value.substr(1))});
+        hset_command.insert(hset_command.end(), {field, std::string(value.substr(1))});
       }
     }
     Txn txn;
     txn.then.push_back({"DEL", key});
-    if (set.size() > 2) {
-      txn.then.push_back(std::move(set));
+    if (hset_command.size() > 2) {
+      txn.then.push_back(std::move(hset_command));
     }
     if (encoding_.ttl != Duration()) {
       txn.then.push_back({"PEXPIRE", key, std::to_string(encoding_.ttl.millis())});
@@ -313,8 +314,8 @@ std::string encoding_select_list(const kernel::ConnectorTable& table,
   };
   const auto unless_deleted = [&](const std::string& value) {
     return tag_not_null(columns.back().is_retraction_flag
-                            ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value +
-                                  " END"
+                            ? "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " +
+                                  value + " END"
                             : value);
   };
   const std::string connector = option(table, "connector");
@@ -396,9 +397,10 @@ uint64_t random_first_sequence() {
 // sequence number of that first row. A batch stays within one block of kSequencesPerBlock sequence
 // numbers, because the next block may go to another partition of the queue (see QueueWriter).
 size_t end_of_batch(const std::vector<std::string_view>& rows, size_t begin, uint64_t sequence) {
-  const uint64_t max = kSequencesPerBlock - sequence % kSequencesPerBlock;
+  const uint64_t rows_max = kSequencesPerBlock - sequence % kSequencesPerBlock;
   size_t end = begin;
-  for (size_t bytes = 0; end < rows.size() && end - begin < max && bytes < kBatchBytes; ++end) {
+  for (size_t bytes = 0; end < rows.size() && end - begin < rows_max && bytes < kBatchBytes;
+       ++end) {
     bytes += rows[end].size();
   }
   return end;
@@ -430,7 +432,7 @@ class QueueWriter {
       }
       RETURN_IF_ERROR(send_items(
           std::move(commands),
-          [this](const std::vector<std::string>& words) { return client_.write(words); },
+          [this](const std::vector<std::string>& args) { return client_.write(args); },
           Clock::duration::max()));
     }
     return Status::success();
@@ -459,13 +461,13 @@ class QueueWriter {
   Status append(const std::vector<std::string_view>& rows, size_t begin, size_t end,
                 uint64_t sequence) const {
     const auto from = rows.begin() + static_cast<std::ptrdiff_t>(begin);
-    std::vector<std::string> words = {"QUEUE.APPEND", queue_, writer_id_of(sequence),
-                                      std::to_string(sequence % kSequencesPerWriter + 1)};
-    words.insert(words.end(), from, rows.begin() + static_cast<std::ptrdiff_t>(end));
-    Status status = client_.write(words).wait().status();
+    std::vector<std::string> args = {"QUEUE.APPEND", queue_, writer_id_of(sequence),
+                                     std::to_string(sequence % kSequencesPerWriter + 1)};
+    args.insert(args.end(), from, rows.begin() + static_cast<std::ptrdiff_t>(end));
+    Status status = client_.write(args).wait().status();
     while (is_capacity_error(status.code()) && end - begin == 1) {
       std::this_thread::sleep_for(kPauseWhileFull);
-      status = client_.write(words).wait().status();
+      status = client_.write(args).wait().status();
     }
     if (!is_capacity_error(status.code())) {
       return status;
@@ -492,8 +494,9 @@ Result<std::unique_ptr<Sink>> open_queue_sink(Client& client, kernel::Engine& en
       {.write = [writer](std::string_view text) { return writer.send(text); },
        .put = [writer](uint64_t sequence,
                        std::string_view text) { return writer.put(sequence, text); },
-       .begin = random_first_sequence(),
-       .count = [format](std::string_view text) { return split_rows(text, format).size(); },
+       .start_position = random_first_sequence(),
+       .count_positions =
+           [format](std::string_view text) { return split_rows(text, format).size(); },
        .dedup_retention = kQueueRetention});
 }
 
@@ -504,7 +507,7 @@ Result<std::unique_ptr<Sink>> open_queue_sink(Client& client, kernel::Engine& en
 //
 // This script creates the counter ARGV[1] with the initial value ARGV[2], unless it exists. Every
 // restart of a job adds a counter, so the oldest is deleted once the hash has 1,000 of them.
-constexpr const char* kReserveScript = R"lua(
+constexpr const char* kCreateCounterScript = R"lua(
 if redis.call('HEXISTS', KEYS[2], ARGV[1]) == 1 then return 0 end
 if redis.call('HLEN', KEYS[2]) >= 1000 then
   local all, oldest, since = redis.call('HGETALL', KEYS[2]), nil, math.huge
@@ -562,11 +565,12 @@ class RedisStreamWriter {
   // the sequence number of the first row. REQUIRES: this process has written all of its earlier
   // rows.
   Status reserve(uint64_t sequence, std::string_view text) const {
-    for (uint64_t left = split_rows(text, LineFormat::kJson).size(); left > 0;) {
-      RETURN_IF_ERROR(send(script_command(kReserveScript, sequence)));
-      const uint64_t rows = std::min(left, kSequencesPerWriter - sequence % kSequencesPerWriter);
+    for (uint64_t rows_left = split_rows(text, LineFormat::kJson).size(); rows_left > 0;) {
+      RETURN_IF_ERROR(send(script_command(kCreateCounterScript, sequence)));
+      const uint64_t rows =
+          std::min(rows_left, kSequencesPerWriter - sequence % kSequencesPerWriter);
       sequence += rows;
-      left -= rows;
+      rows_left -= rows;
     }
     return Status::success();
   }
@@ -575,12 +579,12 @@ class RedisStreamWriter {
     const std::vector<std::string_view> rows = split_rows(text, LineFormat::kJson);
     for (size_t row = 0; row < rows.size();) {
       const uint64_t first = sequence + row;
-      std::vector<std::string> words = script_command(kAppendScript, first);
-      words.push_back(length_max_);
+      std::vector<std::string> args = script_command(kAppendScript, first);
+      args.push_back(length_max_);
       for (const size_t end = end_of_batch(rows, row, first); row < end; ++row) {
-        words.emplace_back(rows[row]);
+        args.emplace_back(rows[row]);
       }
-      const Status status = send(words);
+      const Status status = send(args);
       if (status.message().find("the counter is lost") == std::string::npos) {
         RETURN_IF_ERROR(status);
       } else {
@@ -602,21 +606,21 @@ class RedisStreamWriter {
             std::to_string(sequence % kSequencesPerWriter)};
   }
 
-  Status send(const std::vector<std::string>& words) const {
+  Status send(const std::vector<std::string>& args) const {
     return send_items(
-        std::vector{&words}, [this](const auto* command) { return client_.write(*command, 3); },
+        std::vector{&args}, [this](const auto* command) { return client_.write(*command, 3); },
         Clock::duration::max());
   }
 
   [[nodiscard]] Status lost_counter_error(uint64_t sequence) const {
-    const std::string set =
+    const std::string set_command =
         "HSET " + counters_key_ + " " + std::to_string(sequence / kSequencesPerWriter);
     return Status(Code::kPreconditionFailed,
                   "the job cannot tell whether the stream " + key_ +
                       " has the rows of its last checkpoint, because the deduplication counter "
                       "was deleted or evicted. Before you resume the job, run `" +
-                      set + " " + std::to_string(sequence % kSequencesPerWriter) +
-                      "` to write these rows, or `" + set + " " +
+                      set_command + " " + std::to_string(sequence % kSequencesPerWriter) +
+                      "` to write these rows, or `" + set_command + " " +
                       std::to_string(kSequencesPerWriter) + "` to skip them");
   }
 
@@ -660,8 +664,9 @@ Result<std::unique_ptr<Sink>> open_redis_stream_sink(
        .put = [writer](uint64_t sequence,
                        std::string_view text) { return writer.put(sequence, text); },
        .reserve = [writer](uint64_t at, std::string_view text) { return writer.reserve(at, text); },
-       .begin = begin,
-       .count = [](std::string_view text) { return split_rows(text, LineFormat::kJson).size(); }});
+       .start_position = begin,
+       .count_positions =
+           [](std::string_view text) { return split_rows(text, LineFormat::kJson).size(); }});
 }
 
 }  // namespace
@@ -689,7 +694,7 @@ Status ClusterTableConnector::check_table_versions(const std::vector<kernel::Sta
 
 std::string ClusterTableConnector::save_table_versions(const std::vector<std::string>& tables) {
   for (const std::string& table : tables) {
-    version_guard_.advance(table);
+    version_guard_.choose_next_mark(table);
   }
   return version_guard_.save();
 }
@@ -762,8 +767,8 @@ Result<std::unique_ptr<Source>> ClusterTableConnector::open_source(
   if (option(table, "connector") == "queue") {
     const auto reader_lock =
         std::make_shared<QueueReaderLock>(client_, name_in_cluster(table), assignment_);
-    return open_queue_source(client_, engine, table, assignment_, [reader_lock](bool is_urgent) {
-      return reader_lock->acquire_or_renew(is_urgent);
+    return open_queue_source(client_, engine, table, assignment_, [reader_lock](bool force) {
+      return reader_lock->acquire_or_renew(force);
     });
   }
   const auto client = client_of(option(table, "keyspace"));

@@ -15,13 +15,13 @@ namespace {
 // stream/POOL/JOB. CHECKSUM is computed from the queue's name, so each queue has its own owner.
 // That matters because LOCK.RENEW renews all locks of an owner: with a single owner, the job would
 // keep the lock of a queue that it no longer reads.
-constexpr std::string_view kJobOwner = "stream/";
+constexpr std::string_view kOwnerPrefix = "stream/";
 // The lease of the lock that makes a job the only reader of a queue. It exceeds the longest delay
 // before a job is restarted, so the job keeps the lock across restarts.
-constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);
+constexpr std::chrono::milliseconds kClusterJobLease = std::chrono::minutes(2);
 // The lease of a queue's reader lock for a local job (`quorate stream run`). It is short, because
 // if such a job is killed, only the expiry of the lease frees the queue.
-constexpr std::chrono::milliseconds kRunClaimLease = std::chrono::seconds(3);
+constexpr std::chrono::milliseconds kLocalJobLease = std::chrono::seconds(3);
 constexpr auto kRenewInterval = std::chrono::seconds(1);
 constexpr auto kAcquirePause = std::chrono::milliseconds(200);
 
@@ -40,7 +40,7 @@ std::string owner_name(const Assignment* assignment) {
   if (assignment != nullptr) {
     return fence_of(*assignment).lock;
   }
-  return std::string(kJobOwner) + "run-" + std::to_string((uint64_t{random()} << 32) + random());
+  return std::string(kOwnerPrefix) + "run-" + std::to_string((uint64_t{random()} << 32) + random());
 }
 
 }  // namespace
@@ -50,10 +50,10 @@ QueueReaderLock::QueueReaderLock(Client& client, std::string queue, const Assign
       queue_(std::move(queue)),
       lock_("stream/queue/" + queue_),
       owner_(owner_name(assignment) + "#" + std::to_string(crc32c(queue_))),
-      lease_(assignment != nullptr ? kJobClaimLease : kRunClaimLease) {}
+      lease_(assignment != nullptr ? kClusterJobLease : kLocalJobLease) {}
 
-Status QueueReaderLock::acquire_or_renew(bool is_urgent) {
-  if (!is_urgent && std::chrono::steady_clock::now() < renew_at_) {
+Status QueueReaderLock::acquire_or_renew(bool force) {
+  if (!force && std::chrono::steady_clock::now() < renew_at_) {
     return Status::success();
   }
   // LOCK.RENEW succeeds even if the owner's lock has been released, so also check who holds the
@@ -68,14 +68,14 @@ Status QueueReaderLock::acquire_or_renew(bool is_urgent) {
   }
   is_held_ = true;
   renew_at_ = std::chrono::steady_clock::now() + kRenewInterval;
-  return allow_all_deliveries();
+  return remove_delivery_limit();
 }
 
 // Acquires the lock that makes this job the only reader of the queue. The current holder may be a
 // `quorate stream run` that was killed, so this keeps retrying until the lease of such a holder
 // would have expired.
 Status QueueReaderLock::acquire() {
-  const auto end = std::chrono::steady_clock::now() + 2 * kRunClaimLease;
+  const auto deadline = std::chrono::steady_clock::now() + 2 * kLocalJobLease;
   const std::string lease = std::to_string(lease_.count());
   while (true) {
     const auto token =
@@ -86,7 +86,7 @@ Status QueueReaderLock::acquire() {
     const auto holder = read_holder();
     RETURN_IF_ERROR(holder);
     const std::string reader = holder->substr(0, holder->rfind('#'));
-    if (std::chrono::steady_clock::now() > end) {
+    if (std::chrono::steady_clock::now() > deadline) {
       return Status(
           Code::kAlreadyExists,
           "the queue " + queue_ + " is read by " + reader +
@@ -114,10 +114,10 @@ Result<std::string> QueueReaderLock::read_holder() {
 // stream/POOL/JOB. POOL and JOB may contain slashes, so every slash is tried as their separator.
 bool QueueReaderLock::has_ended(const std::string& reader) {
   bool is_job = false;
-  for (size_t slash = reader.find('/', kJobOwner.size());
-       reader.starts_with(kJobOwner) && slash != std::string::npos;
+  for (size_t slash = reader.find('/', kOwnerPrefix.size());
+       reader.starts_with(kOwnerPrefix) && slash != std::string::npos;
        slash = reader.find('/', slash + 1)) {
-    const std::string pool = reader.substr(kJobOwner.size(), slash - kJobOwner.size());
+    const std::string pool = reader.substr(kOwnerPrefix.size(), slash - kOwnerPrefix.size());
     const std::string name = reader.substr(slash + 1);
     const auto job = send_request(client_, verbs::Info{name, pool}).wait();
     if (job.ok() ? is_active(job->job_status.state) : job.status().code() != Code::kNotFound) {
@@ -133,7 +133,7 @@ bool QueueReaderLock::has_ended(const std::string& reader) {
 // than a missing permission are ignored, and the next call tries again. For example, a partitioned
 // queue may not respond while one of its Raft groups has no leader, which is no reason to stop
 // reading.
-Status QueueReaderLock::allow_all_deliveries() {
+Status QueueReaderLock::remove_delivery_limit() {
   const auto queue = client_.read({"QUEUE.INFO", queue_}).wait();
   if (!queue.ok() || find_field(*queue, "deliveries_max").integer == 0) {
     return Status::success();

@@ -23,8 +23,8 @@ class QueueReaderLock {
   QueueReaderLock(Client& client, std::string queue, const Assignment* assignment);
 
   // Acquires or renews the lock that makes this job the queue's only reader, at most once a second
-  // unless `is_urgent`. Fails permanently if another job reads the queue.
-  [[nodiscard]] Status acquire_or_renew(bool is_urgent);
+  // unless `force`. Fails permanently if another job reads the queue.
+  [[nodiscard]] Status acquire_or_renew(bool force);
 
  private:
   [[nodiscard]] Status acquire();
@@ -33,7 +33,7 @@ class QueueReaderLock {
   // Returns true if `reader`, the holder of the queue's lock, is a job of the cluster and that job
   // has ended or was removed.
   [[nodiscard]] bool has_ended(const std::string& reader);
-  [[nodiscard]] Status allow_all_deliveries();
+  [[nodiscard]] Status remove_delivery_limit();
 
   Client& client_;
   const std::string queue_;

@@ -74,9 +74,9 @@ class QueueSource final : public Source {
 
   // Finds out whether the queue is partitioned, and whether another consumer, such as an earlier
   // submission of this job, has unacknowledged messages. Those will be redelivered, and the
-  // watermark must wait for them. `own_count` is the number of unacknowledged messages that this
-  // source has received. The first call must precede all other methods.
-  Status check_other_readers(size_t own_count) {
+  // watermark must wait for them. `own_unacked_count` is the number of unacknowledged messages that
+  // this source has received. The first call must precede all other methods.
+  Status refresh_queue_info(size_t own_unacked_count) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
          tries < kNewQueueAttemptsMax && partitions.status().code() == Code::kPreconditionFailed;
@@ -96,7 +96,7 @@ class QueueSource final : public Source {
     for (const QueuePartition& partition : *partitions) {
       in_flight += partition.in_flight;
     }
-    expects_redeliveries_ = expects_redeliveries_ || in_flight > own_count;
+    expects_redeliveries_ = expects_redeliveries_ || in_flight > own_unacked_count;
     return Status::success();
   }
 
@@ -106,7 +106,7 @@ class QueueSource final : public Source {
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }
-    RETURN_IF_ERROR(check_job());
+    RETURN_IF_ERROR(check_job_ownership());
     RETURN_IF_ERROR(renew_lock_(false));
     RETURN_IF_ERROR(extend_leases());
     advance_empty_partitions();
@@ -159,7 +159,7 @@ class QueueSource final : public Source {
   // Holds the watermark back until the unacknowledged messages of an earlier process have been
   // redelivered. They are older than the messages read meanwhile, and would otherwise be late.
   // After that, the watermark follows the slowest partition.
-  kernel::Time limit() const override {
+  kernel::Time watermark_limit() const override {
     if (redelivery_deadline_ && Clock::now() >= *redelivery_deadline_) {
       return *std::min_element(watermarks_.begin(), watermarks_.end());
     }
@@ -171,8 +171,8 @@ class QueueSource final : public Source {
     }
     return decoder_->take_skipped();
   }
-  uint64_t skipped() const override {
-    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  uint64_t skipped_count() const override {
+    return restored_skipped_count_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   // A queue has no offsets, so the position is a list of receipts. It covers all messages that the
@@ -181,7 +181,7 @@ class QueueSource final : public Source {
     has_checkpoints_ = true;
     std::string bytes;
     Writer writer(bytes);
-    writer.varint(skipped());
+    writer.varint(skipped_count());
     writer.varint(unacknowledged_.size() + checkpointed_.size());
     for (const auto& [id, receipt] : unacknowledged_) {
       writer.bytes(receipt);
@@ -193,24 +193,24 @@ class QueueSource final : public Source {
 
   Status resume(std::string_view position) override {
     expects_redeliveries_ = true;
-    restored_skipped_ += Reader(position).varint();
+    restored_skipped_count_ += Reader(position).varint();
     return for_each_receipt(position, [this](std::string_view receipt) {
       unacknowledged_.insert_or_assign(message_id_of(receipt), std::string(receipt));
     });
   }
 
   Status release(std::string_view position) override {
-    Messages done;
+    Messages to_acknowledge;
     RETURN_IF_ERROR(for_each_receipt(position, [&](std::string_view receipt) {
       if (const auto found = unacknowledged_.find(message_id_of(receipt));
           found != unacknowledged_.end()) {
         // Use the receipt from unacknowledged_, which is newer than the checkpoint's if the message
         // was redelivered.
-        done.push_back({.receipt = found->second});
+        to_acknowledge.push_back({.receipt = found->second});
       }
     }));
     checkpointed_.evict_expired();
-    return acknowledge(done);
+    return acknowledge(to_acknowledge);
   }
 
  private:
@@ -227,7 +227,7 @@ class QueueSource final : public Source {
             .receive({.limit = rows_max(), .lease = kMessageLease, .wait = wait, .fence = fence()})
             .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
-      RETURN_IF_ERROR(check_other_readers(0));
+      RETURN_IF_ERROR(refresh_queue_info(0));
       // Reads carry the job's fencing token, but a partitioned queue rejects tokens. If the queue
       // has been partitioned since the last check, return no messages; the next read omits the
       // token.
@@ -238,25 +238,25 @@ class QueueSource final : public Source {
       // This was the first read. After a restart, the job's previous process may have kept reading
       // until this read's fencing token locked it out. So check again whether that process holds
       // messages that will be redelivered.
-      RETURN_IF_ERROR(check_other_readers(messages->size()));
+      RETURN_IF_ERROR(refresh_queue_info(messages->size()));
       redelivery_deadline_ =
           Clock::now() + (expects_redeliveries_ ? kRedeliveryTimeout : Clock::duration());
-    } else if (!has_read_ && !messages->empty()) {
+    } else if (!has_received_ && !messages->empty()) {
       // These are the first messages. The queue may not have existed at the last check, so check
       // again whether it is partitioned.
-      RETURN_IF_ERROR(check_other_readers(messages->size()));
+      RETURN_IF_ERROR(refresh_queue_info(messages->size()));
     }
     // The job holds a lock on the queue (QueueReaderLock). Each renewal also turns off the queue's
     // limit on deliveries per message, since restarts cause redeliveries. The queue may not have
     // existed at the last renewal, so renew again when the first messages arrive.
-    if (!has_read_ && !messages->empty()) {
+    if (!has_received_ && !messages->empty()) {
       RETURN_IF_ERROR(renew_lock_(true));
     }
-    has_read_ = has_read_ || !messages->empty();
+    has_received_ = has_received_ || !messages->empty();
     return messages;
   }
 
-  Status check_job() {
+  Status check_job_ownership() {
     if (!is_partitioned_ || assignment_ == nullptr || Clock::now() < next_job_check_at_) {
       return Status::success();
     }
@@ -277,10 +277,10 @@ class QueueSource final : public Source {
       for (size_t i = 0; partitions.ok() && i < std::min(partitions->size(), watermarks_.size());
            ++i) {
         if ((*partitions)[i].waiting == 0) {
-          watermarks_[i] = std::max(watermarks_[i], latest_at_query_);
+          watermarks_[i] = std::max(watermarks_[i], max_watermark_at_query_);
         }
       }
-      latest_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
+      max_watermark_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
       next_query_at_ = Clock::now() + kEmptyCheckInterval;
     }
     if (is_partitioned_ && !partitions_query_ && !table_.event_time.empty() &&
@@ -325,15 +325,15 @@ class QueueSource final : public Source {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
       const Messages chunk(first, first + static_cast<ptrdiff_t>(std::min(
                                               kernel::kBatchRowsMax, messages.size() - begin)));
-      const Result<uint64_t> done = queue_.ack(chunk, fence()).wait();
-      if (!done.ok() && done.status().code() != Code::kLeaseLost) {
-        return map_fence_error(done);
+      const Result<uint64_t> acked = queue_.ack(chunk, fence()).wait();
+      if (!acked.ok() && acked.status().code() != Code::kLeaseLost) {
+        return map_fence_error(acked);
       }
-      const bool is_done = done.ok() && *done == chunk.size();
+      const bool all_acked = acked.ok() && *acked == chunk.size();
       for (const QueueMessage& message : chunk) {
         const std::string id = message_id_of(message.receipt);
         unacknowledged_.erase(id);
-        if (is_done) {
+        if (all_acked) {
           checkpointed_.remove(id);
         } else {
           checkpointed_.add(id, message.receipt);
@@ -373,7 +373,7 @@ class QueueSource final : public Source {
   const Assignment* const assignment_;
   const Fence fence_;
   bool is_partitioned_ = false;          // the queue has several partitions
-  Clock::time_point next_job_check_at_;  // when check_job() next asks the cluster
+  Clock::time_point next_job_check_at_;  // when check_job_ownership() next asks the cluster
   bool expects_redeliveries_;  // another process may hold messages that will be redelivered
   std::unique_ptr<RowDecoder> decoder_;
   // A message is only acknowledged once a completed checkpoint covers it. Maps the id of each
@@ -387,8 +387,8 @@ class QueueSource final : public Source {
   // The pending request for the number of messages in each partition.
   std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;
   Clock::time_point next_query_at_;
-  kernel::Time latest_at_query_ = kernel::kBeginOfTime;
-  bool has_read_ = false;  // a message has been received
+  kernel::Time max_watermark_at_query_ = kernel::kBeginOfTime;
+  bool has_received_ = false;  // a message has been received
 
   // After a restart, the queue redelivers the messages that the job's earlier processes did not
   // acknowledge. All are back by this time. Unset before the first receive().
@@ -398,7 +398,7 @@ class QueueSource final : public Source {
   // True if the job takes checkpoints. The first call of position() sets this flag. While it is
   // false, messages are acknowledged as soon as they are read.
   mutable bool has_checkpoints_ = false;
-  uint64_t restored_skipped_ = 0;  // lines skipped before the restart
+  uint64_t restored_skipped_count_ = 0;  // lines skipped before the restart
 };
 
 }  // namespace
@@ -409,7 +409,7 @@ Result<std::unique_ptr<Source>> open_queue_source(Client& client, kernel::Engine
                                                   RenewLockCallback renew_lock) {
   auto source =
       std::make_unique<QueueSource>(client, engine, table, assignment, std::move(renew_lock));
-  RETURN_IF_ERROR(source->check_other_readers(0));
+  RETURN_IF_ERROR(source->refresh_queue_info(0));
   return std::unique_ptr<Source>(std::move(source));
 }
 

@@ -27,7 +27,7 @@ namespace quorate::stream {
 // is null for a local job (`quorate stream run`). A lock ensures that only one job reads the queue.
 // The source calls `renew_lock` to renew that lock before it receives messages (see
 // QueueReaderLock).
-using RenewLockCallback = std::function<Status(bool is_urgent)>;
+using RenewLockCallback = std::function<Status(bool force)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,
                                                                 const kernel::ConnectorTable& table,

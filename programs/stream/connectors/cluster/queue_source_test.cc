@@ -68,7 +68,7 @@ TEST(QueueSource, the_watermark_waits_for_messages_leased_to_other_consumers) {
   for (const uint64_t taken : {0, 5}) {
     Reading reading(1, taken);
     ASSERT_TRUE(reading.read().ok());
-    EXPECT_EQ(reading.source().limit() == kernel::kBeginOfTime, taken > 0);
+    EXPECT_EQ(reading.source().watermark_limit() == kernel::kBeginOfTime, taken > 0);
   }
 }
 

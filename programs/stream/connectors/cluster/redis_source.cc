@@ -59,8 +59,8 @@ class RedisStreamSource final : public Source {
   RedisStreamSource(Client& client, kernel::Engine& engine, kernel::ConnectorTable table)
       : client_(client), engine_(engine), table_(std::move(table)), key_(name_in_cluster(table_)) {
     for (const kernel::ColumnSpec& column : without_computed(table_).columns) {
-      names_.push_back(column.name);
-      types_.push_back(column.type);
+      column_names_.push_back(column.name);
+      column_types_.push_back(column.type);
     }
   }
 
@@ -109,8 +109,8 @@ class RedisStreamSource final : public Source {
     return decoder_->missing_columns();
   }
   std::vector<SkippedLine> take_skipped() override { return std::exchange(skipped_entries_, {}); }
-  uint64_t skipped() const override {
-    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  uint64_t skipped_count() const override {
+    return restored_skipped_count_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   Result<std::string> position() const override {
@@ -120,7 +120,7 @@ class RedisStreamSource final : public Source {
     writer.varint(entries_read_);
     writer.varint(stop_count_);
     writer.bytes(stop_id_);
-    writer.varint(skipped());
+    writer.varint(skipped_count());
     writer.varint(create_revision_);
     return bytes;
   }
@@ -132,7 +132,7 @@ class RedisStreamSource final : public Source {
     stop_count_ = reader.varint();
     stop_id_ = reader.bytes();
     starts_at_oldest_ = false;
-    restored_skipped_ = reader.varint();
+    restored_skipped_count_ = reader.varint();
     create_revision_ =
         reader.remaining() > 0 ? reader.varint() : 0;  // early builds did not save it
     if (!reader.done()) {
@@ -162,10 +162,10 @@ class RedisStreamSource final : public Source {
   // Fetches the next entries. Fails if any entry that the job has not read yet was removed from the
   // stream.
   Result<StreamPage> fetch_next() {
-    uint64_t count = std::min<uint64_t>(count_, rows_max());
+    uint64_t count = std::min<uint64_t>(page_size_, rows_max());
     auto page = fetch(count);
     while (page.status().code() == Code::kTooLarge && count > 1) {
-      count_ = count /= 2;
+      page_size_ = count /= 2;
       page = fetch(count);
     }
     RETURN_IF_ERROR(page);
@@ -174,11 +174,12 @@ class RedisStreamSource final : public Source {
     if (std::exchange(starts_at_oldest_, false)) {
       entries_read_ = page->entries_added - page->length;
     }
-    const uint64_t found = page->entries.size();
+    const uint64_t fetched_count = page->entries.size();
     if ((create_revision_ != 0 && page->create_revision != create_revision_) ||
-        page->entries_added < entries_read_ + found ||
+        page->entries_added < entries_read_ + fetched_count ||
         page->length < page->entries_added - entries_read_ ||
-        (found < count && entries_read_ + found < std::min(page->entries_added, stop_count_))) {
+        (fetched_count < count &&
+         entries_read_ + fetched_count < std::min(page->entries_added, stop_count_))) {
       return Status(
           Code::kNotFound,
           "entries of the stream " + key_ + " after " + last_id_ +
@@ -243,13 +244,13 @@ class RedisStreamSource final : public Source {
   [[nodiscard]] std::string entry_to_json(const std::vector<Reply>& fields) const {
     std::string object = "{";
     for (size_t i = 0; i + 1 < fields.size(); i += 2) {
-      if (const size_t column = find_name(fields[i].text, names_).number;
+      if (const size_t column = find_name(fields[i].text, column_names_).index;
           column != ColumnMatch::kNone) {
         if (object.size() != 1) {
           object += ",";
         }
-        object +=
-            json_string(fields[i].text) + ":" + json_of_field(fields[i + 1].text, types_[column]);
+        object += json_string(fields[i].text) + ":" +
+                  json_of_field(fields[i + 1].text, column_types_[column]);
       }
     }
     return object + "}";
@@ -259,19 +260,20 @@ class RedisStreamSource final : public Source {
   kernel::Engine& engine_;
   const kernel::ConnectorTable table_;
   const std::string key_;
-  std::vector<std::string> names_;  // the names of the columns that are read
-  std::vector<std::string> types_;
+  std::vector<std::string> column_names_;  // the names of the columns that are read
+  std::vector<std::string> column_types_;
   std::unique_ptr<RowDecoder> decoder_;
   std::vector<SkippedLine> skipped_entries_;
   std::string last_id_ = "0-0";
-  uint64_t create_revision_ = 0;            // identifies the stream; 0 until it exists
-  uint64_t entries_read_ = 0;               // number of entries ever added, up to last_id_
-  uint64_t stop_count_ = UINT64_MAX;        // the value of entries_read_ at which the source ends
-  std::string stop_id_ = "+";               // the id of the last entry before stop_count_
-  bool starts_at_oldest_ = false;           // the first read() begins with the oldest entry
-  uint64_t count_ = kernel::kBatchRowsMax;  // entries per request; lowered if they are too large
+  uint64_t create_revision_ = 0;      // identifies the stream; 0 until it exists
+  uint64_t entries_read_ = 0;         // number of entries ever added, up to last_id_
+  uint64_t stop_count_ = UINT64_MAX;  // the value of entries_read_ at which the source ends
+  std::string stop_id_ = "+";         // the id of the last entry before stop_count_
+  bool starts_at_oldest_ = false;     // the first read() begins with the oldest entry
+  uint64_t page_size_ =
+      kernel::kBatchRowsMax;  // entries per request; lowered if they are too large
   uint64_t lag_ = 0;
-  uint64_t restored_skipped_ = 0;  // entries skipped before the restart
+  uint64_t restored_skipped_count_ = 0;  // entries skipped before the restart
   std::chrono::steady_clock::time_point ready_at_;
 };
 

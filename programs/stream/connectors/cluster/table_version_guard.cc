@@ -81,7 +81,7 @@ bool includes_keys(const std::string& outer, const std::string& inner) {
 // Returns the table's name and a checksum of its destination, key and columns. A query that emits
 // updates writes only the rows that change, and relies on its earlier rows still being in the
 // table. It can therefore resume from a checkpoint only if the returned string is unchanged.
-std::string update_identity(const kernel::ConnectorTable& table) {
+std::string identity_of_updated_table(const kernel::ConnectorTable& table) {
   std::string layout = destination_of(table) + "\n" + key_expression(table);
   for (const char* name : {"connector", "keyspace", "score", "value"}) {
     layout += "\n" + option(table, name);
@@ -174,11 +174,11 @@ KeyRange key_range_of(const kernel::ConnectorTable& table) {
 TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assignment)
     : client_of_(std::move(client_of)),
       assignment_(assignment),
-      job_(assignment == nullptr ? std::string()
-                                 : percent_encode(assignment->worker.pool) + "/" +
-                                       percent_encode(assignment->job) + "/"),
+      job_prefix_(assignment == nullptr ? std::string()
+                                        : percent_encode(assignment->worker.pool) + "/" +
+                                              percent_encode(assignment->job) + "/"),
       owner_(assignment == nullptr ? random_version()
-                                   : job_ + std::to_string(assignment->submitted_at_ms)) {}
+                                   : job_prefix_ + std::to_string(assignment->submitted_at_ms)) {}
 
 Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
                                std::string_view saved) {
@@ -194,10 +194,10 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
       add_sink(*tables.at(statement.target), statement.plan.is_updating());
     }
     for (const kernel::PlanNode& node : statement.plan.nodes) {
-      if (!job_.empty() && tables.contains(node.table) &&
+      if (!job_prefix_.empty() && tables.contains(node.table) &&
           option(*tables.at(node.table), "connector") == "queue") {
         const std::string identity = "read/" + destination_of(*tables.at(node.table));
-        add(*tables.at(node.table), "job/" + job_ + identity, identity).is_source = true;
+        add(*tables.at(node.table), "job/" + job_prefix_ + identity, identity).is_source = true;
       }
     }
   }
@@ -213,7 +213,7 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
 // Flink does not truncate files, so a job that runs on Flink treats every file as appended to.
 void TableVersionGuard::add_sink(const kernel::ConnectorTable& table, bool is_updating) {
   const std::string destination = destination_of(table);
-  const std::string identity = is_updating ? update_identity(table) : destination;
+  const std::string identity = is_updating ? identity_of_updated_table(table) : destination;
   const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
   bool appends = false;
   if (is_in_kafka(table)) {
@@ -227,8 +227,8 @@ void TableVersionGuard::add_sink(const kernel::ConnectorTable& table, bool is_up
     add(table, destination, identity).keys = key_range_of(table);
   } else if (is_updating && is_in_kafka(table) && !key_expression(table).empty()) {
     add(table, destination, identity);
-  } else if (appends && !job_.empty()) {
-    add(table, "job/" + job_ + destination, identity);
+  } else if (appends && !job_prefix_.empty()) {
+    add(table, "job/" + job_prefix_ + destination, identity);
   }
 }
 
@@ -238,8 +238,8 @@ TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::ConnectorTa
   const VersionMark added{.keyspace = option(table, "keyspace"),
                           .field = field,
                           .table_identity = identity,
-                          .before = kInitialVersionMark,
-                          .after = kInitialVersionMark};
+                          .current_mark = kInitialVersionMark,
+                          .next_mark = kInitialVersionMark};
   VersionMark& version =
       versions_.try_emplace(std::pair(added.keyspace, field), added).first->second;
   version.tables.insert(table.name);
@@ -255,7 +255,7 @@ Status TableVersionGuard::restore(std::string_view saved) {
   while (reader.ok() && reader.remaining() > 0) {
     VersionMark version{.is_restored = true};
     for (std::string* text : {&version.keyspace, &version.field, &version.table_identity,
-                              &version.before, &version.after}) {
+                              &version.current_mark, &version.next_mark}) {
       *text = reader.bytes();
     }
     for (const auto& [name, declared_version] : declared) {
@@ -281,13 +281,13 @@ Status TableVersionGuard::restore(std::string_view saved) {
   return Status::success();
 }
 
-void TableVersionGuard::advance(const std::string& table, uint64_t value) {
+void TableVersionGuard::choose_next_mark(const std::string& table, uint64_t value) {
   for (auto& [name, version] : versions_) {
     if (version.tables.contains(table)) {
       if (value != 0) {
-        version.after = std::to_string(value);
+        version.next_mark = std::to_string(value);
       } else {
-        version.after = random_version();
+        version.next_mark = random_version();
       }
     }
   }
@@ -297,7 +297,7 @@ std::string TableVersionGuard::save() const {
   std::string bytes;
   for (const auto& [name, version] : versions_) {
     for (const std::string* text : {&version.keyspace, &version.field, &version.table_identity,
-                                    &version.before, &version.after}) {
+                                    &version.current_mark, &version.next_mark}) {
       Writer(bytes).bytes(*text);
     }
   }
@@ -307,9 +307,9 @@ std::string TableVersionGuard::save() const {
 Status TableVersionGuard::publish() {
   Changes changes;
   for (const auto& [name, version] : versions_) {
-    if (version.before != version.after) {
-      changes[version.keyspace][version.field] = {version.before + " " + owner_,
-                                                  version.after + " " + owner_};
+    if (version.current_mark != version.next_mark) {
+      changes[version.keyspace][version.field] = {version.current_mark + " " + owner_,
+                                                  version.next_mark + " " + owner_};
     }
   }
   const Result<bool> is_written = has_claimed_ ? write(changes) : Result<bool>(false);
@@ -318,7 +318,7 @@ Status TableVersionGuard::publish() {
     RETURN_IF_ERROR(claim());
   }
   for (auto& [name, version] : versions_) {
-    version.before = version.after;
+    version.current_mark = version.next_mark;
   }
   has_claimed_ = true;
   return Status::success();
@@ -337,7 +337,7 @@ Status TableVersionGuard::claim() {
     }
     // Check that this process still owns the job. A stale process must not take the tables back
     // from the one that has replaced it.
-    if (!job_.empty()) {
+    if (!job_prefix_.empty()) {
       RETURN_IF_ERROR(check_assignment(**client, *assignment_));
     }
     RETURN_IF_ERROR(write(*changes));
@@ -348,7 +348,7 @@ Status TableVersionGuard::claim() {
 
 Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
   Changes changes;
-  std::string refusals;
+  std::string mismatches;
   for (auto& [name, version] : versions_) {
     const auto fields = read_fields(version);
     RETURN_IF_ERROR(fields);
@@ -356,28 +356,28 @@ Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
     // the job adopts the queue's current version mark instead of checking it.
     if (const std::string current = first_word(fields->at(version.field));
         version.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
-      version.before = version.after = current;
+      version.current_mark = version.next_mark = current;
     }
     for (const auto& [field, value] : *fields) {
       RETURN_IF_ERROR(check_owner(version, field, value));
       // We are about to overwrite keys of any table that overlaps with ours. Delete the version
       // marks of such tables, so that the jobs that wrote them cannot resume.
-      std::string expected;
+      std::string desired_value;
       if (field == version.field) {
-        expected = version.after + " " + owner_;
+        desired_value = version.next_mark + " " + owner_;
       }
-      if (value != expected) {
-        changes[version.keyspace][field] = {value, expected};
+      if (value != desired_value) {
+        changes[version.keyspace][field] = {value, desired_value};
       }
     }
     const auto mismatch = find_mismatch(version, *fields);
     RETURN_IF_ERROR(mismatch);
     if (!mismatch->empty()) {
-      refusals += "\n  table " + *version.tables.begin() + ": " + *mismatch + ": " +
-                  override_command(version.keyspace, version.field, kAcceptedMark);
+      mismatches += "\n  table " + *version.tables.begin() + ": " + *mismatch + ": " +
+                    override_command(version.keyspace, version.field, kAcceptedMark);
     }
   }
-  if (refusals.empty()) {
+  if (mismatches.empty()) {
     return changes;
   }
   return Status(Code::kPreconditionFailed,
@@ -385,20 +385,20 @@ Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
                 "or missing.\nTo start over, empty the sinks, run the commands below, remove the "
                 "job, and start it without state (no --from).\nTo accept the tables as they are, "
                 "run only the commands, and resume the job." +
-                    refusals);
+                    mismatches);
 }
 
 // Each keyspace is updated atomically, and all jobs update the keyspaces in the same order. So if
 // two jobs claim the same tables concurrently, one of them gets all the tables.
 Result<bool> TableVersionGuard::write(const Changes& changes) {
   for (const auto& [keyspace, fields] : changes) {
-    std::vector<std::string> words = {"EVAL", kCompareAndSetScript, "1", kVersionMarksKey};
+    std::vector<std::string> args = {"EVAL", kCompareAndSetScript, "1", kVersionMarksKey};
     for (const auto& [field, values] : fields) {
-      words.insert(words.end(), {field, values.first, values.second});
+      args.insert(args.end(), {field, values.first, values.second});
     }
     const auto client = client_of_(keyspace);
     RETURN_IF_ERROR(client);
-    const auto reply = (*client)->write(words, 3).wait();
+    const auto reply = (*client)->write(args, 3).wait();
     if (!reply.ok()) {
       return version_error(*versions_.lower_bound({keyspace, ""})->second.tables.begin(),
                            reply.status());
@@ -434,24 +434,26 @@ Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMa
 Status TableVersionGuard::check_owner(const VersionMark& version, const std::string& field,
                                       const std::string& value) const {
   const std::string owner = second_word(value);
-  const size_t first = owner.find('/');
-  const size_t last = owner.rfind('/');
-  if (first == last || owner.substr(0, last + 1) == job_) {
+  const size_t first_slash = owner.find('/');
+  const size_t last_slash = owner.rfind('/');
+  if (first_slash == last_slash || owner.substr(0, last_slash + 1) == job_prefix_) {
     return Status::success();
   }
-  const std::string pool = percent_decode(owner.substr(0, first)).value_or("");
-  const std::string name = percent_decode(owner.substr(first + 1, last - first - 1)).value_or("");
+  const std::string pool = percent_decode(owner.substr(0, first_slash)).value_or("");
+  const std::string name =
+      percent_decode(owner.substr(first_slash + 1, last_slash - first_slash - 1)).value_or("");
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
   const auto job = send_request(**client, verbs::Info{name, pool}).wait();
-  const std::string use =
+  const std::string in_use_message =
       "table " + *version.tables.begin() + " is in use by the job " + name + " of the pool " + pool;
   if (!job.ok() && job.status().code() != Code::kNotFound) {
-    return job.status().with_message(use + ", whose status is unknown: " + job.status().message());
+    return job.status().with_message(in_use_message +
+                                     ", whose status is unknown: " + job.status().message());
   }
   const bool has_ended = !job.ok() || !is_active(job->job_status.state);
   if (has_ended ||
-      std::to_string(job->job_status.submitted_at.millis()) != owner.substr(last + 1)) {
+      std::to_string(job->job_status.submitted_at.millis()) != owner.substr(last_slash + 1)) {
     if (!version.keys) {
       return Status::success();
     }
@@ -470,7 +472,7 @@ Status TableVersionGuard::check_owner(const VersionMark& version, const std::str
   }
   return Status(
       Code::kPreconditionFailed,
-      use +
+      in_use_message +
           ". To replace that job, cancel it, and submit this script under a new name with "
           "--from " +
           name +
@@ -505,7 +507,7 @@ Status TableVersionGuard::fence_off(const VersionMark& version, const std::strin
 Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& version,
                                                      const Fields& fields) const {
   const std::string current = first_word(fields.at(version.field));
-  if (current == version.before || current == version.after || current == kAcceptedMark) {
+  if (current == version.current_mark || current == version.next_mark || current == kAcceptedMark) {
     return std::string();
   }
   const bool is_new = !version.is_restored && !has_claimed_;

@@ -52,7 +52,7 @@ class TableVersionGuard {
                             std::string_view saved);
   // Chooses the next mark (the version of the table's contents), for publish() to write: `value`,
   // or a random number if `value` is 0. Does nothing for a table without a mark.
-  void advance(const std::string& table, uint64_t value = 0);
+  void choose_next_mark(const std::string& table, uint64_t value = 0);
   // Returns the marks, for a checkpoint.
   [[nodiscard]] std::string save() const;
   // Writes the changed marks to the cluster. The first call also makes this job the owner of all
@@ -68,8 +68,8 @@ class TableVersionGuard {
     // Identifies the table independently of the job's name. On a restore, it is used to find the
     // table's saved version (its mark) in the checkpoint.
     std::string table_identity = {};
-    std::string before = {};
-    std::string after = {};
+    std::string current_mark = {};
+    std::string next_mark = {};
     std::optional<KeyRange> keys = {};  // set for strings, hashes and sorted sets
     bool is_source = false;
     bool is_restored = false;
@@ -103,8 +103,8 @@ class TableVersionGuard {
 
   const ClientOf client_of_;
   const Assignment* const assignment_;
-  const std::string job_;    // POOL/JOB/; empty for a job that runs locally
-  const std::string owner_;  // job_ plus the submission time; random for a local job
+  const std::string job_prefix_;  // POOL/JOB/; empty for a job that runs locally
+  const std::string owner_;       // job_prefix_ plus the submission time; random for a local job
   std::map<std::pair<std::string, std::string>, VersionMark> versions_;  // by keyspace and field
   bool has_claimed_ = false;
 };

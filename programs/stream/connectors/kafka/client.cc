@@ -10,13 +10,13 @@
 namespace quorate::stream::kafka {
 namespace {
 
-constexpr int kWarning = 4;  // syslog level
+constexpr int kWarningLevel = 4;  // syslog level
 // When its prefetch queue is full, librdkafka stops fetching for a second. From 2.2 on, a setting
 // shortens that pause. KafkaSource::probe_brokers() ends it in older versions.
 constexpr int kVersionWithQueueBackoff = 0x02020000;
 
 void log(const rd_kafka_t*, int level, const char*, const char* text) {
-  if (level <= kWarning) {
+  if (level <= kWarningLevel) {
     std::cerr << "quorate stream: kafka: " << text << "\n";
   }
 }
@@ -143,7 +143,7 @@ Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t erro
       RD_KAFKA_RESP_ERR_INVALID_RECORD,
   };
   // These errors may be temporary: a broker that has just started may not know its topics yet.
-  constexpr rd_kafka_resp_err_t kUnknown[] = {
+  constexpr rd_kafka_resp_err_t kUnknownTopicErrors[] = {
       RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC,
       RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,
       RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART,
@@ -154,7 +154,7 @@ Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t erro
   Code code = Code::kUnavailable;
   if (is_one_of(kPermanentErrors)) {
     code = Code::kInvalidArgument;
-  } else if (is_one_of(kUnknown)) {
+  } else if (is_one_of(kUnknownTopicErrors)) {
     code = Code::kTimeout;
   }
   return {code, "table " + table.name + ", topic " + topic_of(table) + ": " + std::string(text)};

@@ -23,14 +23,14 @@
 namespace quorate::stream::kafka {
 namespace {
 
-constexpr size_t kGatheredBytesMax = 16 << 20;
+constexpr size_t kBufferedBytesMax = 16 << 20;
 // To avoid duplicates after a restart, the sink stores its count of written records as a consumer
 // group offset. It assumes that the brokers retain that offset this long. Their default is a week.
 constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 // A producer whose queue is full waits this long for delivery reports, and then tries again.
 constexpr int kQueueFullWaitMillis = 100;
 // The transactional IDs of an eager sink end with these suffixes.
-constexpr std::string_view kEagerSuffixes[] = {"-a", "-b"};
+constexpr std::string_view kEagerProducerIdSuffixes[] = {"-a", "-b"};
 
 // Returns the ID under which Kafka stores the sink's count of committed records. Two sinks must
 // not share an ID, even if they start from the same savepoint. The attempts of one submission do
@@ -49,7 +49,7 @@ struct SealedRecords {
   explicit SealedRecords(std::string_view bytes) {
     Reader reader(bytes);
     id = reader.bytes();
-    batch.end = reader.varint();
+    batch.end_record_count = reader.varint();
     batch.records = reader.rest();
   }
   std::string id;  // of the producer that writes the rows
@@ -73,14 +73,15 @@ class KafkaSink final : public Sink {
   KafkaSink(kernel::ConnectorTable table, RecordEncoder encoder, const SinkContext& context)
       : table_(std::move(table)),
         encoder_(std::move(encoder)),
-        is_eager_(option(table_, "delivery") == "exactly_once_eager" && !context.is_in_reader),
+        is_eager_(option(table_, "delivery") == "exactly_once_eager" &&
+                  !context.is_in_reader_thread),
         has_stable_id_(!context.submission.empty()) {
     const std::string id = transactional_id(table_, context.submission);
     if (!is_eager_) {
       producers_.emplace_back(table_, id);
       return;
     }
-    for (const std::string_view suffix : kEagerSuffixes) {
+    for (const std::string_view suffix : kEagerProducerIdSuffixes) {
       producers_.emplace_back(table_, id + std::string(suffix));
     }
   }
@@ -88,14 +89,14 @@ class KafkaSink final : public Sink {
     for (TransactionalProducer& producer : producers_) {
       producer.cancel();
     }
-    if (sending_.valid()) {
-      sending_.wait();
+    if (pending_commit_.valid()) {
+      pending_commit_.wait();
     }
   }
 
   Status push(size_t, Batch& batch) override {
     RETURN_IF_ERROR(encoder_.encode(batch, records_));
-    count_ += batch.rows();
+    record_count_ += batch.rows();
     return send_early();
   }
 
@@ -104,42 +105,43 @@ class KafkaSink final : public Sink {
     if (is_buffering_) {
       return send_early();
     }
-    if (records_.empty() || (is_writing() && records_.size() < kGatheredBytesMax)) {
+    if (records_.empty() || (is_writing() && records_.size() < kBufferedBytesMax)) {
       return Status::success();
     }
-    RETURN_IF_ERROR(await_send());
-    send(producers_[current_], std::exchange(records_, {}), count_);
+    RETURN_IF_ERROR(await_pending_commit());
+    commit_in_background(producers_[current_producer_], std::exchange(records_, {}), record_count_);
     return Status::success();
   }
 
   Status finish() override {
-    RETURN_IF_ERROR(await_send());
+    RETURN_IF_ERROR(await_pending_commit());
     RETURN_IF_ERROR(flush());
-    return await_send();
+    return await_pending_commit();
   }
 
   void buffer_until_checkpoint() override { is_buffering_ = true; }
   size_t buffered_bytes() const override { return records_.size(); }
   bool is_writing() const override {
-    return sending_.valid() &&
-           sending_.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
+    return pending_commit_.valid() &&
+           pending_commit_.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
   }
 
   // Returns the buffered rows for a new checkpoint. After a crash, only the rows of the newest
   // checkpoint can be resent. So this first waits until Kafka has committed the previous rows.
   Result<std::string> seal() override {
-    RETURN_IF_ERROR(await_send());
+    RETURN_IF_ERROR(await_pending_commit());
     RETURN_IF_ERROR(send_early());
     std::string sealed;
     Writer writer(sealed);
-    writer.bytes(producers_[current_].id());
-    writer.varint(count_);
+    writer.bytes(producers_[current_producer_].id());
+    writer.varint(record_count_);
     writer.raw(records_);
     if (is_eager_ && !records_.empty()) {
-      ASSERT(sealed_ == nullptr, "the previous checkpoint is committed before the next barrier");
-      sealed_ = &producers_[current_];
-      is_sealed_in_flight_ = !sealed_->flush_early(records_);
-      current_ = 1 - current_;
+      ASSERT(sealed_producer_ == nullptr,
+             "the previous checkpoint is committed before the next barrier");
+      sealed_producer_ = &producers_[current_producer_];
+      is_sealed_in_flight_ = !sealed_producer_->flush_early(records_);
+      current_producer_ = 1 - current_producer_;
     }
     has_sealed_ = true;
     records_.clear();
@@ -149,7 +151,7 @@ class KafkaSink final : public Sink {
   Status append_sealed(std::string_view sealed) override {
     const std::string_view rows = SealedRecords(sealed).batch.records;
     records_ += rows;
-    for (Reader reader(rows); reader.remaining() > 0; ++count_) {
+    for (Reader reader(rows); reader.remaining() > 0; ++record_count_) {
       (void)Record::read(reader);
     }
     return send_early();
@@ -158,39 +160,40 @@ class KafkaSink final : public Sink {
   // A batch counts as written if its end is not above the committed count of its ID. So the count
   // must never fall below one that an earlier attempt has committed under the same ID.
   Status resume(std::string_view sealed) override {
-    const SealedRecords last(sealed);
-    if (find_producer(last.id) != nullptr) {
-      count_ = last.batch.end;
+    const SealedRecords checkpoint(sealed);
+    if (find_producer(checkpoint.id) != nullptr) {
+      record_count_ = checkpoint.batch.end_record_count;
       return Status::success();
     }
     // An attempt of an older release, whose ID is random, may have followed one with our ID.
     if (has_stable_id_ && !is_eager_) {
       const auto count = producers_.front().committed_count();
       RETURN_IF_ERROR(count);
-      count_ = *count;
+      record_count_ = *count;
     }
     return Status::success();
   }
 
   Result<bool> can_deduplicate(std::string_view sealed, kernel::Time age) override {
-    const SealedRecords last(sealed);
-    if (last.batch.records.empty() || age < kOffsetRetentionMin) {
+    const SealedRecords checkpoint(sealed);
+    if (checkpoint.batch.records.empty() || age < kOffsetRetentionMin) {
       return true;
     }
-    const auto count = TransactionalProducer(table_, last.id).committed_count();
+    const auto count = TransactionalProducer(table_, checkpoint.id).committed_count();
     RETURN_IF_ERROR(count);
     return *count > 0;
   }
 
   Status commit(std::string_view sealed) override {
-    const SealedRecords last(sealed);
+    const SealedRecords checkpoint(sealed);
     if (!has_sealed_) {
-      return recover(last);
+      return recover(checkpoint);
     }
-    if (!last.batch.records.empty()) {
-      TransactionalProducer* const producer = find_producer(last.id);
-      ASSERT(producer != nullptr && last.batch.end <= count_);
-      send(*producer, std::string(last.batch.records), last.batch.end);
+    if (!checkpoint.batch.records.empty()) {
+      TransactionalProducer* const producer = find_producer(checkpoint.id);
+      ASSERT(producer != nullptr && checkpoint.batch.end_record_count <= record_count_);
+      commit_in_background(*producer, std::string(checkpoint.batch.records),
+                           checkpoint.batch.end_record_count);
     }
     return Status::success();
   }
@@ -199,19 +202,22 @@ class KafkaSink final : public Sink {
   // Completes the checkpoint of a previous process, which may have written its rows or may still be
   // trying to. Reusing that process's transactional ID fences it off. The record count that it has
   // committed then shows whether the rows still have to be written.
-  Status recover(const SealedRecords& last) const {
+  Status recover(const SealedRecords& checkpoint) const {
     // An eager sink has probably left transactions open, which block the consumers of the topic.
-    const auto has_suffix = [&last](std::string_view suffix) { return last.id.ends_with(suffix); };
-    if (std::ranges::any_of(kEagerSuffixes, has_suffix)) {
-      for (const std::string_view suffix : kEagerSuffixes) {
-        const std::string id = last.id.substr(0, last.id.size() - suffix.size()).append(suffix);
+    const auto has_suffix = [&checkpoint](std::string_view suffix) {
+      return checkpoint.id.ends_with(suffix);
+    };
+    if (std::ranges::any_of(kEagerProducerIdSuffixes, has_suffix)) {
+      for (const std::string_view suffix : kEagerProducerIdSuffixes) {
+        const std::string id =
+            checkpoint.id.substr(0, checkpoint.id.size() - suffix.size()).append(suffix);
         RETURN_IF_ERROR(TransactionalProducer(table_, id).open());
       }
     }
-    if (last.batch.records.empty()) {
+    if (checkpoint.batch.records.empty()) {
       return Status::success();
     }
-    return TransactionalProducer(table_, last.id).put(last.batch);
+    return TransactionalProducer(table_, checkpoint.id).put(checkpoint.batch);
   }
 
   Status send_early() {
@@ -224,31 +230,32 @@ class KafkaSink final : public Sink {
       }
     }
     if (!is_writing()) {
-      RETURN_IF_ERROR(await_send());
+      RETURN_IF_ERROR(await_pending_commit());
     }
     if (!is_sealed_in_flight_) {
-      producers_[current_].send_early(records_);
+      producers_[current_producer_].send_early(records_);
     }
     return Status::success();
   }
 
   // Commits a transaction in the background.
-  void send(TransactionalProducer& producer, std::string records, uint64_t end) {
-    ASSERT(!sending_.valid(), "transactions are committed one after the other");
-    sending_ = std::async(std::launch::async, [&producer, end, records = std::move(records)] {
-      return producer.put({records, end});
-    });
+  void commit_in_background(TransactionalProducer& producer, std::string records, uint64_t end) {
+    ASSERT(!pending_commit_.valid(), "transactions are committed one after the other");
+    pending_commit_ =
+        std::async(std::launch::async, [&producer, end, records = std::move(records)] {
+          return producer.put({records, end});
+        });
   }
 
-  Status await_send() {
-    if (!sending_.valid()) {
+  Status await_pending_commit() {
+    if (!pending_commit_.valid()) {
       return Status::success();
     }
-    RETURN_IF_ERROR(sending_.get());
-    if (sealed_ != nullptr && sealed_->has_retried()) {
-      producers_[current_].discard_early();
+    RETURN_IF_ERROR(pending_commit_.get());
+    if (sealed_producer_ != nullptr && sealed_producer_->has_retried()) {
+      producers_[current_producer_].discard_early();
     }
-    sealed_ = nullptr;
+    sealed_producer_ = nullptr;
     is_sealed_in_flight_ = false;
     return Status::success();
   }
@@ -261,18 +268,19 @@ class KafkaSink final : public Sink {
   const kernel::ConnectorTable table_;
   const RecordEncoder encoder_;
   const bool is_eager_;
-  const bool has_stable_id_;  // earlier attempts may have used the same transactional ID
-  std::string records_;       // encoded records that are not yet committed or in a checkpoint
-  uint64_t count_ = 0;        // total number of records so far
+  const bool has_stable_id_;   // earlier attempts may have used the same transactional ID
+  std::string records_;        // encoded records that are not yet committed or in a checkpoint
+  uint64_t record_count_ = 0;  // total number of records so far
   bool is_buffering_ = false;
   bool has_sealed_ = false;  // until then, commit() gets the rows of a restored checkpoint
   std::deque<TransactionalProducer> producers_;
-  size_t current_ = 0;  // the index of the producer for records_
+  size_t current_producer_ = 0;  // the index of the producer for records_
   // The next three fields are for an eager sink.
   bool has_opened_ = false;
-  TransactionalProducer* sealed_ = nullptr;  // has the sealed rows, until they are committed
-  bool is_sealed_in_flight_ = false;         // some of these rows may not have reached the brokers
-  std::future<Status> sending_;
+  TransactionalProducer* sealed_producer_ =
+      nullptr;                        // has the sealed rows, until they are committed
+  bool is_sealed_in_flight_ = false;  // some of these rows may not have reached the brokers
+  std::future<Status> pending_commit_;
 };
 
 // Sends each row immediately, without a transaction. A checkpoint waits until the brokers have

@@ -11,8 +11,8 @@
 namespace quorate::stream::kafka {
 
 struct SinkContext {
-  std::string submission = {};  // see JobAttempt; empty for a job outside a cluster
-  bool is_in_reader = false;    // the sink of a reader thread passes its rows to the main job
+  std::string submission = {};       // see JobAttempt; empty for a job outside a cluster
+  bool is_in_reader_thread = false;  // the sink of a reader thread passes its rows to the main job
 };
 
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_sink(

@@ -26,7 +26,7 @@ using Clock = std::chrono::steady_clock;
 
 // The maximum wait for a message in read(). The wait blocks the job's thread, so it must be short,
 // or an idle topic would delay checkpoints.
-constexpr int kWaitMillis = 20;
+constexpr int kMessageWaitMillis = 20;
 // The timeout for requests that block the job's thread.
 constexpr int kRequestTimeoutMillis = 200;
 // The timeout of the background request that checks whether a broker is reachable. Its response
@@ -40,7 +40,7 @@ constexpr auto kBrokerProbeInterval = std::chrono::milliseconds(500);
 constexpr size_t kBytesBetweenProbes = 10 << 20;
 constexpr size_t kCountedBytesPerMessageMin = (64 << 20) / 100'000;
 constexpr uint32_t kIdleSeconds = 5;
-constexpr int64_t kNever = -1;
+constexpr int64_t kNoStopOffset = -1;
 
 // A batch of messages from librdkafka, which are released on destruction.
 class MessageBatch {
@@ -56,7 +56,7 @@ class MessageBatch {
 
   // Waits for the first message, and then takes those that are already available.
   void read(rd_kafka_queue_t* queue) {
-    rd_kafka_message_t* const first = rd_kafka_consume_queue(queue, kWaitMillis);
+    rd_kafka_message_t* const first = rd_kafka_consume_queue(queue, kMessageWaitMillis);
     if (first == nullptr) {
       return;
     }
@@ -86,12 +86,12 @@ std::optional<Time> time_of(const rd_kafka_message_t& message) {
 }
 
 MessageMetadata metadata_of(const rd_kafka_message_t& source) {
-  const auto view = [](const void* bytes, size_t size) {
+  const auto optional_view = [](const void* bytes, size_t size) {
     return bytes == nullptr
                ? std::nullopt
                : std::optional(std::string_view(static_cast<const char*>(bytes), size));
   };
-  MessageMetadata message{.key = view(source.key, source.key_len),
+  MessageMetadata message{.key = optional_view(source.key, source.key_len),
                           .time = time_of(source),
                           .partition = source.partition,
                           .offset = source.offset};
@@ -101,20 +101,22 @@ MessageMetadata metadata_of(const rd_kafka_message_t& source) {
     const void* value = nullptr;
     size_t size = 0;
     for (size_t i = 0; rd_kafka_header_get_all(headers, i, &name, &value, &size) == 0; ++i) {
-      message.headers[name] = view(value, size);
+      message.headers[name] = optional_view(value, size);
     }
   }
   return message;
 }
 
 struct PartitionProgress {
-  int64_t next = RD_KAFKA_OFFSET_BEGINNING;     // the offset of the next message
-  int64_t stop_offset = kNever;                 // the offset at which reading stops
-  Time time = kernel::kBeginOfTime;             // the latest watermark
-  bool is_at_end = false;                       // the reader has caught up with the partition
-  Clock::time_point idle_since = Clock::now();  // when the idle timeout last started
+  int64_t next_offset = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
+  int64_t stop_offset = kNoStopOffset;              // the offset at which reading stops
+  Time watermark = kernel::kBeginOfTime;            // the latest watermark
+  bool is_at_end = false;                           // the reader has caught up with the partition
+  Clock::time_point idle_since = Clock::now();      // when the idle timeout last started
 
-  [[nodiscard]] bool is_finished() const { return stop_offset != kNever && next >= stop_offset; }
+  [[nodiscard]] bool is_finished() const {
+    return stop_offset != kNoStopOffset && next_offset >= stop_offset;
+  }
 };
 
 class KafkaSource final : public Source {
@@ -150,14 +152,14 @@ class KafkaSource final : public Source {
       return Status(Code::kInvalidArgument,
                     "start = 'group' needs a consumer group: settings = 'group.id=NAME'");
     }
-    const Status found = discover_partitions(kTimeoutMillis);
+    const Status discovery = discover_partitions(kTimeoutMillis);
     // A producer may create the topic later. Its partitions are then read from the beginning.
     if (is_topic_missing_ && !is_bounded_) {
       std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
                        ", which does not exist yet\n";
       return Status::success();
     }
-    RETURN_IF_ERROR(found);
+    RETURN_IF_ERROR(discovery);
     return init_offsets();
   }
 
@@ -165,9 +167,9 @@ class KafkaSource final : public Source {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
       // Transient errors are ignored, since discovery runs again later.
-      const Status found = discover_partitions(kRequestTimeoutMillis);
-      if (found.code() == Code::kInvalidArgument) {
-        return found;
+      const Status discovery = discover_partitions(kRequestTimeoutMillis);
+      if (discovery.code() == Code::kInvalidArgument) {
+        return discovery;
       }
     }
     probe_brokers();
@@ -223,7 +225,7 @@ class KafkaSource final : public Source {
     }
     for (const auto& [id, partition] : partitions_) {
       if (!partition.is_finished() && !is_partition_idle(partition)) {
-        active.push_back({std::to_string(id), partition.time, lag_of(id, partition)});
+        active.push_back({std::to_string(id), partition.watermark, lag_of(id, partition)});
       }
     }
     return active;
@@ -240,19 +242,19 @@ class KafkaSource final : public Source {
     }
     return decoder_->take_skipped();
   }
-  uint64_t skipped() const override {
-    return restored_skipped_ + (decoder_ ? decoder_->skipped_lines() : 0);
+  uint64_t skipped_count() const override {
+    return restored_skipped_count_ + (decoder_ ? decoder_->skipped_lines() : 0);
   }
 
   // Returns the lowest watermark of all partitions, ignoring idle ones. If all are idle, it returns
   // the highest.
-  Time limit() const override {
+  Time watermark_limit() const override {
     Time limit = kernel::kEndOfTime;
     Time latest = kernel::kBeginOfTime;
     for (const auto& [id, partition] : partitions_) {
-      latest = std::max(latest, partition.time);
+      latest = std::max(latest, partition.watermark);
       if (!partition.is_finished() && !is_partition_idle(partition)) {
-        limit = std::min(limit, partition.time);
+        limit = std::min(limit, partition.watermark);
       }
     }
     return limit == kernel::kEndOfTime ? latest : limit;
@@ -261,13 +263,13 @@ class KafkaSource final : public Source {
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);
-    writer.varint(skipped());
+    writer.varint(skipped_count());
     writer.varint(partitions_.size());
     for (const auto& [id, partition] : partitions_) {
       writer.varint(static_cast<uint64_t>(id));
-      writer.u64(static_cast<uint64_t>(partition.next));
+      writer.u64(static_cast<uint64_t>(partition.next_offset));
       writer.u64(static_cast<uint64_t>(partition.stop_offset));
-      writer.u64(static_cast<uint64_t>(partition.time));
+      writer.u64(static_cast<uint64_t>(partition.watermark));
     }
     return bytes;
   }
@@ -278,7 +280,7 @@ class KafkaSource final : public Source {
     ASSERT(!decoder_, "a source is resumed before its first read");
     if (!std::exchange(is_resumed_, true)) {
       for (auto& [id, partition] : partitions_) {
-        partition.next = RD_KAFKA_OFFSET_BEGINNING;
+        partition.next_offset = RD_KAFKA_OFFSET_BEGINNING;
       }
     }
     const auto saved = read_position(position);
@@ -286,7 +288,7 @@ class KafkaSource final : public Source {
     // All reader threads get all saved positions, so only thread 0 restores the count of skipped
     // messages, or it would be multiplied.
     if (assignment_.index == 0) {
-      restored_skipped_ += saved->skipped;
+      restored_skipped_count_ += saved->skipped;
     }
     for (const auto& [id, partition] : saved->partitions) {
       partitions_.insert_or_assign(id, partition);
@@ -311,8 +313,8 @@ class KafkaSource final : public Source {
     const auto saved = read_position(position);
     RETURN_IF_ERROR(saved);
     for (const auto& [id, partition] : saved->partitions) {
-      if (partition.next >= 0) {
-        group_->set_offset(id, partition.next);
+      if (partition.next_offset >= 0) {
+        group_->set_offset(id, partition.next_offset);
       }
     }
     return Status::success();
@@ -331,9 +333,9 @@ class KafkaSource final : public Source {
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       PartitionProgress partition;
-      partition.next = static_cast<int64_t>(reader.u64());
+      partition.next_offset = static_cast<int64_t>(reader.u64());
       partition.stop_offset = static_cast<int64_t>(reader.u64());
-      partition.time = static_cast<Time>(reader.u64());
+      partition.watermark = static_cast<Time>(reader.u64());
       if (is_assigned(id)) {
         saved.partitions.emplace(id, partition);
       }
@@ -355,10 +357,11 @@ class KafkaSource final : public Source {
     const bool is_known =
         rd_kafka_get_watermark_offsets(client_.get(), topic_of(table_).c_str(), id, &first, &end) ==
         RD_KAFKA_RESP_ERR_NO_ERROR;
-    if (!is_known || partition.next < 0 || partition.is_finished() || end <= partition.next) {
+    if (!is_known || partition.next_offset < 0 || partition.is_finished() ||
+        end <= partition.next_offset) {
       return 0;
     }
-    return static_cast<uint64_t>(end - partition.next);
+    return static_cast<uint64_t>(end - partition.next_offset);
   }
   // Returns true if the partition is idle, and so should no longer hold back the watermark. A
   // partition is idle if no message has arrived for the duration idle_timeout_ although the brokers
@@ -384,7 +387,7 @@ class KafkaSource final : public Source {
   }
 
   Status start_consuming(int32_t id, const PartitionProgress& partition) {
-    if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next, queue_.get()) != 0) {
+    if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next_offset, queue_.get()) != 0) {
       return last_failure();
     }
     return Status::success();
@@ -447,8 +450,8 @@ class KafkaSource final : public Source {
     for (auto& [id, partition] : partitions_) {
       // A partition may have no message since the start time, or no offset in the group.
       const int64_t fallback = (table_.start_time ? end : first)->at(id);
-      partition.next = start->at(id) < 0 ? fallback : start->at(id);
-      partition.stop_offset = is_bounded_ ? end->at(id) : kNever;
+      partition.next_offset = start->at(id) < 0 ? fallback : start->at(id);
+      partition.stop_offset = is_bounded_ ? end->at(id) : kNoStopOffset;
       has_start_offset_ = has_start_offset_ || start->at(id) >= 0;
     }
     return Status::success();
@@ -536,7 +539,7 @@ class KafkaSource final : public Source {
       if (decoder_->needs_metadata()) {
         messages_.push_back(metadata_of(*message));
       }
-      partition.next = message->offset + 1;
+      partition.next_offset = message->offset + 1;
       bytes_since_probe_ += std::max(message->len, kCountedBytesPerMessageMin);
     }
     // After a pause of the whole topic, the other partitions are about to get messages too. If they
@@ -551,7 +554,7 @@ class KafkaSource final : public Source {
     // Skip the first message if it yields no row. That happens past the stop offset, and for a
     // tombstone in a table of JSON that is not a changelog.
     if (lines_.empty()) {
-      partition.next = std::max(partition.next, first.offset + 1);
+      partition.next_offset = std::max(partition.next_offset, first.offset + 1);
       return 1;
     }
     record_send_time(time_of(first));
@@ -560,7 +563,7 @@ class KafkaSource final : public Source {
         static_cast<uint64_t>(first.offset),
         [&](kernel::Batch& rows) {
           for (const Time time : rows.times(table_.columns.size())) {
-            partition.time = std::max(partition.time, time);
+            partition.watermark = std::max(partition.watermark, time);
           }
           return visit(rows);
         },
@@ -572,7 +575,7 @@ class KafkaSource final : public Source {
     switch (message.err) {
       case RD_KAFKA_RESP_ERR__PARTITION_EOF:
         // Advance to the end offset, past any transaction markers that follow the last message.
-        partition.next = std::max(partition.next, message.offset);
+        partition.next_offset = std::max(partition.next_offset, message.offset);
         partition.is_at_end = true;
         return Status::success();
       case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
@@ -580,7 +583,7 @@ class KafkaSource final : public Source {
         return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
                                      topic_of(table_) + "[" + std::to_string(message.partition) +
                                      "] that were not read yet, from offset " +
-                                     std::to_string(partition.next) + " on"};
+                                     std::to_string(partition.next_offset) + " on"};
       default: return kafka_error(table_, message.err, rd_kafka_message_errstr(&message));
     }
   }
@@ -606,7 +609,7 @@ class KafkaSource final : public Source {
   Clock::time_point probe_sent_at_;                   // when the last probe was sent
   Clock::time_point probe_succeeded_at_;              // when the last successful probe was sent
   Clock::time_point probe_failed_at_ = Clock::now();  // when a probe last failed
-  uint64_t restored_skipped_ = 0;                     // lines skipped before the restart
+  uint64_t restored_skipped_count_ = 0;               // lines skipped before the restart
   std::future<bool> probe_result_;  // declared last, because its thread uses the other members
 };
 

@@ -40,7 +40,7 @@ Status TransactionalProducer::retry(const Call& call) const {
 // If a transaction fails, it may still have committed. The retry finds that out in the same way as
 // a restarted process: it creates a new producer and reads the committed record count.
 Status TransactionalProducer::put(const RecordBatch& batch) {
-  ASSERT(!batch.records.empty() && batch.end > 0);
+  ASSERT(!batch.records.empty() && batch.end_record_count > 0);
   for (has_retried_ = false;; has_retried_ = true) {
     // The brokers also fence a producer whose transaction has timed out, as one that has waited for
     // a checkpoint may have.
@@ -72,12 +72,12 @@ Status TransactionalProducer::try_put(const RecordBatch& batch) {
     RETURN_IF_ERROR(open());
     const auto end = committed_count();
     RETURN_IF_ERROR(end);
-    if (*end >= batch.end) {
+    if (*end >= batch.end_record_count) {
       return Status::success();
     }
   }
   RETURN_IF_ERROR(send(batch.records));
-  return commit(batch.end);
+  return commit(batch.end_record_count);
 }
 
 Status TransactionalProducer::open() {

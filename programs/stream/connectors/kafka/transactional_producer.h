@@ -25,8 +25,8 @@
 namespace quorate::stream::kafka {
 
 struct RecordBatch {
-  std::string_view records;  // see record.h
-  uint64_t end = 0;          // total number of records up to the end of this batch
+  std::string_view records;       // see record.h
+  uint64_t end_record_count = 0;  // total number of records up to the end of this batch
 };
 
 class TransactionalProducer {

@@ -21,8 +21,8 @@ duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& 
   return duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::Get(context), types);
 }
 
-// Distributes rows over GroupByState::kParts partitions ("parts") by the hash of their key. Rows
-// with the same key may be reordered.
+// Distributes rows over GroupByState::kPartitionCount partitions ("parts") by the hash of their
+// key. Rows with the same key may be reordered.
 class HashPartitioner final : public duckdb::PartitionedColumnData {
  public:
   // `partitioned` are the existing hash partitions, to which the rows are appended. The list may be
@@ -30,10 +30,10 @@ class HashPartitioner final : public duckdb::PartitionedColumnData {
   HashPartitioner(duckdb::ClientContext& client, const AggregateHashTable::Types& columns,
                   size_t group_key_count, AggregateHashTable::Collections partitioned)
       : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
-        keys_(group_key_count) {
-    std::iota(keys_.begin(), keys_.end(), 0);
+        key_columns_(group_key_count) {
+    std::iota(key_columns_.begin(), key_columns_.end(), 0);
     partitions = std::move(partitioned);
-    while (partitions.size() < GroupByState::kParts) {
+    while (partitions.size() < GroupByState::kPartitionCount) {
       partitions.push_back(make_collection(client, columns));
     }
   }
@@ -57,24 +57,24 @@ class HashPartitioner final : public duckdb::PartitionedColumnData {
       partition->InitializeAppend(*state.partition_append_states.back());
       state.partition_buffers.push_back(CreatePartitionBuffer());
     }
-    state.fixed_partition_entries.resize(GroupByState::kParts);
+    state.fixed_partition_entries.resize(GroupByState::kPartitionCount);
   }
 
   // Chooses a row's partition by the middle bits of its hash. All rows of a partition share those
   // bits, so they must not be the lowest or highest bits, on which DuckDB's hash table relies.
   void ComputePartitionIndices(State& state, DataChunk& rows) override {
-    rows.Hash(keys_, hashes_);
+    rows.Hash(key_columns_, hashes_);
     duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(
         hashes_, state.partition_indices,
-        [](duckdb::hash_t hash) { return (hash >> 40) % GroupByState::kParts; });
+        [](duckdb::hash_t hash) { return (hash >> 40) % GroupByState::kPartitionCount; });
   }
 
   [[nodiscard]] duckdb::idx_t MaxPartitionIndex() const override {
-    return GroupByState::kParts - 1;
+    return GroupByState::kPartitionCount - 1;
   }
   [[nodiscard]] duckdb::idx_t BufferSize() const override { return 256; }
 
-  duckdb::vector<duckdb::idx_t> keys_;
+  duckdb::vector<duckdb::idx_t> key_columns_;
   Vector hashes_{duckdb::LogicalType::HASH};
 };
 
@@ -92,17 +92,17 @@ duckdb::AggregateStateSpillPlan spill_plan_of(const duckdb::TupleDataLayout& lay
 
 void AggregateHashTable::push(DataChunk& keys, DataChunk& arguments,
                               const duckdb::unsafe_vector<duckdb::idx_t>& functions) {
-  open(expected_groups_);
+  ensure_table(expected_groups_);
   table_->AddChunk(keys, arguments, functions);
 }
 
 void AggregateHashTable::ensure_groups(DataChunk& keys) {
-  open();
+  ensure_table();
   Vector addresses(duckdb::LogicalType::POINTER);
   table_->FindOrCreateGroups(keys, addresses);
 }
 
-const AggregateHashTable::Collections& AggregateHashTable::exported() {
+const AggregateHashTable::Collections& AggregateHashTable::export_groups() {
   export_table();
   // Each export of the hash table adds a row for each of its keys, so a key may occur repeatedly.
   // Merge such rows whenever the size has doubled, which keeps the amortized cost constant.
@@ -113,11 +113,11 @@ const AggregateHashTable::Collections& AggregateHashTable::exported() {
 }
 
 AggregateHashTable::Types AggregateHashTable::exported_types() {
-  open();
+  ensure_table();
   return spill_plan_of(table_->GetLayout()).exported_types;
 }
 
-const AggregateHashTable::Collections& AggregateHashTable::exported_partitions() {
+const AggregateHashTable::Collections& AggregateHashTable::export_partitions() {
   export_table();
   if (!is_partitioned()) {
     if (exported_rows() > merged_rows_) {
@@ -127,7 +127,7 @@ const AggregateHashTable::Collections& AggregateHashTable::exported_partitions()
       add_partitioned(*rows);
     }
   }
-  return exported();
+  return export_groups();
 }
 
 void AggregateHashTable::import(const ColumnDataCollection& rows) {
@@ -147,15 +147,15 @@ void AggregateHashTable::merge(AggregateHashTable& other, size_t first, size_t e
   if (other.empty()) {
     return;
   }
-  const bool is_full = first == 0 && end == GroupByState::kParts;
-  const Collections& rows = is_full ? other.exported() : other.exported_partitions();
+  const bool is_whole_table = first == 0 && end == GroupByState::kPartitionCount;
+  const Collections& rows = is_whole_table ? other.export_groups() : other.export_partitions();
   for (size_t i = first; i < std::min(end, rows.size()); ++i) {
     combine(*rows[i]);
   }
 }
 
 void AggregateHashTable::absorb(AggregateHashTable& other) {
-  for (const auto& rows : other.exported()) {
+  for (const auto& rows : other.export_groups()) {
     if (is_partitioned()) {
       add_partitioned(*rows);
     } else {
@@ -171,22 +171,22 @@ void AggregateHashTable::reload_exported() {
     // first, so that all states are merged from oldest to newest. Aggregates such as first() and
     // list() depend on that order.
     export_table();
-    open(exported_rows());
+    ensure_table(exported_rows());
     for (const auto& rows : std::exchange(exported_, {})) {
       combine(*rows);
     }
   }
 }
 
-void AggregateHashTable::scan(const Types& results, const Visitor& visit) {
+void AggregateHashTable::scan(const Types& result_types, const Visitor& visit) {
   reload_exported();
-  open();
+  ensure_table();
   duckdb::AggregateHTScanState state;
   table_->InitializeScan(state);
   DataChunk keys;
-  keys.Initialize(context_, keys_);
+  keys.Initialize(context_, key_types_);
   DataChunk values;
-  values.Initialize(context_, results);
+  values.Initialize(context_, result_types);
   duckdb::RowOperationsState finalize_state(*table_->GetAggregateAllocator());
   while (table_->ScanGroups(state, keys)) {
     if (keys.size() == 0) {
@@ -202,10 +202,10 @@ void AggregateHashTable::scan(const Types& results, const Visitor& visit) {
   }
 }
 
-void AggregateHashTable::open(size_t expected_groups) {
+void AggregateHashTable::ensure_table(size_t expected_groups) {
   if (!table_) {
     table_ = duckdb::make_uniq<HashTable>(
-        context_, duckdb::Allocator::Get(context_), keys_, arguments_, functions_,
+        context_, duckdb::Allocator::Get(context_), key_types_, argument_types_, functions_,
         std::max(HashTable::InitialCapacity(), HashTable::GetCapacityForCount(expected_groups)));
   }
 }
@@ -268,7 +268,7 @@ void AggregateHashTable::add_partitioned(const ColumnDataCollection& rows) {
 // these rows into one. REQUIRES: the hash table is empty.
 void AggregateHashTable::merge_exported() {
   for (auto& rows : exported_) {
-    open(rows->Count());
+    ensure_table(rows->Count());
     combine(*rows);
     rows = export_states(*std::exchange(table_, nullptr));
   }
@@ -278,18 +278,18 @@ void AggregateHashTable::merge_exported() {
 // Merges `rows` into the hash table. They hold keys and aggregate states as plain columns, the form
 // that export_table() produces.
 void AggregateHashTable::combine(const ColumnDataCollection& rows) {
-  open(std::max<size_t>(rows.Count(), expected_groups_));
+  ensure_table(std::max<size_t>(rows.Count(), expected_groups_));
   for (DataChunk& chunk : rows.Chunks()) {
     combine(chunk);
   }
 }
 
 void AggregateHashTable::combine(DataChunk& rows) {
-  open(expected_groups_);
+  ensure_table(expected_groups_);
   const duckdb::TupleDataLayout& layout = table_->GetLayout();
   const auto plan = spill_plan_of(layout);
   DataChunk keys;
-  keys.InitializeEmpty(keys_);
+  keys.InitializeEmpty(key_types_);
   Vector groups(duckdb::LogicalType::POINTER);
   duckdb::SelectionVector new_groups(kBatchRowsMax);
   size_t column = 0;
@@ -308,12 +308,12 @@ void AggregateHashTable::combine(DataChunk& rows) {
   }
 }
 
-// Merges the states of one aggregate, given as a plain column (`exported`), into the states that
-// `targets` points to. DuckDB's AggregateStateSpilling::ImportStates() is not used, because it
+// Merges the states of one aggregate, given as a plain column (`state_column`), into the states
+// that `targets` points to. DuckDB's AggregateStateSpilling::ImportStates() is not used, because it
 // first converts the states to rows. That takes twice as long and consumes the input.
 void AggregateHashTable::combine_states(const duckdb::AggregateObject& function,
                                         const duckdb::AggregateStateLayout& layout,
-                                        const Vector& exported, size_t count, Vector& targets) {
+                                        const Vector& state_column, size_t count, Vector& targets) {
   duckdb::ArenaAllocator& arena = *table_->GetAggregateAllocator();
   duckdb::AggregateStateInput input(function.function, function.GetFunctionData());
   states_.resize(layout.total_state_size * count);
@@ -324,8 +324,8 @@ void AggregateHashTable::combine_states(const duckdb::AggregateObject& function,
     function.function.GetStateInitCallback()(input, &addresses[row], 1);
   }
   FlatVector::SetSize(sources, duckdb::count_t(count));
-  duckdb::AggregateStateSerialization::DeserializeStates(function.function, layout, exported, count,
-                                                         states_.data(), arena,
+  duckdb::AggregateStateSerialization::DeserializeStates(function.function, layout, state_column,
+                                                         count, states_.data(), arena,
                                                          duckdb::StateMemoryOwnership::OWNED);
   duckdb::AggregateInputData data(function, arena, duckdb::AggregateCombineType::ALLOW_DESTRUCTIVE);
   function.function.GetStateCombineCallback()(sources, targets, data, count);

@@ -25,9 +25,9 @@ class AggregateHashTable {
                      Types arguments,
                      const std::vector<duckdb::BoundAggregateExpression*>& functions)
       : context_(context),
-        keys_(std::move(keys)),
+        key_types_(std::move(keys)),
         group_key_count_(group_key_count),
-        arguments_(std::move(arguments)),
+        argument_types_(std::move(arguments)),
         functions_(functions.begin(), functions.end()) {}
 
   // Sets the expected number of groups, which avoids rehashing.
@@ -41,15 +41,15 @@ class AggregateHashTable {
 
   // Moves all groups from the hash table into columnar ("exported") form, in which they can be
   // saved or merged, and returns them. They still belong to this table.
-  [[nodiscard]] const Collections& exported();
+  [[nodiscard]] const Collections& export_groups();
   [[nodiscard]] Types exported_types();
-  // Like exported(), but partitioned into GroupByState::kParts collections. The table stays
-  // partitioned from now on.
-  const Collections& exported_partitions();
-  // Copies rows in the format of exported() into this table. Unlike combine(), this may postpone
-  // merging the rows that have equal keys.
+  // Like export_groups(), but partitioned into GroupByState::kPartitionCount collections. The table
+  // stays partitioned from now on.
+  const Collections& export_partitions();
+  // Copies rows in the format of export_groups() into this table. Unlike combine(), this may
+  // postpone merging the rows that have equal keys.
   void import(const duckdb::ColumnDataCollection& rows);
-  // Merges aggregate states in the format of exported() directly into the hash table.
+  // Merges aggregate states in the format of export_groups() directly into the hash table.
   void combine(duckdb::DataChunk& rows);
   // Merges a copy of the hash partitions [first, end) of `other` into this table.
   void merge(AggregateHashTable& other, size_t first, size_t end);
@@ -60,11 +60,11 @@ class AggregateHashTable {
   void reload_exported();
   // scan() calls visit(keys, values) for all groups, and stops early if `visit` returns false.
   using Visitor = std::function<bool(duckdb::DataChunk& keys, duckdb::DataChunk& values)>;
-  void scan(const Types& results, const Visitor& visit);
+  void scan(const Types& result_types, const Visitor& visit);
 
   [[nodiscard]] size_t group_count() const { return table_ ? table_->Count() : 0; }
-  // The number of groups in the hash table plus those in columnar form (see exported()). A key may
-  // be counted more than once.
+  // The number of groups in the hash table plus those in columnar form (see export_groups()). A key
+  // may be counted more than once.
   [[nodiscard]] size_t rows() const { return group_count() + exported_rows(); }
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return rows() == 0; }
@@ -72,8 +72,10 @@ class AggregateHashTable {
  private:
   using HashTable = duckdb::GroupedAggregateHashTable;
 
-  void open(size_t expected_groups = 0);
-  [[nodiscard]] bool is_partitioned() const { return exported_.size() == GroupByState::kParts; }
+  void ensure_table(size_t expected_groups = 0);
+  [[nodiscard]] bool is_partitioned() const {
+    return exported_.size() == GroupByState::kPartitionCount;
+  }
   [[nodiscard]] size_t exported_rows() const;
   void export_table();
   [[nodiscard]] duckdb::unique_ptr<duckdb::ColumnDataCollection> export_states(
@@ -82,17 +84,17 @@ class AggregateHashTable {
   void merge_exported();
   void combine(const duckdb::ColumnDataCollection& rows);
   void combine_states(const duckdb::AggregateObject& function,
-                      const duckdb::AggregateStateLayout& layout, const duckdb::Vector& exported,
-                      size_t count, duckdb::Vector& targets);
+                      const duckdb::AggregateStateLayout& layout,
+                      const duckdb::Vector& state_column, size_t count, duckdb::Vector& targets);
 
   duckdb::ClientContext& context_;
-  const Types keys_;
+  const Types key_types_;
   const size_t group_key_count_;
-  const Types arguments_;
+  const Types argument_types_;
   const duckdb::vector<duckdb::BoundAggregateExpression*> functions_;
   duckdb::unique_ptr<HashTable> table_;
   // The older groups, which were moved out of table_ into columnar form. There is one collection,
-  // or one per part after exported_partitions() was called.
+  // or one per part after export_partitions() was called.
   Collections exported_;
   size_t merged_rows_ = 0;  // size of exported_ when it last had no duplicate keys
   size_t expected_groups_ = 0;

@@ -104,11 +104,11 @@ TypedBatchBuilder::TypedBatchBuilder(const std::vector<Type>& types)
       duckdb::LogicalTypeId::BOOLEAN,   duckdb::LogicalTypeId::INTEGER,
       duckdb::LogicalTypeId::BIGINT,    duckdb::LogicalTypeId::DOUBLE,
       duckdb::LogicalTypeId::TIMESTAMP, duckdb::LogicalTypeId::VARCHAR};
-  duckdb::vector<duckdb::LogicalType> logical;
+  duckdb::vector<duckdb::LogicalType> logical_types;
   for (const Type type : types) {
-    logical.emplace_back(kIds[static_cast<size_t>(type)]);
+    logical_types.emplace_back(kIds[static_cast<size_t>(type)]);
   }
-  chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), logical);
+  chunk_->Initialize(duckdb::Allocator::DefaultAllocator(), logical_types);
 }
 TypedBatchBuilder::~TypedBatchBuilder() = default;
 
@@ -177,18 +177,20 @@ JsonShape shape_of(const duckdb::LogicalType& type) {
       shape.children.push_back(shape_of(duckdb::MapType::ValueType(type)));
       break;
     case duckdb::LogicalTypeId::DECIMAL:
-      shape.exact = JsonShape::ExactCast::kNumber;
+      shape.exact_cast = JsonShape::ExactCast::kNumber;
       shape.scale = duckdb::DecimalType::GetScale(type);
       break;
     case duckdb::LogicalTypeId::FLOAT:
-    case duckdb::LogicalTypeId::DOUBLE: shape.exact = JsonShape::ExactCast::kFloating; break;
-    case duckdb::LogicalTypeId::BOOLEAN: shape.exact = JsonShape::ExactCast::kBoolean; break;
-    case duckdb::LogicalTypeId::DATE: shape.exact = JsonShape::ExactCast::kDate; break;
+    case duckdb::LogicalTypeId::DOUBLE: shape.exact_cast = JsonShape::ExactCast::kFloating; break;
+    case duckdb::LogicalTypeId::BOOLEAN: shape.exact_cast = JsonShape::ExactCast::kBoolean; break;
+    case duckdb::LogicalTypeId::DATE: shape.exact_cast = JsonShape::ExactCast::kDate; break;
     case duckdb::LogicalTypeId::VARCHAR:
-      shape.exact = type.IsJSONType() ? JsonShape::ExactCast::kNone : JsonShape::ExactCast::kText;
+      shape.exact_cast =
+          type.IsJSONType() ? JsonShape::ExactCast::kNone : JsonShape::ExactCast::kText;
       break;
     default:
-      shape.exact = type.IsIntegral() ? JsonShape::ExactCast::kNumber : JsonShape::ExactCast::kNone;
+      shape.exact_cast =
+          type.IsIntegral() ? JsonShape::ExactCast::kNumber : JsonShape::ExactCast::kNone;
   }
   return shape;
 }
@@ -241,8 +243,8 @@ std::vector<uint64_t> hashes(const Batch& batch, size_t column) {
   return row_hashes;
 }
 
-void pick(const Batch& batch, std::vector<uint32_t> rows,
-          const std::function<void(Batch&)>& visit) {
+void select_rows(const Batch& batch, std::vector<uint32_t> rows,
+                 const std::function<void(Batch&)>& visit) {
   if (rows.empty()) {
     return;
   }

@@ -116,7 +116,7 @@ struct JsonShape {
   // extra check. ExactCast selects that check. kNumber covers integers and decimals.
   enum class ExactCast : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
   Kind kind = Kind::kValue;
-  ExactCast exact = ExactCast::kNone;
+  ExactCast exact_cast = ExactCast::kNone;
   int scale = 0;  // for a number, the digits after the point
   std::vector<std::string> names;
   std::vector<JsonShape> children;
@@ -137,6 +137,7 @@ void with_timestamp(const Batch& batch, const std::vector<size_t>& columns, Time
 // Returns the hash of each value in a column.
 [[nodiscard]] std::vector<uint64_t> hashes(const Batch& batch, size_t column);
 // Calls `visit` with the given rows of the batch. Does nothing if `rows` is empty.
-void pick(const Batch& batch, std::vector<uint32_t> rows, const std::function<void(Batch&)>& visit);
+void select_rows(const Batch& batch, std::vector<uint32_t> rows,
+                 const std::function<void(Batch&)>& visit);
 
 }  // namespace quorate::stream::kernel

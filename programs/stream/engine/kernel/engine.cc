@@ -41,8 +41,8 @@ void extract_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo
                          ConnectorTable& table);
 
 // Parses the table options that name a column or a duration. If the table receives updates and
-// deletions, also adds the hidden column kDeleted. REQUIRES: `table.columns` has been filled from
-// the catalogue.
+// deletions, also adds the hidden column kDeletedColumn. REQUIRES: `table.columns` has been filled
+// from the catalogue.
 void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table);
 
 namespace {
@@ -65,7 +65,7 @@ bool has_option(const ConnectorTable& table, const std::string& name, std::strin
 }
 
 // With format = 'raw', the key and the values of headers are bytes, like the message itself.
-ColumnSpec in_format_of(const ConnectorTable& table, ColumnSpec column) {
+ColumnSpec with_type_for_format(const ConnectorTable& table, ColumnSpec column) {
   if (has_option(table, "format", "raw") && column.name == "_key") {
     column.type = "BLOB";
   } else if (has_option(table, "format", "raw") && column.name == "_headers") {
@@ -102,15 +102,15 @@ void extract_primary_key(duckdb::CreateTableInfo& info, ConnectorTable& table) {
     throw duckdb::BinderException(
         "table %s receives updates and deletions, so it needs a PRIMARY KEY", table.name);
   }
-  if (table.is_changelog && info.columns.ColumnExists(duckdb::Identifier(kDeleted))) {
+  if (table.is_changelog && info.columns.ColumnExists(duckdb::Identifier(kDeletedColumn))) {
     throw duckdb::BinderException("table %s: the name %s is reserved for the deletion flag",
-                                  table.name, kDeleted);
+                                  table.name, kDeletedColumn);
   }
 }
 
-bool is_arrival(const duckdb::ParsedExpression& expression) {
+bool is_arrival_column_ref(const duckdb::ParsedExpression& expression) {
   if (expression.GetExpressionClass() == duckdb::ExpressionClass::CAST) {
-    return is_arrival(expression.Cast<duckdb::CastExpression>().Child());
+    return is_arrival_column_ref(expression.Cast<duckdb::CastExpression>().Child());
   }
   return expression.GetExpressionClass() == duckdb::ExpressionClass::COLUMN_REF &&
          expression.Cast<duckdb::ColumnRefExpression>().GetColumnName() == kArrivalTimeColumn;
@@ -124,15 +124,16 @@ void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::Col
         const duckdb::Identifier& name = reference.GetColumnName();
         const auto is_named = [&name](const ColumnSpec& column) { return name == column.name; };
         if (columns.ColumnExists(name)) {
-          table.inputs.push_back(columns.GetColumn(name).Name().GetIdentifierName());
+          table.computed_inputs.push_back(columns.GetColumn(name).Name().GetIdentifierName());
         } else if (name == kArrivalTimeColumn) {
           throw duckdb::BinderException(
               "_arrival must be a column of its own, as in: arrived TIMESTAMP AS (_arrival). "
               "Queries can compute with that column");
-        } else if (std::none_of(table.message.begin(), table.message.end(), is_named)) {
+        } else if (std::none_of(table.metadata_columns.begin(), table.metadata_columns.end(),
+                                is_named)) {
           const auto found = std::ranges::find_if(message_columns(), is_named);
           if (found != message_columns().end()) {
-            table.message.push_back(in_format_of(table, *found));
+            table.metadata_columns.push_back(with_type_for_format(table, *found));
           }
         }
       });
@@ -151,11 +152,11 @@ duckdb::LogicalType last_column_type(duckdb::ClientContext& context,
   for (const auto& column : columns.Physical()) {
     add(column.Name().GetIdentifierName(), column.Type().ToString());
   }
-  for (const ColumnSpec& column : table.message) {
+  for (const ColumnSpec& column : table.metadata_columns) {
     add(column.name, column.type);
   }
   duckdb::Parser parser(context);
-  parser.ParseQuery("FROM " + with_computed(table, "(SELECT " + row + ")"));
+  parser.ParseQuery("FROM " + with_computed_columns(table, "(SELECT " + row + ")"));
   duckdb::LogicalType type;
   std::vector<std::string> nondeterministic;
   context.RunFunctionInTransaction([&] {
@@ -186,7 +187,7 @@ duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
   if (column.Type().id() != duckdb::LogicalTypeId::ANY) {
     type = column.Type().ToString();
   }
-  if (is_arrival(expression)) {
+  if (is_arrival_column_ref(expression)) {
     if (!table.arrival_column.empty() ||
         !(type.empty() || duckdb::StringUtil::CIEquals(type, "TIMESTAMP") ||
           duckdb::StringUtil::CIEquals(type, "\"TIMESTAMP\""))) {
@@ -198,7 +199,8 @@ duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
   }
   record_inputs(expression, columns, table);
   const std::string text = expression.ToString();
-  table.computed.push_back({name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
+  table.computed_columns.push_back(
+      {name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
   return last_column_type(context, columns, table);
 }
 
@@ -285,8 +287,8 @@ std::optional<Time> start_time_of(const ConnectorTable& table) {
 
 }  // namespace
 
-std::string with_computed(const ConnectorTable& table, std::string from) {
-  for (const ComputedColumn& column : table.computed) {
+std::string with_computed_columns(const ConnectorTable& table, std::string from) {
+  for (const ComputedColumn& column : table.computed_columns) {
     from = "(SELECT *, " + column.expression + " AS " +
            duckdb::SQLIdentifier::ToString(column.name) + " FROM " + from + ")";
   }
@@ -328,23 +330,23 @@ void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table)
   table.event_time = event_time_of(context, table);
   table.retention = duration_option(table, "keep", true);
   table.state_ttl = duration_option(table, "state_ttl", true);
-  table.ahead_max = duration_option(table, "ahead", true);
+  table.future_skew_max = duration_option(table, "ahead", true);
   table.rotation_period = duration_option(table, "rotate", false);
   table.start_time = start_time_of(table);
   if (table.is_changelog) {
-    table.columns.push_back({kDeleted, "BOOLEAN"});
-    table.shapes.emplace_back();
+    table.columns.push_back({kDeletedColumn, "BOOLEAN"});
+    table.json_shapes.emplace_back();
   }
 }
 
 namespace {
 
-constexpr const char* kConnectorTable = "edge";
+constexpr const char* kConnectorInputTable = "edge";
 
 // The SQL macro gap_fill() fills the gaps in a time series. When a row arrives, the previous row is
 // repeated once per `step` up to the new row's time. No output depends on later input, so no row
 // ever has to be retracted.
-constexpr const char* kGapFill = R"sql(
+constexpr const char* kGapFillMacroSql = R"sql(
 CREATE MACRO gap_fill(source, event_time, step, key := 0) AS TABLE
 WITH stream_pairs AS (
   SELECT stream_row, event_time AS stream_time,
@@ -475,7 +477,7 @@ void check_target(const ConnectorTable& target) {
     throw duckdb::BinderException("%s is a materialized view: only its own query can write to it",
                                   target.name);
   }
-  if (!target.computed.empty() || !target.arrival_column.empty()) {
+  if (!target.computed_columns.empty() || !target.arrival_column.empty()) {
     throw duckdb::BinderException("table %s has computed columns, so it is read-only", target.name);
   }
 }
@@ -483,7 +485,7 @@ void check_target(const ConnectorTable& target) {
 // Returns true if a cast between these types may round a number.
 bool may_round(const duckdb::LogicalType& source, const JsonShape& target) {
   const JsonShape source_shape = shape_of(source);
-  return target.exact == JsonShape::ExactCast::kNumber &&
+  return target.exact_cast == JsonShape::ExactCast::kNumber &&
          (source.IsFloating() || source.id() == duckdb::LogicalTypeId::VARCHAR ||
           source_shape.scale > target.scale);
 }
@@ -493,11 +495,11 @@ bool may_round(const duckdb::LogicalType& source, const JsonShape& target) {
 std::string exact_cast(const std::string& value, const duckdb::LogicalType& type,
                        const ColumnSpec& column) {
   const std::string cast = value + "::" + column.type;
-  const std::string number = type.id() == duckdb::LogicalTypeId::VARCHAR ? "::DOUBLE" : "";
+  const std::string comparison_cast = type.id() == duckdb::LogicalTypeId::VARCHAR ? "::DOUBLE" : "";
   const std::string advice = " does not fit the column " + column.name + ", which is a " +
                              column.type + ". To round it, write round() or a cast";
-  return "CASE WHEN " + cast + " <> " + value + number + " THEN error('the value ' || " + value +
-         " || " + duckdb::Value(advice).ToSQLString() + ") ELSE " + cast + " END";
+  return "CASE WHEN " + cast + " <> " + value + comparison_cast + " THEN error('the value ' || " +
+         value + " || " + duckdb::Value(advice).ToSQLString() + ") ELSE " + cast + " END";
 }
 
 // An optimizer hook that inspects the plan of each statement that DuckDB is about to
@@ -542,7 +544,7 @@ struct Engine::Body {
 
   duckdb::unique_ptr<duckdb::LogicalOperator> plan(duckdb::unique_ptr<duckdb::SQLStatement> query,
                                                    Plan* result);
-  const duckdb::CatalogEntry& look_up(ConnectorTable& table);
+  const duckdb::CatalogEntry& load_from_catalog(ConnectorTable& table);
   const ConnectorTable* stream_named(const duckdb::QualifiedName& name);
   const ConnectorTable* find_stream_in(const duckdb::LogicalOperator& plan) const;
   void check_no_streams(const duckdb::LogicalOperator& plan) const;
@@ -557,15 +559,15 @@ struct Engine::Body {
   void create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   void create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement);
   std::vector<Statement> create_view(duckdb::unique_ptr<duckdb::SQLStatement> parsed);
-  void describe_view(ConnectorTable& view, const Plan& plan);
+  void register_view(ConnectorTable& view, const Plan& plan);
   duckdb::ColumnList columns_of(duckdb::unique_ptr<duckdb::SQLStatement> query);
   void forbid_rounding(duckdb::InsertQueryNode& insert, const ConnectorTable& target);
   void rewrite_temporal_joins(duckdb::QueryNode& query);
   void rewrite_temporal_join(duckdb::JoinRef& join);
   void pin_entry(const duckdb::CatalogEntry& table);
   void pin_tables_of(const duckdb::LogicalOperator& plan);
-  void check_pinned();
-  void check_new_dialect() const;
+  void check_pinned_entries();
+  void check_dialect_change_allowed() const;
   void add_companion_table(const std::string& name, const std::string& definition);
   std::shared_ptr<WindowQuery> make_query(const duckdb::vector<duckdb::LogicalType>& columns,
                                           const std::string& sql);
@@ -582,13 +584,14 @@ struct Engine::Body {
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> pinned_entries;
   // Set while execute() runs a statement directly in DuckDB. Such a statement must not use a
   // stream.
-  bool in_plain_statement = false;
+  bool in_direct_execution = false;
   std::function<bool(const ConnectorTable&)> is_bounded = [](const ConnectorTable&) {
     return false;
   };
-  Planner::SourceProperties inherited;    // what the last query's result inherits from its sources
+  Planner::InheritedProperties
+      result_properties;                  // what the last query's result inherits from its sources
   std::set<std::string> unbounded_views;  // the materialized views over unbounded tables
-  size_t macro_copies = 0;
+  size_t macro_copy_count = 0;
   ExternalFunctions* functions = nullptr;
   bool is_validating = false;
   bool is_for_flink = false;
@@ -614,7 +617,7 @@ Result<std::unique_ptr<Engine>> Engine::open() {
     body->disabled_optimizers = disabled_optimizer_list(body->connection);
     use_live_clock(body->connection);
     add_window_functions(body->connection);
-    run(body->connection, kGapFill);
+    run(body->connection, kGapFillMacroSql);
     PlanInspectionHook::add_to(
         body->database, [&owner = *body](const auto& plan) { owner.check_no_streams(plan); });
   }));
@@ -625,14 +628,14 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
     duckdb::unique_ptr<duckdb::SQLStatement> query, Plan* result) {
   run(connection, "SET disabled_optimizers = '" + disabled_optimizers + "'");
   duckdb::unique_ptr<duckdb::LogicalOperator> plan;
-  const auto restore = [&] { run(connection, "SET disabled_optimizers = ''"); };
+  const auto enable_optimizers = [&] { run(connection, "SET disabled_optimizers = ''"); };
   try {
     connection.context->RunFunctionInTransaction([&] {
       duckdb::Planner planner(*connection.context);
       planner.CreatePlan(std::move(query));
       refuse_unsupported_calls(*planner.plan);
       if (result != nullptr) {
-        find_nondeterministic(*planner.plan, result->nondeterministic);
+        find_nondeterministic(*planner.plan, result->nondeterministic_expressions);
       }
       refuse_row_ids(*planner.plan, tables);
       disable_struct_pushdown(*planner.plan);
@@ -650,16 +653,16 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       }
     });
   } catch (...) {
-    restore();
+    enable_optimizers();
     throw;
   }
-  restore();
+  enable_optimizers();
   return plan;
 }
 
 // Finds `table` by name in DuckDB's catalogue, and fills in its id, its columns and the JSON
 // structure (JsonShape) of each column.
-const duckdb::CatalogEntry& Engine::Body::look_up(ConnectorTable& table) {
+const duckdb::CatalogEntry& Engine::Body::load_from_catalog(ConnectorTable& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
     entry = &duckdb::Catalog::GetEntry<duckdb::TableCatalogEntry>(*connection.context,
@@ -667,10 +670,10 @@ const duckdb::CatalogEntry& Engine::Body::look_up(ConnectorTable& table) {
   });
   table.id = entry->oid;
   table.columns.clear();
-  table.shapes.clear();
+  table.json_shapes.clear();
   for (const auto& column : entry->GetColumns().Logical()) {
     table.columns.push_back({column.Name().GetIdentifierName(), column.Type().ToString()});
-    table.shapes.push_back(shape_of(column.Type()));
+    table.json_shapes.push_back(shape_of(column.Type()));
   }
   return *entry;
 }
@@ -680,13 +683,13 @@ const duckdb::CatalogEntry& Engine::Body::look_up(ConnectorTable& table) {
 void Engine::Body::add_companion_table(const std::string& name, const std::string& definition) {
   // If CREATE OR REPLACE has replaced the stream, this table already exists and is replaced too.
   const auto found = tables.find(name);
-  const bool replaces = found != tables.end() && found->second.is_companion;
-  run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
+  const bool should_replace = found != tables.end() && found->second.is_companion;
+  run(connection, std::string(should_replace ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
                       duckdb::SQLIdentifier::ToString(name) + definition);
   ConnectorTable companion;
   companion.name = name;
   companion.is_companion = true;
-  pin_entry(look_up(companion));
+  pin_entry(load_from_catalog(companion));
   tables[name] = std::move(companion);
 }
 
@@ -713,7 +716,7 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
     plan_query(parsed->Copy(), statement, {});
   }
   if (statement.plan.nodes.back().is_updating) {
-    statement.plan.columns.push_back({kDeleted, "BOOLEAN", true});
+    statement.plan.columns.push_back({kDeletedColumn, "BOOLEAN", true});
   }
   if (is_for_flink) {
     if (!statement.plan.not_streamable_reason.empty()) {
@@ -733,7 +736,7 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
   connection.BeginTransaction();
   try {
     FlinkQuery query = flink_query(connection, std::move(plan), tables, flink_views,
-                                   {is_view, inherited.event_time});
+                                   {is_view, result_properties.event_time});
     connection.Commit();
     return query;
   } catch (...) {
@@ -746,12 +749,13 @@ std::optional<Time> Engine::Body::watermark_delay(const ConnectorTable& table) {
   auto parsed = connection.ExtractStatements("SELECT " + table.options.at("watermark") + " FROM " +
                                              duckdb::SQLIdentifier::ToString(table.name));
   const auto plan = this->plan(std::move(parsed[0]), nullptr);
-  const bool is_direct = plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
-  const auto shift = is_direct ? as_shifted_column(*plan->expressions[0]) : std::nullopt;
+  const bool is_plain_projection =
+      plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
+  const auto shift = is_plain_projection ? as_shifted_column(*plan->expressions[0]) : std::nullopt;
   if (!shift) {
     return std::nullopt;
   }
-  return -shift->length;
+  return -shift->offset;
 }
 
 void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
@@ -776,7 +780,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
       connection, tables, used_columns, unbounded,
       [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
   statement.plan.nodes = planner.run(std::move(plan));
-  inherited = planner.inherited();
+  result_properties = planner.result_properties();
 }
 
 // Returns the columns of a query's result. Duplicate names get a suffix.
@@ -815,28 +819,29 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Connec
   const duckdb::ColumnList columns = columns_of(std::move(probe));
   const bool is_by_name = insert.column_order == duckdb::InsertColumnOrder::INSERT_BY_NAME;
   std::string list;
-  bool is_needed = false;
+  bool has_exact_casts = false;
   for (const auto& column : columns.Logical()) {
     const size_t position = column.Logical().index;
-    size_t number = is_by_name || !insert.columns.empty() ? SIZE_MAX : position;
+    size_t target_index = is_by_name || !insert.columns.empty() ? SIZE_MAX : position;
     for (size_t i = 0; i < target.columns.size(); ++i) {
       const duckdb::Identifier name(target.columns[i].name);
       const bool is_listed = position < insert.columns.size() && insert.columns[position] == name;
       if (is_listed || (is_by_name && column.Name() == name)) {
-        number = i;
+        target_index = i;
       }
     }
-    const bool rounds =
-        number < target.columns.size() && may_round(column.Type(), target.shapes[number]);
+    const bool needs_exact_cast = target_index < target.columns.size() &&
+                                  may_round(column.Type(), target.json_shapes[target_index]);
     const std::string value = "#" + std::to_string(position + 1);
     if (!list.empty()) {
       list += ", ";
     }
-    list += (rounds ? exact_cast(value, column.Type(), target.columns[number]) : value) + " AS " +
-            duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName());
-    is_needed = is_needed || rounds;
+    list += (needs_exact_cast ? exact_cast(value, column.Type(), target.columns[target_index])
+                              : value) +
+            " AS " + duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName());
+    has_exact_casts = has_exact_casts || needs_exact_cast;
   }
-  if (is_needed) {
+  if (has_exact_casts) {
     insert.select_statement = wrap(list);
   }
 }
@@ -876,7 +881,7 @@ void Engine::Body::rewrite_temporal_join(duckdb::JoinRef& join) {
   }
   auto valid_from = duckdb::make_uniq<duckdb::ColumnRefExpression>(
       duckdb::Identifier(table->event_time), right.alias.empty() ? right.Table() : right.alias);
-  valid_from->SetAlias(duckdb::Identifier(kSystemTime));
+  valid_from->SetAlias(duckdb::Identifier(kSystemTimeAlias));
   auto is_valid = duckdb::make_uniq<duckdb::ComparisonExpression>(
       duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO,
       std::move(right.at_clause->ExpressionMutable()), std::move(valid_from));
@@ -919,7 +924,7 @@ const ConnectorTable* Engine::Body::find_stream_in(const duckdb::LogicalOperator
 // starts. Such a statement would see the stream as empty, and rows written to the stream would be
 // lost.
 void Engine::Body::check_no_streams(const duckdb::LogicalOperator& plan) const {
-  if (const ConnectorTable* const stream = in_plain_statement ? find_stream_in(plan) : nullptr;
+  if (const ConnectorTable* const stream = in_direct_execution ? find_stream_in(plan) : nullptr;
       stream != nullptr) {
     throw duckdb::BinderException(
         "%s is a stream: it can only be used in SELECT, in CREATE VIEW, and in an INSERT INTO a "
@@ -936,8 +941,8 @@ void Engine::Body::pin_entry(const duckdb::CatalogEntry& table) {
 void Engine::Body::pin_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        // check_pinned() detects a replaced table by comparing catalogue entries. That works only
-        // for DuckDB's own tables; other kinds get a new entry in each transaction.
+        // check_pinned_entries() detects a replaced table by comparing catalogue entries. That
+        // works only for DuckDB's own tables; other kinds get a new entry in each transaction.
         table && table->IsDuckTable()) {
       pin_entry(*table);
     }
@@ -947,7 +952,7 @@ void Engine::Body::pin_tables_of(const duckdb::LogicalOperator& plan) {
   }
 }
 
-void Engine::Body::check_pinned() {
+void Engine::Body::check_pinned_entries() {
   connection.context->RunFunctionInTransaction([&] {
     for (const auto& [table, name] : pinned_entries) {
       const auto found =
@@ -965,7 +970,7 @@ void Engine::Body::check_pinned() {
 // Rejects a change of a setting that affects how SQL is parsed, once a stream has been declared. A
 // stream's options and computed columns are parsed only when the job starts, so the change would
 // alter their meaning.
-void Engine::Body::check_new_dialect() const {
+void Engine::Body::check_dialect_change_allowed() const {
   if (!tables.empty()) {
     throw duckdb::BinderException(
         "this setting changes the meaning of SQL, so it must come before the first stream");
@@ -976,9 +981,9 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
   // The check below rejects a statement that returns rows, because nobody would see them. CALL is
   // exempt, since it is run for its side effects.
   const bool is_call = statement->type == duckdb::StatementType::CALL_STATEMENT;
-  in_plain_statement = true;
+  in_direct_execution = true;
   const auto result = connection.Query(std::move(statement));
-  in_plain_statement = false;
+  in_direct_execution = false;
   result->ThrowIfError();
   if (!is_call &&
       result->GetStatementProperties().return_type == duckdb::StatementReturnType::QUERY_RESULT &&
@@ -986,13 +991,14 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
     throw duckdb::BinderException(
         "the rows of this statement would be lost. To output rows, use a SELECT");
   }
-  check_pinned();
+  check_pinned_entries();
 }
 
 void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement) {
   auto& info = *parsed->Cast<duckdb::CreateStatement>().info;
   if (info.type == duckdb::CatalogType::VIEW_ENTRY) {
-    copy_window_macros(connection, *info.Cast<duckdb::CreateViewInfo>().query->node, macro_copies);
+    copy_window_macros(connection, *info.Cast<duckdb::CreateViewInfo>().query->node,
+                       macro_copy_count);
   }
   const bool is_stream = info.type == duckdb::CatalogType::TABLE_ENTRY &&
                          !info.Cast<duckdb::CreateTableInfo>().options.empty();
@@ -1029,7 +1035,7 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
         "with INSERT INTO, or use CREATE MATERIALIZED VIEW",
         table.name);
   }
-  pin_entry(look_up(table));
+  pin_entry(load_from_catalog(table));
   complete_declaration(*connection.context, table);
   tables[table.name] = table;
   if (stream_named(name) == nullptr) {
@@ -1064,26 +1070,26 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
   std::copy(table.table.columns.begin(), table.table.columns.end(), query.plan.columns.begin());
   if (table.table.options.empty()) {
     query.plan.is_view = true;
-    describe_view(table.table, query.plan);
+    register_view(table.table, query.plan);
   }
   return {std::move(table), std::move(query)};
 }
 
-void Engine::Body::describe_view(ConnectorTable& view, const Plan& plan) {
+void Engine::Body::register_view(ConnectorTable& view, const Plan& plan) {
   view.is_view = true;
-  if (inherited.event_time) {
-    view.event_time = view.columns[*inherited.event_time].name;
+  if (result_properties.event_time) {
+    view.event_time = view.columns[*result_properties.event_time].name;
   } else {
     view.event_time = "";
   }
-  view.retention = inherited.retention;
-  view.state_ttl = inherited.state_ttl;
+  view.retention = result_properties.retention;
+  view.state_ttl = result_properties.state_ttl;
   if (plan.is_updating()) {
     view.is_changelog = true;
-    view.columns.push_back({kDeleted, "BOOLEAN"});
-    view.shapes.emplace_back();
+    view.columns.push_back({kDeletedColumn, "BOOLEAN"});
+    view.json_shapes.emplace_back();
   }
-  if (inherited.is_unbounded) {
+  if (result_properties.is_unbounded) {
     unbounded_views.insert(view.name);
   }
   tables[view.name] = view;
@@ -1128,12 +1134,12 @@ void Engine::enable_validation_mode() { body_->is_validating = true; }
 void Engine::translate_for_flink() { body_->is_for_flink = true; }
 
 Result<FlinkValue> Engine::flink_value(const FlinkValues& columns, const std::string& expression,
-                                       const std::string& result) {
+                                       const std::string& result_column) {
   FlinkValue value;
   duckdb::ClientContext& context = *body_->connection.context;
   RETURN_IF_ERROR(catch_as_status([&] {
     context.RunFunctionInTransaction(
-        [&] { value = translate_value(context, columns, expression, result); });
+        [&] { value = translate_value(context, columns, expression, result_column); });
   }));
   return value;
 }
@@ -1148,7 +1154,7 @@ uint64_t Engine::memory_limit() const {
   return duckdb::BufferManager::GetBufferManager(*body_->connection.context).GetMaxMemory();
 }
 
-Status Engine::connect(ExternalFunctions& functions) {
+Status Engine::set_external_functions(ExternalFunctions& functions) {
   body_->functions = &functions;
   return catch_as_status([&] { register_get_key(body_->connection, functions); });
 }
@@ -1195,7 +1201,7 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
         const std::string dialect = dialect_of(body_->connection);
         statements.push_back(body_->read(std::move(statement)));
         if (dialect != dialect_of(body_->connection)) {
-          body_->check_new_dialect();
+          body_->check_dialect_change_allowed();
           parsed = parse_script(body_->connection, text);
         }
       }
@@ -1230,7 +1236,7 @@ std::vector<bool> Engine::used_columns(const std::string& table) const {
 std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>& columns,
                                                    const std::string& sql) {
   ConnectorTable table;
-  table.name = kConnectorTable;
+  table.name = kConnectorInputTable;
   table.columns = columns;
   std::string list;
   for (const ColumnSpec& column : columns) {
@@ -1245,7 +1251,7 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
   const auto drop_table = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<PlanNode> nodes;
   try {
-    look_up(table);
+    load_from_catalog(table);
     auto parsed = connection.ExtractStatements(sql);
     auto plan = this->plan(std::move(parsed[0]), nullptr);
     const std::map<std::string, ConnectorTable> connector_tables = {{table.name, table}};
@@ -1261,11 +1267,11 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
 
 std::shared_ptr<WindowQuery> Engine::Body::make_query(
     const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql) {
-  std::vector<ColumnSpec> named;
+  std::vector<ColumnSpec> column_specs;
   for (const auto& type : columns) {
-    named.push_back({"c" + std::to_string(named.size()), type.ToString()});
+    column_specs.push_back({"c" + std::to_string(column_specs.size()), type.ToString()});
   }
-  return plan_connector(named, sql).back().query;
+  return plan_connector(column_specs, sql).back().query;
 }
 
 Result<FilterProjectChain> Engine::compile(const std::vector<ColumnSpec>& columns,

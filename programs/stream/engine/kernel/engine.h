@@ -21,7 +21,7 @@ namespace quorate::stream::kernel {
 // The name of the hidden last column of a changing table (one that is read as upserts and
 // deletions). It is true if the row deletes its key. The column is not in DuckDB's catalogue, so
 // queries cannot refer to it. The result of an updating query has such a column too.
-inline constexpr const char* kDeleted = "_deleted";
+inline constexpr const char* kDeletedColumn = "_deleted";
 
 struct ComputedColumn {
   std::string name;
@@ -32,12 +32,12 @@ struct ComputedColumn {
 struct ConnectorTable {
   std::string name;
   std::vector<ColumnSpec> columns;
-  std::vector<JsonShape> shapes;  // one per column
+  std::vector<JsonShape> json_shapes;  // one per column
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
   Time retention = 0;      // option `keep`: how long a join retains a row; 0: forever
-  Time ahead_max =
-      0;            // the option `ahead_max`: how far a row may be ahead of the clock; 0: not set
+  Time future_skew_max =
+      0;  // the option `future_skew_max`: how far a row may be ahead of the clock; 0: not set
   uint64_t id = 0;  // catalogue id; needed because other schemas may have a table of the same name
   bool is_companion = false;  // receives the late rows or skipped lines of another table
   Time rotation_period =
@@ -52,23 +52,25 @@ struct ConnectorTable {
 
   // True for a materialized view without a connector, whose rows go directly from its query to the
   // queries that read it. If the view's query can retract rows, is_changelog is true too, and a row
-  // with the kDeleted flag cancels an earlier identical row.
+  // with the kDeletedColumn flag cancels an earlier identical row.
   bool is_view = false;
 
   // True if the table is a changelog: each row replaces or deletes the row with the same key.
   bool is_changelog = false;
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
-  std::vector<ComputedColumn> computed;
-  std::vector<std::string> inputs;  // the columns that the expressions in `computed` use
-  std::vector<ColumnSpec> message;  // the message metadata that those expressions use, such as _key
+  std::vector<ComputedColumn> computed_columns;
+  std::vector<std::string>
+      computed_inputs;  // the columns that the expressions in `computed_columns` use
+  std::vector<ColumnSpec>
+      metadata_columns;  // the message metadata that those expressions use, such as _key
   // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
-  // in `computed`. Empty if there is none.
+  // in `computed_columns`. Empty if there is none.
   std::string arrival_column;
 };
 
 // Returns a subquery with the columns of `from`, followed by the table's computed columns.
-[[nodiscard]] std::string with_computed(const ConnectorTable& table, std::string from);
+[[nodiscard]] std::string with_computed_columns(const ConnectorTable& table, std::string from);
 
 // Each table T with an event time has a companion table T_late, which receives the rows of T that
 // arrived after their window had closed.
@@ -133,17 +135,17 @@ class Engine {
   // impossible.
   void translate_for_flink();
   // Translates an expression over `columns`, of which it needs only the SQL and the DuckDB type.
-  // With `result`, an unused column name, the value may have a join.
+  // With `result_column`, an unused column name, the value may have a join.
   [[nodiscard]] Result<FlinkValue> flink_value(const FlinkValues& columns,
                                                const std::string& expression,
-                                               const std::string& result = {});
+                                               const std::string& result_column = {});
   // Returns true if validation (enable_validation_mode()) was incomplete, because the script needs
   // something that only the machine that will run it has, such as a local file. read() has then
   // left out that statement and all later ones.
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `functions` must outlive all
   // queries that this engine compiles.
-  [[nodiscard]] Status connect(ExternalFunctions& functions);
+  [[nodiscard]] Status set_external_functions(ExternalFunctions& functions);
   // Limits the total state of all queries. A query that exceeds the limit fails.
   [[nodiscard]] Status set_memory_limit(uint64_t bytes);
 

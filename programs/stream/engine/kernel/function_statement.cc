@@ -40,14 +40,14 @@ size_t dollar_quote_length(std::string_view text) {
 size_t comment_length(std::string_view text) {
   size_t at = 2;
   for (int depth = 1; depth > 0 && at < text.size();) {  // comments can nest
-    int step = 0;
+    int depth_change = 0;
     if (text.substr(at, 2) == "/*") {
-      step = 1;
+      depth_change = 1;
     } else if (text.substr(at, 2) == "*/") {
-      step = -1;
+      depth_change = -1;
     }
-    depth += step;
-    at += step == 0 ? 1 : 2;
+    depth += depth_change;
+    at += depth_change == 0 ? 1 : 2;
   }
   return at;
 }
@@ -111,27 +111,27 @@ class FunctionParser {
         rest_.empty()) {
       return std::nullopt;
     }
-    text_.function.name = next();
+    statement_.function.name = next();
     if (!consume("(")) {
       return std::nullopt;
     }
-    text_.parameters = consume_until({")"});
+    statement_.parameters = consume_until({")"});
     if (!consume(")") || !(is_next("returns") || is_next("language"))) {
       return std::nullopt;
     }
     while (!rest_.empty()) {
       read_clause();
     }
-    const std::string& name = text_.function.name;
+    const std::string& name = statement_.function.name;
     expect(std::all_of(name.begin(), name.end(), is_identifier_char) && has_language_ &&
-           !text_.result.empty() && text_.function.line > 0);
-    return std::move(text_);
+           !statement_.return_type.empty() && statement_.function.line > 0);
+    return std::move(statement_);
   }
 
  private:
   void read_clause() {
     if (consume("returns")) {
-      text_.result = consume_until({"language", "with", "as"});
+      statement_.return_type = consume_until({"language", "with", "as"});
     } else if (consume("language")) {
       has_language_ = consume("python");
       expect(has_language_);
@@ -143,8 +143,9 @@ class FunctionParser {
       const size_t tag_length = dollar_quote_length(body);
       expect(tag_length > 0 && body.size() >= 2 * tag_length &&
              body.ends_with(body.substr(0, tag_length)));
-      text_.function.source = next().substr(tag_length, body.size() - 2 * tag_length);
-      text_.function.line = static_cast<size_t>(std::count(script_.data(), body.data(), '\n')) + 1;
+      statement_.function.source = next().substr(tag_length, body.size() - 2 * tag_length);
+      statement_.function.line =
+          static_cast<size_t>(std::count(script_.data(), body.data(), '\n')) + 1;
     }
   }
 
@@ -155,9 +156,9 @@ class FunctionParser {
       expect(consume("="));
       const Token value = next();
       if (value.starts_with('\'')) {
-        text_.function.options[name] = std::string(value.substr(1, value.size() - 2));
+        statement_.function.options[name] = std::string(value.substr(1, value.size() - 2));
       } else {
-        text_.function.options[name] = lower_case(value);
+        statement_.function.options[name] = lower_case(value);
       }
     } while (consume(","));
     expect(consume(")"));
@@ -205,7 +206,7 @@ class FunctionParser {
   const std::string_view script_;
   Tokens rest_;
   const Token last_;
-  FunctionStatement text_;
+  FunctionStatement statement_;
   bool has_language_ = false;
 };
 
@@ -217,10 +218,10 @@ std::deque<FunctionStatement> extract_functions(std::string_view name, std::stri
   const std::vector<Token> tokens = tokenize(original);
   for (auto begin = tokens.begin(); begin != tokens.end();) {
     const auto end = std::find(begin, tokens.end(), ";");
-    auto text = begin == end ? std::nullopt : FunctionParser(original, {begin, end}).parse();
-    if (text) {
-      text->function.script = name;
-      functions.push_back(std::move(*text));
+    auto statement = begin == end ? std::nullopt : FunctionParser(original, {begin, end}).parse();
+    if (statement) {
+      statement->function.script = name;
+      functions.push_back(std::move(*statement));
       std::string placeholder(kPlaceholder);
       placeholder.resize(static_cast<size_t>(end[-1].data() - begin->data()) + end[-1].size(), ' ');
       script.replace(static_cast<size_t>(begin->data() - original.data()), placeholder.size(),

@@ -17,7 +17,7 @@ namespace quorate::stream::kernel {
 struct FunctionStatement {
   PythonFunction function;  // `signature` is not set yet
   std::string parameters;   // as written in the script
-  std::string result;
+  std::string return_type;
 };
 
 // Extracts the CREATE FUNCTION statements for Python, which DuckDB cannot parse. Each is replaced
@@ -38,7 +38,8 @@ void mark_temporal_joins(std::string& script);
 
 // Makes a Python function callable from SQL. Its calls are passed to `functions`, which must
 // outlive the database. Returns the function with its signature.
-[[nodiscard]] PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
+[[nodiscard]] PythonFunction create_function(duckdb::Connection& connection,
+                                             FunctionStatement statement,
                                              ExternalFunctions& functions);
 // Registers the SQL function get_key(name), which reads a key of the cluster through `functions`.
 void register_get_key(duckdb::Connection& connection, ExternalFunctions& functions);
@@ -47,7 +48,7 @@ void register_get_key(duckdb::Connection& connection, ExternalFunctions& functio
 
 // If the expression calls a keyed function, returns what starts an instance of that function.
 // Otherwise the result is empty.
-[[nodiscard]] std::function<ExternalFunctions::Call()> keyed_function_of(
+[[nodiscard]] std::function<ExternalFunctions::Call()> keyed_function_factory(
     const duckdb::Expression& expression);
 inline constexpr const char* kKeyedCallHint =
     "a keyed function must be called as SELECT unnest(f(time, key, ...)) FROM stream, where time "

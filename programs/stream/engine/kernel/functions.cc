@@ -65,10 +65,11 @@ std::string describe_type(const duckdb::LogicalType& type) {
     case TIMESTAMP_TZ: return "[\"TIMESTAMPTZ\"]";
     default: break;
   }
-  constexpr duckdb::LogicalTypeId kPlain[] = {
+  constexpr duckdb::LogicalTypeId kScalarTypes[] = {
       BOOLEAN,  TINYINT, SMALLINT, INTEGER, BIGINT, HUGEINT, UTINYINT,  USMALLINT,
       UINTEGER, UBIGINT, FLOAT,    DOUBLE,  BLOB,   DATE,    TIMESTAMP, UUID};
-  if (std::find(std::begin(kPlain), std::end(kPlain), type.id()) == std::end(kPlain)) {
+  if (std::find(std::begin(kScalarTypes), std::end(kScalarTypes), type.id()) ==
+      std::end(kScalarTypes)) {
     throw duckdb::BinderException("Python cannot receive or return the type %s. Cast it to VARCHAR",
                                   type.ToString());
   }
@@ -223,7 +224,7 @@ class UdfResultDecoder {
   std::string_view rest_;
 };
 
-std::string arguments_of(const duckdb::DataChunk& input, size_t columns) {
+std::string serialize_arguments(const duckdb::DataChunk& input, size_t columns) {
   const Positions rows = first_positions(input.size());
   std::string arguments;
   Writer(arguments).u32(static_cast<uint32_t>(rows.size()));
@@ -237,7 +238,7 @@ std::string arguments_of(const duckdb::DataChunk& input, size_t columns) {
 
 void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
                  duckdb::Vector& result) {
-  UdfResultDecoder(value_or_throw(call(arguments_of(input, input.ColumnCount()))))
+  UdfResultDecoder(value_or_throw(call(serialize_arguments(input, input.ColumnCount()))))
       .read(result, first_positions(input.size()));
 }
 
@@ -261,7 +262,7 @@ void get_keys(ExternalFunctions& functions, duckdb::DataChunk& input, duckdb::Ve
     for (const auto& [key, rows] : rows_by_key) {
       keys.push_back(key);
     }
-    const ExternalFunctions::Values values = value_or_throw(functions.look_up(keyspace, keys));
+    const ExternalFunctions::Values values = value_or_throw(functions.get_values(keyspace, keys));
     for (size_t i = 0; i < keys.size(); ++i) {
       const auto text = duckdb::StringVector::AddString(result, values[i].value_or(""));
       for (const auto row : rows_by_key.at(keys[i])) {
@@ -293,10 +294,10 @@ duckdb::LogicalType type_named(duckdb::ClientContext& context, const std::string
   return type;
 }
 
-void register_python(duckdb::Connection& connection, FunctionStatement& text,
+void register_python(duckdb::Connection& connection, FunctionStatement& statement,
                      ExternalFunctions& functions) {
   duckdb::ClientContext& context = *connection.context;
-  const duckdb::Identifier name(text.function.name);
+  const duckdb::Identifier name(statement.function.name);
   context.RunFunctionInTransaction([&] {
     if (duckdb::Catalog::GetEntry(
             context, {duckdb::CatalogType::SCALAR_FUNCTION_ENTRY, duckdb::QualifiedName(name)},
@@ -305,22 +306,22 @@ void register_python(duckdb::Connection& connection, FunctionStatement& text,
           "a SQL function with this name already exists. Choose another name");
     }
   });
-  const duckdb::LogicalType result = type_named(context, text.result);
-  text.function.signature = "[" + describe_type(result);
+  const duckdb::LogicalType result = type_named(context, statement.return_type);
+  statement.function.signature = "[" + describe_type(result);
   duckdb::vector<duckdb::LogicalType> parameters;
-  if (!text.parameters.empty()) {
+  if (!statement.parameters.empty()) {
     const duckdb::LogicalType parameter_struct =
-        type_named(context, "STRUCT(" + text.parameters + ")");
+        type_named(context, "STRUCT(" + statement.parameters + ")");
     for (const auto& [parameter, type] : duckdb::StructType::GetChildTypes(parameter_struct)) {
       parameters.push_back(type);
-      text.function.parameters.push_back(lower_case(parameter.GetIdentifierName()));
-      text.function.signature += "," + describe_type(type);
+      statement.function.parameters.push_back(lower_case(parameter.GetIdentifierName()));
+      statement.function.signature += "," + describe_type(type);
     }
   }
-  text.function.signature += "]";
-  ExternalFunctions::Call call = value_or_throw(functions.define(text.function));
+  statement.function.signature += "]";
+  ExternalFunctions::Call call = value_or_throw(functions.define(statement.function));
   std::function<ExternalFunctions::Call()> instantiate;
-  if (text.function.is_keyed()) {
+  if (statement.function.is_keyed()) {
     if (parameters.size() < 2 || parameters[0] != duckdb::LogicalType::TIMESTAMP ||
         result.id() != duckdb::LogicalTypeId::LIST) {
       throw duckdb::BinderException(
@@ -328,7 +329,7 @@ void register_python(duckdb::Connection& connection, FunctionStatement& text,
           "result must be a list");
     }
     call = [](std::string_view) { return Status(Code::kInvalidArgument, kKeyedCallHint); };
-    instantiate = [&functions, keyed = text.function] { return functions.instantiate(keyed); };
+    instantiate = [&functions, keyed = statement.function] { return functions.instantiate(keyed); };
   }
   register_external(connection,
                     {name, std::move(parameters), result,
@@ -341,7 +342,8 @@ void register_python(duckdb::Connection& connection, FunctionStatement& text,
 
 Result<std::string> encode_arguments(const Batch& batch, size_t columns) {
   std::string arguments;
-  RETURN_IF_ERROR(catch_as_status([&] { arguments = arguments_of(batch.chunk(), columns); }));
+  RETURN_IF_ERROR(
+      catch_as_status([&] { arguments = serialize_arguments(batch.chunk(), columns); }));
   return arguments;
 }
 
@@ -358,14 +360,14 @@ Status decode_results(const RowCodec& codec, std::string_view bytes, const Batch
   return Status::success();
 }
 
-PythonFunction create_function(duckdb::Connection& connection, FunctionStatement text,
+PythonFunction create_function(duckdb::Connection& connection, FunctionStatement statement,
                                ExternalFunctions& functions) {
   try {
-    register_python(connection, text, functions);
-    return std::move(text.function);
+    register_python(connection, statement, functions);
+    return std::move(statement.function);
   } catch (const std::exception& error) {
     // Rethrow only the message. DuckDB's error position is not an offset into the user's script.
-    throw duckdb::BinderException("function %s: %s", text.function.name,
+    throw duckdb::BinderException("function %s: %s", statement.function.name,
                                   duckdb::ErrorData(error).RawMessage());
   }
 }
@@ -388,7 +390,8 @@ bool is_external_call(const duckdb::BoundFunctionExpression& call) {
              nullptr;
 }
 
-std::function<ExternalFunctions::Call()> keyed_function_of(const duckdb::Expression& expression) {
+std::function<ExternalFunctions::Call()> keyed_function_factory(
+    const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
     return {};
   }

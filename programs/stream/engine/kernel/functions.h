@@ -68,8 +68,8 @@ class ExternalFunctions {
   [[nodiscard]] virtual Call instantiate(const PythonFunction& function) = 0;
   // Returns the UTF-8 value of each key, or nullopt if the key does not exist. An empty `keyspace`
   // selects the default keyspace.
-  [[nodiscard]] virtual Result<Values> look_up(const std::string& keyspace,
-                                               const std::vector<std::string>& keys) = 0;
+  [[nodiscard]] virtual Result<Values> get_values(const std::string& keyspace,
+                                                  const std::vector<std::string>& keys) = 0;
 };
 
 }  // namespace quorate::stream::kernel

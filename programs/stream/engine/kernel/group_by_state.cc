@@ -53,7 +53,7 @@ duckdb::unique_ptr<DataChunk> make_chunk(const duckdb::vector<duckdb::LogicalTyp
   return chunk;
 }
 
-size_t first_argument(const GroupBySpec& aggregation, size_t function) {
+size_t first_argument_index(const GroupBySpec& aggregation, size_t function) {
   size_t first = 0;
   for (size_t i = 0; i < function; ++i) {
     first += aggregation.functions[i]->GetChildren().size();
@@ -61,7 +61,8 @@ size_t first_argument(const GroupBySpec& aggregation, size_t function) {
   return first;
 }
 
-duckdb::vector<duckdb::LogicalType> distinct_keys(const GroupBySpec& aggregation, size_t function) {
+duckdb::vector<duckdb::LogicalType> distinct_key_types(const GroupBySpec& aggregation,
+                                                       size_t function) {
   auto keys = aggregation.keys;
   for (const auto& argument : aggregation.functions[function]->GetChildren()) {
     keys.push_back(argument->GetReturnType());
@@ -106,7 +107,7 @@ Status visit_results(const GroupBySpec& aggregation, AggregateHashTable& table,
 }
 
 Status visit_states(AggregateHashTable& table, const BatchVisitor& visit) {
-  for (const auto& rows : table.exported()) {
+  for (const auto& rows : table.export_groups()) {
     for (DataChunk& chunk : rows->Chunks()) {
       Batch batch(chunk);
       RETURN_IF_ERROR(visit(batch));
@@ -160,13 +161,13 @@ RowBuffer make_result_buffer(const GroupBySpec& aggregation) {
 struct GroupByState::ChangedGroups {
   HashTables tables;
   SnapshotScope scope = SnapshotScope::kNothing;  // what the snapshot must contain
-  bool is_first = false;
+  bool needs_full_snapshot = false;
   std::string bytes = {};  // the serialized snapshot, set by merge_changes()
 };
 
 struct GroupByState::SavedGroups {
-  SavedGroups(HashTables empty, bool are_shared)
-      : is_shared(are_shared), tables(std::move(empty)) {}
+  SavedGroups(HashTables empty_tables, bool are_shared)
+      : is_shared(are_shared), tables(std::move(empty_tables)) {}
 
   const bool is_shared;
   std::mutex mutex;  // guards all below
@@ -178,9 +179,9 @@ struct GroupByState::SavedGroups {
   void merge_changes();
   void absorb(HashTables& delta);
   // Brings all groups together in the hash tables of `tables`. The groups may be in `changes`, in
-  // columnar form (AggregateHashTable::exported()), or in `delta`, the changes since the last
+  // columnar form (AggregateHashTable::export_groups()), or in `delta`, the changes since the last
   // checkpoint.
-  void gather(HashTables& delta);
+  void consolidate(HashTables& delta);
 };
 
 GroupByState::GroupByState(std::shared_ptr<const GroupBySpec> aggregation, size_t expected_groups,
@@ -230,10 +231,10 @@ size_t GroupByState::HashTables::bytes() const {
 }
 
 void GroupByState::HashTables::partition() const {
-  main->exported_partitions();
+  main->export_partitions();
   for (const auto& table : distinct) {
     if (table) {
-      table->exported_partitions();
+      table->export_partitions();
     }
   }
 }
@@ -243,7 +244,7 @@ GroupByState::HashTables GroupByState::make_tables() const {
   for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
     tables.distinct.push_back(aggregation_->functions[i]->IsDistinct()
                                   ? std::make_unique<AggregateHashTable>(
-                                        aggregation_->context, distinct_keys(*aggregation_, i),
+                                        aggregation_->context, distinct_key_types(*aggregation_, i),
                                         aggregation_->keys.size(), AggregateHashTable::Types(),
                                         std::vector<duckdb::BoundAggregateExpression*>())
                                   : nullptr);
@@ -272,7 +273,7 @@ void GroupByState::SavedGroups::absorb(HashTables& delta) {
 
 // Merges the tables from oldest to newest, ending with `delta`, because the results of SQL's
 // first() and list() depend on row order.
-void GroupByState::SavedGroups::gather(HashTables& delta) {
+void GroupByState::SavedGroups::consolidate(HashTables& delta) {
   merge_changes();
   tables.main->reload_exported();
   for (const auto& table : tables.distinct) {
@@ -288,7 +289,7 @@ void GroupByState::SavedGroups::merge_changes() {
     // An incremental snapshot holds only these changes, so it is serialized before they are merged
     // into `tables`. A full snapshot is serialized after the merge.
     if (change->scope == SnapshotScope::kChanges) {
-      change->bytes = to_bytes(change->tables, change->is_first);
+      change->bytes = to_bytes(change->tables, change->needs_full_snapshot);
     }
     absorb(change->tables);
     if (change->scope == SnapshotScope::kAll) {
@@ -314,8 +315,8 @@ Status GroupByState::push(Batch& batch) {
         non_distinct.push_back(i);
         continue;
       }
-      const auto rows = make_chunk(distinct_keys(*aggregation_, i));
-      const size_t first = first_argument(*aggregation_, i);
+      const auto rows = make_chunk(distinct_key_types(*aggregation_, i));
+      const size_t first = first_argument_index(*aggregation_, i);
       for (size_t column = 0; column < rows->ColumnCount(); ++column) {
         if (column < keys->ColumnCount()) {
           rows->data[column].Reference(keys->data[column]);
@@ -366,10 +367,10 @@ std::string GroupByState::to_bytes(const HashTables& tables, bool is_full) {
   std::string bytes;
   Writer(bytes).boolean(is_full);
   if (!tables.main->empty()) {
-    write_table(tables.main->exported(), bytes);
+    write_table(tables.main->export_groups(), bytes);
     for (const auto& table : tables.distinct) {
       if (table) {
-        write_table(table->exported(), bytes);
+        write_table(table->export_groups(), bytes);
       }
     }
   }
@@ -378,7 +379,7 @@ std::string GroupByState::to_bytes(const HashTables& tables, bool is_full) {
 
 SnapshotSerializer GroupByState::snapshot(SnapshotScope scope) {
   const size_t expected_groups = group_count();
-  moved_rows_ += delta_.rows();
+  snapshotted_rows_ += delta_.rows();
   auto changes = std::make_shared<ChangedGroups>(ChangedGroups{
       std::exchange(delta_, make_tables()), scope, std::exchange(needs_full_snapshot_, false)});
   delta_.main->reserve(expected_groups);
@@ -394,16 +395,19 @@ SnapshotSerializer GroupByState::snapshot(SnapshotScope scope) {
 Status GroupByState::import(const SnapshotChain& chain) {
   return catch_as_status([&] {
     // Skip to the last full snapshot (first byte 1), because it supersedes all pieces before it.
-    const auto is_full = [](std::string_view piece) { return piece.starts_with('\1'); };
-    auto piece = std::find_if(chain.rbegin(), chain.rend(), is_full).base();
-    for (piece -= piece == chain.begin() ? 0 : 1; piece != chain.end(); ++piece) {
-      Reader reader(*piece);
+    const auto is_full = [](std::string_view snapshot_bytes) {
+      return snapshot_bytes.starts_with('\1');
+    };
+    auto snapshot_bytes = std::find_if(chain.rbegin(), chain.rend(), is_full).base();
+    for (snapshot_bytes -= snapshot_bytes == chain.begin() ? 0 : 1; snapshot_bytes != chain.end();
+         ++snapshot_bytes) {
+      Reader reader(*snapshot_bytes);
       (void)reader.boolean();
       if (reader.remaining() == 0) {
         continue;
       }
       const auto import = [&](AggregateHashTable& table) {
-        table.import(*from_bytes(reader.raw(reader.u64()), table.exported_types()));
+        table.import(*read_rows(reader.raw(reader.u64()), table.exported_types()));
       };
       import(*delta_.main);
       for (const auto& table : delta_.distinct) {
@@ -421,12 +425,12 @@ Status GroupByState::import(const SnapshotChain& chain) {
 Status GroupByState::consolidate() {
   return catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
-    saved_->gather(delta_);
+    saved_->consolidate(delta_);
   });
 }
 
-AggregateHashTable& GroupByState::merged_table(const Select& select) {
-  saved_->gather(delta_);
+AggregateHashTable& GroupByState::merged_table(const DistinctFilter& select) {
+  saved_->consolidate(delta_);
   HashTables& tables = saved_->tables;
   // An aggregate without GROUP BY returns one row even if it had no input.
   if (aggregation_->has_no_group_by && tables.main->empty()) {
@@ -444,8 +448,8 @@ AggregateHashTable& GroupByState::merged_table(const Select& select) {
     const auto keys = make_chunk(aggregation_->keys);
     DataChunk arguments;
     arguments.Initialize(aggregation_->context, aggregation_->arguments);
-    const size_t first = first_argument(*aggregation_, i);
-    const auto count = [&](Batch& values) {
+    const size_t first = first_argument_index(*aggregation_, i);
+    const auto aggregate_values = [&](Batch& values) {
       DataChunk& rows = values.chunk();
       reference_columns(*keys, rows, 0);
       arguments.Reset();
@@ -458,9 +462,9 @@ AggregateHashTable& GroupByState::merged_table(const Select& select) {
     tables.distinct[i]->scan({}, [&](DataChunk& rows, DataChunk&) {
       Batch values(rows);
       if (select) {
-        pick(values, select(i, values), count);
+        select_rows(values, select(i, values), aggregate_values);
       } else {
-        count(values);
+        aggregate_values(values);
       }
       return true;
     });
@@ -470,47 +474,48 @@ AggregateHashTable& GroupByState::merged_table(const Select& select) {
 
 Status GroupByState::finish(const BatchVisitor& visit) {
   Status result;
-  const Status scan = catch_as_status([&] {
+  const Status scan_status = catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
     result = visit_results(*aggregation_, merged_table(nullptr), visit);
   });
   if (!result.ok()) {
     return result;
   }
-  return scan;
+  return scan_status;
 }
 
-Status GroupByState::drain(const Select& select, const BatchVisitor& visit) {
+Status GroupByState::finish_partial(const DistinctFilter& select, const BatchVisitor& visit) {
   Status result;
-  const Status scan = catch_as_status([&] {
+  const Status scan_status = catch_as_status([&] {
     const std::lock_guard lock(saved_->mutex);
     result = visit_states(merged_table(select), visit);
   });
   if (!result.ok()) {
     return result;
   }
-  return scan;
+  return scan_status;
 }
 
 Status merge_states(const GroupBySpec& aggregation, const BatchProducer& states_in_order,
-                    const BatchVisitor& results, const BatchVisitor& states) {
+                    const BatchVisitor& visit_result_rows,
+                    const BatchVisitor& visit_merged_states) {
   Status result;
-  const Status run = catch_as_status([&] {
+  const Status merge_status = catch_as_status([&] {
     const auto table = make_main_table(aggregation);
     table->reserve(kBatchRowsMax);
     result = states_in_order(
         [&](Batch& rows) { return catch_as_status([&] { table->combine(rows.chunk()); }); });
     if (result.ok()) {
-      result = visit_results(aggregation, *table, results);
+      result = visit_results(aggregation, *table, visit_result_rows);
     }
     if (result.ok()) {
-      result = visit_states(*table, states);
+      result = visit_states(*table, visit_merged_states);
     }
   });
   if (!result.ok()) {
     return result;
   }
-  return run;
+  return merge_status;
 }
 
 std::vector<RowCodec> codecs_of(const GroupBySpec& aggregation) {

@@ -47,9 +47,9 @@ struct WindowSpec {
 // its result for future rows. Rows are ordered by event time.
 struct RowRetention {
   bool keeps_all = false;
-  size_t first = 0;  // this many of the oldest rows
-  size_t last = 0;   // this many of the newest rows
-  Time length = 0;   // the rows that are at most this old
+  size_t oldest_rows = 0;  // this many of the oldest rows
+  size_t newest_rows = 0;  // this many of the newest rows
+  Time age_max = 0;        // the rows that are at most this old
 };
 
 struct PlanNode {
@@ -58,24 +58,24 @@ struct PlanNode {
     kSource,        // all columns of a table
     kMap,           // filter and projection
     kAggregate,     // aggregation by window; adds two columns, begin and end
-    kExpand,        // copies a row into each sliding window that contains it
+    kExpandPanes,   // copies a row into each sliding window that contains it
     kUnion,         // UNION ALL of the inputs
     kDropNullTime,  // drops rows whose timestamp in column times[0] is NULL or infinite
-    kUnique,        // passes rows on; fails if two rows of a window have the same sink key
+    kCheckUnique,   // passes rows on; fails if two rows of a window have the same sink key
     kSession,       // emits the rows of ended sessions, with their start and end
     kJoin,          // runs `query` over new rows of one input and all rows of the other
     kLookup,        // joins rows with ordinary tables, which do not change
     kQuery,         // runs `query` per window; the windows of all inputs have the same size
     // The remaining kinds buffer rows and process them in micro-batches
     // (engine/operators/mini_batch.h).
-    kLimit,          // the first rows
-    kOver,           // OVER and ORDER BY, evaluated once the watermark has passed a row
-    kTotals,         // aggregation without a window
-    kPartitions,     // reruns `query` over all rows of each key that has changed
-    kUpdatingJoin,   // reruns a join for each key that has changed
-    kUpsert,         // reads a changelog: a row replaces the previous row with its key
-    kChanges,        // last node of a query that retracts rows: emits the net changes
-    kKeyedFunction,  // calls Python with state and timers for each key, in event-time order
+    kLimit,              // the first rows
+    kOver,               // OVER and ORDER BY, evaluated once the watermark has passed a row
+    kUpdatingAggregate,  // aggregation without a window
+    kRecomputeByKey,     // reruns `query` over all rows of each key that has changed
+    kUpdatingJoin,       // reruns a join for each key that has changed
+    kUpsert,             // reads a changelog: a row replaces the previous row with its key
+    kNetChanges,         // last node of a query that retracts rows: emits the net changes
+    kKeyedFunction,      // calls Python with state and timers for each key, in event-time order
   };
   Kind kind = Kind::kSource;
   std::vector<size_t> inputs;  // indexes into Plan::nodes
@@ -92,19 +92,20 @@ struct PlanNode {
   std::vector<WindowSpec> windows;
   // If set, this is the index of a result column of the aggregation. The query needs only the rows
   // with the highest value of that column in each window, so the others may be dropped.
-  std::optional<size_t> max_column;
+  std::optional<size_t> max_filter_column;
   // True for a join of two streams whose condition has neither an equality comparison nor a time
   // bound. Such a join must compare every left row with every right row.
   bool is_nested_loop = false;
-  // If true, a join holds each left row back until the watermark is `delay` past the row's event
-  // time, when all its matches have arrived. ASOF joins and outer interval joins need this.
+  // If true, a join holds each left row back until the watermark is `watermark_delay` past the
+  // row's event time, when all its matches have arrived. ASOF joins and outer interval joins need
+  // this.
   bool buffers_left = false;
-  bool is_interval = false;  // an interval join, which drops late rows
-  bool counts_late = true;   // false if another node already counts the same late rows
-  Time delay = 0;            // how far the output watermark lags behind that of the inputs
+  bool is_interval_join = false;  // an interval join, which drops late rows
+  bool counts_late_rows = true;   // false if another node already counts the same late rows
+  Time watermark_delay = 0;       // how far the output watermark lags behind that of the inputs
   // True if the order of rows matters, because the sink keeps only the last row for each key.
   // Sessions (kSession) are then emitted in the order of their end times. A table join (kLookup)
-  // runs `ordered_query` instead of `query`. A duplicate key check (kUnique) after a UNION ALL
+  // runs `ordered_query` instead of `query`. A duplicate key check (kCheckUnique) after a UNION ALL
   // buffers a window's rows until that window has closed on all inputs.
   bool is_ordered = false;
   // kLookup: a variant of `query` that emits rows in input order. Each input row must carry its row
@@ -119,32 +120,33 @@ struct PlanNode {
   std::shared_ptr<WindowQuery> versions_query;
   // kLookup: the query has a volatile call, as of Python, whose cost no buffering can reduce.
   bool is_volatile = false;
-  std::vector<size_t> time_columns;  // kExpand: the columns that identify the window
+  std::vector<size_t> time_columns;  // kExpandPanes: the columns that identify the window
 
   // ---- For the kinds from kLimit on
   // If is_updating is true, output rows have an extra BOOLEAN column. A row with TRUE in that
   // column retracts an earlier equal row.
   bool is_updating = false;
   // The encodings of the rows in the operator's state, normally one per input. An aggregation
-  // without a window (kTotals) has two: one for its results and one for its aggregate states.
+  // without a window (kUpdatingAggregate) has two: one for its results and one for its aggregate
+  // states.
   std::vector<RowCodec> codecs;
-  RowCodec result;
+  RowCodec result_codec;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
-  std::vector<size_t> keys;  // kTotals, kUpsert: the columns that identify a row
+  std::vector<size_t> keys;  // kUpdatingAggregate, kUpsert: the columns that identify a row
   // True if the operator has no grouping key, as in an aggregate without GROUP BY. The operator may
   // then emit a row even without input.
   bool is_global = false;
-  // For an aggregation without a window (kTotals): if true, a new result row overwrites the row
-  // with the same key (an upsert), so no retraction is emitted.
+  // For an aggregation without a window (kUpdatingAggregate): if true, a new result row overwrites
+  // the row with the same key (an upsert), so no retraction is emitted.
   bool emits_upserts = false;
-  // The next three fields are for kPartitions, which reruns a query for each key whose rows have
-  // changed. `result_key` is the index of the result column that holds the hash of that key. It is
-  // unset if the operator has no key.
-  std::optional<size_t> result_key;
-  // kPartitions: store only the result and not the input. That is enough if a row that has dropped
-  // out of the result can never return, as in a top-n over append-only input.
+  // The next three fields are for kRecomputeByKey, which reruns a query for each key whose rows
+  // have changed. `result_hash_column` is the index of the result column that holds the hash of
+  // that key. It is unset if the operator has no key.
+  std::optional<size_t> result_hash_column;
+  // kRecomputeByKey: store only the result and not the input. That is enough if a row that has
+  // dropped out of the result can never return, as in a top-n over append-only input.
   bool keeps_result_only = false;
-  // kPartitions: the indexes of the result columns that hold aggregates. Filled only if every
+  // kRecomputeByKey: the indexes of the result columns that hold aggregates. Filled only if every
   // aggregate is a count or an exact sum. adjust_sums() can then update the result from the changed
   // rows alone.
   std::vector<size_t> sum_columns;
@@ -154,14 +156,15 @@ struct PlanNode {
   RowRetention retention;  // kOver: the earlier rows to keep
   uint64_t offset = 0;     // kLimit: OFFSET; the next field is LIMIT
   uint64_t limit = 0;
-  std::function<ExternalFunctions::Call()> start_function;  // kKeyedFunction
-  // kChanges, kUnique: computes each row's key in the target table, as a string.
+  std::function<ExternalFunctions::Call()> function_factory;  // kKeyedFunction
+  // kNetChanges, kCheckUnique: computes each row's key in the target table, as a string.
   std::optional<FilterProjectChain> sink_key;
 };
 
 struct Plan {
-  std::vector<std::string> nondeterministic;  // the non-deterministic expressions of the query
-  std::vector<PlanNode> nodes;  // in topological order; the last node produces the result
+  std::vector<std::string>
+      nondeterministic_expressions;  // the non-deterministic expressions of the query
+  std::vector<PlanNode> nodes;       // in topological order; the last node produces the result
   std::vector<ColumnSpec> columns;
   bool is_view = false;  // true for the plan of a materialized view that other queries read
   std::string

@@ -29,36 +29,37 @@ std::string format_expressions(const Expressions& expressions) {
 // of the whole input. A query with any other kind is rejected.
 bool is_supported_operator(LogicalOperatorType type) {
   using enum LogicalOperatorType;
-  constexpr LogicalOperatorType kKnown[] = {LOGICAL_GET,
-                                            LOGICAL_CHUNK_GET,
-                                            LOGICAL_DELIM_GET,
-                                            LOGICAL_EXPRESSION_GET,
-                                            LOGICAL_DUMMY_SCAN,
-                                            LOGICAL_EMPTY_RESULT,
-                                            LOGICAL_CTE_REF,
-                                            LOGICAL_PROJECTION,
-                                            LOGICAL_FILTER,
-                                            LOGICAL_AGGREGATE_AND_GROUP_BY,
-                                            LOGICAL_WINDOW,
-                                            LOGICAL_UNNEST,
-                                            LOGICAL_LIMIT,
-                                            LOGICAL_ORDER_BY,
-                                            LOGICAL_TOP_N,
-                                            LOGICAL_DISTINCT,
-                                            LOGICAL_SAMPLE,
-                                            LOGICAL_PIVOT,
-                                            LOGICAL_DELIM_JOIN,
-                                            LOGICAL_COMPARISON_JOIN,
-                                            LOGICAL_ANY_JOIN,
-                                            LOGICAL_CROSS_PRODUCT,
-                                            LOGICAL_POSITIONAL_JOIN,
-                                            LOGICAL_ASOF_JOIN,
-                                            LOGICAL_UNION,
-                                            LOGICAL_EXCEPT,
-                                            LOGICAL_INTERSECT,
-                                            LOGICAL_RECURSIVE_CTE,
-                                            LOGICAL_MATERIALIZED_CTE};
-  return std::find(std::begin(kKnown), std::end(kKnown), type) != std::end(kKnown);
+  constexpr LogicalOperatorType kSupportedTypes[] = {LOGICAL_GET,
+                                                     LOGICAL_CHUNK_GET,
+                                                     LOGICAL_DELIM_GET,
+                                                     LOGICAL_EXPRESSION_GET,
+                                                     LOGICAL_DUMMY_SCAN,
+                                                     LOGICAL_EMPTY_RESULT,
+                                                     LOGICAL_CTE_REF,
+                                                     LOGICAL_PROJECTION,
+                                                     LOGICAL_FILTER,
+                                                     LOGICAL_AGGREGATE_AND_GROUP_BY,
+                                                     LOGICAL_WINDOW,
+                                                     LOGICAL_UNNEST,
+                                                     LOGICAL_LIMIT,
+                                                     LOGICAL_ORDER_BY,
+                                                     LOGICAL_TOP_N,
+                                                     LOGICAL_DISTINCT,
+                                                     LOGICAL_SAMPLE,
+                                                     LOGICAL_PIVOT,
+                                                     LOGICAL_DELIM_JOIN,
+                                                     LOGICAL_COMPARISON_JOIN,
+                                                     LOGICAL_ANY_JOIN,
+                                                     LOGICAL_CROSS_PRODUCT,
+                                                     LOGICAL_POSITIONAL_JOIN,
+                                                     LOGICAL_ASOF_JOIN,
+                                                     LOGICAL_UNION,
+                                                     LOGICAL_EXCEPT,
+                                                     LOGICAL_INTERSECT,
+                                                     LOGICAL_RECURSIVE_CTE,
+                                                     LOGICAL_MATERIALIZED_CTE};
+  return std::find(std::begin(kSupportedTypes), std::end(kSupportedTypes), type) !=
+         std::end(kSupportedTypes);
 }
 
 // Returns true if the clause is the filter with which tumble() and hop() drop rows without a
@@ -69,12 +70,13 @@ bool is_null_time_filter(const LogicalOperator& op,
                          const std::vector<LogicalOperator*>& ancestors) {
   using enum LogicalOperatorType;
   return op.type == LOGICAL_FILTER &&
-         std::any_of(
-             op.expressions.begin(), op.expressions.end(),
-             [](const auto& expression) { return time_checked_by(*expression) != nullptr; }) &&
-         std::none_of(ancestors.begin(), ancestors.end(), [](const LogicalOperator* one) {
-           return one->type == LOGICAL_DELIM_JOIN || one->type == LOGICAL_RECURSIVE_CTE ||
-                  one->type == LOGICAL_MATERIALIZED_CTE;
+         std::any_of(op.expressions.begin(), op.expressions.end(),
+                     [](const auto& expression) {
+                       return null_time_filter_column(*expression) != nullptr;
+                     }) &&
+         std::none_of(ancestors.begin(), ancestors.end(), [](const LogicalOperator* ancestor) {
+           return ancestor->type == LOGICAL_DELIM_JOIN || ancestor->type == LOGICAL_RECURSIVE_CTE ||
+                  ancestor->type == LOGICAL_MATERIALIZED_CTE;
          });
 }
 
@@ -84,12 +86,12 @@ const duckdb::BoundFunctionExpression* keyed_call_in(const LogicalOperator& op) 
     return nullptr;
   }
   const Expression& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  return keyed_function_of(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
+  return keyed_function_factory(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
 }
 
 void refuse_misplaced_keyed_calls(const LogicalOperator& op) {
   const auto check = [allowed = keyed_call_in(op)](const duckdb::BoundFunctionExpression& call) {
-    if (&call != allowed && keyed_function_of(call)) {
+    if (&call != allowed && keyed_function_factory(call)) {
       throw duckdb::BinderException(kKeyedCallHint);
     }
   };
@@ -107,8 +109,8 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Connector
     columns.insert(columns.end(),
                    std::ranges::count(table.key, table.columns[column].name) > 0 ? 1 : 0, column);
   }
-  for (const duckdb::ColumnBinding& read : scan.GetColumnBindings()) {
-    std::erase(columns, scan.GetColumnIndex(read).GetPrimaryIndex());
+  for (const duckdb::ColumnBinding& binding : scan.GetColumnBindings()) {
+    std::erase(columns, scan.GetColumnIndex(binding).GetPrimaryIndex());
   }
   return columns;
 }
@@ -141,30 +143,30 @@ std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
 
 void Planner::plan_all(LogicalOperator& plan) {
   plan_operator(plan);
-  inherited_.is_unbounded = is_unbounded(plan);
+  result_properties_.is_unbounded = is_unbounded(plan);
   if (!outputs_.contains(&plan)) {
-    scans_ = outputs_below(plan);
+    final_query_inputs_ = outputs_below(plan);
     find_max_filter(plan);
-    inherited_.state_ttl = ttl_of(make_query_node(plan).node);
+    result_properties_.state_ttl = ttl_of(make_query_node(plan).node);
     return;
   }
   NodeOutput& output = outputs_.at(&plan);
   expand_panes(output);
-  inherited_.state_ttl = ttl_of(output.node);
+  result_properties_.state_ttl = ttl_of(output.node);
   if (output.is_updating()) {
     PlanNode& node = nodes_.emplace_back();
-    node.kind = PlanNode::Kind::kChanges;
+    node.kind = PlanNode::Kind::kNetChanges;
     node.text = "changes";
     node.inputs = {output.node};
-    node.result = codec_of(plan.types);
+    node.result_codec = codec_of(plan.types);
     node.is_updating = true;
     return;
   }
   for (size_t i = 0; i < output.columns.size(); ++i) {  // the last event time column is used
     if (const auto time = time_columns_.find(output.columns[i]);
-        time && time->kind == TimeColumn::Kind::kEvent) {
-      inherited_.event_time = i;
-      inherited_.retention = time->size;
+        time && time->kind == TimeColumn::Kind::kEventTime) {
+      result_properties_.event_time = i;
+      result_properties_.retention = time->size;
     }
   }
   if (output.node + 1 != nodes_.size()) {
@@ -212,9 +214,9 @@ void Planner::plan_operator(LogicalOperator& op) {
   if (outputs_.contains(&op) || is_static(op)) {
     return;
   }
-  path_.push_back(&op);
+  ancestors_.push_back(&op);
   plan_inputs(op);
-  path_.pop_back();
+  ancestors_.pop_back();
   if (auto output = choose_node(op)) {
     outputs_[&op] = std::move(*output);
   }
@@ -239,7 +241,7 @@ void Planner::plan_inputs(LogicalOperator& op) {
     plan_operator(*input);
   }
   if (const ConnectorTable* const table = versioned_table(op)) {
-    join_periods(op.Cast<duckdb::LogicalComparisonJoin>(), *table);
+    rewrite_as_period_join(op.Cast<duckdb::LogicalComparisonJoin>(), *table);
   }
 }
 
@@ -247,14 +249,16 @@ std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
   if (const auto* const call = keyed_call_in(op)) {
     return plan_keyed_function(op, *call);
   }
-  // `open` are the inputs of this clause that read a stream but have no streaming node yet.
-  std::vector<LogicalOperator*> open = inputs_of(op);
-  std::erase_if(open,
-                [this](const auto* one) { return outputs_.contains(one) || is_static(*one); });
-  if (auto output = open.empty() ? make(op) : std::nullopt) {
+  // `unplanned_inputs` are the inputs of this clause that read a stream but have no streaming node
+  // yet.
+  std::vector<LogicalOperator*> unplanned_inputs = inputs_of(op);
+  std::erase_if(unplanned_inputs, [this](const auto* child) {
+    return outputs_.contains(child) || is_static(*child);
+  });
+  if (auto output = unplanned_inputs.empty() ? try_plan_append_only(op) : std::nullopt) {
     return output;
   }
-  const bool needs_operator = is_null_time_filter(op, path_);
+  const bool needs_operator = is_null_time_filter(op, ancestors_);
   // If DuckDB can run the clause for each window separately, create no node now. A clause further
   // up will include it in a per-window query.
   if (!needs_operator && plan_per_window(op)) {
@@ -265,20 +269,21 @@ std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
   // list() must see the row order that an ORDER BY in that input produces.
   const bool is_aggregate = op.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_unbounded(op) &&
-      std::any_of(open.begin(), open.end(),
-                  [&](LogicalOperator* one) { return is_aggregate || !plan_per_window(*one); })) {
+      std::any_of(unplanned_inputs.begin(), unplanned_inputs.end(), [&](LogicalOperator* child) {
+        return is_aggregate || !plan_per_window(*child);
+      })) {
     return std::nullopt;
   }
   // The clause cannot share a DuckDB query with its inputs. Run each input as a DuckDB query of its
   // own, and then try again to implement the clause as a streaming operator over their results.
-  for (LogicalOperator* const input : open) {
+  for (LogicalOperator* const input : unplanned_inputs) {
     outputs_[input] = make_query_node(*input);
   }
-  auto output = open.empty() ? std::nullopt : make(op);
-  if (output || (!open.empty() && plan_per_window(op))) {
+  auto output = unplanned_inputs.empty() ? std::nullopt : try_plan_append_only(op);
+  if (output || (!unplanned_inputs.empty() && plan_per_window(op))) {
     return output;
   }
-  output = make_blocking(op);
+  output = try_plan_blocking(op);
   if (output || !is_unbounded(op)) {
     return output;
   }
@@ -289,11 +294,11 @@ std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
       outputs_[input] = make_query_node(*input);
     }
   }
-  output = op.type == LogicalOperatorType::LOGICAL_UNION ? make(op) : std::nullopt;
+  output = op.type == LogicalOperatorType::LOGICAL_UNION ? try_plan_append_only(op) : std::nullopt;
   return output ? output : plan_updating(op);
 }
 
-std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& op) {
+std::optional<Planner::NodeOutput> Planner::try_plan_append_only(LogicalOperator& op) {
   using enum LogicalOperatorType;
   const std::vector<LogicalOperator*> inputs = inputs_of(op);
   const auto first = inputs.empty() ? outputs_.end() : outputs_.find(inputs[0]);
@@ -301,12 +306,13 @@ std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& op) {
   // impossible with a volatile expression such as now(), so such a clause needs an operator that
   // stores its results.
   if (const auto outputs = outputs_below(op);
-      is_volatile(op) && std::any_of(outputs.begin(), outputs.end(),
-                                     [](const NodeOutput* one) { return one->is_updating(); })) {
+      is_volatile(op) && std::any_of(outputs.begin(), outputs.end(), [](const NodeOutput* below) {
+        return below->is_updating();
+      })) {
     return std::nullopt;
   }
   switch (op.type) {
-    case LOGICAL_GET: return source(op.Cast<duckdb::LogicalGet>());
+    case LOGICAL_GET: return plan_source(op.Cast<duckdb::LogicalGet>());
     case LOGICAL_FILTER: return plan_filter(op.Cast<duckdb::LogicalFilter>(), first->second);
     case LOGICAL_PROJECTION:
       return plan_projection(op.Cast<duckdb::LogicalProjection>(), first->second);
@@ -337,16 +343,16 @@ std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& op) {
   }
 }
 
-std::optional<Planner::NodeOutput> Planner::make_blocking(LogicalOperator& op) {
+std::optional<Planner::NodeOutput> Planner::try_plan_blocking(LogicalOperator& op) {
   const std::vector<NodeOutput*> outputs = outputs_below(op);
   if (std::any_of(outputs.begin(), outputs.end(),
-                  [](const NodeOutput* one) { return one->is_updating(); })) {
+                  [](const NodeOutput* below) { return below->is_updating(); })) {
     return std::nullopt;
   }
   switch (op.type) {
     case LogicalOperatorType::LOGICAL_WINDOW:
     case LogicalOperatorType::LOGICAL_ORDER_BY: return plan_over(op);
-    case LogicalOperatorType::LOGICAL_LIMIT: return limit(op.Cast<duckdb::LogicalLimit>());
+    case LogicalOperatorType::LOGICAL_LIMIT: return plan_limit(op.Cast<duckdb::LogicalLimit>());
     // A join on window bounds normally runs as one DuckDB query per window. If that is impossible,
     // for example because the two windows differ in size, it is planned here as an ordinary join.
     case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return plan_join(op);
@@ -354,12 +360,12 @@ std::optional<Planner::NodeOutput> Planner::make_blocking(LogicalOperator& op) {
   }
 }
 
-Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
+Planner::NodeOutput Planner::plan_source(duckdb::LogicalGet& scan, bool as_versions) {
   const ConnectorTable& table = *stream_of(scan, tables_);
   PlanNode node;
   node.kind = PlanNode::Kind::kSource;
   node.table = node.text = table.name;
-  const size_t source = add(std::move(node), "source " + table.name);
+  const size_t source_node = add_node(std::move(node), "source " + table.name);
   auto& used = used_columns_[table.name];
   used.resize(table.columns.size());
   NodeOutput output{0, scan.GetColumnBindings(), scan.types};
@@ -375,21 +381,21 @@ Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) 
     used[column] = true;
     columns.push_back(reference(output.types[i], column));
     if (table.columns[column].name == table.event_time) {
-      time_columns_.set(output.columns[i], {TimeColumn::Kind::kEvent, table.retention, 0});
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kEventTime, table.retention, 0});
     }
   }
   if (as_versions) {
     add_version_columns(scan, output, columns);
   }
   if (!table.is_changelog || as_versions) {
-    output.node = add_map(source, {}, std::move(columns), "columns");
+    output.node = add_map(source_node, {}, std::move(columns), "columns");
     return output;
   }
   if (table.is_view) {  // a view emits retractions itself, so it needs no upsert node
     columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
     output = as_updating(output);
     clear_time_columns(output);
-    output.node = add_map(source, {}, std::move(columns), "columns");
+    output.node = add_map(source_node, {}, std::move(columns), "columns");
     return output;
   }
   // Rows of this table replace or delete earlier rows with the same key. The upsert node for that
@@ -398,19 +404,19 @@ Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) 
   for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
     if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
       used[column] = true;
-      rows.add(synthetic_column(1 + column), scan.returned_types[column]);
+      rows.find_or_add_column(synthetic_column(1 + column), scan.returned_types[column]);
       columns.push_back(reference(rows.types.back(), column));
     }
   }
   used.back() = true;
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-  rows.node = add_map(source, {}, std::move(columns), "columns");
+  rows.node = add_map(source_node, {}, std::move(columns), "columns");
   rows = plan_upsert(table, as_updating(rows));
   output = as_updating(output);
   clear_time_columns(output);
   columns.clear();
-  for (const auto& name : bindings_of(output)) {
-    columns.push_back(resolve(*name, rows));
+  for (const auto& column_ref : bindings_of(output)) {
+    columns.push_back(resolve(*column_ref, rows));
   }
   output.node = add_map(rows.node, {}, std::move(columns), "columns");
   return output;
@@ -422,23 +428,23 @@ void Planner::add_version_columns(duckdb::LogicalGet& scan, NodeOutput& output,
   used_columns_[versions_table(table.name)] = {true};
   for (const size_t column : unread_key_columns(scan, table)) {
     used_columns_[table.name][column] = true;
-    output.add(synthetic_column(2'000'000 + column), scan.returned_types[column]);
+    output.find_or_add_column(synthetic_column(2'000'000 + column), scan.returned_types[column]);
     columns.push_back(reference(output.types.back(), column));
   }
   const auto time = std::ranges::find(table.columns, table.event_time, &ColumnSpec::name);
   columns.push_back(
       reference(duckdb::LogicalType::TIMESTAMP, static_cast<size_t>(time - table.columns.begin())));
   columns.push_back(reference(duckdb::LogicalType::BOOLEAN, table.columns.size() - 1));
-  output.add(version_time(), duckdb::LogicalType::TIMESTAMP);
-  output.add(version_is_deletion(), duckdb::LogicalType::BOOLEAN);
-  time_columns_.set(version_time(), {TimeColumn::Kind::kEvent, table.retention, 0});
+  output.find_or_add_column(version_time(), duckdb::LogicalType::TIMESTAMP);
+  output.find_or_add_column(version_is_deletion(), duckdb::LogicalType::BOOLEAN);
+  time_columns_.set(version_time(), {TimeColumn::Kind::kEventTime, table.retention, 0});
 }
 
 Planner::NodeOutput Planner::plan_filter(duckdb::LogicalFilter& op, NodeOutput& input) {
   expand_panes_if_needed(op.expressions, op.GetColumnBindings(), input);
   Expressions conditions;
   for (const auto& condition : op.expressions) {
-    if (const auto* const time = time_checked_by(*condition)) {
+    if (const auto* const time = null_time_filter_column(*condition)) {
       input = drop_null_times(input, *time);
     } else {
       conditions.push_back(resolve(*condition, input));
@@ -451,8 +457,8 @@ Planner::NodeOutput Planner::plan_filter(duckdb::LogicalFilter& op, NodeOutput& 
     output = as_updating(output);
   }
   Expressions columns;
-  for (const auto& name : bindings_of(output)) {
-    columns.push_back(resolve(*name, input));
+  for (const auto& column_ref : bindings_of(output)) {
+    columns.push_back(resolve(*column_ref, input));
   }
   output.node = add_map(input.node, std::move(conditions), std::move(columns), text);
   return output;
@@ -463,11 +469,11 @@ Planner::NodeOutput Planner::drop_null_times(NodeOutput input, const duckdb::Col
   node.kind = PlanNode::Kind::kDropNullTime;
   node.text = "rows with a time";
   node.inputs = {input.node};
-  node.time_columns = {input.add(time, duckdb::LogicalType::TIMESTAMP)};
+  node.time_columns = {input.find_or_add_column(time, duckdb::LogicalType::TIMESTAMP)};
   node.is_updating = input.is_updating();
   const std::string signature =
       "timed " + std::to_string(input.node) + " " + std::to_string(node.time_columns[0]);
-  input.node = add(std::move(node), signature);
+  input.node = add_node(std::move(node), signature);
   return input;
 }
 
@@ -476,25 +482,26 @@ Planner::NodeOutput Planner::plan_projection(duckdb::LogicalProjection& op, Node
   const auto call = std::find_if(op.expressions.begin(), op.expressions.end(),
                                  [](const auto& item) { return session_of(*item).has_value(); });
   const auto session = call == op.expressions.end() ? std::nullopt : session_of(**call);
-  const size_t begin = session ? add_session(*session, input) : 0;
+  const size_t session_start_column = session ? add_session(*session, input) : 0;
   NodeOutput output{0, op.GetColumnBindings(), op.types};
   Expressions columns;
   for (size_t i = 0; i < op.expressions.size(); ++i) {
     const Expression& expression = *op.expressions[i];
     if (const auto bound = session_of(expression)) {
       columns.push_back(
-          reference(output.types[i], begin + (bound->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
+          reference(output.types[i],
+                    session_start_column + (bound->kind == TimeColumn::Kind::kWindowEnd ? 1 : 0)));
       time_columns_.set(output.columns[i], {bound->kind, 0, 0});
       continue;
     }
     columns.push_back(resolve(expression, input));
     if (session && expression.Equals(session->key)) {
-      time_columns_.set(output.columns[i], {TimeColumn::Kind::kKey, 0, 0});
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kSessionKey, 0, 0});
     } else if (const auto time = time_columns_.find(expression)) {
       // A session operator buffers rows until their session ends. By then, the timestamps in these
       // rows may be behind the watermark, so later windows cannot be based on them.
       time_columns_.set(output.columns[i],
-                        session ? TimeColumn{TimeColumn::Kind::kLater, 0, 0} : *time);
+                        session ? TimeColumn{TimeColumn::Kind::kDelayedEventTime, 0, 0} : *time);
     }
   }
   if (input.is_updating()) {
@@ -523,7 +530,7 @@ std::optional<Planner::NodeOutput> Planner::plan_panes(duckdb::LogicalUnnest& op
   // window. A row can have only one tag, so first make the copies for an earlier hop().
   expand_panes(input);
   NodeOutput output{0, op.GetColumnBindings(), op.types};
-  time->window = output.columns.back().ToString();
+  time->window_id = output.columns.back().ToString();
   Expressions columns = columns_of(input);
   columns.push_back(resolve(*list.Cast<duckdb::BoundFunctionExpression>().GetChildren()[0], input));
   time_columns_.set(output.columns.back(), *time);
@@ -540,8 +547,8 @@ std::optional<Planner::NodeOutput> Planner::plan_union(duckdb::LogicalSetOperati
   if (!op.setop_all || inputs.size() != op.children.size()) {
     return std::nullopt;
   }
-  const bool is_updating = std::any_of(inputs.begin(), inputs.end(),
-                                       [](const NodeOutput& one) { return one.is_updating(); });
+  const bool is_updating = std::any_of(
+      inputs.begin(), inputs.end(), [](const NodeOutput& branch) { return branch.is_updating(); });
   std::vector<size_t> nodes;
   for (const NodeOutput& input : inputs) {
     Expressions columns = columns_of(input);
@@ -563,12 +570,13 @@ std::optional<Planner::NodeOutput> Planner::plan_union(duckdb::LogicalSetOperati
     auto time = time_columns_.find(inputs[0].columns[i]);
     // Session bounds become ordinary columns. Each input emits its sessions at different times, so
     // an operator after the union could not tell when it has all rows of a session.
-    bool keeps_time = time && !time->is_session_bound() && time->kind != TimeColumn::Kind::kKey;
+    bool keeps_time =
+        time && !time->is_session_bound() && time->kind != TimeColumn::Kind::kSessionKey;
     for (size_t input = 1; keeps_time && input < inputs.size(); ++input) {
       const auto other = time_columns_.find(inputs[input].columns[i]);
       keeps_time = other && other->kind == time->kind && other->size == time->size;
       if (keeps_time) {
-        time->window += other->window;
+        time->window_id += other->window_id;
       }
       time->is_sliding |= keeps_time && other->is_sliding;
     }
@@ -588,21 +596,21 @@ size_t Planner::add_union(const std::vector<size_t>& inputs) {
   for (const size_t input : inputs) {
     signature += " " + std::to_string(input);
   }
-  return add(std::move(node), signature);
+  return add_node(std::move(node), signature);
 }
 
 void Planner::clear_time_columns(const NodeOutput& output) {
   for (size_t i = 0; i < output.columns.size(); ++i) {
     if (output.types[i] == duckdb::LogicalType::TIMESTAMP ||
         time_columns_.find(output.columns[i])) {
-      time_columns_.set(output.columns[i], {TimeColumn::Kind::kLater, 0, 0});
+      time_columns_.set(output.columns[i], {TimeColumn::Kind::kDelayedEventTime, 0, 0});
     }
   }
 }
 
 void Planner::expand_panes(NodeOutput& output) {
   PlanNode node;
-  node.kind = PlanNode::Kind::kExpand;
+  node.kind = PlanNode::Kind::kExpandPanes;
   node.text = "a row for each window";
   WindowSpec window;
   for (size_t i = 0; i < output.columns.size(); ++i) {
@@ -619,7 +627,7 @@ void Planner::expand_panes(NodeOutput& output) {
   node.inputs = {output.node};
   node.windows = {window};
   output.node =
-      add(std::move(node), "expand " + std::to_string(output.node) + signature_of(window));
+      add_node(std::move(node), "expand " + std::to_string(output.node) + signature_of(window));
 }
 
 void Planner::expand_panes_if_needed(const Expressions& computed,
@@ -655,10 +663,10 @@ size_t Planner::add_map(size_t input, Expressions conditions, Expressions column
   node.text = std::move(text);
   node.map = std::make_shared<FilterProject>(
       std::make_unique<FilterProject::Body>(context_, std::move(conditions), std::move(columns)));
-  return add(std::move(node), signature);
+  return add_node(std::move(node), signature);
 }
 
-size_t Planner::add(PlanNode node, const std::string& signature) {
+size_t Planner::add_node(PlanNode node, const std::string& signature) {
   const auto [entry, is_new] = node_by_signature_.emplace(signature, nodes_.size());
   if (is_new) {
     nodes_.push_back(std::move(node));
@@ -691,12 +699,12 @@ Planner::Expressions Planner::columns_of(const NodeOutput& output) {
 }
 
 Planner::Expressions Planner::bindings_of(const NodeOutput& output) {
-  Expressions names;
+  Expressions column_refs;
   for (size_t i = 0; i < output.types.size(); ++i) {
-    names.push_back(
+    column_refs.push_back(
         duckdb::make_uniq<duckdb::BoundColumnRefExpression>(output.types[i], output.columns[i]));
   }
-  return names;
+  return column_refs;
 }
 
 Planner::Expressions Planner::bindings_of(LogicalOperator& op) {
@@ -704,12 +712,12 @@ Planner::Expressions Planner::bindings_of(LogicalOperator& op) {
 }
 
 Planner::NodeOutput Planner::as_updating(NodeOutput output) {
-  output.add(synthetic_column(0), duckdb::LogicalType::BOOLEAN);
+  output.find_or_add_column(synthetic_column(0), duckdb::LogicalType::BOOLEAN);
   return output;
 }
 
-size_t Planner::NodeOutput::add(const duckdb::ColumnBinding& column,
-                                const duckdb::LogicalType& type) {
+size_t Planner::NodeOutput::find_or_add_column(const duckdb::ColumnBinding& column,
+                                               const duckdb::LogicalType& type) {
   const auto number =
       static_cast<size_t>(std::find(columns.begin(), columns.end(), column) - columns.begin());
   if (number == columns.size()) {
@@ -746,8 +754,8 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
   }
   choose_window(aggregate, input);
   auto aggregation = std::make_shared<GroupBySpec>(GroupBySpec{context_, {}, {}, {}, {}, false});
-  Expressions arranged = arrange_keys(aggregate, input, *aggregation);
-  arrange_arguments(aggregate, input, *aggregation, arranged);
+  Expressions projections = project_keys(aggregate, input, *aggregation);
+  project_arguments(aggregate, input, *aggregation, projections);
 
   PlanNode node;
   node.kind = PlanNode::Kind::kAggregate;
@@ -758,9 +766,9 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
   node.windows[0].is_per_watermark = time_columns_.includes_window_bound(aggregate.groups);
   for (const auto& group : aggregate.groups) {
     if (const auto time = window_of(*group)) {
-      node.windows[0] = {time->size, time->slide, arranged.size(),
-                         time->kind == TimeColumn::Kind::kEnd ? time->size : 0};
-      arranged.push_back(resolve(*group, input));
+      node.windows[0] = {time->size, time->slide, projections.size(),
+                         time->kind == TimeColumn::Kind::kWindowEnd ? time->size : 0};
+      projections.push_back(resolve(*group, input));
       break;
     }
   }
@@ -770,27 +778,28 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
       node.text += (node.text.back() == 'y' ? " " : ", ") + expression->ToString();
     }
   }
-  const size_t source = add_map(input.node, {}, std::move(arranged), "keys and arguments");
+  const size_t source_node = add_map(input.node, {}, std::move(projections), "keys and arguments");
   const std::string signature =
-      "aggregate " + std::to_string(source) + " " + node.text + signature_of(node.windows[0]);
-  node.inputs = {source};
+      "aggregate " + std::to_string(source_node) + " " + node.text + signature_of(node.windows[0]);
+  node.inputs = {source_node};
   // Without a window, unbounded input never completes a group, so the node emits running totals.
   if (!node.windows[0].is_timed() && !node.windows[0].is_per_watermark && is_unbounded(aggregate)) {
-    node.kind = PlanNode::Kind::kTotals;
+    node.kind = PlanNode::Kind::kUpdatingAggregate;
     node.windows.clear();
     node.is_updating = true;
     node.is_global = aggregation->has_no_group_by;
     node.codecs = codecs_of(*aggregation);
-    node.ttls = {ttl_of(source)};
+    node.ttls = {ttl_of(source_node)};
     if (node.is_global) {
-      never_expire(node, std::any_of(aggregation->functions.begin(), aggregation->functions.end(),
-                                     [](const auto& call) { return call->IsDistinct(); }));
+      disable_state_ttl(node,
+                        std::any_of(aggregation->functions.begin(), aggregation->functions.end(),
+                                    [](const auto& call) { return call->IsDistinct(); }));
     }
     while (node.keys.size() < aggregation->keys.size()) {
       node.keys.push_back(node.keys.size());
     }
   }
-  return arrange_result(aggregate, add(std::move(node), signature), aggregation->keys.size());
+  return project_result(aggregate, add_node(std::move(node), signature), aggregation->keys.size());
 }
 
 // If GROUP BY names several windows, the shortest one decides when a group is complete, and the
@@ -817,7 +826,7 @@ void Planner::choose_window(const duckdb::LogicalAggregate& aggregate, NodeOutpu
                   [this](const auto& call) { return time_columns_.computes_with_pane(*call); })) {
     expand_panes(input);
   }
-  time_columns_.keep_only_window(shortest->window, input.columns);
+  time_columns_.keep_only_window(shortest->window_id, input.columns);
 }
 
 // If this GROUP BY expression is the start or end of a tumbling or sliding window, returns that
@@ -831,7 +840,7 @@ std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) co
   return std::nullopt;
 }
 
-Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& aggregate,
+Planner::Expressions Planner::project_keys(const duckdb::LogicalAggregate& aggregate,
                                            const NodeOutput& input,
                                            GroupBySpec& aggregation) const {
   Expressions keys;
@@ -850,19 +859,19 @@ Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& aggre
   return keys;
 }
 
-void Planner::arrange_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
-                                GroupBySpec& aggregation, Expressions& arranged) const {
+void Planner::project_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
+                                GroupBySpec& aggregation, Expressions& projections) const {
   for (const auto& call : aggregate.expressions) {
     for (const auto& argument : call->Cast<duckdb::BoundAggregateExpression>().GetChildren()) {
       aggregation.arguments.push_back(argument->GetReturnType());
-      arranged.push_back(resolve(*argument, input));
+      projections.push_back(resolve(*argument, input));
     }
   }
   for (const auto& expression : aggregate.expressions) {
     auto call = duckdb::unique_ptr_cast<duckdb::Expression, duckdb::BoundAggregateExpression>(
         expression->Copy());
     if (call->GetFilter()) {
-      arranged.push_back(resolve(*call->GetFilter(), input));
+      projections.push_back(resolve(*call->GetFilter(), input));
       call->GetFilterMutable() =
           reference(duckdb::LogicalType::BOOLEAN, aggregation.arguments.size());
       aggregation.arguments.push_back(duckdb::LogicalType::BOOLEAN);
@@ -872,35 +881,37 @@ void Planner::arrange_arguments(const duckdb::LogicalAggregate& aggregate, const
   }
 }
 
-Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& aggregate, size_t node,
-                                            size_t keys) {
+Planner::NodeOutput Planner::project_result(duckdb::LogicalAggregate& aggregate, size_t node,
+                                            size_t key_count) {
   NodeOutput output{0, aggregate.GetColumnBindings(), aggregate.types};
   Expressions columns;
   size_t key = 0;
   clear_time_columns(output);
-  // The output columns are: keys, aggregates, window start (at index `begin`), window end.
-  const size_t begin = keys + aggregate.expressions.size();
+  // The output columns are: keys, aggregates, window start (at index `window_start_column`), window
+  // end.
+  const size_t window_start_column = key_count + aggregate.expressions.size();
   for (size_t i = 0; i < aggregate.groups.size(); ++i) {
     auto time = window_of(*aggregate.groups[i]);
     if (!time) {
       columns.push_back(reference(output.types[i], key++));
       const auto session = time_columns_.find(*aggregate.groups[i]);
       if (session && !nodes_[node].is_updating &&
-          (session->is_session_bound() || session->kind == TimeColumn::Kind::kKey)) {
+          (session->is_session_bound() || session->kind == TimeColumn::Kind::kSessionKey)) {
         time_columns_.set(output.columns[i], *session);
       }
       continue;
     }
     columns.push_back(
-        reference(output.types[i], begin + (time->kind == TimeColumn::Kind::kEnd ? 1 : 0)));
+        reference(output.types[i],
+                  window_start_column + (time->kind == TimeColumn::Kind::kWindowEnd ? 1 : 0)));
     time->slide = time->size;  // after the aggregation, the column names a whole window, not a pane
     time_columns_.set(output.columns[i], *time);
   }
   for (size_t i = 0; i < aggregate.expressions.size(); ++i) {
-    columns.push_back(reference(output.types[aggregate.groups.size() + i], keys + i));
+    columns.push_back(reference(output.types[aggregate.groups.size() + i], key_count + i));
   }
   if (nodes_[node].is_updating) {
-    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, begin));
+    columns.push_back(reference(duckdb::LogicalType::BOOLEAN, window_start_column));
     output = as_updating(output);
   }
   output.node = add_map(node, {}, std::move(columns), "groups");
@@ -944,16 +955,17 @@ void Planner::find_max_filter(const duckdb::LogicalOperator& op) {
 void Planner::record_max_filter(const duckdb::LogicalComparisonJoin& join,
                                 const duckdb::Expression& value,
                                 const duckdb::Expression& largest) {
-  const auto rows = origin_of(value);
+  const auto value_origin = origin_of(value);
   const auto maximum = origin_of(largest);
   // Dropping the rows below the maximum is safe only if the join reads both inputs directly from
   // streaming nodes. A clause in between, such as LIMIT, might depend on those rows.
   const bool is_direct =
       std::all_of(join.children.begin(), join.children.end(),
-                  [this](const auto& one) { return outputs_.contains(one.get()); });
-  if (is_direct && rows && maximum && is_maximum(*maximum, *rows) &&
-      joins_windows(join, rows->node, maximum->node) && count_consumers(rows->node) == 2) {
-    nodes_[rows->node].max_column = rows->column;
+                  [this](const auto& child) { return outputs_.contains(child.get()); });
+  if (is_direct && value_origin && maximum && is_maximum(*maximum, *value_origin) &&
+      joins_on_window_bound(join, value_origin->node, maximum->node) &&
+      count_consumers(value_origin->node) == 2) {
+    nodes_[value_origin->node].max_filter_column = value_origin->column;
   }
 }
 
@@ -969,28 +981,29 @@ bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value)
   }
   const GroupBySpec& spec = *max_node.aggregation;
   const size_t function = value.column - count_node.aggregation->keys.size();
-  const auto name = [](const GroupBySpec& aggregation, size_t number) {
+  const auto function_name = [](const GroupBySpec& aggregation, size_t number) {
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
   const auto window = origin_of(max_node.inputs[0], max_node.windows[0].column);
   // Only count() qualifies: rows_with_max(), which drops the smaller rows, needs a non-NULL BIGINT.
   return spec.is_global && spec.functions.size() == 1 && largest.column == 1 &&
-         name(spec, 0) == "max" && !spec.functions[0]->GetFilter() &&
+         function_name(spec, 0) == "max" && !spec.functions[0]->GetFilter() &&
          origin_of(max_node.inputs[0], 1) == value && window && window->node == value.node &&
          function < count_node.aggregation->functions.size() &&
-         (name(*count_node.aggregation, function) == "count" ||
-          name(*count_node.aggregation, function) == "count_star");
+         (function_name(*count_node.aggregation, function) == "count" ||
+          function_name(*count_node.aggregation, function) == "count_star");
 }
 
-// True if the join requires the aggregation nodes `one` and `other` to have the same window start
-// or the same window end.
-bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
-                            size_t other) const {
-  const auto end_of = [&](const std::optional<ColumnOrigin>& column, size_t node) {
+// True if the join requires the aggregation nodes `first_node` and `second_node` to have the same
+// window start or the same window end.
+bool Planner::joins_on_window_bound(const duckdb::LogicalComparisonJoin& join, size_t first_node,
+                                    size_t second_node) const {
+  const auto window_bound_number = [&](const std::optional<ColumnOrigin>& column, size_t node) {
     const GroupBySpec& aggregation = *nodes_[node].aggregation;
-    const size_t begin = aggregation.keys.size() + aggregation.result_types.size();
-    return column && column->node == node && column->column >= begin ? column->column - begin + 1
-                                                                     : 0;
+    const size_t window_start_column = aggregation.keys.size() + aggregation.result_types.size();
+    return column && column->node == node && column->column >= window_start_column
+               ? column->column - window_start_column + 1
+               : 0;
   };
   return std::any_of(join.conditions.begin(), join.conditions.end(), [&](const auto& condition) {
     if (!condition.IsComparison() ||
@@ -999,19 +1012,21 @@ bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t on
     }
     const auto left = origin_of(condition.GetLHS());
     const auto right = origin_of(condition.GetRHS());
-    return (end_of(left, one) > 0 && end_of(left, one) == end_of(right, other)) ||
-           (end_of(left, other) > 0 && end_of(left, other) == end_of(right, one));
+    return (window_bound_number(left, first_node) > 0 &&
+            window_bound_number(left, first_node) == window_bound_number(right, second_node)) ||
+           (window_bound_number(left, second_node) > 0 &&
+            window_bound_number(left, second_node) == window_bound_number(right, first_node));
   });
 }
 
 std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t column) const {
   while (nodes_[node].kind == PlanNode::Kind::kMap) {
-    const auto before = nodes_[node].map->source_column(column);
-    if (!before) {
+    const auto input_column = nodes_[node].map->source_column(column);
+    if (!input_column) {
       return std::nullopt;
     }
     node = nodes_[node].inputs[0];
-    column = *before;
+    column = *input_column;
   }
   return ColumnOrigin{node, column};
 }
@@ -1021,7 +1036,7 @@ std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression
     return std::nullopt;
   }
   const auto binding = column.Cast<duckdb::BoundColumnRefExpression>().Binding();
-  for (const NodeOutput* const scan : scans_) {
+  for (const NodeOutput* const scan : final_query_inputs_) {
     const auto found = std::find(scan->columns.begin(), scan->columns.end(), binding);
     if (found != scan->columns.end()) {
       return origin_of(scan->node, static_cast<size_t>(found - scan->columns.begin()));
@@ -1032,20 +1047,21 @@ std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression
 
 // Counts the nodes and query inputs that consume this node's rows, directly or through projections.
 size_t Planner::count_consumers(size_t node) const {
-  const auto is_used = [&](size_t input) {
+  const auto comes_from_node = [&](size_t input) {
     while (nodes_[input].kind == PlanNode::Kind::kMap) {
       input = nodes_[input].inputs[0];
     }
     return input == node;
   };
   size_t uses = 0;
-  for (const PlanNode& one : nodes_) {
-    if (one.kind != PlanNode::Kind::kMap) {
-      uses += static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
+  for (const PlanNode& consumer : nodes_) {
+    if (consumer.kind != PlanNode::Kind::kMap) {
+      uses += static_cast<size_t>(
+          std::count_if(consumer.inputs.begin(), consumer.inputs.end(), comes_from_node));
     }
   }
-  for (const NodeOutput* const scan : scans_) {
-    if (is_used(scan->node)) {
+  for (const NodeOutput* const scan : final_query_inputs_) {
+    if (comes_from_node(scan->node)) {
       ++uses;
     }
   }
@@ -1057,10 +1073,10 @@ size_t Planner::count_consumers(size_t node) const {
 namespace {
 
 // Returns the ORDER BY that determines the row order of this clause, or null.
-duckdb::LogicalOperator* order_of(duckdb::LogicalOperator& op) {
+duckdb::LogicalOperator* find_order_by(duckdb::LogicalOperator& op) {
   using enum duckdb::LogicalOperatorType;
   if (op.type == LOGICAL_PROJECTION || op.type == LOGICAL_FILTER) {
-    return order_of(*op.children[0]);
+    return find_order_by(*op.children[0]);
   }
   return op.type == LOGICAL_ORDER_BY ? &op : nullptr;
 }
@@ -1136,15 +1152,15 @@ void refuse_row_ids(const duckdb::LogicalOperator& op,
 
 std::vector<duckdb::LogicalOperator*> Planner::inputs_of(duckdb::LogicalOperator& op) const {
   if (op.type == duckdb::LogicalOperatorType::LOGICAL_LIMIT) {
-    if (duckdb::LogicalOperator* const order = order_of(*op.children[0])) {
+    if (duckdb::LogicalOperator* const order = find_order_by(*op.children[0])) {
       return {order->children[0].get()};
     }
   }
   if (op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN &&
       is_static(*op.children[1], {}, true)) {
     duckdb::LogicalOperator& left = *op.children[0];
-    const bool is_numbered = is_row_id_for(left, op.Cast<duckdb::LogicalComparisonJoin>());
-    return {is_numbered ? left.children[0].get() : &left};
+    const bool has_row_ids = is_row_id_for(left, op.Cast<duckdb::LogicalComparisonJoin>());
+    return {has_row_ids ? left.children[0].get() : &left};
   }
   std::vector<duckdb::LogicalOperator*> inputs;
   for (const auto& child : op.children) {
@@ -1225,36 +1241,36 @@ std::optional<Planner::PerWindowPlan> Planner::plan_per_window_by(const TimeColu
   for (const NodeOutput* const input : inputs) {
     const auto& columns = input->columns;
     const auto found = std::find_if(columns.begin(), columns.end(), [&](const auto& binding) {
-      const auto time = result.times.find(binding);
+      const auto time = result.time_columns.find(binding);
       return time && time->is_window_bound() && time->size == window.size &&
-             (input != inputs[0] || time->window == window.window);
+             (input != inputs[0] || time->window_id == window.window_id);
     });
     if (found == columns.end()) {
       return std::nullopt;
     }
-    const TimeColumn time = *result.times.find(*found);
-    result.times.keep_only_window(time.window, columns);
+    const TimeColumn time = *result.time_columns.find(*found);
+    result.time_columns.keep_only_window(time.window_id, columns);
     result.windows.push_back({time.size, time.size, static_cast<size_t>(found - columns.begin()),
-                              time.kind == TimeColumn::Kind::kEnd ? time.size : 0,
+                              time.kind == TimeColumn::Kind::kWindowEnd ? time.size : 0,
                               time.is_session_bound()});
   }
-  const auto is_input = [this](const auto& one) { return outputs_.contains(&one); };
-  if (!result.times.is_computable_per_window(op, is_input)) {
+  const auto is_input = [this](const auto& candidate) { return outputs_.contains(&candidate); };
+  if (!result.time_columns.is_computable_per_window(op, is_input)) {
     return std::nullopt;
   }
   return result;
 }
 
 Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
-  const std::optional<PerWindowPlan> windows = plan_per_window(op);
+  const std::optional<PerWindowPlan> per_window_plan = plan_per_window(op);
   QueryDraft draft = draft_query(op);
   PlanNode node;
   node.kind = PlanNode::Kind::kQuery;
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
-  if (windows) {
-    node.windows = windows->windows;
+  if (per_window_plan) {
+    node.windows = per_window_plan->windows;
   } else {
     node.windows = std::vector<WindowSpec>(std::max<size_t>(node.inputs.size(), 1));
   }
@@ -1264,8 +1280,8 @@ Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
   nodes_.push_back(std::move(node));
   clear_time_columns(output);
   for (const auto& column : output.columns) {
-    const auto time = windows ? windows->times.find(column) : std::nullopt;
-    if (time && time->kind != TimeColumn::Kind::kEvent && !time->is_nullable) {
+    const auto time = per_window_plan ? per_window_plan->time_columns.find(column) : std::nullopt;
+    if (time && time->kind != TimeColumn::Kind::kEventTime && !time->is_nullable) {
       time_columns_.set(column, *time);
     }
   }
@@ -1319,8 +1335,8 @@ std::shared_ptr<WindowQuery> Planner::compile_query(QueryDraft draft, Expression
 }
 
 // Turns a correlated subquery into an ordinary join. In DuckDB's plan, the subquery already has an
-// extra input with the distinct values of the outer columns that it refers to. feed_subquery()
-// replaces that input by a stream of those values.
+// extra input with the distinct values of the outer columns that it refers to.
+// replace_delim_scans() replaces that input by a stream of those values.
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
@@ -1333,7 +1349,7 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
     outputs_[&left] = make_query_node(left);
   }
   expand_panes(outputs_.at(&left));
-  feed_subquery(
+  replace_delim_scans(
       join.children[1], join,
       join.join_type == duckdb::JoinType::MARK || join.join_type == duckdb::JoinType::SEMI);
   join.type = duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN;
@@ -1342,17 +1358,18 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
 
 // A correlated subquery is computed for all values of the outer columns at once. Replaces each
 // place where the subquery reads the outer query's values (LOGICAL_DELIM_GET) by a stream of those
-// values. They are deduplicated unless `may_repeat` is true, which means that only the existence of
-// a result row matters, as in EXISTS.
-void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
-                            const duckdb::LogicalComparisonJoin& join, bool may_repeat) {
+// values. They are deduplicated unless `allows_duplicates` is true, which means that only the
+// existence of a result row matters, as in EXISTS.
+void Planner::replace_delim_scans(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
+                                  const duckdb::LogicalComparisonJoin& join,
+                                  bool allows_duplicates) {
   using enum duckdb::LogicalOperatorType;
   if (op->type != LOGICAL_DELIM_GET) {
-    may_repeat &= op->type == LOGICAL_PROJECTION || op->type == LOGICAL_FILTER ||
-                  op->type == LOGICAL_COMPARISON_JOIN || op->type == LOGICAL_CROSS_PRODUCT;
-    const size_t own_children = op->type == LOGICAL_DELIM_JOIN ? 1 : op->children.size();
-    for (size_t i = 0; i < own_children; ++i) {
-      feed_subquery(op->children[i], join, may_repeat);
+    allows_duplicates &= op->type == LOGICAL_PROJECTION || op->type == LOGICAL_FILTER ||
+                         op->type == LOGICAL_COMPARISON_JOIN || op->type == LOGICAL_CROSS_PRODUCT;
+    const size_t child_count = op->type == LOGICAL_DELIM_JOIN ? 1 : op->children.size();
+    for (size_t i = 0; i < child_count; ++i) {
+      replace_delim_scans(op->children[i], join, allows_duplicates);
     }
     return;
   }
@@ -1360,7 +1377,7 @@ void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
   NodeOutput output{0, op->GetColumnBindings(), op->types};
   Expressions columns;
   for (const auto& value : join.duplicate_eliminated_columns) {
-    if (const auto time = time_columns_.find_for_expression(*value)) {
+    if (const auto time = time_columns_.find_column_ref(*value)) {
       time_columns_.set(output.columns[columns.size()], *time);
     }
     columns.push_back(resolve(*value, left));
@@ -1371,7 +1388,7 @@ void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
   }
   output.node = add_map(left.node, {}, std::move(columns), "values for the subquery");
   outputs_[op.get()] = output;
-  if (!may_repeat) {
+  if (!allows_duplicates) {
     auto distinct = duckdb::make_uniq<duckdb::LogicalDistinct>(bindings_of(*op),
                                                                duckdb::DistinctType::DISTINCT);
     distinct->children.push_back(std::move(op));

@@ -54,7 +54,7 @@ void refuse_row_ids(const duckdb::LogicalOperator& op,
 [[nodiscard]] duckdb::JoinType type_of_join(const duckdb::LogicalOperator& join);
 [[nodiscard]] bool is_equality(const duckdb::JoinCondition& condition);
 // Returns the value of a BIGINT constant that is not negative.
-[[nodiscard]] std::optional<int64_t> constant_count(const duckdb::Expression& expression);
+[[nodiscard]] std::optional<int64_t> nonnegative_constant(const duckdb::Expression& expression);
 // Returns true if the function's result depends on the order of tied rows, as for row_number().
 [[nodiscard]] bool depends_on_tie_order(const duckdb::BoundWindowExpression& call);
 // Returns the largest rank that an enclosing filter accepts, such as 3 for WHERE rank <= 3. This
@@ -87,7 +87,7 @@ void refuse_row_ids(const duckdb::LogicalOperator& op,
 [[nodiscard]] inline duckdb::ColumnBinding version_end() { return synthetic_column(1'000'002); }
 // A join with FOR SYSTEM_TIME AS OF is rewritten as an ASOF join. This alias on the time column of
 // its right table distinguishes it from an ASOF join that the user wrote.
-inline constexpr const char* kSystemTime = "$system_time";
+inline constexpr const char* kSystemTimeAlias = "$system_time";
 
 // NotStreamableError: thrown if a query cannot emit rows before its input ends. The text says why,
 // and how to rewrite the query.
@@ -119,14 +119,14 @@ class Planner {
 
   // The properties that a query's result inherits from its source tables. These
   // properties are needed when another query reads the result as a materialized view.
-  struct SourceProperties {
+  struct InheritedProperties {
     std::optional<size_t> event_time;  // the index of the column
     Time retention = 0;
     Time state_ttl = 0;
     bool is_unbounded = false;
   };
   // Returns the properties of the planned query's result. REQUIRES: run() has returned.
-  [[nodiscard]] const SourceProperties& inherited() const { return inherited_; }
+  [[nodiscard]] const InheritedProperties& result_properties() const { return result_properties_; }
 
  private:
   using Expressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
@@ -134,7 +134,7 @@ class Planner {
   // each column, so that the expressions of later clauses can be resolved against it.
   struct NodeOutput {
     // Returns the index of the column, after adding it if it is missing.
-    size_t add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
+    size_t find_or_add_column(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
     // Returns true if the node may retract rows that it has emitted. Its last column is then a flag
     // that marks the retractions.
     [[nodiscard]] bool is_updating() const { return columns.back() == synthetic_column(0); }
@@ -152,11 +152,11 @@ class Planner {
     std::vector<duckdb::TableIndex> scans;
   };
   // The result of plan_per_window() for a subplan that can run for each window separately.
-  // `windows` has the window of each input. `times` says which columns are window bounds or event
-  // times.
+  // `windows` has the window of each input. `time_columns` says which columns are window bounds or
+  // event times.
   struct PerWindowPlan {
     std::vector<WindowSpec> windows;
-    TimeColumnTracker times;
+    TimeColumnTracker time_columns;
   };
 
   // ---- Choosing operators
@@ -170,11 +170,11 @@ class Planner {
   void plan_operator(duckdb::LogicalOperator& op);
   void plan_inputs(duckdb::LogicalOperator& op);
   std::optional<NodeOutput> choose_node(duckdb::LogicalOperator& op);
-  std::optional<NodeOutput> make(duckdb::LogicalOperator& op);
-  std::optional<NodeOutput> make_blocking(duckdb::LogicalOperator& op);
+  std::optional<NodeOutput> try_plan_append_only(duckdb::LogicalOperator& op);
+  std::optional<NodeOutput> try_plan_blocking(duckdb::LogicalOperator& op);
   // Plans the scan of a stream. With `as_versions`, a changelog table yields every change instead
   // of only the newest row of each key, because a temporal join needs the history.
-  NodeOutput source(duckdb::LogicalGet& scan, bool as_versions = false);
+  NodeOutput plan_source(duckdb::LogicalGet& scan, bool as_versions = false);
   void add_version_columns(duckdb::LogicalGet& scan, NodeOutput& output, Expressions& columns);
   NodeOutput plan_filter(duckdb::LogicalFilter& op, NodeOutput& input);
   NodeOutput drop_null_times(NodeOutput input, const duckdb::ColumnBinding& time);
@@ -198,7 +198,7 @@ class Planner {
   void clear_time_columns(const NodeOutput& output);
 
   size_t add_map(size_t input, Expressions conditions, Expressions columns, std::string text);
-  size_t add(PlanNode node, const std::string& signature);
+  size_t add_node(PlanNode node, const std::string& signature);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> resolve(const duckdb::Expression& expression,
                                                                const NodeOutput& input) const;
   // These functions return an expression for each column. columns_of() refers to a column by its
@@ -236,30 +236,30 @@ class Planner {
                                                            Expressions columns) const;
   // Rewrites a correlated subquery that reads streams into an ordinary join.
   void decorrelate(duckdb::LogicalComparisonJoin& join);
-  void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
-                     const duckdb::LogicalComparisonJoin& join, bool may_repeat);
+  void replace_delim_scans(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
+                           const duckdb::LogicalComparisonJoin& join, bool allows_duplicates);
 
   // ---- Operators that process rows in micro-batches (operators/mini_batch.h) --------------------
 
   NodeOutput plan_updating(duckdb::LogicalOperator& op);
   NodeOutput plan_upsert(const ConnectorTable& table, NodeOutput rows);
-  NodeOutput plan_partitions(duckdb::LogicalOperator& op, const Expressions& keys);
+  NodeOutput plan_recompute_by_key(duckdb::LogicalOperator& op, const Expressions& keys);
   NodeOutput plan_updating_join(duckdb::LogicalOperator& op);
   std::optional<NodeOutput> plan_over(duckdb::LogicalOperator& op);
   NodeOutput plan_keyed_function(duckdb::LogicalOperator& unnest,
                                  const duckdb::BoundFunctionExpression& call);
-  std::optional<NodeOutput> limit(duckdb::LogicalLimit& op);
+  std::optional<NodeOutput> plan_limit(duckdb::LogicalLimit& op);
   void add_keyed_input(duckdb::LogicalOperator& op, const Expressions& keys, PlanNode& node);
   NodeOutput add_mini_batch_node(PlanNode node, NodeOutput result, duckdb::LogicalOperator& op);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> hash_of(Expressions values) const;
-  [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
-                                        duckdb::LogicalOperator& input) const;
+  [[nodiscard]] Expressions set_operation_keys(const duckdb::LogicalOperator& set,
+                                               duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
   // Turns off state_ttl for a node whose state is not keyed, because state expires key by key.
-  // `grows` says that the node's state grows without bound. In that case, the function throws if
-  // the user has set a TTL.
-  static void never_expire(PlanNode& node, bool grows);
-  [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
+  // `is_state_unbounded` says that the node's state grows without bound. In that case, the function
+  // throws if the user has set a TTL.
+  static void disable_state_ttl(PlanNode& node, bool is_state_unbounded);
+  [[nodiscard]] std::optional<duckdb::ColumnBinding> ascending_time_column(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;
 
   // ---- Joins
@@ -276,28 +276,28 @@ class Planner {
   // as UNNEST or a join with an ordinary table.
   NodeOutput plan_lookup(duckdb::LogicalOperator& op, const std::string& text);
   std::shared_ptr<WindowQuery> ordered_lookup_query(duckdb::LogicalOperator& op);
-  PlanNode join_node(QueryDraft draft, Expressions columns, const std::string& text);
+  PlanNode make_join_node(QueryDraft draft, Expressions columns, const std::string& text);
   std::optional<NodeOutput> plan_as_of_join(duckdb::LogicalComparisonJoin& join);
   // Returns the right table of an ASOF join if that table is a changelog with an event time, or
   // null.
   [[nodiscard]] const ConnectorTable* versioned_table(const duckdb::LogicalOperator& join) const;
   void plan_versioned_inputs(duckdb::LogicalComparisonJoin& join);
-  [[nodiscard]] PlanNode join_versions(duckdb::LogicalComparisonJoin& join,
-                                       const ConnectorTable& table);
-  void join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table);
+  [[nodiscard]] PlanNode make_temporal_join_node(duckdb::LogicalComparisonJoin& join,
+                                                 const ConnectorTable& table);
+  void rewrite_as_period_join(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table);
   [[nodiscard]] NodeOutput plan_validity_periods(duckdb::LogicalGet& scan,
                                                  const ConnectorTable& table);
   NodeOutput plan_interval_join(duckdb::LogicalComparisonJoin& join,
                                 const IntervalJoinBounds& interval);
-  PlanNode interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
-                         duckdb::JoinType type, bool is_swapped);
+  PlanNode make_interval_join_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
+                                   duckdb::JoinType type, bool is_swapped);
   [[nodiscard]] std::optional<IntervalJoinBounds> interval_of(
       const duckdb::LogicalComparisonJoin& join) const;
   [[nodiscard]] bool matches_only_past(const duckdb::JoinCondition& condition) const;
   // Returns the event time column of one side of a join, and how long its rows are retained.
-  [[nodiscard]] WindowSpec event_time_in(const NodeOutput& input) const;
-  [[nodiscard]] WindowSpec event_time_at(const duckdb::ColumnBinding& column,
-                                         NodeOutput input) const;
+  [[nodiscard]] WindowSpec find_event_time_spec(const NodeOutput& input) const;
+  [[nodiscard]] WindowSpec event_time_spec_for(const duckdb::ColumnBinding& column,
+                                               NodeOutput input) const;
   void set_newest_rows_query(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
                              PlanNode& node) const;
   // Returns true if the rows of this side (0: left, 1: right) can be joined one at a time, without
@@ -314,7 +314,7 @@ class Planner {
 
   std::optional<NodeOutput> plan_aggregate(duckdb::LogicalAggregate& aggregate, NodeOutput& input);
   // Detects queries that use only the rows with the highest count in each window of an aggregation.
-  // Sets PlanNode::max_column on that aggregation, so that it drops the other rows early.
+  // Sets PlanNode::max_filter_column on that aggregation, so that it drops the other rows early.
   void find_max_filter(const duckdb::LogicalOperator& op);
   void record_max_filter(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                          const duckdb::Expression& largest);
@@ -327,17 +327,17 @@ class Planner {
   [[nodiscard]] std::optional<ColumnOrigin> origin_of(size_t node, size_t column) const;
   [[nodiscard]] std::optional<ColumnOrigin> origin_of(const duckdb::Expression& column) const;
   [[nodiscard]] bool is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const;
-  [[nodiscard]] bool joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
-                                   size_t other) const;
+  [[nodiscard]] bool joins_on_window_bound(const duckdb::LogicalComparisonJoin& join,
+                                           size_t first_node, size_t second_node) const;
   [[nodiscard]] size_t count_consumers(size_t node) const;
   // The following functions are the steps of plan_aggregate().
   void choose_window(const duckdb::LogicalAggregate& aggregate, NodeOutput& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
-  [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& aggregate,
+  [[nodiscard]] Expressions project_keys(const duckdb::LogicalAggregate& aggregate,
                                          const NodeOutput& input, GroupBySpec& aggregation) const;
-  void arrange_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
-                         GroupBySpec& aggregation, Expressions& arranged) const;
-  NodeOutput arrange_result(duckdb::LogicalAggregate& aggregate, size_t node, size_t keys);
+  void project_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
+                         GroupBySpec& aggregation, Expressions& projections) const;
+  NodeOutput project_result(duckdb::LogicalAggregate& aggregate, size_t node, size_t key_count);
 
   duckdb::Connection& connection_;
   duckdb::ClientContext& context_;
@@ -347,14 +347,15 @@ class Planner {
   const MakeQuery make_query_;
 
   TimeColumnTracker time_columns_;
-  SourceProperties inherited_;
+  InheritedProperties result_properties_;
   std::vector<PlanNode> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal
   // subplans have equal signatures, and so are computed only once.
   std::map<std::string, size_t> node_by_signature_;
   std::map<const duckdb::LogicalOperator*, NodeOutput> outputs_;
-  std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the clause that is being planned
-  std::vector<NodeOutput*> scans_;              // the inputs of the plan's last query node
+  std::vector<duckdb::LogicalOperator*>
+      ancestors_;  // the ancestors of the clause that is being planned
+  std::vector<NodeOutput*> final_query_inputs_;  // the inputs of the plan's last query node
 };
 
 }  // namespace quorate::stream::kernel

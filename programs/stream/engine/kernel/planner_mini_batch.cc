@@ -83,25 +83,26 @@ std::string partition_by_sql(const std::set<size_t>& keys) {
 
 // Returns SQL that turns a table's changes into row versions, each with the time from which it is
 // valid. That time never decreases within a key, so the last version is always the current row. The
-// rows of `from` have `count` columns followed by a row number. `extra_columns` is appended to the
-// SELECT list.
+// rows of `from` have `column_count` columns followed by a row number. `extra_columns` is appended
+// to the SELECT list.
 //
 // In an upsert stream, a deletion often has the same timestamp as the row that it deletes. That
 // would mean that the row was never valid, so the query raises an error for such a deletion.
-std::string versions_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys,
+std::string versions_sql(const ConnectorTable& table, size_t column_count,
+                         const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
                          const std::string& extra_columns = "") {
   const auto name = [](size_t column) { return "c" + std::to_string(column); };
-  const std::string time = name(count - 2);
-  const std::string is_deletion = name(count - 1);
-  const std::string key = partition_by_sql(keys);
+  const std::string time = name(column_count - 2);
+  const std::string is_deletion = name(column_count - 1);
+  const std::string partition_by = partition_by_sql(keys);
   std::string columns;
-  for (size_t column = 0; column + 2 < count; ++column) {
+  for (size_t column = 0; column + 2 < column_count; ++column) {
     columns += name(column) + ", ";
   }
-  const bool is_plain =
+  const bool time_is_from_payload =
       table.options.contains("changes") && table.arrival_column != table.event_time &&
-      std::ranges::count(table.computed, table.event_time, &ComputedColumn::name) == 0;
+      std::ranges::count(table.computed_columns, table.event_time, &ComputedColumn::name) == 0;
   const std::string error =
       duckdb::Value(
           "a change of " + table.name + " has no timestamp of its own in the column " +
@@ -111,25 +112,27 @@ std::string versions_sql(const ConnectorTable& table, size_t count, const std::s
   return "SELECT " + columns + "since, " + is_deletion + extra_columns + " FROM (SELECT *, max(" +
          time + ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + is_deletion +
          " AND lag(" + is_deletion + ", 1, true) OVER w AS is_void FROM " + from +
-         " WINDOW w AS (" + key + " ORDER BY " + name(count) +
+         " WINDOW w AS (" + partition_by + " ORDER BY " + name(column_count) +
          ")) WHERE CASE WHEN is_void THEN false WHEN " + time + " IS NULL" +
-         (is_plain ? " OR " + is_deletion + " AND " + time + " <= earlier" : "") + " THEN error(" +
-         error + ") ELSE true END QUALIFY row_number() OVER (" + key + ", since ORDER BY " +
-         name(count) + " DESC) = 1 ORDER BY " + name(count);
+         (time_is_from_payload ? " OR " + is_deletion + " AND " + time + " <= earlier" : "") +
+         " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + partition_by +
+         ", since ORDER BY " + name(column_count) + " DESC) = 1 ORDER BY " + name(column_count);
 }
 
 // Returns SQL that computes the start and end of each row version's validity period. Its input has
 // the changes of each key in arrival order, with the hash of the key as an extra column.
-std::string periods_sql(const ConnectorTable& table, size_t count, const std::set<size_t>& keys) {
-  const std::string is_deletion = "c" + std::to_string(count - 1);
-  const std::string last = "c" + std::to_string(count);
-  const std::string numbered = "(SELECT * RENAME (" + last +
-                               " AS key_hash), row_number() OVER () AS " + last +
+std::string periods_sql(const ConnectorTable& table, size_t column_count,
+                        const std::set<size_t>& keys) {
+  const std::string is_deletion = "c" + std::to_string(column_count - 1);
+  const std::string row_number_column = "c" + std::to_string(column_count);
+  const std::string numbered = "(SELECT * RENAME (" + row_number_column +
+                               " AS key_hash), row_number() OVER () AS " + row_number_column +
                                " FROM (SELECT * FROM edge))";
   return "SELECT * EXCLUDE (" + is_deletion +
          ", key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER (" + partition_by_sql(keys) +
          " ORDER BY since), key_hash FROM (" +
-         versions_sql(table, count, keys, numbered, ", key_hash") + ") QUALIFY NOT " + is_deletion;
+         versions_sql(table, column_count, keys, numbered, ", key_hash") + ") QUALIFY NOT " +
+         is_deletion;
 }
 
 }  // namespace
@@ -147,7 +150,7 @@ bool is_equality(const duckdb::JoinCondition& condition) {
           condition.GetComparisonType() == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM);
 }
 
-std::optional<int64_t> constant_count(const duckdb::Expression& expression) {
+std::optional<int64_t> nonnegative_constant(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
       expression.GetReturnType() != duckdb::LogicalType::BIGINT) {
     return std::nullopt;
@@ -185,8 +188,8 @@ std::optional<Planner::NodeOutput> Planner::plan_join(duckdb::LogicalOperator& o
     // cannot retract rows, so the caller falls back to plan_updating_join().
     return std::nullopt;
   }
-  PlanNode node = join_node(draft_query(op), bindings_of(op), describe_join(op));
-  node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
+  PlanNode node = make_join_node(draft_query(op), bindings_of(op), describe_join(op));
+  node.windows = {find_event_time_spec(*inputs[0]), find_event_time_spec(*inputs[1])};
   node.is_nested_loop = needs_nested_loop(op);
   NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
@@ -200,7 +203,7 @@ Planner::NodeOutput Planner::plan_lookup(duckdb::LogicalOperator& op, const std:
   if (draft.inputs[0].is_updating()) {
     output = as_updating(output);
   }
-  nodes_.push_back(join_node(std::move(draft), bindings_of(output), text));
+  nodes_.push_back(make_join_node(std::move(draft), bindings_of(output), text));
   nodes_.back().kind = PlanNode::Kind::kLookup;
   nodes_.back().is_volatile = is_volatile(op);
   if (!output.is_updating() && op.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
@@ -215,20 +218,20 @@ Planner::NodeOutput Planner::plan_lookup(duckdb::LogicalOperator& op, const std:
 // them in the other table's order.
 std::shared_ptr<WindowQuery> Planner::ordered_lookup_query(duckdb::LogicalOperator& op) {
   NodeOutput& input = *outputs_below(op)[0];
-  const NodeOutput before = input;
-  input.add(synthetic_column(1), duckdb::LogicalType::BIGINT);
+  const NodeOutput original_input = input;
+  input.find_or_add_column(synthetic_column(1), duckdb::LogicalType::BIGINT);
   QueryDraft draft = draft_query(op);
   duckdb::vector<duckdb::BoundOrderByNode> orders;
   orders.emplace_back(duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
                       std::move(bindings_of(input).back()));
-  input = before;
+  input = original_input;
   auto order = duckdb::make_uniq<duckdb::LogicalOrder>(std::move(orders));
   order->children.push_back(std::move(draft.plan));
   draft.plan = std::move(order);
   return compile_query(std::move(draft), bindings_of(op));
 }
 
-PlanNode Planner::join_node(QueryDraft draft, Expressions columns, const std::string& text) {
+PlanNode Planner::make_join_node(QueryDraft draft, Expressions columns, const std::string& text) {
   PlanNode node;
   node.kind = PlanNode::Kind::kJoin;
   node.text = text;
@@ -242,8 +245,9 @@ PlanNode Planner::join_node(QueryDraft draft, Expressions columns, const std::st
 // Plans an ASOF JOIN of two streams. The join's output watermark never passes a left row that has
 // not been emitted yet. So later operators can still use the left time column as their event time.
 std::optional<Planner::NodeOutput> Planner::plan_as_of_join(duckdb::LogicalComparisonJoin& join) {
-  const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
-                                      [this](const auto& one) { return matches_only_past(one); });
+  const auto condition =
+      std::find_if(join.conditions.begin(), join.conditions.end(),
+                   [this](const auto& candidate) { return matches_only_past(candidate); });
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
     return std::nullopt;
   }
@@ -251,11 +255,11 @@ std::optional<Planner::NodeOutput> Planner::plan_as_of_join(duckdb::LogicalCompa
   const auto left = condition->GetLHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
   const auto right = table ? version_time()
                            : condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
-  PlanNode node = table ? join_versions(join, *table)
-                        : join_node(draft_query(join), bindings_of(join), describe_join(join));
+  PlanNode node = table ? make_temporal_join_node(join, *table)
+                        : make_join_node(draft_query(join), bindings_of(join), describe_join(join));
   const std::vector<NodeOutput*> inputs = outputs_below(join);
   node.buffers_left = true;
-  node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
+  node.windows = {event_time_spec_for(left, *inputs[0]), event_time_spec_for(right, *inputs[1])};
   if (node.windows[1].size > 0) {
     set_newest_rows_query(join, *inputs[1], node);
   }
@@ -291,37 +295,38 @@ void Planner::plan_versioned_inputs(duckdb::LogicalComparisonJoin& join) {
     }
     right = duckdb::unique_ptr<duckdb::LogicalOperator>(std::move(right->children[0]));
   }
-  outputs_[right.get()] = source(right->Cast<duckdb::LogicalGet>(), true);
+  outputs_[right.get()] = plan_source(right->Cast<duckdb::LogicalGet>(), true);
 }
 
 // Joins each left row with the version of the right row that was valid at the left row's time. The
 // version is chosen by key and time alone. If that version is a deletion or fails another join
 // condition, the left row has no match.
-PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table) {
+PlanNode Planner::make_temporal_join_node(duckdb::LogicalComparisonJoin& join,
+                                          const ConnectorTable& table) {
   const std::string text = describe_join(join) + " with the versions of " + table.name;
-  const bool is_usable =
+  const bool is_supported =
       !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
   const NodeOutput& changes = outputs_.at(join.children[1].get());
-  Expressions names = bindings_of(changes);
-  auto matches = duckdb::BoundComparisonExpression::Create(duckdb::ExpressionType::COMPARE_EQUAL,
-                                                           std::move(names.back()),
-                                                           constant(duckdb::Value(false)));
+  Expressions column_refs = bindings_of(changes);
+  auto match_condition = duckdb::BoundComparisonExpression::Create(
+      duckdb::ExpressionType::COMPARE_EQUAL, std::move(column_refs.back()),
+      constant(duckdb::Value(false)));
   std::set<size_t> keys;
   for (duckdb::JoinCondition& condition : std::exchange(join.conditions, {})) {
     if (const auto key =
             key_column(condition, join.children[1]->Cast<duckdb::LogicalGet>(), table)) {
       keys.insert(*key);
     } else if (matches_only_past(condition)) {
-      condition.RightReference() = names[names.size() - 2]->Copy();
+      condition.RightReference() = column_refs[column_refs.size() - 2]->Copy();
     } else {
-      matches = duckdb::make_uniq<duckdb::BoundConjunctionExpression>(
-          duckdb::ExpressionType::CONJUNCTION_AND, std::move(matches),
+      match_condition = duckdb::make_uniq<duckdb::BoundConjunctionExpression>(
+          duckdb::ExpressionType::CONJUNCTION_AND, std::move(match_condition),
           duckdb::JoinCondition::CreateExpression(std::move(condition)));
       continue;
     }
     join.conditions.push_back(std::move(condition));
   }
-  if (!is_usable || keys.size() < table.key.size()) {
+  if (!is_supported || keys.size() < table.key.size()) {
     throw duckdb::BinderException(
         "a temporal join with %s must be an inner or left join whose condition is "
         "deterministic "
@@ -334,16 +339,16 @@ PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Conne
     const auto binding = column->Cast<duckdb::BoundColumnRefExpression>().Binding();
     if (join.join_type == JoinType::LEFT && std::ranges::count(changes.columns, binding) > 0) {
       auto null = constant(duckdb::Value(column->GetReturnType()));
-      column = duckdb::make_uniq<duckdb::BoundCaseExpression>(matches->Copy(), std::move(column),
-                                                              std::move(null));
+      column = duckdb::make_uniq<duckdb::BoundCaseExpression>(match_condition->Copy(),
+                                                              std::move(column), std::move(null));
     }
   }
   if (join.join_type == JoinType::INNER) {
-    auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(matches));
+    auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(match_condition));
     filter->children.push_back(std::move(draft.plan));
     draft.plan = std::move(filter);
   }
-  PlanNode node = join_node(std::move(draft), std::move(columns), text);
+  PlanNode node = make_join_node(std::move(draft), std::move(columns), text);
   auto types = changes.types;
   types.push_back(duckdb::LogicalType::BIGINT);
   node.versions_query = make_query_(types, versions_sql(table, changes.types.size(), keys));
@@ -353,31 +358,33 @@ PlanNode Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Conne
 // Rewrites a temporal join (FOR SYSTEM_TIME AS OF) as an ordinary join, which matches the time of
 // each left row against the validity periods of the right table's row versions. This is needed
 // where an ASOF join does not work: if left rows can be retracted, or if several keys can match.
-void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorTable& table) {
+void Planner::rewrite_as_period_join(duckdb::LogicalComparisonJoin& join,
+                                     const ConnectorTable& table) {
   auto& scan = join.children[1]->Cast<duckdb::LogicalGet>();
-  duckdb::JoinCondition* time = nullptr;
+  duckdb::JoinCondition* time_condition = nullptr;
   std::set<size_t> keys;
   for (duckdb::JoinCondition& condition : join.conditions) {
     if (const auto key = key_column(condition, scan, table)) {
       keys.insert(*key);
-    } else if (condition.IsComparison() && condition.GetRHS().GetAlias() == kSystemTime) {
+    } else if (condition.IsComparison() && condition.GetRHS().GetAlias() == kSystemTimeAlias) {
       condition.RightReference()->SetAlias(duckdb::Identifier(table.event_time));
-      time = &condition;
+      time_condition = &condition;
     }
   }
-  const bool changes =
+  const bool is_left_updating =
       std::ranges::any_of(outputs_below(*join.children[0]), &NodeOutput::is_updating);
-  if (time == nullptr || (!changes && keys.size() == table.key.size()) ||
-      time->GetLHS().GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
+  if (time_condition == nullptr || (!is_left_updating && keys.size() == table.key.size()) ||
+      time_condition->GetLHS().GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
       (join.join_type != JoinType::INNER && join.join_type != JoinType::LEFT)) {
     return;
   }
   const NodeOutput versions = outputs_[&scan] = plan_validity_periods(scan, table);
-  Expressions names = bindings_of(versions);
-  time->RightReference() = std::move(names.end()[-3]);
-  duckdb::JoinCondition until(time->GetLHS().Copy(), std::move(names.end()[-2]),
-                              duckdb::ExpressionType::COMPARE_LESSTHAN);
-  join.conditions.insert(join.conditions.begin(), std::move(until));
+  Expressions column_refs = bindings_of(versions);
+  time_condition->RightReference() = std::move(column_refs.end()[-3]);
+  duckdb::JoinCondition end_condition(time_condition->GetLHS().Copy(),
+                                      std::move(column_refs.end()[-2]),
+                                      duckdb::ExpressionType::COMPARE_LESSTHAN);
+  join.conditions.insert(join.conditions.begin(), std::move(end_condition));
   join.type = duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN;
 }
 
@@ -387,10 +394,10 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const ConnectorT
 Planner::NodeOutput Planner::plan_validity_periods(duckdb::LogicalGet& scan,
                                                    const ConnectorTable& table) {
   NodeOutput output = outputs_.at(&scan);
-  const size_t count = output.types.size();
+  const size_t column_count = output.types.size();
   std::set<size_t> keys;
   Expressions values;
-  for (size_t i = 0; i + 2 < count; ++i) {
+  for (size_t i = 0; i + 2 < column_count; ++i) {
     if (i >= scan.types.size() ||
         std::ranges::count(
             table.key,
@@ -400,20 +407,20 @@ Planner::NodeOutput Planner::plan_validity_periods(duckdb::LogicalGet& scan,
     }
   }
   PlanNode node;
-  node.kind = PlanNode::Kind::kPartitions;
+  node.kind = PlanNode::Kind::kRecomputeByKey;
   node.text = "periods of the versions of " + table.name;
   node.is_updating = true;
   add_keyed_input(scan, values, node);
-  never_expire(node, false);
+  disable_state_ttl(node, false);
   auto types = outputs_.at(&scan).types;
-  node.query = make_query_(types, periods_sql(table, count, keys));
+  node.query = make_query_(types, periods_sql(table, column_count, keys));
   output.columns.back() = version_end();
-  output.types.back() = types[count - 1] = duckdb::LogicalType::TIMESTAMP;
-  node.result = codec_of(types);
-  node.result_key = count;
+  output.types.back() = types[column_count - 1] = duckdb::LogicalType::TIMESTAMP;
+  node.result_codec = codec_of(types);
+  node.result_hash_column = column_count;
   nodes_.push_back(std::move(node));
   Expressions columns = columns_of(output);
-  columns.push_back(reference(duckdb::LogicalType::BOOLEAN, count + 1));
+  columns.push_back(reference(duckdb::LogicalType::BOOLEAN, column_count + 1));
   output.node = add_map(nodes_.size() - 1, {}, std::move(columns), "columns");
   clear_time_columns(output);
   return as_updating(output);
@@ -429,8 +436,8 @@ Planner::NodeOutput Planner::plan_interval_join(duckdb::LogicalComparisonJoin& j
                              type == JoinType::RIGHT || type == JoinType::OUTER};
   std::vector<size_t> parts;
   const auto add_part = [&](JoinType part, bool is_swapped) {
-    PlanNode node = interval_node(join, interval, part, is_swapped);
-    node.counts_late = parts.empty();
+    PlanNode node = make_interval_join_node(join, interval, part, is_swapped);
+    node.counts_late_rows = parts.empty();
     parts.push_back(nodes_.size());
     nodes_.push_back(std::move(node));
   };
@@ -454,8 +461,9 @@ Planner::NodeOutput Planner::plan_interval_join(duckdb::LogicalComparisonJoin& j
   return output;
 }
 
-PlanNode Planner::interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoinBounds interval,
-                                JoinType type, bool is_swapped) {
+PlanNode Planner::make_interval_join_node(duckdb::LogicalComparisonJoin& join,
+                                          IntervalJoinBounds interval, JoinType type,
+                                          bool is_swapped) {
   QueryDraft draft = draft_query(join);
   auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
   copy.join_type = type;
@@ -479,17 +487,19 @@ PlanNode Planner::interval_node(duckdb::LogicalComparisonJoin& join, IntervalJoi
       columns[i] = constant(duckdb::Value(join.types[i]));
     }
   }
-  std::vector<WindowSpec> windows = {event_time_at(interval.columns[0], draft.inputs[0]),
-                                     event_time_at(interval.columns[1], draft.inputs[1])};
+  std::vector<WindowSpec> windows = {event_time_spec_for(interval.columns[0], draft.inputs[0]),
+                                     event_time_spec_for(interval.columns[1], draft.inputs[1])};
   const std::string text = describe_join(copy);
-  PlanNode node = join_node(std::move(draft), std::move(columns), text);
-  node.is_interval = true;
+  PlanNode node = make_join_node(std::move(draft), std::move(columns), text);
+  node.is_interval_join = true;
   node.buffers_left = type != JoinType::INNER;
-  node.delay = std::max<Time>({interval.upper, node.buffers_left ? 0 : -interval.lower, 0});
+  node.watermark_delay =
+      std::max<Time>({interval.upper, node.buffers_left ? 0 : -interval.lower, 0});
   // Here `size` is how long each side keeps a row: as long as a match for it can still arrive. The
   // minimum is 1, because 0 means forever.
   windows[0].size = std::max<Time>(interval.upper, 1);
-  windows[1].size = std::max<Time>((node.buffers_left ? node.delay : 0) - interval.lower, 1);
+  windows[1].size =
+      std::max<Time>((node.buffers_left ? node.watermark_delay : 0) - interval.lower, 1);
   node.windows = std::move(windows);
   return node;
 }
@@ -519,11 +529,11 @@ std::optional<Planner::IntervalJoinBounds> Planner::interval_of(
     const Type type = condition.GetComparisonType();
     if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
         type == Type::COMPARE_LESSTHANOREQUALTO) {
-      existing->lower = std::max(existing->lower, left->length - right->length);
+      existing->lower = std::max(existing->lower, left->offset - right->offset);
     }
     if (is_equality(condition) || type == Type::COMPARE_GREATERTHAN ||
         type == Type::COMPARE_GREATERTHANOREQUALTO) {
-      existing->upper = std::min(existing->upper, left->length - right->length);
+      existing->upper = std::min(existing->upper, left->offset - right->offset);
     }
     if (existing->lower != kBeginOfTime && existing->upper != kEndOfTime) {
       return *existing;
@@ -574,26 +584,27 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
        condition.GetComparisonType() != Type::COMPARE_GREATERTHANOREQUALTO)) {
     return false;
   }
-  const auto left = time_columns_.find_for_expression(condition.GetLHS());
-  const auto right = time_columns_.find_for_expression(condition.GetRHS());
-  return left && right && left->kind == TimeColumn::Kind::kEvent &&
-         (right->kind == TimeColumn::Kind::kEvent ||
-          (right->kind == TimeColumn::Kind::kEnd && !right->is_session_bound()));
+  const auto left = time_columns_.find_column_ref(condition.GetLHS());
+  const auto right = time_columns_.find_column_ref(condition.GetRHS());
+  return left && right && left->kind == TimeColumn::Kind::kEventTime &&
+         (right->kind == TimeColumn::Kind::kEventTime ||
+          (right->kind == TimeColumn::Kind::kWindowEnd && !right->is_session_bound()));
 }
 
-WindowSpec Planner::event_time_in(const NodeOutput& input) const {
+WindowSpec Planner::find_event_time_spec(const NodeOutput& input) const {
   const auto found =
       std::find_if(input.columns.begin(), input.columns.end(),
                    [this](const auto& binding) { return time_columns_.is_event_time(binding); });
   if (found == input.columns.end()) {
     return WindowSpec();
   }
-  return event_time_at(*found, input);
+  return event_time_spec_for(*found, input);
 }
 
-WindowSpec Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const {
+WindowSpec Planner::event_time_spec_for(const duckdb::ColumnBinding& column,
+                                        NodeOutput input) const {
   return {.size = time_columns_.is_event_time(column) ? time_columns_.find(column)->size : 0,
-          .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
+          .column = input.find_or_add_column(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
 // Builds the query that finds the newest right row of each key. An ASOF join discards right rows
@@ -603,13 +614,14 @@ WindowSpec Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutpu
 void Planner::set_newest_rows_query(const duckdb::LogicalComparisonJoin& join,
                                     const NodeOutput& right, PlanNode& node) const {
   Expressions columns = columns_of(right);
-  std::string keys;
+  std::string partition_by;
   for (const duckdb::JoinCondition& condition : join.conditions) {
     if (is_equality(condition)) {
-      keys += (keys.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
+      partition_by +=
+          (partition_by.empty() ? "PARTITION BY c" : ", c") + std::to_string(columns.size());
       columns.push_back(resolve(condition.GetRHS(), right));
     } else if (!matches_only_past(condition) ||
-               time_columns_.find(condition.GetRHS())->kind != TimeColumn::Kind::kEvent) {
+               time_columns_.find(condition.GetRHS())->kind != TimeColumn::Kind::kEventTime) {
       node.windows[1].size = 0;
       return;
     }
@@ -626,7 +638,7 @@ void Planner::set_newest_rows_query(const duckdb::LogicalComparisonJoin& join,
   // original order.
   node.newest_rows_query = make_query_(
       types,
-      "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
+      "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + partition_by +
           " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
           (node.versions_query ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
   node.map = std::make_shared<FilterProject>(
@@ -637,7 +649,7 @@ void Planner::set_newest_rows_query(const duckdb::LogicalComparisonJoin& join,
 // each row follows the previous one within the gap.
 size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input) {
   const auto time = time_columns_.find(session.time);
-  if (!time || time->kind != TimeColumn::Kind::kEvent) {
+  if (!time || time->kind != TimeColumn::Kind::kEventTime) {
     throw duckdb::BinderException(
         "a session must use the event time of its source, which is the column named in the table's "
         "option watermark");
@@ -653,7 +665,7 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   const std::string time_column = "c" + std::to_string(types.size() - 2);
   const std::string key = "c" + std::to_string(types.size() - 1);
   const std::string gap = "to_microseconds(" + std::to_string(session.gap) + ")";
-  const std::string by_time = " OVER (PARTITION BY " + key + " ORDER BY " + time_column;
+  const std::string over_clause_prefix = " OVER (PARTITION BY " + key + " ORDER BY " + time_column;
 
   PlanNode node;
   node.kind = PlanNode::Kind::kSession;
@@ -664,16 +676,17 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   // session number. A session lasts from its earliest row to its latest row plus the gap.
   node.query = make_query_(
       types, "SELECT * EXCLUDE (fresh, number), min(" + time_column + ") OVER one, max(" +
-                 time_column + ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
+                 time_column + ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" +
+                 over_clause_prefix +
                  " RANGE UNBOUNDED PRECEDING) AS number FROM (SELECT *, CASE WHEN " + time_column +
-                 " - lag(" + time_column + ")" + by_time + ") <= " + gap +
+                 " - lag(" + time_column + ")" + over_clause_prefix + ") <= " + gap +
                  " THEN 0 ELSE 1 END AS fresh FROM edge)) WINDOW one AS (PARTITION BY " + key +
                  ", number)");
-  const size_t begin = types.size();
+  const size_t session_start_column = types.size();
   node.inputs = {add_map(input.node, {}, std::move(columns), "time and key")};
   const std::string signature = "session " + std::to_string(node.inputs[0]) + node.text;
-  input.node = add(std::move(node), signature);
-  return begin;
+  input.node = add_node(std::move(node), signature);
+  return session_start_column;
 }
 
 namespace {
@@ -730,13 +743,13 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& aggregate) {
 // update reuses the stored GROUP BY key, so the key must not have a type in which equal values can
 // differ, as 0.0 and -0.0 do.
 std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& aggregate) {
-  const auto is_plain = [](const auto& key) {
+  const auto has_exact_equality = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
     return duckdb::TypeIsIntegral(type) || type == duckdb::PhysicalType::BOOL ||
            type == duckdb::PhysicalType::VARCHAR;
   };
   if (aggregate.grouping_sets.size() > 1 || !aggregate.grouping_functions.empty() ||
-      is_volatile(aggregate) || !std::ranges::all_of(aggregate.groups, is_plain)) {
+      is_volatile(aggregate) || !std::ranges::all_of(aggregate.groups, has_exact_equality)) {
     return {};
   }
   std::vector<size_t> columns;
@@ -768,7 +781,7 @@ std::optional<int64_t> upper_bound_of(const duckdb::Expression& condition,
   const bool is_upper = type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHAN ||
                         type == Type::COMPARE_LESSTHANOREQUALTO;
   if (is_upper && is_column(Comparison::Left(call), column)) {
-    return constant_count(Comparison::Right(call));
+    return nonnegative_constant(Comparison::Right(call));
   }
   return std::nullopt;
 }
@@ -788,19 +801,20 @@ bool retain_for_frame(const duckdb::BoundWindowExpression& call, RowRetention& r
   const WindowBoundary end = call.WindowEnd();
   if (end != WindowBoundary::CURRENT_ROW_RANGE && end != WindowBoundary::CURRENT_ROW_ROWS &&
       end != WindowBoundary::EXPR_PRECEDING_RANGE &&
-      (end != WindowBoundary::EXPR_PRECEDING_ROWS || !constant_count(*call.EndExpr()))) {
+      (end != WindowBoundary::EXPR_PRECEDING_ROWS || !nonnegative_constant(*call.EndExpr()))) {
     return false;
   }
   const WindowBoundary start = call.WindowStart();
-  const auto rows = start == WindowBoundary::EXPR_PRECEDING_ROWS ? constant_count(*call.StartExpr())
-                                                                 : std::nullopt;
+  const auto rows = start == WindowBoundary::EXPR_PRECEDING_ROWS
+                        ? nonnegative_constant(*call.StartExpr())
+                        : std::nullopt;
   const auto range = start == WindowBoundary::EXPR_PRECEDING_RANGE
                          ? as_shifted_column(*call.StartExpr())
                          : std::nullopt;
   if (rows) {
-    retention.last = std::max(retention.last, static_cast<size_t>(*rows));
+    retention.newest_rows = std::max(retention.newest_rows, static_cast<size_t>(*rows));
   } else if (range) {
-    retention.length = std::max(retention.length, -range->length);
+    retention.age_max = std::max(retention.age_max, -range->offset);
   } else if (start != WindowBoundary::CURRENT_ROW_RANGE &&
              start != WindowBoundary::CURRENT_ROW_ROWS) {
     retention.keeps_all = true;
@@ -818,8 +832,10 @@ bool retain_for_call(const duckdb::BoundWindowExpression& call, RowRetention& re
     case Type::WINDOW_LAST_VALUE:
     case Type::WINDOW_NTH_VALUE: return retain_for_frame(call, retention);
     case Type::WINDOW_LAG: {
-      const auto rows = call.GetChildren().size() > 1 ? constant_count(*call.GetChildren()[1]) : 1;
-      retention.last = std::max(retention.last, static_cast<size_t>(rows.value_or(0)));
+      const auto rows =
+          call.GetChildren().size() > 1 ? nonnegative_constant(*call.GetChildren()[1]) : 1;
+      retention.newest_rows =
+          std::max(retention.newest_rows, static_cast<size_t>(rows.value_or(0)));
       retention.keeps_all |= call.IgnoreNulls();
       return rows && call.ArgOrders().empty();
     }
@@ -921,18 +937,20 @@ Planner::NodeOutput Planner::plan_updating(duckdb::LogicalOperator& op) {
     case ClauseType::LOGICAL_ANY_JOIN:
     case ClauseType::LOGICAL_CROSS_PRODUCT: return plan_updating_join(op);
     case ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY:
-      return plan_partitions(op, common_groups(op.Cast<duckdb::LogicalAggregate>()));
-    case ClauseType::LOGICAL_WINDOW: return plan_partitions(op, common_partitions(op));
+      return plan_recompute_by_key(op, common_groups(op.Cast<duckdb::LogicalAggregate>()));
+    case ClauseType::LOGICAL_WINDOW: return plan_recompute_by_key(op, common_partitions(op));
     case ClauseType::LOGICAL_DISTINCT:
-      return plan_partitions(op, copy_of(op.Cast<duckdb::LogicalDistinct>().distinct_targets));
-    case ClauseType::LOGICAL_LIMIT: return plan_partitions(op, {});
+      return plan_recompute_by_key(op,
+                                   copy_of(op.Cast<duckdb::LogicalDistinct>().distinct_targets));
+    case ClauseType::LOGICAL_LIMIT: return plan_recompute_by_key(op, {});
     // A projection or filter gets here only if it is volatile, as with now(). Its output is stored:
     // a retraction must repeat the emitted row exactly, and recomputing could give another row.
     case ClauseType::LOGICAL_PROJECTION:
-    case ClauseType::LOGICAL_FILTER: return plan_partitions(op, bindings_of(*inputs[0]));
+    case ClauseType::LOGICAL_FILTER: return plan_recompute_by_key(op, bindings_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
     case ClauseType::LOGICAL_EXCEPT:
-    case ClauseType::LOGICAL_INTERSECT: return plan_partitions(op, keys_of_set(op, *inputs[0]));
+    case ClauseType::LOGICAL_INTERSECT:
+      return plan_recompute_by_key(op, set_operation_keys(op, *inputs[0]));
     case ClauseType::LOGICAL_ORDER_BY:
       if (const auto& below = *inputs[0]; below.type == ClauseType::LOGICAL_DISTINCT &&
                                           below.Cast<duckdb::LogicalDistinct>().order_by) {
@@ -976,15 +994,15 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& op, const Expressions& ke
     input.columns.pop_back();
     input.types.pop_back();
   }
-  input.add(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
+  input.find_or_add_column(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
   node.inputs.push_back(input.node);
   node.codecs.push_back(codec_of(input.types));
 }
 
 // Returns the keys of a set operation, such as EXCEPT, with their collations applied. DuckDB's
 // binder applies collations to the keys of all other clauses, but not to these.
-Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
-                                          duckdb::LogicalOperator& input) const {
+Planner::Expressions Planner::set_operation_keys(const duckdb::LogicalOperator& set,
+                                                 duckdb::LogicalOperator& input) const {
   Expressions keys = bindings_of(input);
   context_.RunFunctionInTransaction([&] {
     for (size_t i = 0; i < keys.size(); ++i) {
@@ -1010,25 +1028,28 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
 // node extends the TTL. A window emits nothing until it closes, so even a busy key looks idle for
 // that long.
 Time Planner::ttl_of(size_t node) const {
-  const PlanNode& one = nodes_[node];
-  Time longest = one.kind == PlanNode::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
-  for (const size_t input : one.inputs) {
+  const PlanNode& plan_node = nodes_[node];
+  Time longest =
+      plan_node.kind == PlanNode::Kind::kSource ? tables_.at(plan_node.table).state_ttl : 0;
+  for (const size_t input : plan_node.inputs) {
     const Time ttl = ttl_of(input);
     if (ttl == 0) {
       return 0;
     }
     longest = std::max(longest, ttl);
   }
-  const bool is_window = one.kind == PlanNode::Kind::kAggregate ||
-                         one.kind == PlanNode::Kind::kQuery || one.kind == PlanNode::Kind::kSession;
+  const bool is_window = plan_node.kind == PlanNode::Kind::kAggregate ||
+                         plan_node.kind == PlanNode::Kind::kQuery ||
+                         plan_node.kind == PlanNode::Kind::kSession;
   if (is_window && longest > 0) {
-    return longest + one.windows[0].size + one.windows[0].slide;
+    return longest + plan_node.windows[0].size + plan_node.windows[0].slide;
   }
   return longest;
 }
 
-void Planner::never_expire(PlanNode& node, bool grows) {
-  if (grows && std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
+void Planner::disable_state_ttl(PlanNode& node, bool is_state_unbounded) {
+  if (is_state_unbounded &&
+      std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
         "state_ttl expires idle keys, but the step '%s' has no key, so its state would grow "
         "forever. Add a key (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, "
@@ -1052,15 +1073,16 @@ Planner::NodeOutput Planner::plan_upsert(const ConnectorTable& table, NodeOutput
   }
   columns.insert(columns.end() - 1, hash_of(std::move(keys)));
   node.inputs = {add_map(rows.node, {}, std::move(columns), "hash of the key")};
-  node.result = codec_of({rows.types.begin(), rows.types.end() - 1});
+  node.result_codec = codec_of({rows.types.begin(), rows.types.end() - 1});
   node.ttls = {table.state_ttl};
   node.is_updating = true;
   const std::string signature = "upsert " + std::to_string(node.inputs[0]);
-  rows.node = add(std::move(node), signature);
+  rows.node = add_node(std::move(node), signature);
   return rows;
 }
 
-Planner::NodeOutput Planner::plan_partitions(duckdb::LogicalOperator& op, const Expressions& keys) {
+Planner::NodeOutput Planner::plan_recompute_by_key(duckdb::LogicalOperator& op,
+                                                   const Expressions& keys) {
   if (!are_deterministic(keys)) {
     throw NotStreamableError{
         "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
@@ -1069,19 +1091,19 @@ Planner::NodeOutput Planner::plan_partitions(duckdb::LogicalOperator& op, const 
   }
   const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(op);
   const bool is_append_only = !outputs_.at(inputs[0]).is_updating();
-  const auto rank_max = rank_limit(op, path_);
+  const auto rank_max = rank_limit(op, ancestors_);
   const bool is_distinct = op.type == ClauseType::LOGICAL_DISTINCT;
-  const bool is_top =
+  const bool is_top_n =
       op.type == ClauseType::LOGICAL_LIMIT &&
       op.children[0]->type == ClauseType::LOGICAL_ORDER_BY &&
       op.Cast<duckdb::LogicalLimit>().offset_val.Type() == duckdb::LimitNodeType::UNSET &&
       op.Cast<duckdb::LogicalLimit>().limit_val.Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
   PlanNode node;
-  node.kind = PlanNode::Kind::kPartitions;
+  node.kind = PlanNode::Kind::kRecomputeByKey;
   node.text = describe_node(op, *inputs[0]);
   // If input rows are never retracted, a row that a top-n or DISTINCT has eliminated can never
   // enter the result again. The operator then stores only its result, not all input rows.
-  node.keeps_result_only = is_append_only && (rank_max || is_distinct || is_top);
+  node.keeps_result_only = is_append_only && (rank_max || is_distinct || is_top_n);
   node.is_updating =
       !(is_append_only && is_distinct) || op.Cast<duckdb::LogicalDistinct>().order_by;
   node.is_global = keys.empty();
@@ -1089,26 +1111,28 @@ Planner::NodeOutput Planner::plan_partitions(duckdb::LogicalOperator& op, const 
     node.sum_columns = adjustable_sums(op.Cast<duckdb::LogicalAggregate>());
   }
   for (duckdb::LogicalOperator* const input : inputs) {
-    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : keys_of_set(op, *input), node);
+    add_keyed_input(*input, input == inputs[0] ? copy_of(keys) : set_operation_keys(op, *input),
+                    node);
   }
   if (keys.empty()) {
-    never_expire(node, !node.keeps_result_only);
+    disable_state_ttl(node, !node.keeps_result_only);
   }
   QueryDraft draft = draft_query(op);
   NodeOutput result = node.keeps_result_only ? draft.inputs[0] : NodeOutput();
   const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
-    result.add(columns[i], op.types[i]);
+    result.find_or_add_column(columns[i], op.types[i]);
   }
   if (!keys.empty()) {
-    node.result_key = result.add(forward_hash(*draft.plan), duckdb::LogicalType::UBIGINT);
+    node.result_hash_column =
+        result.find_or_add_column(forward_hash(*draft.plan), duckdb::LogicalType::UBIGINT);
   }
   if (rank_max) {
     add_filter(draft.plan, columns.back(), duckdb::ExpressionType::COMPARE_LESSTHANOREQUALTO,
                *rank_max);
   }
   node.query = compile_query(std::move(draft), bindings_of(result));
-  node.result = codec_of(result.types);
+  node.result_codec = codec_of(result.types);
   return add_mini_batch_node(std::move(node), std::move(result), op);
 }
 
@@ -1123,8 +1147,8 @@ Planner::NodeOutput Planner::add_mini_batch_node(PlanNode node, NodeOutput resul
     clear_time_columns(output);
   }
   Expressions columns;
-  for (const auto& name : bindings_of(output)) {
-    columns.push_back(resolve(*name, result));
+  for (const auto& column_ref : bindings_of(output)) {
+    columns.push_back(resolve(*column_ref, result));
   }
   nodes_.push_back(std::move(node));
   output.node = add_map(nodes_.size() - 1, {}, std::move(columns), "columns");
@@ -1170,7 +1194,7 @@ std::optional<int64_t> rank_limit(duckdb::LogicalOperator& op,
 // Returns the first ORDER BY column if it sorts by ascending time, so that the watermark tells when
 // all earlier rows have arrived. The column must be an event time or a window bound. The bounds of
 // session windows do not qualify.
-std::optional<duckdb::ColumnBinding> Planner::time_order(
+std::optional<duckdb::ColumnBinding> Planner::ascending_time_column(
     const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
   if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
       orders[0].expression->GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
@@ -1178,22 +1202,23 @@ std::optional<duckdb::ColumnBinding> Planner::time_order(
   }
   const auto column = orders[0].expression->Cast<duckdb::BoundColumnRefExpression>().Binding();
   const auto time = time_columns_.find(column);
-  const bool is_passed = time && (time->kind == TimeColumn::Kind::kEvent ||
-                                  (time->is_window_bound() && !time->is_session_bound()));
-  if (!is_passed) {
+  const bool follows_watermark = time && (time->kind == TimeColumn::Kind::kEventTime ||
+                                          (time->is_window_bound() && !time->is_session_bound()));
+  if (!follows_watermark) {
     return std::nullopt;
   }
   return column;
 }
 
 std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& op) {
-  const bool is_order = op.type == ClauseType::LOGICAL_ORDER_BY;
-  const auto column = time_order(is_order ? op.Cast<duckdb::LogicalOrder>().orders
-                                          : as_window_call(op.expressions[0]).OrderBy());
+  const bool is_order_by = op.type == ClauseType::LOGICAL_ORDER_BY;
+  const auto column =
+      ascending_time_column(is_order_by ? op.Cast<duckdb::LogicalOrder>().orders
+                                        : as_window_call(op.expressions[0]).OrderBy());
   PlanNode node;
-  const Expressions keys = is_order ? Expressions() : common_partitions(op);
+  const Expressions keys = is_order_by ? Expressions() : common_partitions(op);
   for (const auto& call : op.expressions) {
-    if (time_order(as_window_call(call).OrderBy()) != column ||
+    if (ascending_time_column(as_window_call(call).OrderBy()) != column ||
         !retain_for_call(as_window_call(call), node.retention)) {
       return std::nullopt;
     }
@@ -1202,25 +1227,25 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
   if (!column || !are_deterministic(keys)) {
     return std::nullopt;
   }
-  if (const auto rank_max = rank_limit(op, path_);
+  if (const auto rank_max = rank_limit(op, ancestors_);
       rank_max &&
       op.expressions[0]->GetExpressionType() != duckdb::ExpressionType::WINDOW_RANK_DENSE) {
-    node.retention = {.first = static_cast<size_t>(*rank_max)};
+    node.retention = {.oldest_rows = static_cast<size_t>(*rank_max)};
   }
   node.kind = PlanNode::Kind::kOver;
   node.text = describe_node(op, *op.children[0]);
   add_keyed_input(*op.children[0], keys, node);
   if (keys.empty() || !is_unbounded(op)) {
-    never_expire(node, node.retention.keeps_all && is_unbounded(op));
+    disable_state_ttl(node, node.retention.keeps_all && is_unbounded(op));
   }
   NodeOutput& input = outputs_.at(op.children[0].get());
   const TimeColumn time = *time_columns_.find(*column);
-  node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
-  node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
+  node.windows = {{.column = input.find_or_add_column(*column, duckdb::LogicalType::TIMESTAMP)}};
+  node.watermark_delay = time.kind == TimeColumn::Kind::kWindowBegin ? time.size : 0;
   // A window function such as lag() also needs rows that were already emitted. This extra column
   // holds a row number, which is negative for those rows, so that the filter below can drop them.
   const duckdb::ColumnBinding position = synthetic_column(2);
-  input.add(position, duckdb::LogicalType::BIGINT);
+  input.find_or_add_column(position, duckdb::LogicalType::BIGINT);
 
   QueryDraft draft = draft_query(op);
   for (const auto& call : draft.plan->expressions) {
@@ -1235,7 +1260,7 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
   NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
   clear_time_columns(output);
-  if (time.kind == TimeColumn::Kind::kEvent) {
+  if (time.kind == TimeColumn::Kind::kEventTime) {
     time_columns_.set(*column, time);
   }
   return output;
@@ -1245,10 +1270,10 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
 Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest,
                                                  const duckdb::BoundFunctionExpression& call) {
   const auto input = outputs_.find(unnest.children[0].get());
-  const auto time = time_columns_.find_for_expression(*call.GetChildren()[0]);
+  const auto time = time_columns_.find_column_ref(*call.GetChildren()[0]);
   if (input == outputs_.end() || input->second.is_updating() || !time ||
-      time->kind != TimeColumn::Kind::kEvent || path_.empty() ||
-      path_.back()->type != ClauseType::LOGICAL_PROJECTION) {
+      time->kind != TimeColumn::Kind::kEventTime || ancestors_.empty() ||
+      ancestors_.back()->type != ClauseType::LOGICAL_PROJECTION) {
     throw duckdb::BinderException(kKeyedCallHint);
   }
   const NodeOutput output{
@@ -1256,7 +1281,7 @@ Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest
       {call.GetChildren()[0]->Cast<duckdb::BoundColumnRefExpression>().Binding(),
        unnest.GetColumnBindings().back()},
       {duckdb::LogicalType::TIMESTAMP, unnest.types.back()}};
-  for (const auto& selected : path_.back()->expressions) {
+  for (const auto& selected : ancestors_.back()->expressions) {
     duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
         *selected, [&output](const duckdb::BoundColumnRefExpression& column) {
           if (std::ranges::count(output.columns, column.Binding()) == 0) {
@@ -1280,14 +1305,14 @@ Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest
   node.inputs = {add_map(input->second.node, {}, std::move(arguments), "arguments")};
   node.windows = {{.column = 0}};
   node.codecs = {codec_of(std::move(types))};
-  node.result = codec_of(output.types);
+  node.result_codec = codec_of(output.types);
   node.ttls = {ttl_of(node.inputs[0])};
-  node.start_function = keyed_function_of(call);
+  node.function_factory = keyed_function_factory(call);
   nodes_.push_back(std::move(node));
   return {nodes_.size() - 1, output.columns, output.types};
 }
 
-std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& op) {
+std::optional<Planner::NodeOutput> Planner::plan_limit(duckdb::LogicalLimit& op) {
   using Type = duckdb::LimitNodeType;
   const bool has_offset = op.offset_val.Type() == Type::CONSTANT_VALUE;
   if (inputs_of(op)[0] != op.children[0].get() || op.limit_val.Type() != Type::CONSTANT_VALUE ||
@@ -1302,7 +1327,7 @@ std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& op) {
   node.limit = op.limit_val.GetConstantValue();
   node.text = describe_node(op, *op.children[0]);
   node.inputs = {output.node};
-  node.result = codec_of(output.types);
+  node.result_codec = codec_of(output.types);
   output.node = nodes_.size();
   nodes_.push_back(std::move(node));
   return output;
@@ -1333,10 +1358,10 @@ Planner::NodeOutput Planner::plan_updating_join(duckdb::LogicalOperator& op) {
     node.is_linear[side] = is_linear(op, side);
   }
   if (keys[0].empty()) {
-    never_expire(node, true);
+    disable_state_ttl(node, true);
   }
   node.query = compile_query(draft_query(op), bindings_of(op));
-  node.result = codec_of(op.types);
+  node.result_codec = codec_of(op.types);
   return add_mini_batch_node(std::move(node), {0, op.GetColumnBindings(), op.types}, op);
 }
 

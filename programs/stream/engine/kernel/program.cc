@@ -81,15 +81,15 @@ void read_local_time(duckdb::DataChunk& input, duckdb::ExpressionState& state,
 // Returns true if the expression is volatile. Python functions and get_key() do not count: they are
 // only marked volatile so that DuckDB does not move or repeat them.
 bool is_nondeterministic(const duckdb::Expression& expression) {
-  auto rest = expression.Copy();
-  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& child) {
+  auto copy = expression.Copy();
+  duckdb::ExpressionIterator::EnumerateExpression(copy, [](duckdb::Expression& child) {
     if (child.GetExpressionClass() == duckdb::ExpressionClass::BOUND_FUNCTION &&
         is_external_call(child.Cast<duckdb::BoundFunctionExpression>())) {
       child.Cast<duckdb::BoundFunctionExpression>().FunctionMutable().SetStability(
           duckdb::FunctionStability::CONSISTENT);
     }
   });
-  return rest->IsVolatile();
+  return copy->IsVolatile();
 }
 
 }  // namespace
@@ -365,7 +365,8 @@ Status rows_with_max(Batch& batch, size_t column, int64_t& largest, const BatchV
       }
       rows.push_back(row);
     }
-    pick(batch, std::move(rows), [&](Batch& selected_rows) { result = visit(selected_rows); });
+    select_rows(batch, std::move(rows),
+                [&](Batch& selected_rows) { result = visit(selected_rows); });
   });
   if (!result.ok()) {
     return result;
@@ -380,19 +381,21 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const BatchV
   }
   Status result;
   const Status status = catch_as_status([&] {
-    duckdb::DataChunk kept;
-    kept.Initialize(duckdb::Allocator::DefaultAllocator(), {duckdb::LogicalType::TIMESTAMP});
+    duckdb::DataChunk masked_times;
+    masked_times.Initialize(duckdb::Allocator::DefaultAllocator(),
+                            {duckdb::LogicalType::TIMESTAMP});
     for (size_t row = 0; row < times.size(); ++row) {
-      duckdb::FlatVector::GetDataMutable<duckdb::timestamp_t>(kept.data[0])[row].value = times[row];
+      duckdb::FlatVector::GetDataMutable<duckdb::timestamp_t>(masked_times.data[0])[row].value =
+          times[row];
       if (times[row] > limit || times[row] == kBeginOfTime) {
-        duckdb::FlatVector::SetNull(kept.data[0], row, true);
+        duckdb::FlatVector::SetNull(masked_times.data[0], row, true);
       }
     }
-    kept.SetChildCardinality(times.size());
+    masked_times.SetChildCardinality(times.size());
     duckdb::DataChunk rows;
     rows.InitializeEmpty(batch.chunk().GetTypes());
     rows.Reference(batch.chunk());
-    rows.data[column].Reference(kept.data[0]);
+    rows.data[column].Reference(masked_times.data[0]);
     Batch output(rows);
     result = visit(output);
   });

@@ -59,11 +59,12 @@ void add_to_join(duckdb::LogicalComparisonJoin& join, Condition condition) {
     for (const size_t side : {0, 1}) {
       if (provides_columns(*join.children[side], left) &&
           provides_columns(*join.children[1 - side], right)) {
-        duckdb::JoinCondition compared(left.Copy(), right.Copy(), condition->GetExpressionType());
+        duckdb::JoinCondition join_condition(left.Copy(), right.Copy(),
+                                             condition->GetExpressionType());
         if (side == 1) {
-          compared.Swap();
+          join_condition.Swap();
         }
-        join.conditions.insert(join.conditions.begin(), std::move(compared));
+        join.conditions.insert(join.conditions.begin(), std::move(join_condition));
         return;
       }
     }
@@ -80,7 +81,7 @@ bool is_mark_of(const duckdb::LogicalComparisonJoin& join, const duckdb::Express
 // Pushes a filter condition down into a join at or below the plan operator `clause`. Returns false
 // if no join can take it.
 bool push_into_join(Clause& clause, Condition& condition) {
-  const bool is_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
+  const bool is_cross_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
   if (clause->type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN) {
     auto& join = clause->Cast<duckdb::LogicalComparisonJoin>();
     if (join.join_type == duckdb::JoinType::MARK && is_mark_of(join, *condition)) {
@@ -94,13 +95,13 @@ bool push_into_join(Clause& clause, Condition& condition) {
       mark_join->join_type = duckdb::JoinType::SEMI;
       return true;
     }
-  } else if (is_product || join_of_type(*clause, duckdb::JoinType::INNER) != nullptr) {
+  } else if (is_cross_product || join_of_type(*clause, duckdb::JoinType::INNER) != nullptr) {
     for (Clause& child : clause->children) {
       if (provides_columns(*child, *condition)) {
         return push_into_join(child, condition);
       }
     }
-    if (is_product) {
+    if (is_cross_product) {
       auto join = duckdb::make_uniq<duckdb::LogicalComparisonJoin>(duckdb::JoinType::INNER);
       join->children = std::move(clause->children);
       clause = std::move(join);
@@ -119,9 +120,9 @@ bool push_into_join(Clause& clause, Condition& condition) {
 
 // DuckDB can run a LogicalComparisonJoin only if at least one of its conditions is a comparison.
 // This replaces each inner join that breaks this rule with a LogicalAnyJoin.
-void repair_joins(Clause& clause) {
+void convert_to_any_joins(Clause& clause) {
   for (Clause& child : clause->children) {
-    repair_joins(child);
+    convert_to_any_joins(child);
   }
   auto* const join = join_of_type(*clause, duckdb::JoinType::INNER);
   if (join != nullptr &&
@@ -199,9 +200,9 @@ struct FlattenedJoins {
       const auto is_used = [&condition](Clause* input) {
         return uses_columns_of(*condition, **input);
       };
-      const auto joined_used = std::ranges::count_if(joined, is_used);
-      if (joined_used > 0 && is_used(next) &&
-          std::ranges::count_if(inputs, is_used) == joined_used + 1) {
+      const auto used_joined_count = std::ranges::count_if(joined, is_used);
+      if (used_joined_count > 0 && is_used(next) &&
+          std::ranges::count_if(inputs, is_used) == used_joined_count + 1) {
         best = std::max(best, score_of(*condition));
       }
     }
@@ -283,7 +284,7 @@ void inline_ctes(duckdb::LogicalOperator& op) {
 void move_conditions_into_joins(Clause& clause) {
   push_down_conditions(clause);
   order_joins(clause, true);
-  repair_joins(clause);
+  convert_to_any_joins(clause);
 }
 
 }  // namespace quorate::stream::kernel

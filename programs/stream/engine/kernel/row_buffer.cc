@@ -16,7 +16,7 @@ namespace {
 
 using duckdb::ColumnDataCollection;
 
-constexpr uint64_t kRemoved = UINT64_MAX;
+constexpr uint64_t kRemovedPosition = UINT64_MAX;
 
 // Returns a copy of the rows from index `first` on.
 duckdb::unique_ptr<ColumnDataCollection> rows_from(const ColumnDataCollection& rows,
@@ -48,10 +48,10 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   writer.varint(removals.size());
   for (const std::vector<uint64_t>& positions : removals) {
     writer.varint(positions.size());
-    uint64_t before = 0;
+    uint64_t previous = 0;
     for (const uint64_t number : positions) {
-      writer.varint(number - before);
-      before = number;
+      writer.varint(number - previous);
+      previous = number;
     }
   }
 }
@@ -66,9 +66,9 @@ void apply_removal(Reader& reader, std::vector<uint64_t>& positions) {
       reader.fail();
       return;
     }
-    positions[position] = kRemoved;
+    positions[position] = kRemovedPosition;
   }
-  std::erase(positions, kRemoved);
+  std::erase(positions, kRemovedPosition);
 }
 
 }  // namespace
@@ -89,7 +89,7 @@ Status RowBuffer::push(Batch& batch) {
 
 Status RowBuffer::for_each(const BatchVisitor& visit) const {
   Status result;
-  const Status scan = catch_as_status([&] {
+  const Status scan_status = catch_as_status([&] {
     duckdb::ColumnDataScanState state;
     rows_->InitializeScan(state);
     duckdb::DataChunk chunk;
@@ -102,7 +102,7 @@ Status RowBuffer::for_each(const BatchVisitor& visit) const {
   if (!result.ok()) {
     return result;
   }
-  return scan;
+  return scan_status;
 }
 
 void RowBuffer::clear() {
@@ -112,14 +112,14 @@ void RowBuffer::clear() {
   removals_.clear();
 }
 
-Status RowBuffer::remove(const RowSelector& pick, RowBuffer& removed) {
+Status RowBuffer::remove(const RowSelector& selector, RowBuffer& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
   // Snapshots are incremental, so the next one must record the removal of rows that were already
   // saved. These are the indexes of those rows.
   std::vector<uint64_t> saved_positions;
   uint64_t first = 0;
   RETURN_IF_ERROR(for_each([&](Batch& batch) {
-    std::vector<uint32_t> rows = pick(batch);
+    std::vector<uint32_t> rows = selector(batch);
     std::vector<uint32_t> remaining;
     auto next = rows.begin();
     for (uint32_t row = 0; row < batch.rows(); ++row) {
@@ -134,8 +134,10 @@ Status RowBuffer::remove(const RowSelector& pick, RowBuffer& removed) {
     }
     first += batch.rows();
     Status status;
-    kernel::pick(batch, std::move(rows), [&](Batch& subset) { status = removed.push(subset); });
-    kernel::pick(batch, std::move(remaining), [&](Batch& subset) { rest->Append(subset.chunk()); });
+    kernel::select_rows(batch, std::move(rows),
+                        [&](Batch& subset) { status = removed.push(subset); });
+    kernel::select_rows(batch, std::move(remaining),
+                        [&](Batch& subset) { rest->Append(subset.chunk()); });
     return status;
   }));
   rows_ = std::move(rest);
@@ -183,8 +185,8 @@ Status RowBuffer::import(const SnapshotChain& chain) {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
     std::vector<uint64_t> positions;  // the surviving rows, numbered across all parts
     uint64_t count = 0;
-    for (const std::string_view piece : chain) {
-      Reader reader(piece);
+    for (const std::string_view snapshot_bytes : chain) {
+      Reader reader(snapshot_bytes);
       if (reader.boolean()) {
         parts.clear();
         positions.clear();
@@ -197,7 +199,7 @@ Status RowBuffer::import(const SnapshotChain& chain) {
         throw duckdb::InvalidInputException("the state of a query is damaged");
       }
       if (reader.remaining() > 0) {
-        parts.push_back(from_bytes(reader.rest(), rows_->Types()));
+        parts.push_back(read_rows(reader.rest(), rows_->Types()));
         for (uint64_t left = parts.back()->Count(); left > 0; --left) {
           positions.push_back(count++);
         }
@@ -212,7 +214,8 @@ Status RowBuffer::import(const SnapshotChain& chain) {
           rows.push_back(static_cast<uint32_t>(*next - first));
         }
         first += chunk.size();
-        pick(Batch(chunk), std::move(rows), [&](Batch& subset) { rows_->Append(subset.chunk()); });
+        select_rows(Batch(chunk), std::move(rows),
+                    [&](Batch& subset) { rows_->Append(subset.chunk()); });
       }
     }
   });

@@ -20,8 +20,8 @@ duckdb::OrderModifiers default_sort_order() {
   return {duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST};
 }
 
-std::string_view text_at(const duckdb::UnifiedVectorFormat& codec, size_t index) {
-  const auto& text = duckdb::UnifiedVectorFormat::GetData<duckdb::string_t>(codec)[index];
+std::string_view text_at(const duckdb::UnifiedVectorFormat& format, size_t index) {
+  const auto& text = duckdb::UnifiedVectorFormat::GetData<duckdb::string_t>(format)[index];
   return {text.GetData(), text.GetSize()};
 }
 
@@ -38,19 +38,19 @@ class ColumnEncoder {
  public:
   ColumnEncoder(const duckdb::Vector& column, size_t rows)
       : type_(column.GetType().InternalType()),
-        size_(fixed_size_of(column)),
+        fixed_size_(fixed_size_of(column)),
         values_(duckdb::Vector::Ref(column)) {
     if (type_ == duckdb::PhysicalType::STRUCT) {
       values_.Flatten();
       for (const duckdb::Vector& field : duckdb::StructVector::GetEntries(values_)) {
         fields_.push_back(std::make_unique<ColumnEncoder>(field, rows));
       }
-    } else if (size_ == 0 && type_ != duckdb::PhysicalType::VARCHAR) {
-      keys_.emplace(duckdb::LogicalType::BLOB, rows);
-      duckdb::CreateSortKeyHelpers::CreateSortKeyWithValidity(column, *keys_, default_sort_order(),
-                                                              rows);
+    } else if (fixed_size_ == 0 && type_ != duckdb::PhysicalType::VARCHAR) {
+      sort_keys_.emplace(duckdb::LogicalType::BLOB, rows);
+      duckdb::CreateSortKeyHelpers::CreateSortKeyWithValidity(column, *sort_keys_,
+                                                              default_sort_order(), rows);
     }
-    (keys_ ? *keys_ : values_).ToUnifiedFormat(format_);
+    (sort_keys_ ? *sort_keys_ : values_).ToUnifiedFormat(format_);
   }
 
   void write(size_t row, Writer& writer) const {
@@ -60,8 +60,8 @@ class ColumnEncoder {
     if (!is_valid) {
       return;
     }
-    if (size_ > 0) {
-      writer.raw({duckdb::const_char_ptr_cast(format_.data) + index * size_, size_});
+    if (fixed_size_ > 0) {
+      writer.raw({duckdb::const_char_ptr_cast(format_.data) + index * fixed_size_, fixed_size_});
     } else if (type_ != duckdb::PhysicalType::STRUCT) {
       writer.bytes(text_at(format_, index));
     }
@@ -72,9 +72,9 @@ class ColumnEncoder {
 
  private:
   const duckdb::PhysicalType type_;
-  const size_t size_;
+  const size_t fixed_size_;
   duckdb::Vector values_;
-  std::optional<duckdb::Vector> keys_;
+  std::optional<duckdb::Vector> sort_keys_;
   duckdb::UnifiedVectorFormat format_;
   std::vector<std::unique_ptr<ColumnEncoder>> fields_;
 };
@@ -82,12 +82,14 @@ class ColumnEncoder {
 class ColumnDecoder {
  public:
   explicit ColumnDecoder(duckdb::Vector& column)
-      : column_(column), type_(column.GetType().InternalType()), size_(fixed_size_of(column)) {
+      : column_(column),
+        type_(column.GetType().InternalType()),
+        fixed_size_(fixed_size_of(column)) {
     if (type_ == duckdb::PhysicalType::STRUCT) {
       for (duckdb::Vector& field : duckdb::StructVector::GetEntries(column)) {
         fields_.emplace_back(field);
       }
-    } else if (size_ > 0 || type_ == duckdb::PhysicalType::VARCHAR) {
+    } else if (fixed_size_ > 0 || type_ == duckdb::PhysicalType::VARCHAR) {
       values_ = duckdb::FlatVector::GetDataMutableUnsafe(column);
     }
   }
@@ -95,9 +97,9 @@ class ColumnDecoder {
   void read(size_t row, Reader& reader) const {
     if (!reader.boolean()) {
       duckdb::FlatVector::SetNull(column_, row, true);
-    } else if (size_ > 0) {
-      const std::string_view bytes = reader.raw(size_);
-      std::copy(bytes.begin(), bytes.end(), values_ + row * size_);
+    } else if (fixed_size_ > 0) {
+      const std::string_view bytes = reader.raw(fixed_size_);
+      std::copy(bytes.begin(), bytes.end(), values_ + row * fixed_size_);
     } else if (type_ == duckdb::PhysicalType::STRUCT) {
       for (const ColumnDecoder& field : fields_) {
         field.read(row, reader);
@@ -120,20 +122,20 @@ class ColumnDecoder {
 
   duckdb::Vector& column_;
   const duckdb::PhysicalType type_;
-  const size_t size_;
+  const size_t fixed_size_;
   duckdb::data_ptr_t values_ = nullptr;
   std::vector<ColumnDecoder> fields_;
 };
 
 template <class Number, class Stored>
 std::vector<Number> column_values(const duckdb::Vector& column, size_t rows) {
-  duckdb::UnifiedVectorFormat codec;
-  column.ToUnifiedFormat(codec);
-  const auto* const values = duckdb::UnifiedVectorFormat::GetData<Stored>(codec);
+  duckdb::UnifiedVectorFormat format;
+  column.ToUnifiedFormat(format);
+  const auto* const values = duckdb::UnifiedVectorFormat::GetData<Stored>(format);
   std::vector<Number> result(rows);
   for (size_t row = 0; row < rows; ++row) {
-    const size_t index = codec.sel->get_index(row);
-    result[row] = codec.validity.RowIsValid(index) ? values[index] : Number();
+    const size_t index = format.sel->get_index(row);
+    result[row] = format.validity.RowIsValid(index) ? values[index] : Number();
   }
   return result;
 }
@@ -285,29 +287,29 @@ Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
     duckdb::Vector keys(duckdb::LogicalType::BLOB, batch.rows());
     duckdb::CreateSortKeyHelpers::CreateSortKey(
         values, duckdb::vector<duckdb::OrderModifiers>(columns.size(), default_sort_order()), keys);
-    duckdb::UnifiedVectorFormat codec;
-    keys.ToUnifiedFormat(codec);
+    duckdb::UnifiedVectorFormat format;
+    keys.ToUnifiedFormat(format);
     for (size_t row = 0; row < batch.rows(); ++row) {
-      visit(row, text_at(codec, codec.sel->get_index(row)));
+      visit(row, text_at(format, format.sel->get_index(row)));
     }
   });
 }
 
 std::vector<uint64_t> hash_leading_columns(const Batch& batch, size_t columns) {
-  duckdb::vector<duckdb::idx_t> numbers;
-  while (numbers.size() < columns) {
-    numbers.push_back(numbers.size());
+  duckdb::vector<duckdb::idx_t> column_indexes;
+  while (column_indexes.size() < columns) {
+    column_indexes.push_back(column_indexes.size());
   }
   duckdb::Vector result(duckdb::LogicalType::HASH, batch.rows());
-  batch.chunk().Hash(numbers, result);
+  batch.chunk().Hash(column_indexes, result);
   return column_values<uint64_t, duckdb::hash_t>(result, batch.rows());
 }
 
-std::vector<uint64_t> column_numbers(const Batch& batch, size_t column) {
+std::vector<uint64_t> uint64_column_values(const Batch& batch, size_t column) {
   return column_values<uint64_t, uint64_t>(batch.chunk().data[column], batch.rows());
 }
 
-std::vector<bool> column_flags(const Batch& batch, size_t column) {
+std::vector<bool> bool_column_values(const Batch& batch, size_t column) {
   return column_values<bool, bool>(batch.chunk().data[column], batch.rows());
 }
 

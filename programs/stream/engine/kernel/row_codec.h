@@ -56,8 +56,8 @@ struct AggregateDelta {
 // Returns for each row the combined hash of its first `columns` columns.
 [[nodiscard]] std::vector<uint64_t> hash_leading_columns(const Batch& batch, size_t columns);
 // The values of a column of UBIGINT or BOOLEAN. NULL is zero or false.
-[[nodiscard]] std::vector<uint64_t> column_numbers(const Batch& batch, size_t column);
-[[nodiscard]] std::vector<bool> column_flags(const Batch& batch, size_t column);
+[[nodiscard]] std::vector<uint64_t> uint64_column_values(const Batch& batch, size_t column);
+[[nodiscard]] std::vector<bool> bool_column_values(const Batch& batch, size_t column);
 
 // These append a column to the batch and pass the result to `visit`. with_flag() appends the
 // constant `flag`. with_row_numbers() appends consecutive BIGINTs that start at `first`.

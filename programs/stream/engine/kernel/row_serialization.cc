@@ -62,7 +62,7 @@ void write_rows(const std::vector<const duckdb::ColumnDataCollection*>& rows, st
   }
 }
 
-duckdb::unique_ptr<duckdb::ColumnDataCollection> from_bytes(
+duckdb::unique_ptr<duckdb::ColumnDataCollection> read_rows(
     std::string_view bytes, const duckdb::vector<duckdb::LogicalType>& types) {
   auto rows =
       duckdb::make_uniq<duckdb::ColumnDataCollection>(duckdb::Allocator::DefaultAllocator(), types);

@@ -65,10 +65,10 @@ class RowBuffer {
   [[nodiscard]] Status push(Batch& batch);
   [[nodiscard]] Status for_each(const BatchVisitor& visit) const;
   void clear();
-  // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
-  // and must return the indexes of the selected rows in ascending order.
+  // remove() moves the rows that `selector` selects into `removed`. `selector` is called for each
+  // batch, and must return the indexes of the selected rows in ascending order.
   using RowSelector = std::function<std::vector<uint32_t>(const Batch&)>;
-  [[nodiscard]] Status remove(const RowSelector& pick, RowBuffer& removed);
+  [[nodiscard]] Status remove(const RowSelector& selector, RowBuffer& removed);
 
   [[nodiscard]] Result<SnapshotSerializer> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
@@ -96,19 +96,20 @@ class AggregateHashTable;
 // Returns an empty collection for the rows of GroupByState::finish().
 [[nodiscard]] RowBuffer make_result_buffer(const GroupBySpec& aggregation);
 
-// Merges intermediate aggregate states, as produced by GroupByState::drain(), by group key. First
-// calls `results` with each group's keys and final values. Then calls `states` with the merged
-// intermediate states.
+// Merges intermediate aggregate states, as produced by GroupByState::finish_partial(), by group
+// key. First calls `visit_result_rows` with each group's keys and final values. Then calls
+// `visit_merged_states` with the merged intermediate states.
 [[nodiscard]] Status merge_states(const GroupBySpec& aggregation,
-                                  const BatchProducer& states_in_order, const BatchVisitor& results,
-                                  const BatchVisitor& states);
+                                  const BatchProducer& states_in_order,
+                                  const BatchVisitor& visit_result_rows,
+                                  const BatchVisitor& visit_merged_states);
 
 // The aggregate states of a GROUP BY for one window, or for one pane (a slice of time that
 // several sliding windows share).
 class GroupByState {
  public:
   // Groups are hash-partitioned into this many parts, which can be merged one at a time.
-  static constexpr size_t kParts = 64;
+  static constexpr size_t kPartitionCount = 64;
   // Merging this many rows takes about two milliseconds.
   static constexpr size_t kRowsPerStep = 65'536;
   // A sliding window is computed by merging its panes (time slices). The merge is split into steps
@@ -134,7 +135,7 @@ class GroupByState {
   // functions, and the results of their FILTER clauses, in this order.
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the hash partitions [first, end) of `other` into this object.
-  [[nodiscard]] Status merge(GroupByState& other, size_t first = 0, size_t end = kParts);
+  [[nodiscard]] Status merge(GroupByState& other, size_t first = 0, size_t end = kPartitionCount);
   // Splits the groups into their hash partitions in advance. Without this call, the first merge()
   // of a range of partitions does the splitting. partition() may run on another thread if no other
   // thread uses the object meanwhile.
@@ -142,7 +143,7 @@ class GroupByState {
   // A snapshot takes over the active hash table, so that another thread can serialize it, and new
   // rows go into an empty table. finish() must merge these tables again. Returns true if that would
   // be slow; see consolidate().
-  [[nodiscard]] bool needs_consolidation() const { return moved_rows_ >= kRowsPerStep; }
+  [[nodiscard]] bool needs_consolidation() const { return snapshotted_rows_ >= kRowsPerStep; }
   // Each snapshot starts a new hash table. This merges the tables in advance, so that finish() is
   // fast. It may run on another thread if no other thread uses the object meanwhile.
   [[nodiscard]] Status consolidate();
@@ -152,8 +153,8 @@ class GroupByState {
   // Like finish(), but visits the intermediate state of each aggregate instead of its value. For a
   // DISTINCT aggregate, `select` receives batches of group keys and values, and returns the rows to
   // include. The caller uses it to leave out values that it has counted before.
-  using Select = std::function<std::vector<uint32_t>(size_t function, const Batch& values)>;
-  [[nodiscard]] Status drain(const Select& select, const BatchVisitor& visit);
+  using DistinctFilter = std::function<std::vector<uint32_t>(size_t function, const Batch& values)>;
+  [[nodiscard]] Status finish_partial(const DistinctFilter& select, const BatchVisitor& visit);
   // Estimates the memory usage without waiting for other threads.
   [[nodiscard]] size_t bytes() const;
 
@@ -174,12 +175,12 @@ class GroupByState {
   struct SavedGroups;
   [[nodiscard]] HashTables make_tables() const;
   // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
-  AggregateHashTable& merged_table(const Select& select);
+  AggregateHashTable& merged_table(const DistinctFilter& select);
   [[nodiscard]] static std::string to_bytes(const HashTables& tables, bool is_full);
 
   std::shared_ptr<const GroupBySpec> aggregation_;
   bool needs_full_snapshot_ = true;  // no snapshot has been taken yet
-  size_t moved_rows_ = 0;            // total rows that snapshots have moved out of delta_
+  size_t snapshotted_rows_ = 0;      // total rows that snapshots have moved out of delta_
   mutable size_t saved_bytes_ = 0;   // last known size of saved_
   std::shared_ptr<SavedGroups>
       saved_;         // state up to the last snapshot; shared with pending snapshots

@@ -10,13 +10,13 @@ namespace quorate::stream::kernel {
 namespace {
 
 constexpr const char* kIsTimeFunction = "stream_is_time";              // takes (time)
-constexpr const char* kBegin = "stream_window_begin";                  // takes (time, slide)
-constexpr const char* kEnd = "stream_window_end";                      // takes (begin, size)
+constexpr const char* kWindowBeginFunction = "stream_window_begin";    // takes (time, slide)
+constexpr const char* kWindowEndFunction = "stream_window_end";        // takes (begin, size)
 constexpr const char* kWindowBeginsFunction = "stream_window_begins";  // takes (pane, slide, size)
-constexpr const char* kSessionBegin = "stream_session_begin";          // takes (time, gap, key)
-constexpr const char* kSessionEnd = "stream_session_end";              // takes (time, gap, key)
+constexpr const char* kSessionBeginFunction = "stream_session_begin";  // takes (time, gap, key)
+constexpr const char* kSessionEndFunction = "stream_session_end";      // takes (time, gap, key)
 
-constexpr const char* kNeedsStream =
+constexpr const char* kNeedsStreamError =
     "this window needs a stream with an event time of type TIMESTAMP. Apply it before any join, to "
     "a table that has a connector";
 
@@ -63,22 +63,22 @@ Time floor_to(Time time, Time length) {
 class WindowSizeCache {
  public:
   Time get(interval_t interval) {
-    const bool is_known = time_ != 0 && interval.micros == last_.micros &&
+    const bool is_known = micros_ != 0 && interval.micros == last_.micros &&
                           interval.days == last_.days && interval.months == last_.months;
     if (!is_known) {
-      time_ = interval_micros(interval);
+      micros_ = interval_micros(interval);
       last_ = interval;
     }
-    return time_;
+    return micros_;
   }
 
  private:
   interval_t last_ = {};
-  Time time_ = 0;
+  Time micros_ = 0;
 };
 
 // If all rows are in the same window, returns its start.
-std::optional<timestamp_t> common_begin(DataChunk& input) {
+std::optional<timestamp_t> common_window_begin(DataChunk& input) {
   if (input.size() == 0 || input.data[1].GetVectorType() != duckdb::VectorType::CONSTANT_VECTOR ||
       duckdb::ConstantVector::IsNull(input.data[1])) {
     return std::nullopt;
@@ -107,7 +107,7 @@ std::optional<timestamp_t> common_begin(DataChunk& input) {
 // Computes the start of each row's window. Two common cases are fast: the whole batch is in one
 // window, or a row is in the same window as the previous row.
 void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
-  if (const auto begin = common_begin(input)) {
+  if (const auto begin = common_window_begin(input)) {
     result.Reference(duckdb::Value::TIMESTAMP(*begin), duckdb::count_t(input.size()));
     return;
   }
@@ -162,7 +162,7 @@ void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
 }
 
 void throw_stream_only(DataChunk&, ExpressionState&, Vector&) {
-  throw duckdb::InvalidInputException(kNeedsStream);
+  throw duckdb::InvalidInputException(kNeedsStreamError);
 }
 
 Time constant_length(const duckdb::Expression& expression) {
@@ -186,7 +186,7 @@ bool is_window_begin(const duckdb::Expression& expression) {
   bool found = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(
       expression, [&found](const duckdb::BoundFunctionExpression& call) {
-        found |= as_call(call, kBegin) || as_call(call, kWindowBeginsFunction);
+        found |= as_call(call, kWindowBeginFunction) || as_call(call, kWindowBeginsFunction);
       });
   return found;
 }
@@ -220,10 +220,11 @@ const duckdb::BoundFunctionExpression* as_call(const duckdb::Expression& express
   return call.Function().GetName() == name ? &call : nullptr;
 }
 
-void TimeColumnTracker::keep_only_window(const std::string& window,
+void TimeColumnTracker::keep_only_window(const std::string& window_id,
                                          const duckdb::vector<duckdb::ColumnBinding>& columns) {
   for (const auto& column : columns) {
-    if (const auto time = find(column); time && time->is_window_bound() && time->window != window) {
+    if (const auto time = find(column);
+        time && time->is_window_bound() && time->window_id != window_id) {
       times_.erase(column);
     }
   }
@@ -241,9 +242,9 @@ std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::Expression& expr
   if (const auto* column = as_column(expression)) {
     return find(*column);
   }
-  if (const auto* call = as_call(expression, kBegin)) {
-    const auto time = find_for_expression(*call->GetChildren()[0]);
-    if (!time || time->kind == TimeColumn::Kind::kKey) {
+  if (const auto* call = as_call(expression, kWindowBeginFunction)) {
+    const auto time = find_column_ref(*call->GetChildren()[0]);
+    if (!time || time->kind == TimeColumn::Kind::kSessionKey) {
       throw duckdb::BinderException(
           "a window must use the event time of its source, which is the column named in the "
           "table's option watermark");
@@ -252,22 +253,22 @@ std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::Expression& expr
     // Windows can be nested: an outer window may use the start or end column of an inner window as
     // its time. The inner window emits its rows only when it closes. So the outer window must not
     // close before the inner window does, or those rows would be late.
-    const bool is_in_time =
-        time->kind == TimeColumn::Kind::kEvent ||
-        (time->is_window_bound() && !time->is_session_bound() &&
-         (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
-    if (!is_in_time) {
+    const bool arrives_before_close = time->kind == TimeColumn::Kind::kEventTime ||
+                                      (time->is_window_bound() && !time->is_session_bound() &&
+                                       (time->kind == TimeColumn::Kind::kWindowEnd ||
+                                        (!time->is_sliding && slide % time->size == 0)));
+    if (!arrives_before_close) {
       // This window is computed over the results of another window, which could arrive after this
       // one has closed. So treat its start as an ordinary column, not as a window bound.
       return std::nullopt;
     }
-    return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
+    return TimeColumn{TimeColumn::Kind::kWindowBegin, slide, slide,
                       as_column(*call->GetChildren()[0])->ToString()};
   }
-  if (const auto* call = as_call(expression, kEnd)) {
+  if (const auto* call = as_call(expression, kWindowEndFunction)) {
     auto begin = find(*call->GetChildren()[0]);
-    if (begin && begin->kind == TimeColumn::Kind::kBegin) {
-      begin->kind = TimeColumn::Kind::kEnd;
+    if (begin && begin->kind == TimeColumn::Kind::kWindowBegin) {
+      begin->kind = TimeColumn::Kind::kWindowEnd;
       return begin;
     }
   }
@@ -286,7 +287,7 @@ std::optional<TimeColumn> TimeColumnTracker::find(const duckdb::Expression& expr
   return std::nullopt;
 }
 
-std::optional<TimeColumn> TimeColumnTracker::find_for_expression(
+std::optional<TimeColumn> TimeColumnTracker::find_column_ref(
     const duckdb::Expression& expression) const {
   const auto* column = as_column(expression);
   if (!column) {
@@ -297,11 +298,11 @@ std::optional<TimeColumn> TimeColumnTracker::find_for_expression(
 
 bool TimeColumnTracker::is_event_time(const duckdb::ColumnBinding& column) const {
   const auto time = find(column);
-  return time && time->kind == TimeColumn::Kind::kEvent;
+  return time && time->kind == TimeColumn::Kind::kEventTime;
 }
 
 bool TimeColumnTracker::computes_with_pane(const duckdb::Expression& expression) const {
-  if (find(expression) && !as_call(expression, kBegin)) {
+  if (find(expression) && !as_call(expression, kWindowBeginFunction)) {
     return false;
   }
   bool found = false;
@@ -314,7 +315,7 @@ bool TimeColumnTracker::computes_with_pane(const duckdb::Expression& expression)
 }
 
 bool TimeColumnTracker::is_window_bound(const duckdb::Expression& expression) const {
-  const auto time = find_for_expression(expression);
+  const auto time = find_column_ref(expression);
   return time && time->is_window_bound();
 }
 
@@ -326,16 +327,16 @@ bool TimeColumnTracker::includes_window_bound(
   bool has_begin = false;
   bool has_key = false;
   for (const auto& key : keys) {
-    const auto time = find_for_expression(*key);
+    const auto time = find_column_ref(*key);
     if (!time || time->is_nullable) {
       continue;
     }
-    if (time->is_session_bound() && time->kind == TimeColumn::Kind::kBegin) {
+    if (time->is_session_bound() && time->kind == TimeColumn::Kind::kWindowBegin) {
       has_begin = true;
     } else if (time->is_window_bound()) {
       return true;
     }
-    has_key = has_key || time->kind == TimeColumn::Kind::kKey;
+    has_key = has_key || time->kind == TimeColumn::Kind::kSessionKey;
   }
   return has_begin && has_key;
 }
@@ -364,7 +365,7 @@ void TimeColumnTracker::propagate(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
   const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < expressions.size() && i < columns.size(); ++i) {
-    if (const auto time = find_for_expression(*expressions[i])) {
+    if (const auto time = find_column_ref(*expressions[i])) {
       times_[columns[i]] = *time;
     }
   }
@@ -438,8 +439,8 @@ std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& express
   if (const auto* column = as_column(expression)) {
     return ShiftedColumn{*column};
   }
-  const auto* const sum = as_call(expression, "+");
-  const auto* const call = sum ? sum : as_call(expression, "-");
+  const auto* const addition = as_call(expression, "+");
+  const auto* const call = addition ? addition : as_call(expression, "-");
   if (call == nullptr || call->GetChildren().size() != 2 ||
       call->GetReturnType() != LogicalType::TIMESTAMP) {
     return std::nullopt;
@@ -454,11 +455,11 @@ std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& express
   if (value.IsNull() || value.GetValue<interval_t>().months != 0) {
     return std::nullopt;
   }
-  shift->length += (sum ? 1 : -1) * duckdb::Interval::GetMicro(value.GetValue<interval_t>());
+  shift->offset += (addition ? 1 : -1) * duckdb::Interval::GetMicro(value.GetValue<interval_t>());
   return shift;
 }
 
-const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
+const duckdb::ColumnBinding* null_time_filter_column(const duckdb::Expression& condition) {
   const auto* const call = as_call(condition, kIsTimeFunction);
   if (call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP) {
     return as_column(*call->GetChildren()[0]);
@@ -483,7 +484,7 @@ bool is_in_all_grouping_sets(const duckdb::LogicalAggregate& aggregate, size_t g
 void refuse_sessions(const duckdb::LogicalOperator& op) {
   for (const auto& expression : op.expressions) {
     if (session_of(*expression)) {
-      throw duckdb::BinderException(kNeedsStream);
+      throw duckdb::BinderException(kNeedsStreamError);
     }
   }
   for (const auto& child : op.children) {
@@ -492,8 +493,8 @@ void refuse_sessions(const duckdb::LogicalOperator& op) {
 }
 
 std::optional<SessionWindowCall> session_of(const duckdb::Expression& expression) {
-  for (const auto& [name, kind] : {std::pair(kSessionBegin, TimeColumn::Kind::kBegin),
-                                   std::pair(kSessionEnd, TimeColumn::Kind::kEnd)}) {
+  for (const auto& [name, kind] : {std::pair(kSessionBeginFunction, TimeColumn::Kind::kWindowBegin),
+                                   std::pair(kSessionEndFunction, TimeColumn::Kind::kWindowEnd)}) {
     if (const auto* call = as_call(expression, name)) {
       const auto& arguments = call->GetChildren();
       return SessionWindowCall{*arguments[0], constant_length(*arguments[1]), *arguments[2], kind};
@@ -509,17 +510,19 @@ void add_window_functions(duckdb::Connection& connection) {
         duckdb::ScalarFunction(name, std::move(arguments), result, function));
     connection.context->RegisterFunction(info);
   };
-  add(kBegin, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
+  add(kWindowBeginFunction, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
       window_begin);
   add(kIsTimeFunction, {LogicalType::TIMESTAMP}, LogicalType::BOOLEAN, is_finite_time);
-  // These overloads accept any other type and fail with kNeedsStream, which is a more helpful
+  // These overloads accept any other type and fail with kNeedsStreamError, which is a more helpful
   // message than DuckDB's "no such function".
   add(kIsTimeFunction, {LogicalType::ANY}, LogicalType::BOOLEAN, throw_stream_only);
-  add(kBegin, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, throw_stream_only);
-  add(kEnd, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP, window_end);
+  add(kWindowBeginFunction, {LogicalType::ANY, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
+      throw_stream_only);
+  add(kWindowEndFunction, {LogicalType::TIMESTAMP, LogicalType::INTERVAL}, LogicalType::TIMESTAMP,
+      window_end);
   add(kWindowBeginsFunction, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::INTERVAL},
       LogicalType::LIST(LogicalType::TIMESTAMP), window_begins);
-  for (const char* name : {kSessionBegin, kSessionEnd}) {
+  for (const char* name : {kSessionBeginFunction, kSessionEndFunction}) {
     add(name, {LogicalType::TIMESTAMP, LogicalType::INTERVAL, LogicalType::ANY},
         LogicalType::TIMESTAMP, throw_stream_only);
   }
@@ -528,11 +531,12 @@ void add_window_functions(duckdb::Connection& connection) {
   }
 }
 
-void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies) {
+void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view,
+                        size_t& copy_count) {
   const auto visit_subqueries = [&](duckdb::unique_ptr<duckdb::ParsedExpression>& expression) {
     duckdb::ParsedExpressionIterator::VisitExpressionMutable<duckdb::SubqueryExpression>(
         *expression, [&](duckdb::SubqueryExpression& subquery) {
-          copy_window_macros(connection, *subquery.SubqueryMutable()->node, copies);
+          copy_window_macros(connection, *subquery.SubqueryMutable()->node, copy_count);
         });
   };
   const auto visit_table = [&](duckdb::TableRef& table) {
@@ -543,7 +547,7 @@ void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view,
         table.Cast<duckdb::TableFunctionRef>().function->Cast<duckdb::FunctionExpression>();
     for (const WindowMacro& macro : kWindowMacros) {
       if (call.FunctionName() == macro.name) {
-        const std::string name = "stream_window_" + std::to_string(++copies);
+        const std::string name = "stream_window_" + std::to_string(++copy_count);
         create_macro(connection, macro, name);
         call.SetFunctionName(name);
       }

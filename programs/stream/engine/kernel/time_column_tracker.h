@@ -14,16 +14,16 @@ namespace quorate::stream::kernel {
 
 struct TimeColumn {
   enum class Kind {
-    kEvent,  // the event time; `size` is then how long a join keeps the row
+    kEventTime,  // the event time; `size` is then how long a join keeps the row
     // The event time of a row that an operator, such as a join, has held back. This time may
     // already be behind the watermark.
-    kLater,
-    kBegin,
-    kEnd,
-    kKey,  // the key of a session
+    kDelayedEventTime,
+    kWindowBegin,
+    kWindowEnd,
+    kSessionKey,  // the key of a session
   };
-  Kind kind = Kind::kEvent;
-  Time size = 0;  // for kBegin and kEnd, the window's length; 0 for a session
+  Kind kind = Kind::kEventTime;
+  Time size = 0;  // for kWindowBegin and kWindowEnd, the window's length; 0 for a session
   // Sliding windows overlap, so each row is first assigned to a single pane: a slice of time that
   // several windows share. While `slide` is less than `size`, the column identifies that pane.
   // Planner::expand() copies each row into all its windows, after which the column identifies the
@@ -31,11 +31,13 @@ struct TimeColumn {
   Time slide = 0;
   // Identifies the window to which this column belongs, and is equal for its start and end columns.
   // A row has columns of several windows if a query applies a window to an already windowed result.
-  std::string window = {};
+  std::string window_id = {};
   bool is_nullable = false;  // an outer join may have replaced it by NULL
   bool is_sliding = false;   // windows overlap, so their starts are not multiples of the size
 
-  [[nodiscard]] bool is_window_bound() const { return kind == Kind::kBegin || kind == Kind::kEnd; }
+  [[nodiscard]] bool is_window_bound() const {
+    return kind == Kind::kWindowBegin || kind == Kind::kWindowEnd;
+  }
   [[nodiscard]] bool is_pane_bound() const { return is_window_bound() && slide < size; }
   [[nodiscard]] bool is_session_bound() const { return is_window_bound() && size == 0; }
 };
@@ -44,15 +46,16 @@ class TimeColumnTracker {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
   // A row may have the bounds of several windows, but only one window can decide when a result is
-  // complete. Keeps `window` for that, and treats the other bounds in `columns` as ordinary values.
-  void keep_only_window(const std::string& window,
+  // complete. Keeps `window_id` for that, and treats the other bounds in `columns` as ordinary
+  // values.
+  void keep_only_window(const std::string& window_id,
                         const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> find(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
   // on a time column.
   [[nodiscard]] std::optional<TimeColumn> find(const duckdb::Expression& expression) const;
   // Like of(), but returns nullopt unless the expression is a plain column reference.
-  [[nodiscard]] std::optional<TimeColumn> find_for_expression(
+  [[nodiscard]] std::optional<TimeColumn> find_column_ref(
       const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
   // Returns true if the expression computes with the start or end of a sliding window while that
@@ -87,13 +90,14 @@ class TimeColumnTracker {
 // A timestamp column plus a constant offset.
 struct ShiftedColumn {
   duckdb::ColumnBinding column;
-  Time length = 0;
+  Time offset = 0;
 };
 [[nodiscard]] std::optional<ShiftedColumn> as_shifted_column(const duckdb::Expression& expression);
 
 // tumble() and hop() add a filter that drops rows without a timestamp. If the expression is that
 // filter, returns the column that it checks. Otherwise returns null.
-[[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
+[[nodiscard]] const duckdb::ColumnBinding* null_time_filter_column(
+    const duckdb::Expression& condition);
 
 // Returns false if NULLs keep the join from being computed for each key or window separately. That
 // is so for `x IN (subquery)` used as a value: a NULL in any row of the subquery changes the value
@@ -119,7 +123,9 @@ void refuse_sessions(const duckdb::LogicalOperator& op);
 // The planner recognizes window columns by these calls.
 void add_window_functions(duckdb::Connection& connection);
 // Gives a view its own copies of the window macros, such as tumble(). If a query and a view that it
-// reads used the same macro, DuckDB would report infinite recursion. `copies` counts the copies.
-void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies);
+// reads used the same macro, DuckDB would report infinite recursion. `copy_count` counts the
+// copies.
+void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view,
+                        size_t& copy_count);
 
 }  // namespace quorate::stream::kernel

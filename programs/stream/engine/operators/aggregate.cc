@@ -20,7 +20,7 @@ kernel::GroupByState& AggregateOperator::pane(Time begin) {
   // that was saved earlier.
   size_t expected_groups = 0;
   if (is_partitioning()) {
-    expected_groups = closing_->groups;
+    expected_groups = closing_->newest_pane_groups;
   } else if (panes_.empty()) {
     expected_groups = 0;
   } else {
@@ -33,7 +33,7 @@ kernel::GroupByState& AggregateOperator::pane(Time begin) {
 Status AggregateOperator::push(size_t, Batch& batch) {
   sampler_.sample(batch.rows(), [&](size_t row) {
     if (std::string key = kernel::format_key(*aggregation_, batch, row); !key.empty()) {
-      record_key(std::move(key));
+      record_sampled_key(std::move(key));
     }
   });
   if (!window_.is_timed()) {
@@ -57,7 +57,7 @@ Status AggregateOperator::push_pane(Time begin, Batch& rows) {
     late_rows_ += rows.rows();
     return Status::success();
   }
-  RETURN_IF_ERROR(close_before_change(begin));
+  RETURN_IF_ERROR(finish_closing_if_overlaps(begin));
   return pane(begin).push(rows);
 }
 
@@ -81,7 +81,7 @@ Status AggregateOperator::on_watermark(Time time) {
     if (window_.is_per_watermark ? panes_.empty() : time != kernel::kEndOfTime) {
       return Status::success();
     }
-    RETURN_IF_ERROR(finish(pane(0), 0));
+    RETURN_IF_ERROR(emit_groups(pane(0), 0));
     panes_.clear();
     return Status::success();
   }
@@ -92,7 +92,7 @@ Status AggregateOperator::on_watermark(Time time) {
       // During a backlog some window is always closing, so the watermark would otherwise never
       // advance.
       const Time end = (closing_ ? closing_->begin : merging_->begin) + window_.size;
-      RETURN_IF_ERROR(close_now());
+      RETURN_IF_ERROR(finish_closing());
       RETURN_IF_ERROR(emit_watermark(end));
       continue;
     }
@@ -106,7 +106,7 @@ Status AggregateOperator::on_watermark(Time time) {
     } else if (pane(begin).needs_consolidation()) {
       begin_merging(begin);
     } else {
-      RETURN_IF_ERROR(finish(pane(begin), begin));
+      RETURN_IF_ERROR(emit_groups(pane(begin), begin));
       panes_.erase(begin);
     }
   }
@@ -114,7 +114,7 @@ Status AggregateOperator::on_watermark(Time time) {
   if (time != kernel::kEndOfTime) {
     return Status::success();
   }
-  return close_now();
+  return finish_closing();
 }
 
 void AggregateOperator::begin_merging(Time begin) {
@@ -127,14 +127,14 @@ void AggregateOperator::begin_merging(Time begin) {
 Status AggregateOperator::finish_merging() {
   const std::unique_ptr<MergingWindow> window = std::move(merging_);
   RETURN_IF_ERROR(window->done.get());
-  return finish(window->groups, window->begin);
+  return emit_groups(window->groups, window->begin);
 }
 
 // A large window is closed in steps, after a background thread has prepared its groups for merging.
 // This does the next step. If the background thread is not done yet, this waits only for a
 // millisecond, so that the job can go on processing rows.
-Status AggregateOperator::on_catch_up() {
-  const std::future<Status>& work = closing_ ? closing_->partitioned : merging_->done;
+Status AggregateOperator::on_emit_pending_output() {
+  const std::future<Status>& work = closing_ ? closing_->partitioning_done : merging_->done;
   if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
     return Status::success();
   }
@@ -159,9 +159,10 @@ void AggregateOperator::begin_closing(Time begin) {
   if (rows < panes.size() * kernel::GroupByState::kSplitMergeRowsMin || steps == 1) {
     return;
   }
-  closing_->partitions_per_step = std::max<size_t>(kernel::GroupByState::kParts / steps, 1);
-  closing_->groups = panes_.rbegin()->second.group_count();
-  closing_->partitioned = std::async(std::launch::async, [panes = std::move(panes)] {
+  closing_->partitions_per_step =
+      std::max<size_t>(kernel::GroupByState::kPartitionCount / steps, 1);
+  closing_->newest_pane_groups = panes_.rbegin()->second.group_count();
+  closing_->partitioning_done = std::async(std::launch::async, [panes = std::move(panes)] {
     for (kernel::GroupByState* const pane : panes) {
       RETURN_IF_ERROR(pane->partition());
     }
@@ -173,7 +174,7 @@ Status AggregateOperator::finish_partitioning() {
   if (!is_partitioning()) {
     return Status::success();
   }
-  return closing_->partitioned.get();
+  return closing_->partitioning_done.get();
 }
 
 Status AggregateOperator::close_next_partitions() {
@@ -181,7 +182,7 @@ Status AggregateOperator::close_next_partitions() {
   ClosingWindow& window = *closing_;
   const size_t partition = window.next_partition;
   window.next_partition =
-      std::min(partition + window.partitions_per_step, kernel::GroupByState::kParts);
+      std::min(partition + window.partitions_per_step, kernel::GroupByState::kPartitionCount);
   kernel::GroupByState groups(aggregation_);
   const auto end = panes_.lower_bound(window.begin + window_.size);
   for (auto pane = panes_.lower_bound(window.begin); pane != end; ++pane) {
@@ -189,10 +190,11 @@ Status AggregateOperator::close_next_partitions() {
   }
   const auto collect = [&window](Batch& rows) { return window.results.push(rows); };
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
-    return max_column_ ? kernel::rows_with_max(rows, *max_column_, window.max_value, collect)
-                       : collect(rows);
+    return max_filter_column_
+               ? kernel::rows_with_max(rows, *max_filter_column_, window.max_value, collect)
+               : collect(rows);
   }));
-  if (window.next_partition < kernel::GroupByState::kParts) {
+  if (window.next_partition < kernel::GroupByState::kPartitionCount) {
     return Status::success();
   }
   return emit_window(*std::exchange(closing_, std::nullopt));
@@ -209,7 +211,7 @@ Status AggregateOperator::emit_window(ClosingWindow window) {
   return emit_window_end(window.begin + window_.size);
 }
 
-Status AggregateOperator::close_now() {
+Status AggregateOperator::finish_closing() {
   if (merging_) {
     RETURN_IF_ERROR(finish_merging());
   }
@@ -222,15 +224,15 @@ Status AggregateOperator::close_now() {
 // Called before rows are added to the time slice `pane`. If a window that contains this slice is
 // still being closed, finishes closing it first. The new rows are late for that window and must not
 // be counted in it.
-Status AggregateOperator::close_before_change(Time pane) {
+Status AggregateOperator::finish_closing_if_overlaps(Time pane) {
   if (!closing_ || pane >= closing_->begin + window_.size) {
     return Status::success();
   }
-  RETURN_IF_ERROR(close_now());
+  RETURN_IF_ERROR(finish_closing());
   return emit_watermark(current_watermark());
 }
 
-Status AggregateOperator::finish(kernel::GroupByState& groups, Time begin) {
+Status AggregateOperator::emit_groups(kernel::GroupByState& groups, Time begin) {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return kernel::with_window(rows, begin, begin + window_.size,
                                [this](Batch& result) { return emit(result); });
@@ -287,7 +289,7 @@ Status AggregateOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   closed_until_ = std::max(closed_until_, static_cast<Time>(reader.u64()));
   for (const auto& [key, snapshots] : state.sections) {
-    RETURN_IF_ERROR(close_before_change(key.first));
+    RETURN_IF_ERROR(finish_closing_if_overlaps(key.first));
     RETURN_IF_ERROR(pane(key.first).import(snapshots));
   }
   // A large window closes in several steps, and the checkpoint was taken between two of them. The

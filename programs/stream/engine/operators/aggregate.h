@@ -31,15 +31,15 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // `max_column` enables an optimization for queries that need only the top rows of each window. It
-  // is the index of a result column. The operator may drop the rows in which that column is below
-  // the window's maximum.
+  // `max_filter_column` enables an optimization for queries that need only the top rows of each
+  // window. It is the index of a result column. The operator may drop the rows in which that column
+  // is below the window's maximum.
   AggregateOperator(std::shared_ptr<const kernel::GroupBySpec> aggregation,
-                    kernel::WindowSpec window, std::optional<size_t> max_column)
+                    kernel::WindowSpec window, std::optional<size_t> max_filter_column)
       : Operator(1),
         aggregation_(std::move(aggregation)),
         window_(window),
-        max_column_(max_column) {}
+        max_filter_column_(max_filter_column) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
@@ -68,12 +68,14 @@ class AggregateOperator final : public Operator {
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct ClosingWindow {
     Time begin = 0;
-    size_t next_partition = 0;  // the next of the GroupByState::kParts hash partitions to merge
-    size_t partitions_per_step = kernel::GroupByState::kParts;
+    size_t next_partition =
+        0;  // the next of the GroupByState::kPartitionCount hash partitions to merge
+    size_t partitions_per_step = kernel::GroupByState::kPartitionCount;
     int64_t max_value = std::numeric_limits<int64_t>::min();
     kernel::RowBuffer results;
-    size_t groups = 0;                     // size of the newest pane when partitioning began
-    std::future<Status> partitioned = {};  // valid while the partitioning thread may use the panes
+    size_t newest_pane_groups = 0;  // size of the newest pane when partitioning began
+    std::future<Status> partitioning_done =
+        {};  // valid while the partitioning thread may use the panes
   };
 
   // A tumbling window that has closed but is not emitted yet, because a background thread is still
@@ -87,27 +89,29 @@ class AggregateOperator final : public Operator {
   };
 
   [[nodiscard]] Status on_watermark(Time time) override;
-  [[nodiscard]] Status on_catch_up() override;
+  [[nodiscard]] Status on_emit_pending_output() override;
   void begin_merging(Time begin);
   // Waits for the thread that merges the groups of a closed tumbling window, and emits the window.
   [[nodiscard]] Status finish_merging();
   [[nodiscard]] Status push_pane(Time begin, Batch& rows);
   void begin_closing(Time begin);
-  [[nodiscard]] bool is_partitioning() const { return closing_ && closing_->partitioned.valid(); }
+  [[nodiscard]] bool is_partitioning() const {
+    return closing_ && closing_->partitioning_done.valid();
+  }
   // Waits for the thread that hash-partitions the groups of the closing sliding window.
   [[nodiscard]] Status finish_partitioning();
   [[nodiscard]] Status close_next_partitions();
-  [[nodiscard]] Status close_now();
-  [[nodiscard]] Status close_before_change(Time pane);
+  [[nodiscard]] Status finish_closing();
+  [[nodiscard]] Status finish_closing_if_overlaps(Time pane);
   [[nodiscard]] Status emit_window(ClosingWindow window);
-  [[nodiscard]] Status finish(kernel::GroupByState& groups, Time begin);
+  [[nodiscard]] Status emit_groups(kernel::GroupByState& groups, Time begin);
   [[nodiscard]] kernel::GroupByState& pane(Time begin);
   [[nodiscard]] Time first_open_window_from(Time begin) const;
   [[nodiscard]] Time first_open_window() const;
 
   const std::shared_ptr<const kernel::GroupBySpec> aggregation_;
   const kernel::WindowSpec window_;
-  const std::optional<size_t> max_column_;
+  const std::optional<size_t> max_filter_column_;
   std::map<Time, kernel::GroupByState> panes_;  // by start time
   std::optional<ClosingWindow> closing_;
   std::unique_ptr<MergingWindow> merging_;

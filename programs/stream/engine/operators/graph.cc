@@ -55,7 +55,7 @@ class NullTimestampFilter final : public Operator {
     }
     std::vector<bool> retractions;
     if (node_.is_updating) {
-      retractions = kernel::column_flags(batch, batch.columns() - 1);
+      retractions = kernel::bool_column_values(batch, batch.columns() - 1);
     } else {
       retractions = std::vector<bool>(times.size());
     }
@@ -68,7 +68,7 @@ class NullTimestampFilter final : public Operator {
       }
     }
     Status status;
-    kernel::pick(batch, std::move(rows), [&](Batch& subset) { status = emit(subset); });
+    kernel::select_rows(batch, std::move(rows), [&](Batch& subset) { status = emit(subset); });
     return status;
   }
   [[nodiscard]] Status end_window(Time end) override { return emit_window_end(end); }
@@ -105,12 +105,13 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time granu
       return std::make_unique<PassThroughOperator>(node.inputs.size());
     case kernel::PlanNode::Kind::kMap: return std::make_unique<MapOperator>(node.map);
     case kernel::PlanNode::Kind::kDropNullTime: return std::make_unique<NullTimestampFilter>(node);
-    case kernel::PlanNode::Kind::kUnique: return std::make_unique<DeduplicateOperator>(node);
-    case kernel::PlanNode::Kind::kExpand:
+    case kernel::PlanNode::Kind::kCheckUnique:
+      return std::make_unique<UniqueKeyCheckOperator>(node);
+    case kernel::PlanNode::Kind::kExpandPanes:
       return std::make_unique<WindowExpandOperator>(node.windows.front(), node.time_columns);
     case kernel::PlanNode::Kind::kAggregate:
       return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
-                                                 node.max_column);
+                                                 node.max_filter_column);
     case kernel::PlanNode::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
     case kernel::PlanNode::Kind::kJoin: return std::make_unique<JoinOperator>(node);
@@ -122,11 +123,13 @@ std::unique_ptr<Operator> make_operator(const kernel::PlanNode& node, Time granu
     case kernel::PlanNode::Kind::kOver: return std::make_unique<OverOperator>(node);
     case kernel::PlanNode::Kind::kKeyedFunction:
       return std::make_unique<KeyedFunctionOperator>(node);
-    case kernel::PlanNode::Kind::kTotals: return std::make_unique<RunningTotalsOperator>(node);
-    case kernel::PlanNode::Kind::kPartitions: return std::make_unique<KeyRecomputeOperator>(node);
+    case kernel::PlanNode::Kind::kUpdatingAggregate:
+      return std::make_unique<RunningTotalsOperator>(node);
+    case kernel::PlanNode::Kind::kRecomputeByKey:
+      return std::make_unique<KeyRecomputeOperator>(node);
     case kernel::PlanNode::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
     case kernel::PlanNode::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
-    case kernel::PlanNode::Kind::kChanges: return std::make_unique<ChangelogOperator>(node);
+    case kernel::PlanNode::Kind::kNetChanges: return std::make_unique<ChangelogOperator>(node);
   }
   return nullptr;
 }
@@ -147,16 +150,16 @@ Result<std::string> encode_operators(const std::vector<SavedOperator>& operators
     writer.bytes(op.state.values);
     writer.varint(op.state.sections.size());
     for (const auto& [key, snapshot] : op.state.sections) {
-      const auto piece = snapshot();
-      RETURN_IF_ERROR(piece);
-      if (piece->size() > bytes.capacity()) {
+      const auto section_bytes = snapshot();
+      RETURN_IF_ERROR(section_bytes);
+      if (section_bytes->size() > bytes.capacity()) {
         // Reserve extra space, so that appending the small sections that follow does not reallocate
         // the buffer and copy this large section.
-        bytes.reserve(bytes.size() + piece->size() + piece->size() / 8);
+        bytes.reserve(bytes.size() + section_bytes->size() + section_bytes->size() / 8);
       }
       writer.u64(static_cast<uint64_t>(key.first));
       writer.varint(key.second);
-      writer.bytes(*piece);
+      writer.bytes(*section_bytes);
     }
   }
   return bytes;
@@ -175,18 +178,18 @@ struct RestoredOperator {
 // deleted.
 Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_view>& states,
                                                   size_t operators) {
-  std::vector<RestoredOperator> found(operators);
+  std::vector<RestoredOperator> restored_operators(operators);
   for (const std::string_view bytes : states) {
     Reader reader(bytes);
-    for (RestoredOperator& op : found) {
+    for (RestoredOperator& op : restored_operators) {
       op.watermarks = reader.bytes();
       op.state.values = reader.bytes();
-      auto before = std::exchange(op.state.sections, {});
+      auto previous_sections = std::exchange(op.state.sections, {});
       for (uint64_t left = reader.count(10); left > 0; --left) {
         const auto time = static_cast<Time>(reader.u64());
         const SavedState::Key key(time, reader.varint());
         kernel::SnapshotChain& chain = op.state.sections[key];
-        chain = std::move(before[key]);
+        chain = std::move(previous_sections[key]);
         chain.push_back(reader.bytes());
       }
     }
@@ -194,7 +197,7 @@ Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_
       return Status(Code::kCorrupted, "the operator state is damaged");
     }
   }
-  return found;
+  return restored_operators;
 }
 }  // namespace
 
@@ -220,20 +223,20 @@ OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time gran
     }
   }
   operators_.back()->connect(sink, 0);
-  last_ = operators_.size() - 1;
-  // is_done() asks the operator last_ whether the query has finished early, as after a LIMIT. A
-  // projection cannot tell, so skip the projections at the end of the plan.
-  while (plan.nodes[last_].kind == kernel::PlanNode::Kind::kMap) {
-    last_ = plan.nodes[last_].inputs[0];
+  last_non_map_index_ = operators_.size() - 1;
+  // is_done() asks the operator last_non_map_index_ whether the query has finished early, as after
+  // a LIMIT. A projection cannot tell, so skip the projections at the end of the plan.
+  while (plan.nodes[last_non_map_index_].kind == kernel::PlanNode::Kind::kMap) {
+    last_non_map_index_ = plan.nodes[last_non_map_index_].inputs[0];
   }
 }
 
 Operator* OperatorGraph::source(const std::string& table) const {
-  const auto found = sources_.find(table);
-  if (found == sources_.end()) {
+  const auto restored_operators = sources_.find(table);
+  if (restored_operators == sources_.end()) {
     return nullptr;
   }
-  return found->second;
+  return restored_operators->second;
 }
 
 bool OperatorGraph::has_pending_output() const {
@@ -246,10 +249,10 @@ bool OperatorGraph::delays_checkpoint() const {
                      [](const auto& op) { return op->delays_checkpoint(); });
 }
 
-Status OperatorGraph::catch_up() const {
+Status OperatorGraph::emit_pending_output() const {
   for (const auto& op : operators_) {
     if (op->has_pending_output()) {
-      RETURN_IF_ERROR(op->catch_up());
+      RETURN_IF_ERROR(op->emit_pending_output());
     }
   }
   return Status::success();
@@ -257,14 +260,14 @@ Status OperatorGraph::catch_up() const {
 
 Status OperatorGraph::flush_deferred() const {
   for (const auto& op : operators_) {
-    RETURN_IF_ERROR(op->measured([&op] { return op->flush_deferred(); }));
+    RETURN_IF_ERROR(op->run_timed([&op] { return op->flush_deferred(); }));
   }
   return Status::success();
 }
 
-Status OperatorGraph::update() const {
+Status OperatorGraph::flush_mini_batch() const {
   for (const auto& op : operators_) {
-    RETURN_IF_ERROR(op->measured([&op] { return op->update(); }));
+    RETURN_IF_ERROR(op->run_timed([&op] { return op->flush_mini_batch(); }));
   }
   return Status::success();
 }
@@ -284,14 +287,14 @@ std::vector<size_t> OperatorGraph::bytes() const {
 
 Status OperatorGraph::end_inputs() const {
   for (const auto& [table, source] : sources_) {
-    RETURN_IF_ERROR(source->advance(0, kernel::kEndOfTime));
+    RETURN_IF_ERROR(source->advance_watermark(0, kernel::kEndOfTime));
   }
   return Status::success();
 }
 
-Status OperatorGraph::begin() const {
+Status OperatorGraph::run_static_queries() const {
   for (Operator* const query : static_operators_) {
-    RETURN_IF_ERROR(query->advance(0, kernel::kEndOfTime));
+    RETURN_IF_ERROR(query->advance_watermark(0, kernel::kEndOfTime));
   }
   return Status::success();
 }
@@ -327,10 +330,10 @@ Result<kernel::SnapshotSerializer> OperatorGraph::snapshot(SnapshotScope scope) 
   for (const auto& op : operators_) {
     auto state = op->save(scope);
     RETURN_IF_ERROR(state);
-    std::string time;
-    Writer writer(time);
+    std::string watermarks;
+    Writer writer(watermarks);
     op->save_watermarks(writer);
-    saved.push_back({std::move(time), std::move(*state)});
+    saved.push_back({std::move(watermarks), std::move(*state)});
   }
   return kernel::SnapshotSerializer([saved = std::move(saved)] { return encode_operators(saved); });
 }
@@ -350,15 +353,15 @@ Result<std::string> OperatorGraph::save_and_clear() const {
 }
 
 Status OperatorGraph::restore(const std::vector<std::string_view>& states) {
-  const auto found = read_states(states, operators_.size());
-  RETURN_IF_ERROR(found);
-  for (size_t i = 0; i < found->size() && !states.empty(); ++i) {
-    const RestoredOperator& op = (*found)[i];
-    Reader time(op.watermarks);
-    operators_[i]->restore_watermarks(time);
+  const auto restored_operators = read_states(states, operators_.size());
+  RETURN_IF_ERROR(restored_operators);
+  for (size_t i = 0; i < restored_operators->size() && !states.empty(); ++i) {
+    const RestoredOperator& op = (*restored_operators)[i];
+    Reader watermark_reader(op.watermarks);
+    operators_[i]->restore_watermarks(watermark_reader);
     if (!op.state.values.empty() || !op.state.sections.empty()) {
       Operator& restored = *operators_[i];
-      RETURN_IF_ERROR(restored.measured([&] { return restored.restore(op.state); }));
+      RETURN_IF_ERROR(restored.run_timed([&] { return restored.restore(op.state); }));
     }
   }
   return Status::success();
@@ -366,17 +369,17 @@ Status OperatorGraph::restore(const std::vector<std::string_view>& states) {
 
 Result<std::string> OperatorGraph::compact_states(
     const std::vector<std::string_view>& states) const {
-  const auto found = read_states(states, operators_.size());
-  RETURN_IF_ERROR(found);
+  const auto restored_operators = read_states(states, operators_.size());
+  RETURN_IF_ERROR(restored_operators);
   std::vector<SavedOperator> compacted;
-  for (size_t i = 0; i < found->size(); ++i) {
-    const RestoredOperator& op = (*found)[i];
+  for (size_t i = 0; i < restored_operators->size(); ++i) {
+    const RestoredOperator& op = (*restored_operators)[i];
     SavedOperator& result = compacted.emplace_back();
     result.watermarks = op.watermarks;
     result.state.values = op.state.values;
     for (const auto& [section, snapshots] : op.state.sections) {
-      // The lambda captures pointers into `found`, which outlives the call of encode_operators()
-      // below.
+      // The lambda captures pointers into `restored_operators`, which outlives the call of
+      // encode_operators() below.
       result.state.sections[section] = [this, i, key = &section, section_snapshots = &snapshots] {
         return operators_[i]->compact_snapshots(*key, *section_snapshots);
       };

@@ -25,7 +25,9 @@ class OperatorGraph {
   void connect_output(Operator& source) const { operators_.back()->connect(source, 0); }
 
   // Makes the operator of a plan node record its work as `step`.
-  void watch(size_t node, Activity::Step step) const { operators_[node]->watch(step); }
+  void track_activity(size_t node, Activity::Step step) const {
+    operators_[node]->track_activity(step);
+  }
 
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;
@@ -38,18 +40,18 @@ class OperatorGraph {
   // Each of the next six functions calls the Operator method of the same name on all operators.
   [[nodiscard]] bool has_pending_output() const;
   [[nodiscard]] bool delays_checkpoint() const;
-  [[nodiscard]] Status catch_up() const;
+  [[nodiscard]] Status emit_pending_output() const;
   [[nodiscard]] Status flush_deferred() const;
-  [[nodiscard]] Status update() const;
+  [[nodiscard]] Status flush_mini_batch() const;
   [[nodiscard]] bool is_full() const;
   // Returns true if the query has emitted all its rows. With a LIMIT, that can happen before its
   // sources end.
-  [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
+  [[nodiscard]] bool is_done() const { return operators_[last_non_map_index_]->is_done(); }
   // Returns the memory usage of each operator, indexed by plan node.
   [[nodiscard]] std::vector<size_t> bytes() const;
   // Runs the queries that read no stream, only ordinary tables. Such a query emits all its rows at
   // once. After a restore, a query that had already run emits nothing.
-  [[nodiscard]] Status begin() const;
+  [[nodiscard]] Status run_static_queries() const;
   // Signals the end of input to all sources.
   [[nodiscard]] Status end_inputs() const;
 
@@ -77,7 +79,7 @@ class OperatorGraph {
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
   std::vector<Operator*> static_operators_;
-  size_t last_ = 0;  // index of the last operator before the final projections
+  size_t last_non_map_index_ = 0;  // index of the last operator before the final projections
 };
 
 }  // namespace quorate::stream

@@ -27,7 +27,7 @@ Status append(const kernel::RowBuffer& rows, kernel::RowBuffer& target) {
 
 Status JoinOperator::push(size_t input, Batch& batch) {
   rows_since_run_ += batch.rows();
-  if (!node_.is_interval) {
+  if (!node_.is_interval_join) {
     // Stored rows expire by event time, and NULL counts as the earliest possible time.
     // evict_expired() will therefore discard such rows early, so count them as lost.
     if (!node_.buffers_left && windows_[input].size > 0) {
@@ -44,12 +44,12 @@ Status JoinOperator::push(size_t input, Batch& batch) {
       rows.push_back(row);
     }
   }
-  if (node_.counts_late) {
+  if (node_.counts_late_rows) {
     late_rows_ += times.size() - rows.size();
   }
   Status status;
-  kernel::pick(batch, std::move(rows),
-               [&](Batch& subset) { status = pending_[input].push(subset); });
+  kernel::select_rows(batch, std::move(rows),
+                      [&](Batch& subset) { status = pending_[input].push(subset); });
   return status;
 }
 
@@ -57,7 +57,7 @@ Status JoinOperator::on_watermark(Time time) {
   const bool is_full =
       rows_since_run_ >= std::max(kWaitingRowsMax, stored_[0].count() + stored_[1].count());
   const bool is_idle = pending_[0].count() + pending_[1].count() == 0;
-  if (time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_) {
+  if (time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_run_at_) {
     return join();
   }
   return Status::success();
@@ -79,7 +79,7 @@ Status JoinOperator::join() {
   }
   RETURN_IF_ERROR(evict_expired());
   const auto end = Clock::now();
-  next_ = end + kJoinPauseFactor * (end - begin);
+  next_run_at_ = end + kJoinPauseFactor * (end - begin);
   return Status::success();
 }
 
@@ -109,17 +109,17 @@ Status JoinOperator::join_behind_watermark() {
   RETURN_IF_ERROR(append(pending_[1], stored_[1]));
   pending_[1].clear();
   std::vector<kernel::RowBuffer> ready = query_->make_inputs();
-  RETURN_IF_ERROR(
-      move_rows_before(minus_delay(current_watermark(), node_.delay), 0, pending_[0], ready[0]));
+  RETURN_IF_ERROR(move_rows_before(minus_delay(current_watermark(), node_.watermark_delay), 0,
+                                   pending_[0], ready[0]));
   if (!node_.versions_query || ready[0].count() == 0) {
     return run(ready[0], stored_[1]);
   }
-  const auto right = versions();
+  const auto right = compute_row_versions();
   RETURN_IF_ERROR(right);
   return run(ready[0], *right);
 }
 
-Result<kernel::RowBuffer> JoinOperator::versions() const {
+Result<kernel::RowBuffer> JoinOperator::compute_row_versions() const {
   kernel::RowBuffer changes = std::move(node_.versions_query->make_inputs().front());
   RETURN_IF_ERROR(stored_[1].for_each([&](Batch& batch) {
     return kernel::with_row_numbers(batch, static_cast<int64_t>(changes.count()),
@@ -132,7 +132,7 @@ Result<kernel::RowBuffer> JoinOperator::versions() const {
 }
 
 Status JoinOperator::move_rows_before(Time time, size_t side, kernel::RowBuffer& rows,
-                                      kernel::RowBuffer& before) const {
+                                      kernel::RowBuffer& older_rows) const {
   return rows.remove(
       [&](const Batch& batch) {
         std::vector<uint32_t> old;
@@ -144,7 +144,7 @@ Status JoinOperator::move_rows_before(Time time, size_t side, kernel::RowBuffer&
         }
         return old;
       },
-      before);
+      older_rows);
 }
 
 // Discards the rows that have exceeded their retention. This scans all rows, so it only runs after
@@ -158,36 +158,37 @@ Status JoinOperator::evict_expired() {
          current_watermark() - retention < evicted_until_[side] + retention / 4)) {
       continue;
     }
-    std::vector<kernel::RowBuffer> old = query_->make_inputs();
+    std::vector<kernel::RowBuffer> expired_rows = query_->make_inputs();
     evicted_until_[side] = current_watermark() - retention;
     if (side == 1 && node_.versions_query) {
       // In a temporal join, a version of a right row stays valid until the next version. So keep
       // each key's newest expired version. Store it before the unexpired versions, to preserve time
       // order.
-      auto recent = versions();
+      auto recent = compute_row_versions();
       RETURN_IF_ERROR(recent);
-      RETURN_IF_ERROR(move_rows_before(evicted_until_[side], side, *recent, old[side]));
+      RETURN_IF_ERROR(move_rows_before(evicted_until_[side], side, *recent, expired_rows[side]));
       stored_[side].clear();
-      RETURN_IF_ERROR(keep_newest(old[side]));
+      RETURN_IF_ERROR(keep_newest_per_key(expired_rows[side]));
       return append(*recent, stored_[side]);
     }
-    RETURN_IF_ERROR(move_rows_before(evicted_until_[side], side, stored_[side], old[side]));
+    RETURN_IF_ERROR(
+        move_rows_before(evicted_until_[side], side, stored_[side], expired_rows[side]));
     if (side == 1 && node_.newest_rows_query) {
-      RETURN_IF_ERROR(keep_newest(old[side]));
+      RETURN_IF_ERROR(keep_newest_per_key(expired_rows[side]));
     }
   }
   return Status::success();
 }
 
-Status JoinOperator::keep_newest(const kernel::RowBuffer& old) {
-  if (old.count() == 0) {
+Status JoinOperator::keep_newest_per_key(const kernel::RowBuffer& expired_rows) {
+  if (expired_rows.count() == 0) {
     return Status::success();
   }
-  std::vector<kernel::RowBuffer> keyed = node_.newest_rows_query->make_inputs();
-  RETURN_IF_ERROR(old.for_each([&](Batch& batch) {
-    return node_.map->push(batch, [&](Batch& rows) { return keyed.front().push(rows); });
+  std::vector<kernel::RowBuffer> rows_with_keys = node_.newest_rows_query->make_inputs();
+  RETURN_IF_ERROR(expired_rows.for_each([&](Batch& batch) {
+    return node_.map->push(batch, [&](Batch& rows) { return rows_with_keys.front().push(rows); });
   }));
-  return node_.newest_rows_query->run({&keyed.front()},
+  return node_.newest_rows_query->run({&rows_with_keys.front()},
                                       [this](Batch& rows) { return stored_[1].push(rows); });
 }
 
@@ -225,15 +226,15 @@ Status JoinOperator::restore(const RestoredState& state) {
 }
 
 Status LookupOperator::push(size_t, Batch& batch) {
-  const auto keep = [this](Batch& rows) { return rows_.front().push(rows); };
+  const auto buffer_rows = [this](Batch& rows) { return rows_.front().push(rows); };
   const auto first = static_cast<int64_t>(rows_.front().count());
   if (is_ordered_) {
-    RETURN_IF_ERROR(kernel::with_row_numbers(batch, first, keep));
+    RETURN_IF_ERROR(kernel::with_row_numbers(batch, first, buffer_rows));
   } else {
-    RETURN_IF_ERROR(keep(batch));
+    RETURN_IF_ERROR(buffer_rows(batch));
   }
   const bool is_due = is_volatile_ || rows_.front().count() >= kLookupRowsMax ||
-                      std::chrono::steady_clock::now() >= next_;
+                      std::chrono::steady_clock::now() >= next_run_at_;
   if (!is_due) {
     return Status::success();
   }
@@ -275,7 +276,7 @@ Status LookupOperator::run() {
   RETURN_IF_ERROR(query_->run({&rows_.front()}, [this](Batch& rows) { return emit(rows); }));
   rows_.front().clear();
   const auto end = std::chrono::steady_clock::now();
-  next_ = end + kJoinPauseFactor * (end - begin);
+  next_run_at_ = end + kJoinPauseFactor * (end - begin);
   return Status::success();
 }
 

@@ -33,7 +33,7 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status flush_deferred() override;
   // Buffered rows are normally joined when the watermark advances. If the inputs have no watermark,
   // this periodic call joins the rows, which would otherwise wait until the source becomes idle.
-  [[nodiscard]] Status update() override {
+  [[nodiscard]] Status flush_mini_batch() override {
     if (current_watermark() != kernel::kBeginOfTime) {
       return Status::success();
     }
@@ -62,7 +62,7 @@ class JoinOperator final : public Operator {
   // Holds back the output watermark while rows are buffered here. If the watermark ran ahead, a
   // downstream join could discard stored rows that the buffered rows still have to match.
   [[nodiscard]] Time output_watermark() const override {
-    return minus_delay(joined_until_, node_.delay);
+    return minus_delay(joined_until_, node_.watermark_delay);
   }
   [[nodiscard]] static Time minus_delay(Time time, Time length) {
     if (time == kernel::kBeginOfTime || time == kernel::kEndOfTime) {
@@ -74,16 +74,16 @@ class JoinOperator final : public Operator {
   [[nodiscard]] Status join_pending();
   [[nodiscard]] Status join_behind_watermark();
   [[nodiscard]] Status run(const kernel::RowBuffer& left, const kernel::RowBuffer& right);
-  // Moves the rows of this side that are older than `time` from `rows` to `before`.
+  // Moves the rows of this side that are older than `time` from `rows` to `older_rows`.
   [[nodiscard]] Status move_rows_before(Time time, size_t side, kernel::RowBuffer& rows,
-                                        kernel::RowBuffer& before) const;
+                                        kernel::RowBuffer& older_rows) const;
   // A temporal join matches each left row with the version of the right row that was valid at the
   // time. Returns these versions, computed from the stored changes of the right table.
-  [[nodiscard]] Result<kernel::RowBuffer> versions() const;
+  [[nodiscard]] Result<kernel::RowBuffer> compute_row_versions() const;
   [[nodiscard]] Status evict_expired();
-  // For an ASOF join: `old` holds the expired rows of the right input. The newest row of each key
-  // goes back into the state, because future left rows can still match that row.
-  [[nodiscard]] Status keep_newest(const kernel::RowBuffer& old);
+  // For an ASOF join: `expired_rows` holds the expired rows of the right input. The newest row of
+  // each key goes back into the state, because future left rows can still match that row.
+  [[nodiscard]] Status keep_newest_per_key(const kernel::RowBuffer& expired_rows);
 
   const kernel::PlanNode& node_;
   const std::shared_ptr<kernel::WindowQuery> query_;
@@ -93,7 +93,7 @@ class JoinOperator final : public Operator {
   std::vector<kernel::RowBuffer> pending_;  // by side: rows that have not been joined yet
   std::vector<Time> evicted_until_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_until_ = kernel::kBeginOfTime;
-  Clock::time_point next_;
+  Clock::time_point next_run_at_;
   size_t rows_since_run_ = 0;  // rows since the last run
 };
 
@@ -113,7 +113,7 @@ class LookupOperator final : public Operator {
         rows_(query_->make_inputs()) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status flush_deferred() override;
-  [[nodiscard]] Status update() override { return flush_deferred(); }
+  [[nodiscard]] Status flush_mini_batch() override { return flush_deferred(); }
   [[nodiscard]] Status end_window(Time end) override;
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
 
@@ -128,7 +128,7 @@ class LookupOperator final : public Operator {
   const Time granularity_;
   std::vector<kernel::RowBuffer> rows_;
   Time output_watermark_ = kernel::kBeginOfTime;
-  std::chrono::steady_clock::time_point next_;
+  std::chrono::steady_clock::time_point next_run_at_;
 };
 
 }  // namespace quorate::stream

@@ -25,16 +25,16 @@ Status KeyedFunctionOperator::process_round() {
   }
   const auto begin = std::chrono::steady_clock::now();
   Rows rows;
-  list_rows(ready, rows);
-  size_t left = rows.size();
+  append_row_views(ready, rows);
+  size_t rows_left = rows.size();
   const auto process_batch = [&](Batch& batch) {
-    left -= batch.rows();
+    rows_left -= batch.rows();
     const auto arguments = kernel::encode_arguments(batch, batch.columns() - 1);
     RETURN_IF_ERROR(arguments);
-    return process(*arguments, left == 0 ? current_watermark() : batch.times(0).back());
+    return process(*arguments, rows_left == 0 ? current_watermark() : batch.times(0).back());
   };
   RETURN_IF_ERROR(node_.codecs[0].decode(rows, process_batch));
-  if (next_due_ < current_watermark()) {
+  if (next_timer_at_ < current_watermark()) {
     RETURN_IF_ERROR(process({}, current_watermark()));
   }
   per_row_time_ = std::chrono::steady_clock::now() - begin;
@@ -42,7 +42,7 @@ Status KeyedFunctionOperator::process_round() {
 }
 
 Status KeyedFunctionOperator::start() {
-  call_ = node_.start_function();
+  call_ = node_.function_factory();
   std::string request;
   Writer writer(request);
   writer.u8(static_cast<uint8_t>(KeyedRequest::kRestore));
@@ -51,9 +51,9 @@ Status KeyedFunctionOperator::start() {
     writer.u32(static_cast<uint32_t>(entry.records.size()));
     writer.raw(entry.records);
   }
-  RETURN_IF_ERROR(exchange(request));
+  RETURN_IF_ERROR(send_request(request));
   // The response cannot tell when keys expire, because only the next request has the TTL.
-  next_due_ = kernel::kBeginOfTime;
+  next_timer_at_ = kernel::kBeginOfTime;
   return Status::success();
 }
 
@@ -64,14 +64,14 @@ Status KeyedFunctionOperator::process(std::string_view arguments, Time until) {
   writer.u64(static_cast<uint64_t>(until));
   writer.u64(static_cast<uint64_t>(node_.ttls[0]));
   writer.raw(arguments);
-  return exchange(request);
+  return send_request(request);
 }
 
-Status KeyedFunctionOperator::exchange(std::string_view request) {
+Status KeyedFunctionOperator::send_request(std::string_view request) {
   const auto response = call_(request);
   RETURN_IF_ERROR(response);
   Reader reader(*response);
-  next_due_ = static_cast<Time>(reader.u64());
+  next_timer_at_ = static_cast<Time>(reader.u64());
   for (uint32_t left = reader.u32(); left > 0 && reader.ok(); --left) {
     const uint64_t id = reader.u64();
     stored_[0].replace(id, reader.raw(reader.u32()), current_watermark());
@@ -79,7 +79,7 @@ Status KeyedFunctionOperator::exchange(std::string_view request) {
   if (!reader.ok()) {
     return Status(Code::kUnavailable, "cannot decode the state of a Python function");
   }
-  return kernel::decode_results(node_.result, reader.rest(),
+  return kernel::decode_results(node_.result_codec, reader.rest(),
                                 [this](Batch& rows) { return emit(rows); });
 }
 

@@ -29,10 +29,10 @@ class KeyedFunctionOperator final : public EventTimeOperator {
   // Starts the function's process, and sends it the state of a checkpoint.
   [[nodiscard]] Status start();
   [[nodiscard]] Status process(std::string_view arguments, Time until);
-  [[nodiscard]] Status exchange(std::string_view request);
+  [[nodiscard]] Status send_request(std::string_view request);
 
-  kernel::ExternalFunctions::Call call_;  // empty until start()
-  Time next_due_ = kernel::kEndOfTime;    // the function has no work before this time, but rows
+  kernel::ExternalFunctions::Call call_;     // empty until start()
+  Time next_timer_at_ = kernel::kEndOfTime;  // the function has no work before this time, but rows
 };
 
 }  // namespace quorate::stream

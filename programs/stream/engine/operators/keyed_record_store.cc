@@ -23,7 +23,7 @@ void KeyedRecordStore::append(uint64_t hash, std::string_view records, kernel::T
   log_edit(EditKind::kAppend, hash, records, time);
   KeyRecords& partition = find_or_add(hash);
   partition.records += records;
-  partition.time = time;
+  partition.changed_at = time;
   record_bytes_ += records.size();
 }
 
@@ -38,11 +38,11 @@ void KeyedRecordStore::replace(uint64_t hash, std::string_view records, kernel::
 }
 
 KeyedRecordStore::KeyRecords& KeyedRecordStore::find_or_add(uint64_t hash) {
-  const size_t position = index_.insert(hash, list_.size());
-  if (position == list_.size()) {
-    return list_.emplace_back(hash, KeyRecords()).second;
+  const size_t position = index_.insert(hash, partitions_.size());
+  if (position == partitions_.size()) {
+    return partitions_.emplace_back(hash, KeyRecords()).second;
   }
-  return list_[position].second;
+  return partitions_[position].second;
 }
 
 void KeyedRecordStore::set(uint64_t hash, std::string_view records, kernel::Time time) {
@@ -51,14 +51,14 @@ void KeyedRecordStore::set(uint64_t hash, std::string_view records, kernel::Time
   if (records.empty()) {
     // Remove the partition by moving the last one into its place.
     const size_t position = index_.find(hash);
-    index_.set_position(list_.back().first, position);
+    index_.set_position(partitions_.back().first, position);
     index_.erase(hash);
-    std::swap(list_[position], list_.back());
-    list_.pop_back();
+    std::swap(partitions_[position], partitions_.back());
+    partitions_.pop_back();
     return;
   }
   partition.records = records;
-  partition.time = time;
+  partition.changed_at = time;
   if (partition.records.capacity() > 4 * records.size()) {
     shrink_to_fit(partition.records);
   }
@@ -125,15 +125,17 @@ size_t KeyedRecordStore::tombstone_bytes(uint64_t hash) const {
   return tombstones->second.records.size();
 }
 
-KeyedRecordStore::List KeyedRecordStore::drain() { return std::exchange(*this, {}).list_; }
+KeyedRecordStore::KeyRecordsList KeyedRecordStore::drain() {
+  return std::exchange(*this, {}).partitions_;
+}
 
-std::vector<uint64_t> KeyedRecordStore::idle_since(kernel::Time time, kernel::Time now) {
+std::vector<uint64_t> KeyedRecordStore::find_idle_keys(kernel::Time time, kernel::Time now) {
   std::vector<uint64_t> idle;
-  for (auto& [hash, partition] : list_) {
-    if (partition.time == kernel::kBeginOfTime) {
-      partition.time = now;
+  for (auto& [hash, partition] : partitions_) {
+    if (partition.changed_at == kernel::kBeginOfTime) {
+      partition.changed_at = now;
     }
-    if (partition.time < time) {
+    if (partition.changed_at < time) {
       idle.push_back(hash);
     }
   }
@@ -145,7 +147,7 @@ std::string_view KeyedRecordStore::find(uint64_t hash) const {
   if (position == HashIndex::kNone) {
     return {};
   }
-  return list_[position].second.records;
+  return partitions_[position].second.records;
 }
 
 void KeyedRecordStore::prefetch(const std::vector<uint64_t>& hashes) const {
@@ -155,7 +157,7 @@ void KeyedRecordStore::prefetch(const std::vector<uint64_t>& hashes) const {
   std::vector<const KeyRecords*> found;
   for (const uint64_t hash : hashes) {
     if (const size_t position = index_.find(hash); position != HashIndex::kNone) {
-      __builtin_prefetch(found.emplace_back(&list_[position].second));
+      __builtin_prefetch(found.emplace_back(&partitions_[position].second));
     }
   }
   for (const KeyRecords* const partition : found) {
@@ -169,12 +171,12 @@ size_t KeyedRecordStore::bytes() const {
   for (const auto& [hash, tombstones] : tombstones_) {
     bytes += tombstones.records.size() + tombstones.counts.bytes();
   }
-  return bytes + list_.size() * (sizeof(List::value_type) + kBytesPerAllocation) + index_.bytes() +
-         edit_log_.size();
+  return bytes + partitions_.size() * (sizeof(KeyRecordsList::value_type) + kBytesPerAllocation) +
+         index_.bytes() + edit_log_.size();
 }
 
-void KeyedRecordStore::write(EditKind edit, uint64_t hash, std::string_view records,
-                             kernel::Time time, std::string& out) {
+void KeyedRecordStore::encode_edit(EditKind edit, uint64_t hash, std::string_view records,
+                                   kernel::Time time, std::string& out) {
   Writer writer(out);
   writer.u8(static_cast<uint8_t>(edit));
   writer.u64(hash);
@@ -185,7 +187,7 @@ void KeyedRecordStore::write(EditKind edit, uint64_t hash, std::string_view reco
 void KeyedRecordStore::log_edit(EditKind edit, uint64_t hash, std::string_view records,
                                 kernel::Time time) {
   if (!needs_full_snapshot_) {
-    write(edit, hash, records, time, edit_log_);
+    encode_edit(edit, hash, records, time, edit_log_);
   }
 }
 
@@ -195,13 +197,13 @@ kernel::SnapshotSerializer KeyedRecordStore::snapshot(kernel::SnapshotScope scop
   auto bytes = std::make_shared<std::string>(std::exchange(edit_log_, {}));
   if (is_full && scope != kernel::SnapshotScope::kNothing) {
     bytes->clear();
-    bytes->reserve(record_bytes_ + list_.size() * kBytesPerEdit);
-    for (const auto& [hash, partition] : list_) {
-      write(EditKind::kAppend, hash, partition.records, partition.time, *bytes);
+    bytes->reserve(record_bytes_ + partitions_.size() * kBytesPerEdit);
+    for (const auto& [hash, partition] : partitions_) {
+      encode_edit(EditKind::kAppend, hash, partition.records, partition.changed_at, *bytes);
     }
     for (const auto& [hash, tombstones] : tombstones_) {
-      write(EditKind::kRemove, hash, tombstones.records, list_[index_.find(hash)].second.time,
-            *bytes);
+      encode_edit(EditKind::kRemove, hash, tombstones.records,
+                  partitions_[index_.find(hash)].second.changed_at, *bytes);
     }
   }
   return [is_full, bytes]() -> Result<std::string> {
@@ -214,13 +216,13 @@ kernel::SnapshotSerializer KeyedRecordStore::snapshot(kernel::SnapshotScope scop
 // order. Only removals are deferred and applied together, to avoid scanning a partition once per
 // removal.
 Status KeyedRecordStore::import(const kernel::SnapshotChain& chain) {
-  KeyedRecordStore found;
+  KeyedRecordStore imported;
   std::unordered_map<uint64_t, std::string> removed;
   bool is_valid = true;
-  for (const std::string_view piece : chain) {
-    Reader reader(piece);
+  for (const std::string_view snapshot_bytes : chain) {
+    Reader reader(snapshot_bytes);
     if (reader.boolean()) {
-      found = {};
+      imported = {};
       removed.clear();
     }
     while (reader.remaining() > 0) {
@@ -230,28 +232,28 @@ Status KeyedRecordStore::import(const kernel::SnapshotChain& chain) {
       const std::string_view records = reader.bytes();
       if (edit == EditKind::kReplace) {
         removed.erase(hash);
-        found.replace(hash, records, time);
+        imported.replace(hash, records, time);
       } else if (edit == EditKind::kRemove) {
         removed[hash] += records;
       }
-      found.append(hash, edit == EditKind::kAppend ? records : std::string_view(), time);
+      imported.append(hash, edit == EditKind::kAppend ? records : std::string_view(), time);
     }
     is_valid &= reader.ok();
   }
   for (const auto& [hash, records] : removed) {
-    const size_t position = found.index_.find(hash);
+    const size_t position = imported.index_.find(hash);
     is_valid &= position != HashIndex::kNone &&
-                found.remove(hash, records, found.list_[position].second.time);
+                imported.remove(hash, records, imported.partitions_[position].second.changed_at);
   }
   if (!is_valid) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
   }
   if (needs_full_snapshot_ && empty()) {
-    *this = std::move(found);
+    *this = std::move(imported);
     return Status::success();
   }
-  for (const auto& [hash, partition] : found.list_) {
-    append(hash, partition.records, partition.time);
+  for (const auto& [hash, partition] : imported.partitions_) {
+    append(hash, partition.records, partition.changed_at);
   }
   return Status::success();
 }

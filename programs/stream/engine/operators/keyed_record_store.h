@@ -96,18 +96,18 @@ void for_each_record(std::string_view records, const Visit& visit) {
 }
 
 // Adds views of the records to the list.
-inline void list_records(std::string_view records, std::vector<std::string_view>& list) {
+inline void append_record_views(std::string_view records, std::vector<std::string_view>& list) {
   for_each_record(records, [&list](std::string_view record) { list.push_back(record); });
 }
 
 class KeyedRecordStore {
  public:
   struct KeyRecords {
-    std::string records;                       // never empty
-    kernel::Time time = kernel::kBeginOfTime;  // watermark at the last edit
+    std::string records;                             // never empty
+    kernel::Time changed_at = kernel::kBeginOfTime;  // watermark at the last edit
   };
   // The partitions, each with its hash. They stay in insertion order until one is removed.
-  using List = std::vector<std::pair<uint64_t, KeyRecords>>;
+  using KeyRecordsList = std::vector<std::pair<uint64_t, KeyRecords>>;
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
   // Replaces the records of a partition. If `records` is empty, the partition is removed. REQUIRES:
@@ -120,11 +120,11 @@ class KeyedRecordStore {
   // once, but find() and all() still return them until the next remove() for this hash.
   [[nodiscard]] bool remove_lazily(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes and returns all partitions.
-  [[nodiscard]] List drain();
+  [[nodiscard]] KeyRecordsList drain();
   // Returns the hashes of the partitions that have not changed since the watermark reached `time`.
   // A partition that was last changed before the first watermark has no time of change, so this
   // call first sets that time to `now`.
-  [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
+  [[nodiscard]] std::vector<uint64_t> find_idle_keys(kernel::Time time, kernel::Time now);
 
   [[nodiscard]] kernel::SnapshotSerializer snapshot(kernel::SnapshotScope scope);
   // Replays the snapshots in `chain`, and adds the resulting records to the current ones.
@@ -138,8 +138,8 @@ class KeyedRecordStore {
   [[nodiscard]] size_t tombstone_bytes(uint64_t hash) const;
   // Prefetches these partitions, so that their cache misses overlap.
   void prefetch(const std::vector<uint64_t>& hashes) const;
-  [[nodiscard]] const List& all() const { return list_; }
-  [[nodiscard]] bool empty() const { return list_.empty(); }
+  [[nodiscard]] const KeyRecordsList& all() const { return partitions_; }
+  [[nodiscard]] bool empty() const { return partitions_.empty(); }
   [[nodiscard]] size_t bytes() const;
 
  private:
@@ -152,13 +152,13 @@ class KeyedRecordStore {
     size_t counted_bytes = 0;  // the records after this offset are not yet in `counts`
   };
 
-  static void write(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time,
-                    std::string& out);
+  static void encode_edit(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time,
+                          std::string& out);
   void log_edit(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time);
   KeyRecords& find_or_add(uint64_t hash);
   void set(uint64_t hash, std::string_view records, kernel::Time time);
 
-  List list_;
+  KeyRecordsList partitions_;
   HashIndex index_;
   std::unordered_map<uint64_t, Tombstones> tombstones_;
   size_t record_bytes_ = 0;

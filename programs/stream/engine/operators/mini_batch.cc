@@ -46,8 +46,8 @@ std::vector<std::string_view> RowDelta::rows(bool are_retractions) const {
 
 Status MiniBatchOperator::push(size_t input, Batch& batch) {
   const kernel::RowCodec& codec = node_.codecs[input];
-  const std::vector<uint64_t> hashes = kernel::column_numbers(batch, codec.columns() - 1);
-  const std::vector<bool> retractions = kernel::column_flags(batch, codec.columns());
+  const std::vector<uint64_t> hashes = kernel::uint64_column_values(batch, codec.columns() - 1);
+  const std::vector<bool> retractions = kernel::bool_column_values(batch, codec.columns());
   return codec.encode(batch, [&](size_t row, std::string_view bytes) {
     buffer_row(input, hashes[row], retractions[row] ? "-" : "+", bytes);
   });
@@ -55,9 +55,9 @@ Status MiniBatchOperator::push(size_t input, Batch& batch) {
 
 void MiniBatchOperator::buffer_row(size_t input, uint64_t hash, std::string_view prefix,
                                    std::string_view row) {
-  record_.clear();
-  Writer(record_).varint(prefix.size() + row.size());
-  pending_[input].append(hash, record_.append(prefix).append(row), current_watermark());
+  record_buffer_.clear();
+  Writer(record_buffer_).varint(prefix.size() + row.size());
+  pending_[input].append(hash, record_buffer_.append(prefix).append(row), current_watermark());
   ++buffered_rows_;
 }
 
@@ -69,11 +69,12 @@ MiniBatchOperator::KeyDelta MiniBatchOperator::split_changes(std::string_view re
   return changes;
 }
 
-Status MiniBatchOperator::apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
-                                bool is_lazy) {
+Status MiniBatchOperator::apply_delta(const KeyDelta& changes, uint64_t hash,
+                                      KeyedRecordStore& store, bool removes_lazily) {
   store.append(hash, changes.added, current_watermark());
-  const bool has_all = is_lazy ? store.remove_lazily(hash, changes.removed, current_watermark())
-                               : store.remove(hash, changes.removed, current_watermark());
+  const bool has_all = removes_lazily
+                           ? store.remove_lazily(hash, changes.removed, current_watermark())
+                           : store.remove(hash, changes.removed, current_watermark());
   if (!has_all) {
     return Status(Code::kInvalidArgument,
                   "cannot find the row to update: this query uses a function or a non-streaming "
@@ -82,20 +83,22 @@ Status MiniBatchOperator::apply(const KeyDelta& changes, uint64_t hash, KeyedRec
   return Status::success();
 }
 
-std::vector<uint64_t> MiniBatchOperator::expired_keys(size_t store_index, Time ttl) {
+std::vector<uint64_t> MiniBatchOperator::expired_keys(size_t state_store_index, Time ttl) {
   if (ttl == 0 || current_watermark() == kernel::kBeginOfTime ||
       current_watermark() == kernel::kEndOfTime) {
     return {};
   }
-  const auto [last_sweep, is_first] = last_sweep_.try_emplace(store_index, current_watermark());
+  const auto [last_sweep, is_first] =
+      last_sweep_.try_emplace(state_store_index, current_watermark());
   if (!is_first && current_watermark() - last_sweep->second <= ttl / kSweepsPerTtl) {
     return {};
   }
   last_sweep->second = current_watermark();
-  return stored_[store_index].idle_since(current_watermark() - ttl, current_watermark());
+  return stored_[state_store_index].find_idle_keys(current_watermark() - ttl, current_watermark());
 }
 
-Status MiniBatchOperator::run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit) {
+Status MiniBatchOperator::run_query(const std::vector<Rows>& inputs,
+                                    const kernel::BatchVisitor& visit) {
   std::vector<kernel::RowBuffer> decoded = node_.query->make_inputs();
   std::vector<const kernel::RowBuffer*> views;
   for (size_t input = 0; input < inputs.size(); ++input) {
@@ -117,9 +120,9 @@ Status MiniBatchOperator::emit_rows(const kernel::RowCodec& codec, const Rows& r
 
 Status MiniBatchOperator::emit_rows(const RowDelta& difference) {
   if (node_.is_updating) {
-    RETURN_IF_ERROR(emit_rows(node_.result, difference.rows(true), true));
+    RETURN_IF_ERROR(emit_rows(node_.result_codec, difference.rows(true), true));
   }
-  return emit_rows(node_.result, difference.rows(false), false);
+  return emit_rows(node_.result_codec, difference.rows(false), false);
 }
 
 bool MiniBatchOperator::is_full() const {
@@ -127,14 +130,14 @@ bool MiniBatchOperator::is_full() const {
 }
 
 Status MiniBatchOperator::on_watermark(Time time) {
-  const bool is_due = pending_.front().empty() || is_full() || Clock::now() >= next_;
+  const bool is_due = pending_.front().empty() || is_full() || Clock::now() >= next_round_at_;
   if (time == kernel::kEndOfTime || (!node_.is_updating && is_due)) {
     return run_mini_batch();
   }
   return Status::success();
 }
 
-Status MiniBatchOperator::update() {
+Status MiniBatchOperator::flush_mini_batch() {
   if (current_watermark() == kernel::kEndOfTime) {
     return Status::success();
   }
@@ -152,7 +155,7 @@ Status MiniBatchOperator::run_mini_batch() {
   is_first_round_ = false;
   output_watermark_ = current_watermark();
   const auto end = Clock::now();
-  next_ = end + kRoundPauseFactor * (end - begin - per_row_time_);
+  next_round_at_ = end + kRoundPauseFactor * (end - begin - per_row_time_);
   return Status::success();
 }
 

@@ -56,12 +56,12 @@ class MiniBatchOperator : public Operator {
   // last of which is the hash of the key. One extra BOOLEAN column must follow, which is true for a
   // retraction.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Status update() override;
+  [[nodiscard]] Status flush_mini_batch() override;
   [[nodiscard]] Status flush_deferred() override {
     if (node_.is_updating) {
       return Status::success();
     }
-    return update();
+    return flush_mini_batch();
   }
   [[nodiscard]] bool is_full() const override;
   [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
@@ -80,11 +80,11 @@ class MiniBatchOperator : public Operator {
   using Rows = std::vector<std::string_view>;
 
   // `node` is the operator's node in the query plan, and must outlive the operator.
-  MiniBatchOperator(const kernel::PlanNode& node, size_t store_index)
+  MiniBatchOperator(const kernel::PlanNode& node, size_t store_count)
       : Operator(node.inputs.size()),
         node_(node),
         pending_(node.inputs.size()),
-        stored_(store_index) {}
+        stored_(store_count) {}
 
   [[nodiscard]] virtual Status process_round() = 0;
 
@@ -93,13 +93,14 @@ class MiniBatchOperator : public Operator {
   void buffer_row(size_t input, uint64_t hash, std::string_view prefix, std::string_view row);
   // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
   [[nodiscard]] static KeyDelta split_changes(std::string_view records);
-  [[nodiscard]] Status apply(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
-                             bool is_lazy = false);
+  [[nodiscard]] Status apply_delta(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
+                                   bool removes_lazily = false);
   // Returns the key hashes in stored_[kept] that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
-  [[nodiscard]] std::vector<uint64_t> expired_keys(size_t store_index, Time ttl);
+  [[nodiscard]] std::vector<uint64_t> expired_keys(size_t state_store_index, Time ttl);
   // Runs this operator's query. inputs[i] holds the rows of input i.
-  [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit);
+  [[nodiscard]] Status run_query(const std::vector<Rows>& inputs,
+                                 const kernel::BatchVisitor& visit);
   [[nodiscard]] Status emit_rows(const kernel::RowCodec& codec, const Rows& rows,
                                  bool are_retractions);
   [[nodiscard]] Status emit_rows(const RowDelta& difference);
@@ -124,10 +125,10 @@ class MiniBatchOperator : public Operator {
   }
   [[nodiscard]] Status run_mini_batch();
 
-  Clock::time_point next_;
+  Clock::time_point next_round_at_;
   // For each table of stored rows in stored_, the event time of the last scan for expired keys.
   std::unordered_map<size_t, Time> last_sweep_;
-  std::string record_;
+  std::string record_buffer_;
 };
 
 }  // namespace quorate::stream

@@ -25,16 +25,16 @@ std::string truncated(std::string text) {
 
 void HotKeyCounter::add(const std::string& key, uint64_t rows) {
   total_ += rows;
-  if (const auto found = rows_.find(key); found != rows_.end()) {
+  if (const auto found = rows_by_key_.find(key); found != rows_by_key_.end()) {
     found->second += rows;
-  } else if (rows_.size() < kKeysMax) {
-    rows_.emplace(key, rows);
+  } else if (rows_by_key_.size() < kKeysMax) {
+    rows_by_key_.emplace(key, rows);
   }
 }
 
 void HotKeyCounter::add(const HotKeyCounter& other) {
   uint64_t counted = 0;
-  for (const auto& [key, rows] : other.rows_) {
+  for (const auto& [key, rows] : other.rows_by_key_) {
     add(key, rows);
     counted += rows;
   }
@@ -48,36 +48,36 @@ HotKeyCounter::HotKey HotKeyCounter::hottest() const {
     return {};
   }
   const auto hottest = std::max_element(
-      rows_.begin(), rows_.end(),
+      rows_by_key_.begin(), rows_by_key_.end(),
       [](const auto& left, const auto& right) { return left.second < right.second; });
   return {hottest->first, hottest->second * 100 / total_};
 }
 
-Status Operator::advance(size_t input, Time time) {
+Status Operator::advance_watermark(size_t input, Time time) {
   input_watermarks_[input] = std::max(input_watermarks_[input], time);
   const Time min_watermark = *std::min_element(input_watermarks_.begin(), input_watermarks_.end());
-  if (min_watermark <= now_) {
+  if (min_watermark <= current_watermark_) {
     return Status::success();
   }
-  now_ = min_watermark;
-  return measured([this] {
-    RETURN_IF_ERROR(on_watermark(now_));
+  current_watermark_ = min_watermark;
+  return run_timed([this] {
+    RETURN_IF_ERROR(on_watermark(current_watermark_));
     return emit_watermark(output_watermark());
   });
 }
 
-Status Operator::catch_up() {
-  return measured([this] {
-    RETURN_IF_ERROR(on_catch_up());
-    return emit_watermark(now_);
+Status Operator::emit_pending_output() {
+  return run_timed([this] {
+    RETURN_IF_ERROR(on_emit_pending_output());
+    return emit_watermark(current_watermark_);
   });
 }
 
 Status Operator::emit_watermark(Time time) {
   const auto begin = std::chrono::steady_clock::now();
-  for (const auto& [next, input] : next_) {
+  for (const auto& [next, input] : downstream_) {
     if (!has_pending_output()) {
-      RETURN_IF_ERROR(next->advance(input, time));
+      RETURN_IF_ERROR(next->advance_watermark(input, time));
     }
   }
   stats_.time -= std::chrono::steady_clock::now() - begin;
@@ -86,8 +86,8 @@ Status Operator::emit_watermark(Time time) {
 
 Status Operator::emit_window_end(Time end) {
   const auto begin = std::chrono::steady_clock::now();
-  for (const auto& [next, input] : next_) {
-    RETURN_IF_ERROR(next->measured([&, op = next] { return op->end_window(end); }));
+  for (const auto& [next, input] : downstream_) {
+    RETURN_IF_ERROR(next->run_timed([&, op = next] { return op->end_window(end); }));
   }
   stats_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
@@ -97,7 +97,7 @@ void Operator::save_watermarks(Writer& writer) const {
   for (const Time time : input_watermarks_) {
     writer.u64(static_cast<uint64_t>(time));
   }
-  writer.u64(static_cast<uint64_t>(now_));
+  writer.u64(static_cast<uint64_t>(current_watermark_));
   writer.varint(late_rows_);
   writer.varint(null_time_rows_);
 }
@@ -106,22 +106,22 @@ void Operator::restore_watermarks(Reader& reader) {
   for (Time& time : input_watermarks_) {
     time = std::max(time, static_cast<Time>(reader.u64()));
   }
-  now_ = std::max(now_, static_cast<Time>(reader.u64()));
+  current_watermark_ = std::max(current_watermark_, static_cast<Time>(reader.u64()));
   late_rows_ += reader.varint();
   null_time_rows_ += reader.varint();
 }
 
 Status Operator::receive(size_t input, Batch& batch) {
   stats_.rows += batch.rows();
-  return measured([&] { return push(input, batch); });
+  return run_timed([&] { return push(input, batch); });
 }
 
 Status Operator::emit(Batch& batch) {
   const auto begin = std::chrono::steady_clock::now();
-  for (const auto& [next, input] : next_) {
+  for (const auto& [next, input] : downstream_) {
     RETURN_IF_ERROR(next->receive(input, batch));
   }
-  // This operator's busy time is being measured around this call (see measured()). Subtract the
+  // This operator's busy time is being measured around this call (see run_timed()). Subtract the
   // time that the downstream operators took.
   stats_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();

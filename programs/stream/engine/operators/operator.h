@@ -41,7 +41,7 @@ class HotKeyCounter {
   // Only the first kKeysMax distinct keys are counted. A hot key is almost certainly among them.
   static constexpr size_t kKeysMax = 1'000;
   static constexpr uint64_t kSampledRowsMin = 50;
-  std::map<std::string, uint64_t> rows_;
+  std::map<std::string, uint64_t> rows_by_key_;
   uint64_t total_ = 0;
 };
 
@@ -54,10 +54,10 @@ class RowSampler {
  public:
   template <class Visit>
   void sample(size_t rows, const Visit& visit) {
-    for (; next_ < rows; next_ += next_gap()) {
-      visit(next_);
+    for (; next_sample_row_ < rows; next_sample_row_ += next_gap()) {
+      visit(next_sample_row_);
     }
-    next_ -= rows;
+    next_sample_row_ -= rows;
   }
 
  private:
@@ -66,7 +66,7 @@ class RowSampler {
     return 1 + (random_ >> 32) % 511;
   }
   uint64_t random_ = 1;
-  size_t next_ = 0;
+  size_t next_sample_row_ = 0;
 };
 
 using kernel::Batch;
@@ -110,10 +110,10 @@ class Operator {
   Operator& operator=(const Operator&) = delete;
 
   // Connects this operator's output to an input of `next`. `next` must outlive this operator.
-  void connect(Operator& next, size_t input) { next_.emplace_back(&next, input); }
+  void connect(Operator& next, size_t input) { downstream_.emplace_back(&next, input); }
 
   // Makes the operator record its work as `step`, so that a stall can be attributed to it.
-  void watch(Activity::Step step) { step_ = step; }
+  void track_activity(Activity::Step step) { step_ = step; }
   [[nodiscard]] const Activity::Step& step() const { return step_; }
 
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
@@ -121,7 +121,7 @@ class Operator {
   [[nodiscard]] Status receive(size_t input, Batch& batch);
   // Advances the watermark of an input to `time`. From now on, a row with an event time before
   // `time` is late. kEndOfTime signals the end of input.
-  [[nodiscard]] Status advance(size_t input, Time time);
+  [[nodiscard]] Status advance_watermark(size_t input, Time time);
 
   // Signals that the rows since the previous call are the complete output of one window. The
   // argument is the end of the window, or kEndOfTime for a result over the whole input. For session
@@ -134,19 +134,19 @@ class Operator {
   // True if save() would have to wait for another thread now.
   [[nodiscard]] virtual bool delays_checkpoint() const { return false; }
   // Does about a millisecond of the work that is outstanding while has_pending_output() is true.
-  [[nodiscard]] Status catch_up();
+  [[nodiscard]] Status emit_pending_output();
 
   // Processes rows that were buffered for efficiency. Called when the source has no rows available.
   [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
   // Processes the buffered rows as one micro-batch, and emits the changes to the result
   // (mini_batch.h).
-  [[nodiscard]] virtual Status update() { return Status::success(); }
-  // Returns true if so many rows are buffered that update() should be called now.
+  [[nodiscard]] virtual Status flush_mini_batch() { return Status::success(); }
+  // Returns true if so many rows are buffered that flush_mini_batch() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }
   // Returns true if the operator will emit no more rows, whatever its input.
   [[nodiscard]] virtual bool is_done() const {
-    return now_ == kernel::kEndOfTime && !has_pending_output();
+    return current_watermark_ == kernel::kEndOfTime && !has_pending_output();
   }
   // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
@@ -181,7 +181,7 @@ class Operator {
 
   // Runs `call` and adds its duration to this operator's load metrics (see take_stats()).
   template <class Call>
-  [[nodiscard]] Status measured(const Call& call) {
+  [[nodiscard]] Status run_timed(const Call& call) {
     const auto begin = std::chrono::steady_clock::now();
     Status status = step_.run(call);
     stats_.time += std::chrono::steady_clock::now() - begin;
@@ -196,29 +196,29 @@ class Operator {
   [[nodiscard]] uint64_t null_time_rows() const { return null_time_rows_; }
 
  protected:
-  void record_key(std::string key) { stats_.keys.add(truncated(std::move(key))); }
+  void record_sampled_key(std::string key) { stats_.keys.add(truncated(std::move(key))); }
   // Called when the lowest input watermark has advanced to `time`, before it is passed downstream.
   [[nodiscard]] virtual Status on_watermark(Time) { return Status::success(); }
-  [[nodiscard]] virtual Status on_catch_up() { return Status::success(); }
+  [[nodiscard]] virtual Status on_emit_pending_output() { return Status::success(); }
   // Returns the output watermark: all results before it have been emitted. Operators that defer
   // work override this.
-  [[nodiscard]] virtual Time output_watermark() const { return now_; }
+  [[nodiscard]] virtual Time output_watermark() const { return current_watermark_; }
   // Passes a watermark downstream, unless rows must still be emitted before it
   // (has_pending_output()).
   [[nodiscard]] Status emit_watermark(Time time);
   [[nodiscard]] Status emit_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
-  [[nodiscard]] Time current_watermark() const { return now_; }
+  [[nodiscard]] Time current_watermark() const { return current_watermark_; }
 
   uint64_t late_rows_ = 0;
   uint64_t null_time_rows_ = 0;
 
  private:
   std::vector<Time> input_watermarks_;  // watermark of each input
-  Time now_ = kernel::kBeginOfTime;
+  Time current_watermark_ = kernel::kBeginOfTime;
   OperatorStats stats_;
   Activity::Step step_;
-  std::vector<std::pair<Operator*, size_t>> next_;
+  std::vector<std::pair<Operator*, size_t>> downstream_;
 };
 
 // Returns the error for two result rows that have the same sink key.

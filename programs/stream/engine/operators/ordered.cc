@@ -11,23 +11,23 @@ Time time_of_record(std::string_view record) { return static_cast<Time>(Reader(r
 
 }  // namespace
 
-void EventTimeOperator::list_rows(std::string_view records, Rows& rows) {
+void EventTimeOperator::append_row_views(std::string_view records, Rows& rows) {
   for_each_record(
       records, [&rows](std::string_view record) { rows.push_back(record.substr(sizeof(Time))); });
 }
 
 Status EventTimeOperator::push(size_t, Batch& batch) {
   const kernel::RowCodec& codec = node_.codecs[0];
-  const std::vector<uint64_t> hashes = kernel::column_numbers(batch, codec.columns() - 1);
+  const std::vector<uint64_t> hashes = kernel::uint64_column_values(batch, codec.columns() - 1);
   const std::vector<Time> times = batch.times(node_.windows[0].column);
   return codec.encode(batch, [&](size_t row, std::string_view bytes) {
     if (times[row] == kernel::kBeginOfTime) {
       ++null_time_rows_;
-    } else if (times[row] + node_.delay < current_watermark()) {
+    } else if (times[row] + node_.watermark_delay < current_watermark()) {
       ++late_rows_;
     } else {
       std::string time;
-      Writer(time).u64(static_cast<uint64_t>(times[row] + node_.delay));
+      Writer(time).u64(static_cast<uint64_t>(times[row] + node_.watermark_delay));
       buffer_row(0, hashes[row], time, bytes);
     }
   });
@@ -35,21 +35,22 @@ Status EventTimeOperator::push(size_t, Batch& batch) {
 
 Status OverOperator::process_round() {
   std::vector<std::pair<uint64_t, std::string>> ready;
-  for (const auto& [hash, rows] :
-       current_watermark() > output_watermark_ ? pending_[0].drain() : KeyedRecordStore::List()) {
+  for (const auto& [hash, rows] : current_watermark() > output_watermark_
+                                      ? pending_[0].drain()
+                                      : KeyedRecordStore::KeyRecordsList()) {
     if (std::string records = take_ready(hash, rows.records); !records.empty()) {
       ready.emplace_back(hash, std::move(records));
     }
   }
   Rows rows;
   for (const auto& [hash, records] : ready) {
-    list_rows(stored_[0].find(hash), rows);
+    append_row_views(stored_[0].find(hash), rows);
   }
   // Window functions such as lag() need rows that were already emitted. Such rows get negative
   // positions, which tell the query to leave them out of its result.
   auto position = -static_cast<int64_t>(rows.size());
   for (const auto& [hash, records] : ready) {
-    list_rows(records, rows);
+    append_row_views(records, rows);
   }
   rows_last_round_ += static_cast<size_t>(-position);
   if (!rows.empty()) {
@@ -70,9 +71,10 @@ Status OverOperator::process_round() {
                          current_watermark());
     }
   }
-  const bool is_time_based = !retention.keeps_all && retention.first == 0 && retention.last == 0;
-  const Time ttl = node_.ttls[0] == 0 ? 0 : std::max(node_.ttls[0], retention.length);
-  for (const uint64_t hash : expired_keys(0, is_time_based ? retention.length : ttl)) {
+  const bool is_time_based =
+      !retention.keeps_all && retention.oldest_rows == 0 && retention.newest_rows == 0;
+  const Time ttl = node_.ttls[0] == 0 ? 0 : std::max(node_.ttls[0], retention.age_max);
+  for (const uint64_t hash : expired_keys(0, is_time_based ? retention.age_max : ttl)) {
     stored_[0].replace(hash, {}, current_watermark());
   }
   return Status::success();
@@ -91,7 +93,7 @@ Status EventTimeOperator::export_store(const KeyedRecordStore& store,
                                        const ExportRowsCallback& visit) const {
   Rows rows;
   for (const auto& [hash, partition] : store.all()) {
-    list_rows(partition.records, rows);
+    append_row_views(partition.records, rows);
   }
   return node_.codecs[0].decode(rows, visit);
 }
@@ -107,8 +109,8 @@ std::string EventTimeOperator::take_ready(uint64_t hash, std::string_view record
     }
   });
   pending_[0].append(hash, not_ready, current_watermark());
-  std::stable_sort(ready.begin(), ready.end(), [](std::string_view left, std::string_view other) {
-    return time_of_record(left) < time_of_record(other);
+  std::stable_sort(ready.begin(), ready.end(), [](std::string_view left, std::string_view right) {
+    return time_of_record(left) < time_of_record(right);
   });
   std::string sorted;
   for (const std::string_view record : ready) {
@@ -123,18 +125,19 @@ std::string EventTimeOperator::take_ready(uint64_t hash, std::string_view record
 std::string OverOperator::rows_to_retain(std::string_view records) const {
   const kernel::RowRetention& retention = node_.retention;
   Rows rows;
-  list_records(records, rows);
-  const Time head_end = retention.first == 0
-                            ? kernel::kBeginOfTime
-                            : time_of_record(rows[std::min(retention.first, rows.size()) - 1]);
+  append_record_views(records, rows);
+  const Time head_end =
+      retention.oldest_rows == 0
+          ? kernel::kBeginOfTime
+          : time_of_record(rows[std::min(retention.oldest_rows, rows.size()) - 1]);
   const Time tail_begin =
-      retention.last == 0
+      retention.newest_rows == 0
           ? kernel::kEndOfTime
-          : time_of_record(rows[rows.size() - std::min(retention.last, rows.size())]);
+          : time_of_record(rows[rows.size() - std::min(retention.newest_rows, rows.size())]);
   std::string kept;
   for (const std::string_view record : rows) {
     const Time time = time_of_record(record);
-    if (time <= head_end || time >= tail_begin || time >= current_watermark() - retention.length) {
+    if (time <= head_end || time >= tail_begin || time >= current_watermark() - retention.age_max) {
       Writer(kept).bytes(record);
     }
   }
@@ -145,12 +148,12 @@ Status LimitOperator::push(size_t, Batch& batch) {
   if (rows_seen_ + buffered_rows_ >= node_.offset + node_.limit) {
     return Status::success();
   }
-  return node_.result.encode(batch,
-                             [this](size_t, std::string_view row) { buffer_row(0, 0, "", row); });
+  return node_.result_codec.encode(
+      batch, [this](size_t, std::string_view row) { buffer_row(0, 0, "", row); });
 }
 
 Status LimitOperator::process_round() {
-  const KeyedRecordStore::List pending = pending_[0].drain();
+  const KeyedRecordStore::KeyRecordsList pending = pending_[0].drain();
   Rows rows;
   for (const auto& [hash, partition] : pending) {
     for_each_record(partition.records, [&](std::string_view row) {
@@ -159,7 +162,7 @@ Status LimitOperator::process_round() {
       }
     });
   }
-  return emit_rows(node_.result, rows, false);
+  return emit_rows(node_.result_codec, rows, false);
 }
 
 Result<SavedState> LimitOperator::save(SnapshotScope scope) {

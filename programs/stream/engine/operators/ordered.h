@@ -20,7 +20,7 @@ class EventTimeOperator : public MiniBatchOperator {
   explicit EventTimeOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
 
   // Adds the rows of these records to the list. A record is a row with its time as a prefix.
-  static void list_rows(std::string_view records, Rows& rows);
+  static void append_row_views(std::string_view records, Rows& rows);
   // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
   [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
   [[nodiscard]] Status export_store(const KeyedRecordStore& store,

@@ -3,18 +3,18 @@
 
 namespace quorate::stream {
 
-std::vector<kernel::RowBuffer>& WindowQueryOperator::rows_of(Time begin) {
-  const auto found = open_.find(begin);
-  if (found != open_.end()) {
+std::vector<kernel::RowBuffer>& WindowQueryOperator::find_or_add_window(Time begin) {
+  const auto found = open_windows_.find(begin);
+  if (found != open_windows_.end()) {
     return found->second;
   }
-  return open_.emplace(begin, query_->make_inputs()).first->second;
+  return open_windows_.emplace(begin, query_->make_inputs()).first->second;
 }
 
 Status WindowQueryOperator::push(size_t input, Batch& batch) {
   const kernel::WindowSpec& window = windows_[input];
   if (!window.is_timed()) {
-    return rows_of(0)[input].push(batch);
+    return find_or_add_window(0)[input].push(batch);
   }
   Status result;
   batch.split_by_time(window.column, [&](Time time, Batch& rows) {
@@ -25,7 +25,7 @@ Status WindowQueryOperator::push(size_t input, Batch& batch) {
                begin <= current_watermark() - window.size) {
       late_rows_ += rows.rows();
     } else if (result.ok()) {
-      result = rows_of(begin)[input].push(rows);
+      result = find_or_add_window(begin)[input].push(rows);
     }
   });
   return result;
@@ -36,7 +36,7 @@ Status WindowQueryOperator::on_watermark(Time time) {
   if (!window.is_timed() && !window.is_per_watermark && time == kernel::kEndOfTime) {
     // Without time windows, all rows are buffered as window 0, and the query runs at the end of the
     // input. Create that buffer even if no row has arrived: count(*) must still return 0.
-    (void)rows_of(0);
+    (void)find_or_add_window(0);
   }
   const auto is_complete = [&](Time begin) {
     if (window.is_timed()) {
@@ -44,22 +44,22 @@ Status WindowQueryOperator::on_watermark(Time time) {
     }
     return window.is_per_watermark || time == kernel::kEndOfTime;
   };
-  while (!open_.empty() && is_complete(open_.begin()->first)) {
+  while (!open_windows_.empty() && is_complete(open_windows_.begin()->first)) {
     std::vector<const kernel::RowBuffer*> inputs;
-    for (const kernel::RowBuffer& rows : open_.begin()->second) {
+    for (const kernel::RowBuffer& rows : open_windows_.begin()->second) {
       inputs.push_back(&rows);
     }
     RETURN_IF_ERROR(query_->run(inputs, [this](Batch& rows) { return emit(rows); }));
-    RETURN_IF_ERROR(emit_window_end(window.is_timed() ? open_.begin()->first + window.size
+    RETURN_IF_ERROR(emit_window_end(window.is_timed() ? open_windows_.begin()->first + window.size
                                                       : kernel::kEndOfTime));
-    open_.erase(open_.begin());
+    open_windows_.erase(open_windows_.begin());
   }
   return Status::success();
 }
 
 size_t WindowQueryOperator::bytes() const {
   size_t bytes = 0;
-  for (const auto& [begin, inputs] : open_) {
+  for (const auto& [begin, inputs] : open_windows_) {
     bytes += bytes_of(inputs);
   }
   return bytes;
@@ -67,7 +67,7 @@ size_t WindowQueryOperator::bytes() const {
 
 Result<SavedState> WindowQueryOperator::save(SnapshotScope scope) {
   SavedState state;
-  for (auto& [begin, inputs] : open_) {
+  for (auto& [begin, inputs] : open_windows_) {
     for (size_t input = 0; input < inputs.size(); ++input) {
       auto snapshot = inputs[input].snapshot(scope);
       RETURN_IF_ERROR(snapshot);
@@ -83,7 +83,7 @@ Status WindowQueryOperator::restore(const RestoredState& state) {
     if (input >= windows_.size()) {
       return Status(Code::kCorrupted, "the state of a query is damaged");
     }
-    RETURN_IF_ERROR(rows_of(begin)[input].import(snapshots));
+    RETURN_IF_ERROR(find_or_add_window(begin)[input].import(snapshots));
   }
   return Status::success();
 }

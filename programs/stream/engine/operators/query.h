@@ -33,7 +33,7 @@ class WindowQueryOperator final : public Operator {
     return compact_row_snapshots(*query_, section.second, chain);
   }
   [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override {
-    for (const auto& [begin, inputs] : open_) {
+    for (const auto& [begin, inputs] : open_windows_) {
       RETURN_IF_ERROR(inputs[input].for_each(visit));
     }
     return Status::success();
@@ -41,16 +41,16 @@ class WindowQueryOperator final : public Operator {
   [[nodiscard]] size_t bytes() const override;
   void clear() override {
     Operator::clear();
-    open_.clear();
+    open_windows_.clear();
   }
 
  private:
   [[nodiscard]] Status on_watermark(Time time) override;
-  [[nodiscard]] std::vector<kernel::RowBuffer>& rows_of(Time begin);
+  [[nodiscard]] std::vector<kernel::RowBuffer>& find_or_add_window(Time begin);
 
   const std::shared_ptr<kernel::WindowQuery> query_;
   const std::vector<kernel::WindowSpec> windows_;
-  std::map<Time, std::vector<kernel::RowBuffer>> open_;  // by window start, then by input
+  std::map<Time, std::vector<kernel::RowBuffer>> open_windows_;  // by window start, then by input
 };
 
 }  // namespace quorate::stream

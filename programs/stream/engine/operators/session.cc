@@ -36,23 +36,24 @@ Status SessionOperator::push(size_t, Batch& batch) {
     return rows_.front().push(batch);
   }
   Status status;
-  kernel::pick(batch, std::move(rows), [&](Batch& subset) { status = rows_.front().push(subset); });
+  kernel::select_rows(batch, std::move(rows),
+                      [&](Batch& subset) { status = rows_.front().push(subset); });
   return status;
 }
 
 void SessionOperator::track_session(uint64_t key, Time time) {
   const Time end = time + window_.size;
   const auto [found, is_new] = earliest_sessions_.try_emplace(key, TimeRange{time, end});
-  TimeRange& first = found->second;
-  if (is_new || time > first.end) {
+  TimeRange& earliest = found->second;
+  if (is_new || time > earliest.end) {
     // Only the earliest session of each key is tracked. A row of a later session can be ignored for
     // now, because it goes through push() again once the earliest session has been emitted.
     return;
   }
-  if (end < first.begin) {
-    first = {time, end};
+  if (end < earliest.begin) {
+    earliest = {time, end};
   } else {
-    first = {std::min(first.begin, time), std::max(first.end, end)};
+    earliest = {std::min(earliest.begin, time), std::max(earliest.end, end)};
   }
 }
 
@@ -70,10 +71,11 @@ Status SessionOperator::on_watermark(Time time) {
     // as late.
     return Status::success();
   }
-  std::map<Time, std::string> by_end;
-  RETURN_IF_ERROR(query_->run(
-      {&closed.front()}, [&](Batch& sessions) { return route_sessions(sessions, time, by_end); }));
-  for (const auto& [end, batches] : by_end) {
+  std::map<Time, std::string> batches_by_end;
+  RETURN_IF_ERROR(query_->run({&closed.front()}, [&](Batch& sessions) {
+    return emit_or_rebuffer_sessions(sessions, time, batches_by_end);
+  }));
+  for (const auto& [end, batches] : batches_by_end) {
     RETURN_IF_ERROR(kernel::for_each_batch(batches, [this](Batch& rows) { return emit(rows); }));
     RETURN_IF_ERROR(emit_window_end(end));
   }
@@ -102,8 +104,8 @@ Status SessionOperator::take_closed(Time time, kernel::RowBuffer& closed) {
   return Status::success();
 }
 
-Status SessionOperator::route_sessions(Batch& sessions, Time time,
-                                       std::map<Time, std::string>& by_end) {
+Status SessionOperator::emit_or_rebuffer_sessions(Batch& sessions, Time time,
+                                                  std::map<Time, std::string>& batches_by_end) {
   Status result;
   sessions.split_by_time(window_.column + 3, [&](Time end, Batch& rows) {
     if (!result.ok()) {
@@ -116,7 +118,7 @@ Status SessionOperator::route_sessions(Batch& sessions, Time time,
       late_rows_ += rows.rows();
     } else if (is_closed(end, time)) {
       if (is_ordered_) {
-        result = kernel::append_batch(rows, by_end[end]);
+        result = kernel::append_batch(rows, batches_by_end[end]);
       } else {
         result = emit(rows);
       }
@@ -140,11 +142,11 @@ Result<SavedState> SessionOperator::save(SnapshotScope scope) {
 
 Status SessionOperator::restore(const RestoredState& state) {
   closed_until_ = std::max(closed_until_, static_cast<Time>(Reader(state.values).u64()));
-  std::vector<kernel::RowBuffer> more = query_->make_inputs();
+  std::vector<kernel::RowBuffer> restored_rows = query_->make_inputs();
   for (const auto& [key, snapshots] : state.sections) {
-    RETURN_IF_ERROR(more.front().import(snapshots));
+    RETURN_IF_ERROR(restored_rows.front().import(snapshots));
   }
-  return more.front().for_each([this](Batch& batch) { return push(0, batch); });
+  return restored_rows.front().for_each([this](Batch& batch) { return push(0, batch); });
 }
 
 }  // namespace quorate::stream

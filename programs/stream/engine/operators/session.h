@@ -59,8 +59,8 @@ class SessionOperator final : public Operator {
   // Finds the keys whose earliest session has ended by `time`, and moves all their rows into
   // `closed`.
   [[nodiscard]] Status take_closed(Time time, kernel::RowBuffer& closed);
-  [[nodiscard]] Status route_sessions(Batch& sessions, Time time,
-                                      std::map<Time, std::string>& by_end);
+  [[nodiscard]] Status emit_or_rebuffer_sessions(Batch& sessions, Time time,
+                                                 std::map<Time, std::string>& batches_by_end);
 
   const std::shared_ptr<kernel::WindowQuery> query_;
   const kernel::WindowSpec window_;

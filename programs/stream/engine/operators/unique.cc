@@ -6,22 +6,22 @@
 
 namespace quorate::stream {
 
-Status DeduplicateOperator::push(size_t, Batch& batch) {
+Status UniqueKeyCheckOperator::push(size_t, Batch& batch) {
   if (node_.is_ordered) {
-    return kernel::append_batch(batch, unassigned_);
+    return kernel::append_batch(batch, unassigned_batches_);
   }
   return emit_unique(batch);
 }
 
-Status DeduplicateOperator::end_window(Time end) {
+Status UniqueKeyCheckOperator::end_window(Time end) {
   keys_ = std::unordered_set<std::string>();
-  if (!unassigned_.empty()) {
-    by_window_end_[end] += std::exchange(unassigned_, {});
+  if (!unassigned_batches_.empty()) {
+    by_window_end_[end] += std::exchange(unassigned_batches_, {});
   }
   return Status::success();
 }
 
-Status DeduplicateOperator::on_watermark(Time time) {
+Status UniqueKeyCheckOperator::on_watermark(Time time) {
   for (; !by_window_end_.empty() && by_window_end_.begin()->first <= time;
        by_window_end_.erase(by_window_end_.begin())) {
     RETURN_IF_ERROR(kernel::for_each_batch(by_window_end_.begin()->second,
@@ -31,7 +31,7 @@ Status DeduplicateOperator::on_watermark(Time time) {
   return Status::success();
 }
 
-Status DeduplicateOperator::emit_unique(Batch& batch) {
+Status UniqueKeyCheckOperator::emit_unique(Batch& batch) {
   RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
     Status status;
     keys.for_each_text(0, [&](std::string_view key) {
@@ -44,7 +44,7 @@ Status DeduplicateOperator::emit_unique(Batch& batch) {
   return emit(batch);
 }
 
-Result<SavedState> DeduplicateOperator::save(SnapshotScope) {
+Result<SavedState> UniqueKeyCheckOperator::save(SnapshotScope) {
   SavedState state;
   Writer writer(state.values);
   for (const auto& [end, batches] : by_window_end_) {
@@ -54,7 +54,7 @@ Result<SavedState> DeduplicateOperator::save(SnapshotScope) {
   return state;
 }
 
-Status DeduplicateOperator::restore(const RestoredState& state) {
+Status UniqueKeyCheckOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   while (reader.ok() && reader.remaining() > 0) {
     const auto end = static_cast<Time>(reader.u64());
@@ -66,7 +66,7 @@ Status DeduplicateOperator::restore(const RestoredState& state) {
   return Status::success();
 }
 
-size_t DeduplicateOperator::bytes() const {
+size_t UniqueKeyCheckOperator::bytes() const {
   size_t bytes = 0;
   for (const auto& [end, batches] : by_window_end_) {
     bytes += batches.size();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// DeduplicateOperator: checks that keys are unique before rows are upserted into a table.
+// UniqueKeyCheckOperator: checks that keys are unique before rows are upserted into a table.
 //
 // Rows from windows with the same end time have no defined order, so it is an error if two of them
 // have the same key. The keys seen so far are not checkpointed, because no checkpoint is taken
@@ -17,10 +17,10 @@
 
 namespace quorate::stream {
 
-class DeduplicateOperator final : public Operator {
+class UniqueKeyCheckOperator final : public Operator {
  public:
   // `node`, a node of the query plan, must outlive the operator.
-  explicit DeduplicateOperator(const kernel::PlanNode& node) : Operator(1), node_(node) {}
+  explicit UniqueKeyCheckOperator(const kernel::PlanNode& node) : Operator(1), node_(node) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time end) override;
@@ -35,7 +35,7 @@ class DeduplicateOperator final : public Operator {
 
   const kernel::PlanNode& node_;
   std::unordered_set<std::string> keys_;       // keys emitted for the current window end
-  std::string unassigned_;                     // batches whose window end is not known yet
+  std::string unassigned_batches_;             // batches whose window end is not known yet
   std::map<Time, std::string> by_window_end_;  // batches by window end
 };
 

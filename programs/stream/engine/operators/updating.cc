@@ -12,13 +12,13 @@
 namespace quorate::stream {
 namespace {
 
-// Indexes into stored_, the stored state of a RunningTotalsOperator. stored_[kGroups] has two
+// Indexes into stored_, the stored state of a RunningTotalsOperator. stored_[kGroupStore] has two
 // records per group: the last result (prefix kResultRecordTag) and the aggregate state (prefix
 // kStateRecordTag).
-constexpr size_t kGroups = 0;
-// stored_[kValues] has the values that DISTINCT aggregates have seen. Each record consists of the
-// hash of the group, the index of the function, and the group's key with the value.
-constexpr size_t kValues = 1;
+constexpr size_t kGroupStore = 0;
+// stored_[kDistinctValueStore] has the values that DISTINCT aggregates have seen. Each record
+// consists of the hash of the group, the index of the function, and the group's key with the value.
+constexpr size_t kDistinctValueStore = 1;
 constexpr char kResultRecordTag = 'r';
 constexpr char kStateRecordTag = 's';
 constexpr SavedState::Key kDeltaSection = {2, 0};
@@ -35,7 +35,8 @@ void append_tagged(char tag, std::string_view bytes, std::string& records) {
   records.append(1, tag).append(bytes);
 }
 
-void list_tagged(char tag, std::string_view records, std::vector<std::string_view>& list) {
+void collect_tagged_records(char tag, std::string_view records,
+                            std::vector<std::string_view>& list) {
   for_each_record(records, [&](std::string_view record) {
     if (record.starts_with(tag)) {
       list.push_back(record.substr(1));
@@ -62,7 +63,7 @@ Status export_records(const KeyedRecordStore& store, const kernel::RowCodec& cod
                       const Operator::ExportRowsCallback& visit) {
   std::vector<std::string_view> rows;
   for (const auto& [hash, partition] : store.all()) {
-    list_records(partition.records, rows);
+    append_record_views(partition.records, rows);
   }
   return codec.decode(rows, visit);
 }
@@ -72,7 +73,7 @@ Status export_records(const KeyedRecordStore& store, const kernel::RowCodec& cod
 Status RunningTotalsOperator::push(size_t, Batch& batch) {
   sampler_.sample(batch.rows(), [&](size_t row) {
     if (std::string key = kernel::format_key(*node_.aggregation, batch, row); !key.empty()) {
-      record_key(std::move(key));
+      record_sampled_key(std::move(key));
     }
   });
   buffered_rows_ += batch.rows();
@@ -82,14 +83,15 @@ Status RunningTotalsOperator::push(size_t, Batch& batch) {
 bool RunningTotalsOperator::is_full() const { return delta_.group_count() >= kDeltaGroupsMax; }
 
 Status RunningTotalsOperator::process_round() {
-  if (buffered_rows_ > 0 || (node_.is_global && stored_[kGroups].empty())) {
+  if (buffered_rows_ > 0 || (node_.is_global && stored_[kGroupStore].empty())) {
     Status status;
     kernel::GroupByState delta =
         std::exchange(delta_, kernel::GroupByState(node_.aggregation, delta_.group_count()));
-    RETURN_IF_ERROR(
-        delta.drain([&](size_t function,
-                        const Batch& rows) { return new_distinct_rows(function, rows, status); },
-                    [this](Batch& states) { return add(states); }));
+    RETURN_IF_ERROR(delta.finish_partial(
+        [&](size_t function, const Batch& rows) {
+          return new_distinct_rows(function, rows, status);
+        },
+        [this](Batch& states) { return merge_partial_states(states); }));
     RETURN_IF_ERROR(status);
   }
   return expire();
@@ -103,31 +105,31 @@ std::vector<uint32_t> RunningTotalsOperator::new_distinct_rows(size_t function, 
   std::iota(columns.begin(), columns.end(), 0);
   const std::vector<uint64_t> groups = kernel::hash_leading_columns(values, node_.keys.size());
   const std::vector<uint64_t> hashes = kernel::hash_leading_columns(values, columns.size());
-  stored_[kValues].prefetch(hashes);
+  stored_[kDistinctValueStore].prefetch(hashes);
   std::vector<uint32_t> rows;
-  const Status encoded =
+  const Status encode_status =
       kernel::encode_keys(values, columns, [&](size_t row, std::string_view key) {
         std::string prefix;
         Writer(prefix).u64(groups[row]);
         Writer(prefix).varint(function);
-        if (!has_record(stored_[kValues].find(hashes[row]), prefix, key)) {
+        if (!has_record(stored_[kDistinctValueStore].find(hashes[row]), prefix, key)) {
           std::string record;
           Writer(record).bytes(prefix.append(key));
-          stored_[kValues].append(hashes[row], record, current_watermark());
+          stored_[kDistinctValueStore].append(hashes[row], record, current_watermark());
           rows.push_back(static_cast<uint32_t>(row));
         }
       });
   if (status.ok()) {
-    status = encoded;
+    status = encode_status;
   }
   return rows;
 }
 
 // `states` holds the partial aggregates of newly arrived rows, by group. Merges them into the
 // stored aggregates, and emits the results that have changed.
-Status RunningTotalsOperator::add(Batch& states) {
+Status RunningTotalsOperator::merge_partial_states(Batch& states) {
   const std::vector<uint64_t> keys = kernel::hash_leading_columns(states, node_.keys.size());
-  stored_[kGroups].prefetch(keys);
+  stored_[kGroupStore].prefetch(keys);
   HashIndex index;
   size_t count = 0;
   Rows old_rows;
@@ -135,13 +137,13 @@ Status RunningTotalsOperator::add(Batch& states) {
     if (index.insert(hash, count) == count) {
       GroupBucket& group = groups_[count++];
       group.hash = hash;
-      group.before = stored_[kGroups].find(hash);
+      group.before = stored_[kGroupStore].find(hash);
       group.after.clear();
-      list_tagged(kStateRecordTag, group.before, old_rows);
+      collect_tagged_records(kStateRecordTag, group.before, old_rows);
     }
   }
   const std::span groups(groups_.data(), count);
-  const auto note = [&](char tag, Batch& rows) {
+  const auto store_rows = [&](char tag, Batch& rows) {
     const std::vector<uint64_t> hashes = kernel::hash_leading_columns(rows, node_.keys.size());
     std::vector<uint32_t> changed;
     Status status = node_.codecs[tag == kResultRecordTag ? 0 : 1].encode(
@@ -153,7 +155,7 @@ Status RunningTotalsOperator::add(Batch& states) {
           }
         });
     RETURN_IF_ERROR(status);
-    kernel::pick(rows, std::move(changed), [&](Batch& subset) {
+    kernel::select_rows(rows, std::move(changed), [&](Batch& subset) {
       status = kernel::with_flag(subset, false, [this](Batch& result) { return emit(result); });
     });
     return status;
@@ -163,8 +165,9 @@ Status RunningTotalsOperator::add(Batch& states) {
     return visit(states);
   };
   RETURN_IF_ERROR(kernel::merge_states(
-      *node_.aggregation, produce_states, [&](Batch& rows) { return note(kResultRecordTag, rows); },
-      [&](Batch& rows) { return note(kStateRecordTag, rows); }));
+      *node_.aggregation, produce_states,
+      [&](Batch& rows) { return store_rows(kResultRecordTag, rows); },
+      [&](Batch& rows) { return store_rows(kStateRecordTag, rows); }));
   // Retract the previous results of the changed groups. With upserts that is unnecessary, because
   // the new result overwrites the row with the same key.
   old_rows.clear();
@@ -177,35 +180,35 @@ Status RunningTotalsOperator::add(Batch& states) {
   }
   RETURN_IF_ERROR(emit_rows(node_.codecs[0], old_rows, true));
   for (const GroupBucket& group : groups) {
-    stored_[kGroups].replace(group.hash, group.after, current_watermark());
+    stored_[kGroupStore].replace(group.hash, group.after, current_watermark());
   }
   return Status::success();
 }
 
 Status RunningTotalsOperator::expire() {
-  const std::vector<uint64_t> hashes = expired_keys(kGroups, node_.ttls[0]);
+  const std::vector<uint64_t> hashes = expired_keys(kGroupStore, node_.ttls[0]);
   if (hashes.empty()) {
     return Status::success();
   }
   Rows results;
   for (const uint64_t hash : hashes) {
-    list_tagged(kResultRecordTag, stored_[kGroups].find(hash), results);
+    collect_tagged_records(kResultRecordTag, stored_[kGroupStore].find(hash), results);
   }
   RETURN_IF_ERROR(emit_rows(node_.codecs[0], results, true));
   for (const uint64_t hash : hashes) {
-    stored_[kGroups].replace(hash, {}, current_watermark());
+    stored_[kGroupStore].replace(hash, {}, current_watermark());
   }
   // Also drop the DISTINCT values of the expired groups.
   std::vector<std::pair<uint64_t, std::string>> orphans;
-  for (const auto& [hash, values] : stored_[kValues].all()) {
+  for (const auto& [hash, values] : stored_[kDistinctValueStore].all()) {
     for_each_record(values.records, [&, key = hash](std::string_view record) {
-      if (stored_[kGroups].find(Reader(record).u64()).empty()) {
+      if (stored_[kGroupStore].find(Reader(record).u64()).empty()) {
         Writer(orphans.emplace_back(key, "").second).bytes(record);
       }
     });
   }
   for (auto& [hash, record] : orphans) {
-    RETURN_IF_ERROR(apply({{}, std::move(record)}, hash, stored_[kValues]));
+    RETURN_IF_ERROR(apply_delta({{}, std::move(record)}, hash, stored_[kDistinctValueStore]));
   }
   return Status::success();
 }
@@ -219,8 +222,9 @@ Result<SavedState> RunningTotalsOperator::save(SnapshotScope scope) {
 }
 
 Status RunningTotalsOperator::restore(const RestoredState& state) {
-  if (const auto fresh = state.sections.find(kDeltaSection); fresh != state.sections.end()) {
-    RETURN_IF_ERROR(delta_.import(fresh->second));
+  if (const auto delta_section = state.sections.find(kDeltaSection);
+      delta_section != state.sections.end()) {
+    RETURN_IF_ERROR(delta_.import(delta_section->second));
     ++buffered_rows_;
   }
   return MiniBatchOperator::restore(state);
@@ -238,8 +242,8 @@ Result<std::string> RunningTotalsOperator::compact_snapshots(
 
 Status RunningTotalsOperator::export_rows(size_t, const ExportRowsCallback& visit) {
   Rows results;
-  for (const auto& [hash, partition] : stored_[kGroups].all()) {
-    list_tagged(kResultRecordTag, partition.records, results);
+  for (const auto& [hash, partition] : stored_[kGroupStore].all()) {
+    collect_tagged_records(kResultRecordTag, partition.records, results);
   }
   return node_.codecs[0].decode(results, visit);
 }
@@ -258,14 +262,14 @@ Status KeyRecomputeOperator::process_round() {
   // A clause without keys, such as an aggregate without GROUP BY, may have a result even without
   // input. Its only partition (hash 0) is therefore always computed in the first round.
   std::vector<uint64_t> hashes(is_first_round_ && node_.is_global && node_.is_updating ? 1 : 0, 0);
-  std::vector<KeyedRecordStore::List> pending;
+  std::vector<KeyedRecordStore::KeyRecordsList> pending;
   std::map<uint64_t, KeyDelta> large_groups;
   Rows extra_rows;
   for (size_t input = 0; input < pending_.size(); ++input) {
     for (const auto& [hash, rows] : pending.emplace_back(pending_[input].drain())) {
       if (node_.keeps_result_only) {
         hashes.push_back(hash);
-        list_tagged('+', rows.records, extra_rows);
+        collect_tagged_records('+', rows.records, extra_rows);
         continue;
       }
       KeyDelta changes = split_changes(rows.records);
@@ -274,7 +278,7 @@ Status KeyRecomputeOperator::process_round() {
         continue;
       }
       hashes.push_back(hash);
-      RETURN_IF_ERROR(apply(changes, hash, stored_[input]));
+      RETURN_IF_ERROR(apply_delta(changes, hash, stored_[input]));
       for (size_t other = 0; other < pending_.size(); ++other) {
         // Restart the key's TTL in every input, so that all rows with this key expire together.
         stored_[other].append(hash, {}, current_watermark());
@@ -313,7 +317,7 @@ Status KeyRecomputeOperator::recompute(const std::vector<uint64_t>& hashes,
       continue;
     }
     for (size_t input = 0; input < inputs.size(); ++input) {
-      list_records(stored_[input].find(hash), inputs[input]);
+      append_record_views(stored_[input].find(hash), inputs[input]);
     }
     for_each_record(stored_.back().find(hash),
                     [&](std::string_view row) { difference.add(row, -1); });
@@ -331,14 +335,14 @@ Status KeyRecomputeOperator::recompute(const std::vector<uint64_t>& hashes,
 
 Status KeyRecomputeOperator::for_each_result(const std::vector<Rows>& inputs,
                                              const ResultRowVisitor& visit) {
-  return run(inputs, [&](Batch& rows) {
+  return run_query(inputs, [&](Batch& rows) {
     std::vector<uint64_t> keys;
-    if (node_.result_key) {
-      keys = kernel::column_numbers(rows, *node_.result_key);
+    if (node_.result_hash_column) {
+      keys = kernel::uint64_column_values(rows, *node_.result_hash_column);
     } else {
       keys = std::vector<uint64_t>(rows.rows());
     }
-    return node_.result.encode(
+    return node_.result_codec.encode(
         rows, [&](size_t row, std::string_view bytes) { visit(keys[row], bytes); });
   });
 }
@@ -357,7 +361,7 @@ bool KeyRecomputeOperator::should_adjust_sums(uint64_t hash, const KeyDelta& cha
 }
 
 Status KeyRecomputeOperator::adjust_groups(const std::map<uint64_t, KeyDelta>& groups,
-                                           std::vector<uint64_t>& stale) {
+                                           std::vector<uint64_t>& hashes_to_recompute) {
   RowDelta input;
   for (const auto& [hash, changes] : groups) {
     for_each_record(changes.added, [&](std::string_view row) { input.add(row, 1); });
@@ -374,14 +378,14 @@ Status KeyRecomputeOperator::adjust_groups(const std::map<uint64_t, KeyDelta>& g
   RowDelta output;
   for (const auto& [hash, changes] : groups) {
     kernel::AggregateDelta change;
-    list_records(stored_.back().find(hash), change.before);
-    list_records(results[hash].added, change.added);
-    list_records(results[hash].removed, change.removed);
-    const auto row = kernel::adjust_sums(node_.result, node_.sum_columns, change);
+    append_record_views(stored_.back().find(hash), change.before);
+    append_record_views(results[hash].added, change.added);
+    append_record_views(results[hash].removed, change.removed);
+    const auto row = kernel::adjust_sums(node_.result_codec, node_.sum_columns, change);
     RETURN_IF_ERROR(row);
-    RETURN_IF_ERROR(apply(changes, hash, stored_[0], !row->empty()));
+    RETURN_IF_ERROR(apply_delta(changes, hash, stored_[0], !row->empty()));
     if (row->empty()) {
-      stale.push_back(hash);
+      hashes_to_recompute.push_back(hash);
       continue;
     }
     output.add(change.before.front(), -1);
@@ -401,7 +405,7 @@ Status KeyRecomputeOperator::export_rows(size_t input, const ExportRowsCallback&
 }
 
 Status UpdatingJoinOperator::process_round() {
-  Keys keys;
+  ChangesByKey keys;
   for (const size_t side : {0, 1}) {
     for (const auto& [hash, rows] : pending_[side].drain()) {
       keys[hash].sides[side] = split_changes(rows.records);
@@ -420,34 +424,35 @@ Status UpdatingJoinOperator::process_round() {
     }
   }
   RowDelta difference;
-  RETURN_IF_ERROR(add_join(keys, false, difference));
+  RETURN_IF_ERROR(add_join_to_delta(keys, false, difference));
   for (const auto& [hash, key] : keys) {
-    // apply() restarts the key's TTL even on an unchanged side of the join, so that the key's rows
-    // on both sides expire together.
+    // apply_delta() restarts the key's TTL even on an unchanged side of the join, so that the key's
+    // rows on both sides expire together.
     for (const size_t side : {0, 1}) {
-      RETURN_IF_ERROR(apply(key.sides[side], hash, stored_[side]));
+      RETURN_IF_ERROR(apply_delta(key.sides[side], hash, stored_[side]));
     }
   }
-  RETURN_IF_ERROR(add_join(keys, true, difference));
+  RETURN_IF_ERROR(add_join_to_delta(keys, true, difference));
   return emit_rows(difference);
 }
 
-Status UpdatingJoinOperator::add_join(const Keys& keys, bool is_after, RowDelta& difference) {
+Status UpdatingJoinOperator::add_join_to_delta(const ChangesByKey& keys, bool is_after_change,
+                                               RowDelta& difference) {
   std::vector<Rows> inputs(2);
   for (const auto& [hash, key] : keys) {
     for (const size_t side : {0, 1}) {
       const KeyDelta& changes = key.sides[side];
-      const bool is_alone = node_.is_linear[side] && !key.has_changed(1 - side);
-      const std::string_view changed = is_after ? changes.added : changes.removed;
-      list_records(is_alone ? changed : stored_[side].find(hash), inputs[side]);
+      const bool joins_delta_only = node_.is_linear[side] && !key.has_changed(1 - side);
+      const std::string_view changed = is_after_change ? changes.added : changes.removed;
+      append_record_views(joins_delta_only ? changed : stored_[side].find(hash), inputs[side]);
     }
   }
   if (inputs[0].empty() && inputs[1].empty()) {
     return Status::success();
   }
-  return run(inputs, [&](Batch& rows) {
-    return node_.result.encode(
-        rows, [&](size_t, std::string_view row) { difference.add(row, is_after ? 1 : -1); });
+  return run_query(inputs, [&](Batch& rows) {
+    return node_.result_codec.encode(
+        rows, [&](size_t, std::string_view row) { difference.add(row, is_after_change ? 1 : -1); });
   });
 }
 
@@ -458,19 +463,21 @@ Status UpdatingJoinOperator::export_rows(size_t input, const ExportRowsCallback&
 // Buffers each input row for the next micro-batch (round), encoded as its length-prefixed key
 // followed by the row. For a deletion, only the key is buffered.
 Status UpsertOperator::push(size_t, Batch& batch) {
-  const std::vector<uint64_t> hashes = kernel::column_numbers(batch, node_.result.columns());
-  const std::vector<bool> are_deleted = kernel::column_flags(batch, node_.result.columns() + 1);
+  const std::vector<uint64_t> hashes =
+      kernel::uint64_column_values(batch, node_.result_codec.columns());
+  const std::vector<bool> are_deleted =
+      kernel::bool_column_values(batch, node_.result_codec.columns() + 1);
   std::vector<std::string> keys(batch.rows());
   RETURN_IF_ERROR(kernel::encode_keys(
       batch, node_.keys, [&](size_t row, std::string_view key) { Writer(keys[row]).bytes(key); }));
-  return node_.result.encode(batch, [&](size_t row, std::string_view bytes) {
+  return node_.result_codec.encode(batch, [&](size_t row, std::string_view bytes) {
     buffer_row(0, hashes[row], keys[row], are_deleted[row] ? "" : bytes);
   });
 }
 
 Status UpsertOperator::process_round() {
   RowDelta difference;
-  const auto count = [&difference](std::string_view records, int64_t sign) {
+  const auto add_to_difference = [&difference](std::string_view records, int64_t sign) {
     for_each_record(records,
                     [&](std::string_view record) { difference.add(row_after_key(record), sign); });
   };
@@ -486,12 +493,12 @@ Status UpsertOperator::process_round() {
         Writer(records).bytes(record);
       }
     }
-    count(stored_[0].find(hash), -1);
-    count(records, 1);
+    add_to_difference(stored_[0].find(hash), -1);
+    add_to_difference(records, 1);
     stored_[0].replace(hash, records, current_watermark());
   }
   for (const uint64_t hash : expired_keys(0, node_.ttls[0])) {
-    count(stored_[0].find(hash), -1);
+    add_to_difference(stored_[0].find(hash), -1);
     stored_[0].replace(hash, {}, current_watermark());
   }
   return emit_rows(difference);
@@ -503,12 +510,13 @@ Status UpsertOperator::export_rows(size_t, const ExportRowsCallback& visit) {
     for_each_record(partition.records,
                     [&rows](std::string_view record) { rows.push_back(row_after_key(record)); });
   }
-  return node_.result.decode(rows, visit);
+  return node_.result_codec.decode(rows, visit);
 }
 
 Status ChangelogOperator::push(size_t, Batch& batch) {
-  const std::vector<bool> retractions = kernel::column_flags(batch, node_.result.columns());
-  return node_.result.encode(batch, [&](size_t row, std::string_view bytes) {
+  const std::vector<bool> retractions =
+      kernel::bool_column_values(batch, node_.result_codec.columns());
+  return node_.result_codec.encode(batch, [&](size_t row, std::string_view bytes) {
     buffer_row(0, 0, retractions[row] ? "-" : "+", bytes);
   });
 }
@@ -524,16 +532,16 @@ Status ChangelogOperator::process_round() {
   }
   const Rows removed = difference.rows(true);
   const Rows added = difference.rows(false);
-  // `freed` maps each retracted key to its hash and to the index of its row in `removed`. A new row
-  // with such a key is an update. The keys that remain afterwards are deletions.
-  std::unordered_map<std::string, std::pair<uint64_t, size_t>> freed;
+  // `retracted_keys` maps each retracted key to its hash and to the index of its row in `removed`.
+  // A new row with such a key is an update. The keys that remain afterwards are deletions.
+  std::unordered_map<std::string, std::pair<uint64_t, size_t>> retracted_keys;
   RETURN_IF_ERROR(for_each_key(removed, [&](size_t row, uint64_t hash, const std::string& key) {
-    freed[key] = {hash, row};
+    retracted_keys[key] = {hash, row};
     return Status::success();
   }));
   RETURN_IF_ERROR(for_each_key(added, [&](size_t, uint64_t hash, const std::string& key) {
     const std::string_view text = Reader(key).bytes();
-    if (freed.erase(key) > 0) {
+    if (retracted_keys.erase(key) > 0) {
       return Status::success();
     }
     if (has_record(stored_[0].find(hash), "", text)) {
@@ -543,17 +551,17 @@ Status ChangelogOperator::process_round() {
     return Status::success();
   }));
   Rows deleted;
-  for (const auto& [key, location] : freed) {
-    RETURN_IF_ERROR(apply({{}, key}, location.first, stored_[0]));
+  for (const auto& [key, location] : retracted_keys) {
+    RETURN_IF_ERROR(apply_delta({{}, key}, location.first, stored_[0]));
     deleted.push_back(removed[location.second]);
   }
-  RETURN_IF_ERROR(emit_rows(node_.result, deleted, true));
-  return emit_rows(node_.result, added, false);
+  RETURN_IF_ERROR(emit_rows(node_.result_codec, deleted, true));
+  return emit_rows(node_.result_codec, added, false);
 }
 
 Status ChangelogOperator::for_each_key(const Rows& rows, const RowKeyVisitor& visit) const {
   size_t row = 0;
-  return node_.result.decode(rows, [&](Batch& batch) {
+  return node_.result_codec.decode(rows, [&](Batch& batch) {
     return node_.sink_key->push(batch, [&](Batch& keys) {
       const std::vector<uint64_t> hashes = kernel::hashes(keys, 0);
       auto hash = hashes.begin();

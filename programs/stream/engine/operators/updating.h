@@ -32,8 +32,8 @@ class RunningTotalsOperator final : public MiniBatchOperator {
   void clear() override;
 
  private:
-  // The encoded state of all GROUP BY groups whose keys hash to `hash`. add() merges new aggregate
-  // states into `before`, and puts the result in `after`.
+  // The encoded state of all GROUP BY groups whose keys hash to `hash`. merge_partial_states()
+  // merges new aggregate states into `before`, and puts the result in `after`.
   struct GroupBucket {
     uint64_t hash = 0;
     std::string_view before;
@@ -43,12 +43,12 @@ class RunningTotalsOperator final : public MiniBatchOperator {
   [[nodiscard]] Status process_round() override;
   [[nodiscard]] std::vector<uint32_t> new_distinct_rows(size_t function, const Batch& values,
                                                         Status& status);
-  [[nodiscard]] Status add(Batch& states);
+  [[nodiscard]] Status merge_partial_states(Batch& states);
   [[nodiscard]] Status expire();
 
   kernel::GroupByState delta_;  // aggregates the rows that have arrived since the last round
   std::vector<GroupBucket> groups_ =
-      std::vector<GroupBucket>(kernel::kBatchRowsMax);  // scratch space of add()
+      std::vector<GroupBucket>(kernel::kBatchRowsMax);  // scratch space of merge_partial_states()
   RowSampler sampler_;
 };
 
@@ -69,9 +69,9 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
   [[nodiscard]] Status recompute(const std::vector<uint64_t>& hashes, const Rows& extra_rows);
   [[nodiscard]] bool should_adjust_sums(uint64_t hash, const KeyDelta& changes) const;
   // Updates the sums of large GROUP BY groups incrementally, from only the added and removed rows.
-  // If a group needs a full recomputation, its hash is appended to `stale`.
+  // If a group needs a full recomputation, its hash is appended to `hashes_to_recompute`.
   [[nodiscard]] Status adjust_groups(const std::map<uint64_t, KeyDelta>& groups,
-                                     std::vector<uint64_t>& stale);
+                                     std::vector<uint64_t>& hashes_to_recompute);
   // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
   using ResultRowVisitor = std::function<void(uint64_t hash, std::string_view row)>;
   [[nodiscard]] Status for_each_result(const std::vector<Rows>& inputs,
@@ -94,10 +94,11 @@ class UpdatingJoinOperator final : public MiniBatchOperator {
       return !sides[side].added.empty() || !sides[side].removed.empty();
     }
   };
-  using Keys = std::unordered_map<uint64_t, KeyChanges>;
+  using ChangesByKey = std::unordered_map<uint64_t, KeyChanges>;
 
   [[nodiscard]] Status process_round() override;
-  [[nodiscard]] Status add_join(const Keys& keys, bool is_after, RowDelta& difference);
+  [[nodiscard]] Status add_join_to_delta(const ChangesByKey& keys, bool is_after_change,
+                                         RowDelta& difference);
 };
 
 // UpsertOperator reads a changelog table. It stores the newest row of each key, and retracts that

@@ -27,13 +27,14 @@ constexpr size_t kConcurrencyMax = 1'000;
 
 // Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
 system::Environment child_environment() {
-  constexpr std::string_view kPassed[] = {"PATH=", "HOME=",   "LANG=",  "LC_",
-                                          "TZ=",   "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
+  constexpr std::string_view kAllowedPrefixes[] = {
+      "PATH=", "HOME=", "LANG=", "LC_", "TZ=", "TMPDIR=", "PYTHON", "LD_LIBRARY_PATH="};
   system::Environment variables = system::inherited_environment();
-  std::erase_if(variables, [&kPassed](const auto& variable) {
-    return std::ranges::none_of(kPassed, [name = variable.first + "="](std::string_view prefix) {
-      return name.starts_with(prefix);
-    });
+  std::erase_if(variables, [&kAllowedPrefixes](const auto& variable) {
+    return std::ranges::none_of(kAllowedPrefixes,
+                                [name = variable.first + "="](std::string_view prefix) {
+                                  return name.starts_with(prefix);
+                                });
   });
   return variables;
 }
@@ -83,7 +84,7 @@ std::string find_option_conflict(const kernel::PythonFunction& function) {
 }  // namespace
 
 std::string definition_json(const kernel::PythonFunction& function) {
-  const auto flag = [](bool value) { return value ? "true" : "false"; };
+  const auto json_bool = [](bool value) { return value ? "true" : "false"; };
   const std::string key =
       function.options.contains("key") ? std::to_string(key_parameter_of(function)) : "null";
   return "{\"name\":" + json_string(function.name) + ",\"signature\":" + function.signature +
@@ -93,9 +94,9 @@ std::string definition_json(const kernel::PythonFunction& function) {
          ",\"line\":" + std::to_string(function.line) +
          ",\"on_error\":" + json_string(function.option("on_error")) +
          ",\"concurrency\":" + std::to_string(concurrency_of(function)) + ",\"key\":" + key +
-         ",\"is_keyed\":" + flag(function.is_keyed()) +
-         ",\"is_step\":" + flag(function.options.contains("step")) +
-         ",\"takes_lists\":" + flag(function.option("batch") == "true") + "}";
+         ",\"is_keyed\":" + json_bool(function.is_keyed()) +
+         ",\"is_step\":" + json_bool(function.options.contains("step")) +
+         ",\"takes_lists\":" + json_bool(function.option("batch") == "true") + "}";
 }
 
 size_t concurrency_of(const kernel::PythonFunction& function) {
@@ -103,7 +104,7 @@ size_t concurrency_of(const kernel::PythonFunction& function) {
   return parse_whole_number(function.option("concurrency"), concurrency) ? concurrency : 1;
 }
 
-Status PythonProcess::check(const kernel::PythonFunction& function) {
+Status PythonProcess::check_function(const kernel::PythonFunction& function) {
   for (const auto& [name, value] : function.options) {
     if (!is_valid_option(name, value)) {
       return Status(Code::kInvalidArgument,
@@ -123,9 +124,9 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
   return Status::success();
 }
 
-PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function,
+PythonProcess::PythonProcess(std::string interpreter, kernel::PythonFunction function,
                              Activity& activity)
-    : program_(std::move(program)),
+    : interpreter_(std::move(interpreter)),
       function_(std::move(function)),
       step_(activity.add_step(label_of(function_))) {
   uint32_t seconds = 0;
@@ -141,7 +142,7 @@ Status PythonProcess::start() {
   if (child_.pid() != 0) {
     return Status::success();
   }
-  if (program_.empty()) {
+  if (interpreter_.empty()) {
     return make_error(
         Code::kPermissionDenied,
         "cannot run, because Python is not allowed here. To allow it, start the worker "
@@ -155,7 +156,7 @@ Status PythonProcess::start() {
   return ready.status();
 }
 
-Result<PythonProcess::Answer> PythonProcess::call(std::string_view arguments) {
+Result<PythonProcess::Response> PythonProcess::call(std::string_view arguments) {
   const std::lock_guard lock(mutex_);
   ASSERT(child_.pid() != 0);
   return exchange(arguments, timeout_);
@@ -169,32 +170,33 @@ Status PythonProcess::spawn() {
   // Keep the child away from standard input and output, which carry the job's rows, and from all
   // other descriptors, such as connections. With its own process group, stop() also kills the
   // processes that it starts.
-  Result<system::Subprocess> child = system::Subprocess::start(
-      {{program_, "-uc", kFunctionProgram}, child_environment()}, {.input = system::kDevNull,
-                                                                   .output = STDERR_FILENO,
-                                                                   .channel = sockets->child.get(),
-                                                                   .has_own_group = true});
+  Result<system::Subprocess> child =
+      system::Subprocess::start({{interpreter_, "-uc", kFunctionRunnerSource}, child_environment()},
+                                {.input = system::kDevNull,
+                                 .output = STDERR_FILENO,
+                                 .channel_fd = sockets->child.get(),
+                                 .has_own_process_group = true});
   if (!child.ok()) {
     return make_error(Code::kUnavailable,
-                      "cannot start " + program_ + ": " + child.status().message());
+                      "cannot start " + interpreter_ + ": " + child.status().message());
   }
   child_ = std::move(*child);
   socket_ = std::move(sockets->parent);
   return Status::success();
 }
 
-Result<PythonProcess::Answer> PythonProcess::exchange(std::string_view request,
-                                                      std::chrono::seconds timeout) {
+Result<PythonProcess::Response> PythonProcess::exchange(std::string_view request,
+                                                        std::chrono::seconds timeout) {
   const auto response = step_.run([&] { return await_response(request, timeout); });
   RETURN_IF_ERROR(response);
   Reader reader(*response);
   if (reader.u8() != 0) {
     return make_error(Code::kInvalidArgument, "has failed:\n" + escape_if_binary(reader.rest()));
   }
-  Answer answer{.failures = reader.u32()};
-  answer.traceback = escape_if_binary(reader.raw(reader.u32()));
-  answer.result = reader.rest();
-  return answer;
+  Response decoded{.failures = reader.u32()};
+  decoded.traceback = escape_if_binary(reader.raw(reader.u32()));
+  decoded.result = reader.rest();
+  return decoded;
 }
 
 Result<std::string> PythonProcess::await_response(std::string_view request,
@@ -229,18 +231,18 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
     }
     pollfd poll_fd{socket_.get(), event, 0};
     (void)::poll(&poll_fd, 1, 100);
-    const ssize_t done = event == POLLIN
-                             ? ::recv(socket_.get(), bytes, size, MSG_DONTWAIT)
-                             : ::send(socket_.get(), bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
-    if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
+    const ssize_t transferred =
+        event == POLLIN ? ::recv(socket_.get(), bytes, size, MSG_DONTWAIT)
+                        : ::send(socket_.get(), bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
+    if (transferred == 0 || (transferred < 0 && errno != EAGAIN && errno != EINTR)) {
       const system::ExitStatus status = stop();
       return make_error(Code::kUnavailable,
                         status.signal != 0 ? "has crashed: its process died of signal " +
                                                  std::to_string(status.signal)
                                            : "exited with code " + std::to_string(status.code));
     }
-    bytes += std::max<ssize_t>(done, 0);
-    size -= static_cast<size_t>(std::max<ssize_t>(done, 0));
+    bytes += std::max<ssize_t>(transferred, 0);
+    size -= static_cast<size_t>(std::max<ssize_t>(transferred, 0));
   }
   return Status::success();
 }

@@ -27,7 +27,7 @@
 
 namespace quorate::stream {
 
-extern const char* const kFunctionProgram;  // quorate_function.py
+extern const char* const kFunctionRunnerSource;  // quorate_function.py
 
 // Returns the JSON from which that program loads the function.
 [[nodiscard]] std::string definition_json(const kernel::PythonFunction& function);
@@ -38,11 +38,11 @@ extern const char* const kFunctionProgram;  // quorate_function.py
 class PythonProcess {
  public:
   // Fails if an option of the function is unknown or has an invalid value.
-  [[nodiscard]] static Status check(const kernel::PythonFunction& function);
+  [[nodiscard]] static Status check_function(const kernel::PythonFunction& function);
 
-  // `program` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
+  // `interpreter` is the interpreter. If it is empty, Python is not allowed, and all calls fail.
   // The process records its work in `activity`, which must outlive it.
-  PythonProcess(std::string program, kernel::PythonFunction function, Activity& activity);
+  PythonProcess(std::string interpreter, kernel::PythonFunction function, Activity& activity);
   PythonProcess(const PythonProcess&) = delete;
   PythonProcess& operator=(const PythonProcess&) = delete;
 
@@ -50,20 +50,20 @@ class PythonProcess {
   // The child dies when the calling thread exits.
   [[nodiscard]] Status start();
 
-  struct Answer {
+  struct Response {
     std::string result = {};
     uint64_t failures = 0;  // calls that returned NULL because of on_error = 'skip'
     std::string traceback = {};
   };
   // A Python exception is reported as kInvalidArgument, since a retry would raise it again. A crash
   // or a timeout is kUnavailable. REQUIRES: start() has succeeded since the last such error.
-  [[nodiscard]] Result<Answer> call(std::string_view arguments);
+  [[nodiscard]] Result<Response> call(std::string_view arguments);
 
  private:
   using Clock = std::chrono::steady_clock;
 
   [[nodiscard]] Status spawn();
-  [[nodiscard]] Result<Answer> exchange(std::string_view request, std::chrono::seconds timeout);
+  [[nodiscard]] Result<Response> exchange(std::string_view request, std::chrono::seconds timeout);
   // Sends the request, and returns the next message that is not empty.
   [[nodiscard]] Result<std::string> await_response(std::string_view request,
                                                    std::chrono::seconds timeout);
@@ -73,7 +73,7 @@ class PythonProcess {
   system::ExitStatus stop();
   [[nodiscard]] Status make_error(Code code, const std::string& text) const;
 
-  const std::string program_;
+  const std::string interpreter_;
   const kernel::PythonFunction function_;
   const Activity::Step step_;
   std::chrono::seconds timeout_;

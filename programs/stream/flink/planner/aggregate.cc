@@ -12,8 +12,9 @@ namespace {
 using FlinkCall = FlinkRelation::FunctionCall;
 
 // Flink's SUM does not report an overflow of its 38 digits. So the job fails if a summed value has
-// more than 38 - kFlinkRowDigits digits, which leaves room to add up 10^kFlinkRowDigits values.
-constexpr uint8_t kFlinkRowDigits = 12;
+// more than 38 - kSumHeadroomDigits digits, which leaves room to add up 10^kSumHeadroomDigits
+// values.
+constexpr uint8_t kSumHeadroomDigits = 12;
 
 const std::map<std::string, std::string> kFlinkAggregates = {
     {"count_star", "COUNT("}, {"count", "COUNT("},  {"sum", "SUM("},    {"avg", "AVG("},
@@ -34,7 +35,7 @@ const std::map<std::string, std::string> kFlinkStatistics = {
 
 // These aggregates return their first argument, from the row in which the second is an extreme.
 // DuckDB's optimizer turns first(), last() and any_value() with ORDER BY into them.
-const std::map<std::string, FlinkExtreme> kFlinkExtremes = {
+const std::map<std::string, FlinkArgMinMaxOptions> kFlinkArgMinMaxFunctions = {
     {"arg_min", {true, true}},       {"argmin", {true, true}},        {"min_by", {true, true}},
     {"arg_max", {false, true}},      {"argmax", {false, true}},       {"max_by", {false, true}},
     {"arg_min_null", {true, false}}, {"arg_max_null", {false, false}}};
@@ -53,47 +54,48 @@ FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type)
   uint8_t width = 0;
   uint8_t scale = 0;
   (void)type.GetDecimalProperties(width, scale);
-  const std::string wide = "DECIMAL(38, " + std::to_string(scale) + ")";
-  if (width + kFlinkRowDigits <= 38) {
-    return {"CAST(" + value + " AS " + wide + ")", wide};
+  const std::string wide_type = "DECIMAL(38, " + std::to_string(scale) + ")";
+  if (width + kSumHeadroomDigits <= 38) {
+    return {"CAST(" + value + " AS " + wide_type + ")", wide_type};
   }
-  const auto narrow =
-      duckdb::LogicalType::DECIMAL(std::max<uint8_t>(38 - kFlinkRowDigits, scale), scale);
-  return {"CAST(" + flink_call("cast", flink_descriptor(narrow), {value}) + " AS " + wide + ")",
-          wide};
+  const auto narrow_type =
+      duckdb::LogicalType::DECIMAL(std::max<uint8_t>(38 - kSumHeadroomDigits, scale), scale);
+  return {"CAST(" + flink_call("cast", flink_descriptor(narrow_type), {value}) + " AS " +
+              wide_type + ")",
+          wide_type};
 }
 
 std::optional<FlinkCall> as_builtin(FlinkRelation& rows,
                                     const duckdb::BoundAggregateExpression& call,
                                     const std::string& function, const std::string& condition) {
-  const std::string result = flink_type_of(call.GetReturnType());
+  const std::string result_type = flink_type_of(call.GetReturnType());
   if (call.GetChildren().empty()) {
-    return FlinkCall{function, add_argument(rows, condition, {"1", "INT"}), result};
+    return FlinkCall{function, add_argument(rows, condition, {"1", "INT"}), result_type};
   }
   const duckdb::LogicalType& type = call.GetChildren()[0]->GetReturnType();
   const bool is_sum = function == "SUM(" || function == "AVG(";
-  const bool is_order = function == "MIN(" || function == "MAX(";
-  const bool is_distinct = call.IsDistinct() && !is_order;
+  const bool is_min_max = function == "MIN(" || function == "MAX(";
+  const bool is_distinct = call.IsDistinct() && !is_min_max;
   // Flink computes windows by merging partial aggregates, which it cannot do for SUM(DISTINCT).
   if ((is_sum && !type.IsNumeric() && type.id() != duckdb::LogicalTypeId::BOOLEAN) ||
       (is_sum && is_distinct && rows.is_windowed(rows.fields)) ||
-      (is_order && is_encoded_in_flink(type)) ||
+      (is_min_max && is_encoded_in_flink(type)) ||
       (is_distinct && !type.IsFloating() && !is_groupable_in_flink(type))) {
     return std::nullopt;
   }
   FlinkField argument = rows.ensure_field(*call.GetChildren()[0]);
-  if (type.IsFloating() && (is_order || is_distinct)) {
+  if (type.IsFloating() && (is_min_max || is_distinct)) {
     argument.name = flink_comparable(argument.name, type);
   } else if (!type.IsFloating() && is_sum) {
     argument = summand_of(argument.name, type);
   }
   return FlinkCall{function + (is_distinct ? "DISTINCT " : ""),
-                   add_argument(rows, condition, argument), result};
+                   add_argument(rows, condition, argument), result_type};
 }
 
-std::optional<FlinkCall> as_extreme(FlinkRelation& rows,
-                                    const duckdb::BoundAggregateExpression& call,
-                                    FlinkExtreme extreme) {
+std::optional<FlinkCall> as_arg_min_max(FlinkRelation& rows,
+                                        const duckdb::BoundAggregateExpression& call,
+                                        FlinkArgMinMaxOptions options) {
   const duckdb::Expression& key = *call.GetChildren()[1];
   const auto* const sort_key = as_call(key, "create_sort_key");
   std::vector<FlinkRelation::SortField> orders;
@@ -103,26 +105,27 @@ std::optional<FlinkCall> as_extreme(FlinkRelation& rows,
       return std::nullopt;
     }
     const std::string modifiers = sort_key ? sort_key->GetChildren()[i + 1]->ToString() : "";
-    const auto has = [upper = duckdb::StringUtil::Upper(modifiers)](const char* word) {
+    const auto has_modifier = [upper = duckdb::StringUtil::Upper(modifiers)](const char* word) {
       return upper.find(word) != std::string::npos;
     };
-    orders.push_back({rows.ensure_field(value), has("DESC"), has("FIRST")});
+    orders.push_back({rows.ensure_field(value), has_modifier("DESC"), has_modifier("FIRST")});
   }
   if (sort_key == nullptr) {
-    extreme.condition += " AND " + orders[0].field.name + " IS NOT NULL";
+    options.condition += " AND " + orders[0].field.name + " IS NOT NULL";
   }
-  return translate_extreme(rows, *call.GetChildren()[0], orders, extreme);
+  return translate_arg_min_max(rows, *call.GetChildren()[0], orders, options);
 }
 
-std::optional<FlinkCall> with_small_state(FlinkRelation& rows,
-                                          const duckdb::BoundAggregateExpression& call,
-                                          const std::string& condition, bool is_retracted) {
+std::optional<FlinkCall> try_native_aggregate(FlinkRelation& rows,
+                                              const duckdb::BoundAggregateExpression& call,
+                                              const std::string& condition, bool has_retractions) {
   const std::string name = call.Function().GetName().GetIdentifierName();
   const auto& arguments = call.GetChildren();
   const bool is_statistic = kFlinkStatistics.contains(name) && arguments.size() == 1 &&
                             arguments[0]->GetReturnType().id() == duckdb::LogicalTypeId::DOUBLE;
   // Flink subtracts a retracted value from a sum, which would leave rounding errors in a DOUBLE.
-  if (kFlinkAggregates.contains(name) && arguments.size() <= 1 && !(is_statistic && is_retracted)) {
+  if (kFlinkAggregates.contains(name) && arguments.size() <= 1 &&
+      !(is_statistic && has_retractions)) {
     return as_builtin(rows, call, kFlinkAggregates.at(name), condition);
   }
   if (is_statistic && !call.IsDistinct()) {
@@ -134,10 +137,10 @@ std::optional<FlinkCall> with_small_state(FlinkRelation& rows,
           return duckdb::StringUtil::Replace(formula, "$1", sums);
         }};
   }
-  if (kFlinkExtremes.contains(name) && arguments.size() == 2 && !call.GetOrderBys()) {
-    FlinkExtreme extreme = kFlinkExtremes.at(name);
-    extreme.condition = condition;
-    return as_extreme(rows, call, extreme);
+  if (kFlinkArgMinMaxFunctions.contains(name) && arguments.size() == 2 && !call.GetOrderBys()) {
+    FlinkArgMinMaxOptions options = kFlinkArgMinMaxFunctions.at(name);
+    options.condition = condition;
+    return as_arg_min_max(rows, call, options);
   }
   return std::nullopt;
 }
@@ -146,28 +149,28 @@ std::optional<FlinkCall> with_small_state(FlinkRelation& rows,
 
 // FILTER is emulated by passing NULL for the rejected rows, which Flink's aggregates ignore.
 FlinkCall translate_aggregate(FlinkRelation& rows, const duckdb::BoundAggregateExpression& call,
-                              bool is_retracted) {
+                              bool has_retractions) {
   if (call.Function().GetName() == "reservoir_quantile") {
     throw_unsupported_in_flink("reservoir_quantile(), whose result is random");
   }
-  rows.note_use_of(call);
+  rows.clear_session_if_bound_used(call);
   const std::string condition =
       call.GetFilter() ? rows.ensure_field(*call.GetFilter()).name : "TRUE";
-  if (const auto found = with_small_state(rows, call, condition, is_retracted)) {
+  if (const auto found = try_native_aggregate(rows, call, condition, has_retractions)) {
     return *found;
   }
   const DuckDbAggregate aggregate(call, names_of(rows.fields));
   return {"ARRAY_AGG(", add_argument(rows, condition, {aggregate.row.encoded(), "STRING"}),
           flink_type_of(call.GetReturnType()), " IGNORE NULLS",
           [aggregate](const std::string& array, const DuckDbCaller& caller) {
-            return aggregate.result(array, caller);
+            return aggregate.result_sql(array, caller);
           }};
 }
 
 // The argument is a text that sorts as the row does, followed by the encoded value.
-FlinkCall translate_extreme(FlinkRelation& rows, const duckdb::Expression& value,
-                            const std::vector<FlinkRelation::SortField>& orders,
-                            const FlinkExtreme& extreme) {
+FlinkCall translate_arg_min_max(FlinkRelation& rows, const duckdb::Expression& value,
+                                const std::vector<FlinkRelation::SortField>& orders,
+                                const FlinkArgMinMaxOptions& options) {
   std::string text;
   for (const FlinkRelation::SortField& order : orders) {
     text += flink_call("sort_key", R"("VARCHAR")",
@@ -179,8 +182,8 @@ FlinkCall translate_extreme(FlinkRelation& rows, const duckdb::Expression& value
   FlinkRow row;
   (void)row.add(field.name, value.GetReturnType());
   const std::string condition =
-      extreme.condition + (extreme.ignores_nulls ? " AND " + field.name + " IS NOT NULL" : "");
-  return {.function = extreme.is_first ? "MIN(" : "MAX(",
+      options.condition + (options.ignores_nulls ? " AND " + field.name + " IS NOT NULL" : "");
+  return {.function = options.is_first ? "MIN(" : "MAX(",
           .argument = add_argument(rows, condition, {text + row.encoded(), "STRING"}),
           .type = field.type,
           .finish = [type = value.GetReturnType()](const std::string& found, const auto&) {
@@ -193,7 +196,7 @@ bool depends_on_arrival_order(const duckdb::BoundAggregateExpression& call) {
   const std::string name = call.Function().GetName().GetIdentifierName();
   return call.Function().GetOrderDependent() == duckdb::AggregateOrderDependent::ORDER_DEPENDENT &&
          !call.GetOrderBys() && !kFlinkAggregates.contains(name) &&
-         !kFlinkStatistics.contains(name) && !kFlinkExtremes.contains(name);
+         !kFlinkStatistics.contains(name) && !kFlinkArgMinMaxFunctions.contains(name);
 }
 
 }  // namespace quorate::stream::kernel

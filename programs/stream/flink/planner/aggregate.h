@@ -11,20 +11,20 @@
 
 namespace quorate::stream::kernel {
 
-// Adds the argument of the result to `rows`. `is_retracted` says that rows may leave the group.
+// Adds the argument of the result to `rows`. `has_retractions` says that rows may leave the group.
 [[nodiscard]] FlinkRelation::FunctionCall translate_aggregate(
-    FlinkRelation& rows, const duckdb::BoundAggregateExpression& call, bool is_retracted);
+    FlinkRelation& rows, const duckdb::BoundAggregateExpression& call, bool has_retractions);
 
-struct FlinkExtreme {
+struct FlinkArgMinMaxOptions {
   bool is_first = true;
   bool ignores_nulls = false;
   std::string condition = "TRUE";
 };
 // Returns an aggregate for the value in the first or the last row of an order. Ties are broken by
 // the value.
-[[nodiscard]] FlinkRelation::FunctionCall translate_extreme(
+[[nodiscard]] FlinkRelation::FunctionCall translate_arg_min_max(
     FlinkRelation& rows, const duckdb::Expression& value,
-    const std::vector<FlinkRelation::SortField>& orders, const FlinkExtreme& extreme);
+    const std::vector<FlinkRelation::SortField>& orders, const FlinkArgMinMaxOptions& options);
 
 // Returns true for an aggregate such as string_agg() without ORDER BY.
 [[nodiscard]] bool depends_on_arrival_order(const duckdb::BoundAggregateExpression& call);

@@ -100,7 +100,7 @@ std::optional<Time> constant_duration(const duckdb::Expression& interval) {
     return std::nullopt;
   }
   const Time length = duckdb::Interval::GetMicro(value.GetValue<duckdb::interval_t>());
-  return length % kFlinkTimeUnit == 0 ? std::optional(length) : std::nullopt;
+  return length % kFlinkTimeUnitMicros == 0 ? std::optional(length) : std::nullopt;
 }
 
 // Besides type_code(), v is a constant duration, and u the name of a unit of time.
@@ -162,10 +162,11 @@ class NativeTranslator {
         return names_(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
       case BOUND_CONSTANT:
         return flink_constant(expression.Cast<duckdb::BoundConstantExpression>().GetValue());
-      case BOUND_FUNCTION: return function(expression.Cast<duckdb::BoundFunctionExpression>());
-      case BOUND_CASE: return branches(expression.Cast<duckdb::BoundCaseExpression>());
+      case BOUND_FUNCTION:
+        return translate_function(expression.Cast<duckdb::BoundFunctionExpression>());
+      case BOUND_CASE: return translate_case(expression.Cast<duckdb::BoundCaseExpression>());
       case BOUND_CONJUNCTION:
-      case BOUND_OPERATOR: return operation(expression);
+      case BOUND_OPERATOR: return translate_operator(expression);
       default: throw NeedsDuckDb();
     }
   }
@@ -178,7 +179,7 @@ class NativeTranslator {
     return values;
   }
 
-  [[nodiscard]] std::string branches(const duckdb::BoundCaseExpression& expression) const {
+  [[nodiscard]] std::string translate_case(const duckdb::BoundCaseExpression& expression) const {
     std::string text = "(CASE";
     for (const duckdb::BoundCaseCheck& check : expression.CaseChecks()) {
       text += " WHEN " + translate(*check.when_expr) + " THEN " + translate(*check.then_expr);
@@ -186,22 +187,27 @@ class NativeTranslator {
     return text + " ELSE " + translate(expression.Else()) + " END)";
   }
 
-  [[nodiscard]] std::string function(const duckdb::BoundFunctionExpression& call) const {
+  [[nodiscard]] std::string translate_function(const duckdb::BoundFunctionExpression& call) const {
     using Between = duckdb::BoundBetweenExpression;
     using Comparison = duckdb::BoundComparisonExpression;
     const std::string name = call.Function().GetName().GetIdentifierName();
     const auto& children = call.GetChildren();
     if (duckdb::BoundCastExpression::IsCast(call)) {
-      return cast(call);
+      return translate_cast(call);
     }
     if (Comparison::IsComparison(call)) {
-      return compare(call.GetExpressionType(), Comparison::Left(call), Comparison::Right(call));
+      return translate_comparison(call.GetExpressionType(), Comparison::Left(call),
+                                  Comparison::Right(call));
     }
     if (call.GetExpressionType() == duckdb::ExpressionType::COMPARE_BETWEEN) {
       const duckdb::Expression& input = Between::Input(call);
-      return "(" + compare(Between::LowerComparisonType(call), input, Between::LowerBound(call)) +
+      return "(" +
+             translate_comparison(Between::LowerComparisonType(call), input,
+                                  Between::LowerBound(call)) +
              " AND " +
-             compare(Between::UpperComparisonType(call), input, Between::UpperBound(call)) + ")";
+             translate_comparison(Between::UpperComparisonType(call), input,
+                                  Between::UpperBound(call)) +
+             ")";
     }
     if (name == "stream_window_begin") {
       return flink_floor(translate(*children[0]), flink_duration(*children[1]));
@@ -209,11 +215,11 @@ class NativeTranslator {
     if (name == "struct_pack" || name == "row" || name == "list_value") {
       return flink_call("pack", flink_descriptor(call.GetReturnType()), arguments_of(call));
     }
-    return name == "struct_extract" ? field(call) : mapped(call);
+    return name == "struct_extract" ? translate_struct_extract(call) : translate_mapped_call(call);
   }
 
-  [[nodiscard]] std::string mapped(const duckdb::BoundFunctionExpression& call,
-                                   const std::string& prefix = "") const {
+  [[nodiscard]] std::string translate_mapped_call(const duckdb::BoundFunctionExpression& call,
+                                                  const std::string& prefix = "") const {
     const FlinkFunctionMapping& mapping = mapping_of(call);
     std::vector<std::string> arguments;
     for (const auto& child : call.GetChildren()) {
@@ -228,20 +234,22 @@ class NativeTranslator {
            flink_type_of(call.GetReturnType()) + ")";
   }
 
-  [[nodiscard]] std::string field(const duckdb::BoundFunctionExpression& call) const {
+  [[nodiscard]] std::string translate_struct_extract(
+      const duckdb::BoundFunctionExpression& call) const {
     const duckdb::Expression& value = *call.GetChildren()[0];
     const duckdb::Expression& name = *call.GetChildren()[1];
     if (name.GetExpressionClass() != duckdb::ExpressionClass::BOUND_CONSTANT ||
         type_code(name.GetReturnType()) != 's') {
       throw NeedsDuckDb();
     }
-    const std::string wanted = name.Cast<duckdb::BoundConstantExpression>().GetValue().ToString();
+    const std::string field_name =
+        name.Cast<duckdb::BoundConstantExpression>().GetValue().ToString();
     return flink_member(translate(value),
-                        duckdb::StructType::GetChildIndexUnsafe(value.GetReturnType(), wanted),
+                        duckdb::StructType::GetChildIndexUnsafe(value.GetReturnType(), field_name),
                         call.GetReturnType());
   }
 
-  [[nodiscard]] std::string cast(const duckdb::BoundFunctionExpression& call) const {
+  [[nodiscard]] std::string translate_cast(const duckdb::BoundFunctionExpression& call) const {
     const duckdb::Expression& child = duckdb::BoundCastExpression::Child(call);
     const duckdb::LogicalType& type = call.GetReturnType();
     const std::string codes = {type_code(child.GetReturnType()), type_code(type)};
@@ -256,17 +264,18 @@ class NativeTranslator {
   }
 
   // Flink has other rules for NaN, and orders strings by their UTF-16 code units.
-  [[nodiscard]] std::string compare(duckdb::ExpressionType comparison,
-                                    const duckdb::Expression& left,
-                                    const duckdb::Expression& right) const {
+  [[nodiscard]] std::string translate_comparison(duckdb::ExpressionType comparison,
+                                                 const duckdb::Expression& left,
+                                                 const duckdb::Expression& right) const {
     const duckdb::LogicalType& type = left.GetReturnType();
     const std::string op = comparison == duckdb::ExpressionType::COMPARE_NOTEQUAL
                                ? "<>"
                                : duckdb::ExpressionTypeToOperator(comparison);
-    const bool is_order = op != "<>" && (op[0] == '<' || op[0] == '>');
-    const bool is_plain = is_order ? !type.IsFloating() && flink_type_of(type) != "STRING"
-                                   : is_groupable_in_flink(type) && !type.IsNested();
-    if (is_plain) {
+    const bool is_inequality = op != "<>" && (op[0] == '<' || op[0] == '>');
+    const bool uses_flink_operator = is_inequality
+                                         ? !type.IsFloating() && flink_type_of(type) != "STRING"
+                                         : is_groupable_in_flink(type) && !type.IsNested();
+    if (uses_flink_operator) {
       return "(" + translate(left) + " " + op + " " + translate(right) + ")";
     }
     if (is_encoded_in_flink(type) || op.starts_with("IS")) {
@@ -277,25 +286,26 @@ class NativeTranslator {
   }
 
   // IN is written as a chain of ORs, because Flink would turn a long IN list into a join.
-  [[nodiscard]] std::string is_in(const duckdb::BoundOperatorExpression& expression) const {
+  [[nodiscard]] std::string translate_in(const duckdb::BoundOperatorExpression& expression) const {
     const auto& children = expression.GetChildren();
     std::string text = "(FALSE";
     for (size_t i = 1; i < children.size(); ++i) {
-      text += " OR " + compare(duckdb::ExpressionType::COMPARE_EQUAL, *children[0], *children[i]);
+      text += " OR " + translate_comparison(duckdb::ExpressionType::COMPARE_EQUAL, *children[0],
+                                            *children[i]);
     }
     return text + ")";
   }
 
   // A source that skips errors wraps its event time in TRY(), where DuckDB would be slow.
-  [[nodiscard]] std::string attempt(const duckdb::Expression& operand) const {
+  [[nodiscard]] std::string translate_try(const duckdb::Expression& operand) const {
     const auto* const call = as_call(operand, "epoch_ms");
     if (call == nullptr || may_fail(*call->GetChildren()[0])) {
       throw NeedsDuckDb();
     }
-    return mapped(*call, "try ");
+    return translate_mapped_call(*call, "try ");
   }
 
-  [[nodiscard]] std::string operation(const duckdb::Expression& expression) const {
+  [[nodiscard]] std::string translate_operator(const duckdb::Expression& expression) const {
     using enum duckdb::ExpressionType;
     const auto joined = [&](const std::string& separator) {
       return "(" + duckdb::StringUtil::Join(arguments_of(expression), separator) + ")";
@@ -307,11 +317,11 @@ class NativeTranslator {
       case OPERATOR_IS_NULL: return "(" + joined("") + " IS NULL)";
       case OPERATOR_IS_NOT_NULL: return "(" + joined("") + " IS NOT NULL)";
       case OPERATOR_COALESCE: return "COALESCE" + joined(", ");
-      case COMPARE_IN: return is_in(expression.Cast<duckdb::BoundOperatorExpression>());
+      case COMPARE_IN: return translate_in(expression.Cast<duckdb::BoundOperatorExpression>());
       case COMPARE_NOT_IN:
-        return "(NOT " + is_in(expression.Cast<duckdb::BoundOperatorExpression>()) + ")";
+        return "(NOT " + translate_in(expression.Cast<duckdb::BoundOperatorExpression>()) + ")";
       case OPERATOR_TRY:
-        return attempt(*expression.Cast<duckdb::BoundOperatorExpression>().GetChildren()[0]);
+        return translate_try(*expression.Cast<duckdb::BoundOperatorExpression>().GetChildren()[0]);
       default: throw NeedsDuckDb();
     }
   }
@@ -356,7 +366,7 @@ bool needs_duckdb(const duckdb::Expression& expression) {
 }
 
 FlinkValue translate_value(duckdb::ClientContext& context, const FlinkValues& columns,
-                           const std::string& sql, const std::string& result) {
+                           const std::string& sql, const std::string& result_column) {
   std::string row = "0 AS \"$row\"";
   std::vector<std::string> names = {"0"};
   for (const auto& [name, column] : columns) {
@@ -377,18 +387,18 @@ FlinkValue translate_value(duckdb::ClientContext& context, const FlinkValues& co
     return names.at(column.column_index.GetIndex());
   };
   std::string join;
-  const DuckDbCaller in_batches = [&](const std::string& arguments) {
-    join = duckdb_join(arguments, result);
-    return result;
+  const DuckDbCaller call_in_batches = [&](const std::string& arguments) {
+    join = duckdb_join(arguments, result_column);
+    return result_column;
   };
   return {.sql = flink_expression(*expression, name_of,
-                                  result.empty() ? call_duckdb_by_row : in_batches),
+                                  result_column.empty() ? call_duckdb_by_row : call_in_batches),
           .type = type.ToString(),
           .flink_type = flink_type_of(type),
           .descriptor = flink_descriptor(type),
           .is_groupable = is_groupable_in_flink(type),
           .may_fail = may_fail(*expression),
-          .join = join};
+          .join_clause = join};
 }
 
 std::string flink_comparable(const std::string& number, const duckdb::LogicalType& type) {

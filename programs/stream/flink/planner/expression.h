@@ -19,7 +19,7 @@ namespace quorate::stream::kernel {
 [[nodiscard]] bool needs_duckdb(const duckdb::Expression& expression);
 // Implements Engine::flink_value(). REQUIRES: a transaction is active.
 [[nodiscard]] FlinkValue translate_value(duckdb::ClientContext& context, const FlinkValues& columns,
-                                         const std::string& sql, const std::string& result);
+                                         const std::string& sql, const std::string& result_column);
 
 // Returns SQL that normalizes a float for use in keys and orders. It turns -0 into 0, because Flink
 // would put them into different groups. It fails the job on NaN, which Flink cannot order.

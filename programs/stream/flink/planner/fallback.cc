@@ -13,7 +13,7 @@ namespace {
 constexpr size_t kFallbackQueryBytesMax = 60'000;
 
 // This DuckDB is like that of a task manager: it has none of the job's types and functions.
-duckdb::Connection& plain_duckdb() {
+duckdb::Connection& bare_duckdb_connection() {
   thread_local duckdb::DuckDB database = [] {
     duckdb::DBConfig config;
     config.options.maximum_threads = 1;
@@ -50,8 +50,8 @@ std::string decoded_line(const duckdb::LogicalType& type) {
 
 // Flink may compute an expression twice, as for a row and its retraction.
 void require_deterministic(const duckdb::Expression& expression) {
-  auto rest = expression.Copy();
-  duckdb::ExpressionIterator::EnumerateExpression(rest, [](duckdb::Expression& child) {
+  auto copy = expression.Copy();
+  duckdb::ExpressionIterator::EnumerateExpression(copy, [](duckdb::Expression& child) {
     if (child.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
       return;
     }
@@ -64,7 +64,7 @@ void require_deterministic(const duckdb::Expression& expression) {
       call.FunctionMutable().SetStability(duckdb::FunctionStability::CONSISTENT);
     }
   });
-  if (rest->IsVolatile() || !rest->IsConsistent()) {
+  if (copy->IsVolatile() || !copy->IsConsistent()) {
     throw_unsupported_in_flink("the expression " + expression.ToString() +
                                ", whose value does not depend on its arguments alone");
   }
@@ -95,7 +95,7 @@ class FallbackQuery {
       throw_unsupported_in_flink("the expression " + expression.ToString() + ": " +
                                  exported.GetIssues().front().message);
     }
-    add_item(described_, expression.ToString());
+    add_item(description_, expression.ToString());
     return std::move(exported.GetValue());
   }
 
@@ -115,8 +115,8 @@ class FallbackQuery {
     if (query.size() > kFallbackQueryBytesMax) {
       throw_unsupported_in_flink("expressions of this size in one clause");
     }
-    if (const auto prepared = plain_duckdb().Prepare(query); prepared->HasError()) {
-      throw_unsupported_in_flink("the expression " + described_ + ": " +
+    if (const auto prepared = bare_duckdb_connection().Prepare(query); prepared->HasError()) {
+      throw_unsupported_in_flink("the expression " + description_ + ": " +
                                  prepared->GetErrorObject().RawMessage());
     }
     return query;
@@ -129,13 +129,13 @@ class FallbackQuery {
   duckdb::BoundExpressionSQLExportContext context_;
   std::function<void(const duckdb::BoundColumnRefExpression&)> add_column_;
   std::string results_;
-  std::string described_;
+  std::string description_;
 };
 
 }  // namespace
 
-std::string duckdb_join(const std::string& arguments, const std::string& result) {
-  return flink_async_join("`$duckdb_batch`(" + arguments + ")", result);
+std::string duckdb_join(const std::string& arguments, const std::string& result_column) {
+  return flink_async_join("`$duckdb_batch`(" + arguments + ")", result_column);
 }
 
 std::string call_duckdb_by_row(const std::string& arguments) {
@@ -176,7 +176,7 @@ DuckDbAggregate::DuckDbAggregate(const duckdb::BoundAggregateExpression& call,
                          ", max_depth := 2) FROM lines) GROUP BY number ORDER BY number");
 }
 
-std::string DuckDbAggregate::result(const std::string& rows, const DuckDbCaller& caller) const {
+std::string DuckDbAggregate::result_sql(const std::string& rows, const DuckDbCaller& caller) const {
   const std::string list =
       "'[null' || COALESCE(',' || NULLIF(ARRAY_JOIN(" + rows + ", ','), ''), '') || ']'";
   return flink_member(caller(flink_string(query) + ", " + list), 0, type);
@@ -188,10 +188,10 @@ void require_default_settings(duckdb::ClientContext& context) {
       {"default_collation", ""},          {"default_null_order", "NULLS_LAST"},
       {"default_order", "ASCENDING"},     {"error_on_division_by_zero", "true"},
       {"ieee_floating_point_ops", "true"}};
-  for (const auto& [name, usual] : kDefaults) {
+  for (const auto& [name, default_value] : kDefaults) {
     duckdb::Value value;
     if (context.TryGetCurrentSetting(duckdb::Identifier(name), value) &&
-        value.ToString() != usual) {
+        value.ToString() != default_value) {
       throw_unsupported_in_flink("the setting " + name + " = " + value.ToString());
     }
   }

@@ -20,8 +20,9 @@ using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)
 // Takes the SQL of a query and of its input, and returns SQL for the result. The usual one adds a
 // duckdb_join() to the FROM clause.
 using DuckDbCaller = std::function<std::string(const std::string& arguments)>;
-// Returns a join that lets DuckDB compute the column `result` in batches.
-[[nodiscard]] std::string duckdb_join(const std::string& arguments, const std::string& result);
+// Returns a join that lets DuckDB compute the column `result_column` in batches.
+[[nodiscard]] std::string duckdb_join(const std::string& arguments,
+                                      const std::string& result_column);
 // This DuckDbCaller is allowed in any expression, but runs a query for each row.
 [[nodiscard]] std::string call_duckdb_by_row(const std::string& arguments);
 
@@ -35,7 +36,7 @@ struct DuckDbAggregate {
   DuckDbAggregate(const duckdb::BoundAggregateExpression& call, const FlinkColumnNamer& names);
 
   // Returns SQL for the result, given an ARRAY of the values of `row`.
-  [[nodiscard]] std::string result(const std::string& rows, const DuckDbCaller& caller) const;
+  [[nodiscard]] std::string result_sql(const std::string& rows, const DuckDbCaller& caller) const;
 
   FlinkRow row;  // the columns that the aggregate uses
   std::string query;

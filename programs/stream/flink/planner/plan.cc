@@ -134,7 +134,7 @@ std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   }
   const std::string unit = is_rows_frame ? "ROWS " : "RANGE ";
   if (call.WindowStart() == EXPR_PRECEDING_ROWS && is_rows_frame) {
-    const auto rows = constant_count(*call.StartExpr());
+    const auto rows = nonnegative_constant(*call.StartExpr());
     if (!rows || *rows < shift) {
       return "";
     }
@@ -142,10 +142,10 @@ std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   }
   if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_rows_frame) {
     const auto range = as_shifted_column(*call.StartExpr());
-    if (!range || range->length % kFlinkTimeUnit != 0) {
+    if (!range || range->offset % kFlinkTimeUnitMicros != 0) {
       return "";
     }
-    return unit + flink_interval(-range->length) + " PRECEDING";
+    return unit + flink_interval(-range->offset) + " PRECEDING";
   }
   if (call.WindowStart() != UNBOUNDED_PRECEDING) {
     return "";
@@ -175,21 +175,22 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
   }
   FlinkRelation values = rows;
   values.group(keys, {{"COUNT(", {"1"}, "BIGINT"}});
-  const auto first = [&values](size_t count) {
+  const auto first_fields = [&values](size_t count) {
     return FlinkFields(values.fields.begin(),
                        values.fields.begin() + static_cast<ptrdiff_t>(count));
   };
   for (size_t i = 0; i < orders.size(); ++i) {
     orders[i].field = values.fields[partitions.size() + i];
   }
-  values.top_n(first(partitions.size()), orders, rank_max);
+  values.top_n(first_fields(partitions.size()), orders, rank_max);
   if (!is_dense) {
-    const size_t number = keys.size() + 1;
-    join_groups(values, first(partitions.size()), values,
-                {.type = "LEFT", .condition = [number](const FlinkFields& joined_fields) {
-                   return " AND " + joined_fields.back().name + " < " + joined_fields[number].name;
+    const size_t row_number_index = keys.size() + 1;
+    join_groups(values, first_fields(partitions.size()), values,
+                {.type = "LEFT", .condition = [row_number_index](const FlinkFields& joined_fields) {
+                   return " AND " + joined_fields.back().name + " < " +
+                          joined_fields[row_number_index].name;
                  }});
-    values.group(first(keys.size()), {{"SUM(", values.fields.end()[-2], "BIGINT"}});
+    values.group(first_fields(keys.size()), {{"SUM(", values.fields.end()[-2], "BIGINT"}});
     (void)values.add("COALESCE(" + values.fields.back().name + ", 0) + 1", "BIGINT");
   }
   join_groups(rows, keys, std::move(values));
@@ -233,7 +234,7 @@ class FlinkOverTranslator {
     }
     require(type == WINDOW_ROW_NUMBER || type == WINDOW_RANK || type == WINDOW_RANK_DENSE);
     if (is_ordered_by_time() && !rows_.is_windowed(partitions_)) {
-      add_timed_rank(type);
+      add_rank_by_event_time(type);
     } else if (type == WINDOW_ROW_NUMBER) {
       rows_.top_n(partitions_, orders_, rank_max);
     } else {
@@ -269,7 +270,7 @@ class FlinkOverTranslator {
     return "(CASE WHEN CARDINALITY(" + list + ") > " + rows + " THEN " + list + "[1] END)";
   }
 
-  void add_timed_rank(duckdb::ExpressionType type) {
+  void add_rank_by_event_time(duckdb::ExpressionType type) {
     rows_.sort(partitions_, orders_);
     if (type == duckdb::ExpressionType::WINDOW_ROW_NUMBER) {
       (void)over({"COUNT(", {"*"}, "BIGINT"});
@@ -281,26 +282,27 @@ class FlinkOverTranslator {
     }
     const bool is_dense = type == duckdb::ExpressionType::WINDOW_RANK_DENSE;
     const std::string number = is_dense ? "1" : over({"COUNT(", {"*"}, "BIGINT"});
-    const FlinkField first =
+    const FlinkField first_peer_number =
         rows_.add("CASE WHEN " + is_peer + " THEN NULL ELSE " + number + " END", "BIGINT");
-    (void)over({is_dense ? "COUNT(" : "MAX(", first, "BIGINT"});
+    (void)over({is_dense ? "COUNT(" : "MAX(", first_peer_number, "BIGINT"});
   }
 
   void add_lag_or_lead(bool is_lag) {
     const FlinkExpressions& arguments = call_.GetChildren();
-    const int64_t distance = arguments.size() > 1 ? constant_count(*arguments[1]).value_or(0) : 1;
+    const int64_t distance =
+        arguments.size() > 1 ? nonnegative_constant(*arguments[1]).value_or(0) : 1;
     require(distance > 0 && distance < kFlinkAllRows);
     const FlinkField value = rows_.ensure_field(*arguments[0]);
-    std::string found;
+    std::string offset_value;
     if (is_lag && is_ordered_by_time()) {
       rows_.sort(partitions_, orders_);
-      found = emulate_lag(value, distance);
+      offset_value = emulate_lag(value, distance);
     } else {
-      found = join_offset_row(value, is_lag ? distance : -distance);
+      offset_value = join_offset_row(value, is_lag ? distance : -distance);
     }
     const std::string fallback = arguments.size() > 2 ? rows_.translate(*arguments[2]) : "NULL";
-    (void)rows_.add("CASE WHEN " + found + " IS NULL THEN " + fallback + " ELSE " +
-                        unboxed(found, value.type) + " END",
+    (void)rows_.add("CASE WHEN " + offset_value + " IS NULL THEN " + fallback + " ELSE " +
+                        unboxed(offset_value, value.type) + " END",
                     value.type);
   }
 
@@ -329,8 +331,8 @@ class FlinkOverTranslator {
 
   void add_first_or_last(bool is_first) {
     const FlinkRelation::FunctionCall call =
-        translate_extreme(rows_, *call_.GetChildren()[0], orders_,
-                          {.is_first = is_first, .ignores_nulls = call_.IgnoreNulls()});
+        translate_arg_min_max(rows_, *call_.GetChildren()[0], orders_,
+                              {.is_first = is_first, .ignores_nulls = call_.IgnoreNulls()});
     if (call_.WindowEnd() != duckdb::WindowBoundary::CURRENT_ROW_RANGE) {
       orders_.push_back({call.argument});  // the frame must break ties as the function does
     }
@@ -360,7 +362,7 @@ class FlinkOverTranslator {
     // frame forward by n rows, and let each row contribute the value from n rows earlier.
     int64_t shift = 0;
     if (call_.WindowEnd() == EXPR_PRECEDING_ROWS) {
-      shift = constant_count(*call_.EndExpr()).value_or(0);
+      shift = nonnegative_constant(*call_.EndExpr()).value_or(0);
     }
     const std::string frame = frame_of(call_, shift);
     const bool is_unbounded = call_.WindowStart() == UNBOUNDED_PRECEDING &&
@@ -392,7 +394,7 @@ class FlinkOverTranslator {
 };
 
 // The precomputed result of a subplan that reads no stream. Keys and rows are encoded structs.
-struct FlinkFixedTable {
+struct FlinkStaticTable {
   duckdb::vector<duckdb::ColumnBinding> columns;
   duckdb::vector<duckdb::LogicalType> types;
   std::multimap<std::string, std::string> rows_by_key = {};
@@ -423,7 +425,8 @@ class FlinkPlanner {
   FlinkQuery run(duckdb::LogicalOperator& plan, FlinkTarget target) {
     context_.is_view = target.is_view;
     FlinkRelation rows = translate(plan);
-    context_.query.select = target.is_view ? rows.view_result(target.event_time) : rows.result();
+    context_.query.select =
+        target.is_view ? rows.view_result_sql(target.event_time) : rows.result_sql();
     context_.query.is_updating = rows.is_updating();
     return context_.query;
   }
@@ -432,7 +435,7 @@ class FlinkPlanner {
   // Translates a node of DuckDB's plan. The result has one field per output column, in the same
   // order.
   FlinkRelation translate(duckdb::LogicalOperator& op);
-  FlinkRelation input_of(duckdb::LogicalOperator& op, size_t number = 0);
+  FlinkRelation translate_input(duckdb::LogicalOperator& op, size_t input_index = 0);
   FlinkRelation dispatch(duckdb::LogicalOperator& op);
   FlinkRelation scan(duckdb::LogicalGet& op);
   FlinkRelation project(duckdb::LogicalOperator& op);
@@ -454,25 +457,25 @@ class FlinkPlanner {
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* parent_operator() const;
   // Lets DuckDB execute the subplan `op`, which must not read a stream.
-  FlinkFixedTable evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys);
+  FlinkStaticTable evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys);
   // Adds the table to the job. Returns SQL for each row that may have this key, or for NULL.
-  std::vector<std::string> look_up(const FlinkFixedTable& table, const FlinkRow& key);
-  FlinkRelation values(duckdb::LogicalOperator& op);
+  std::vector<std::string> add_table_lookup(const FlinkStaticTable& table, const FlinkRow& key);
+  FlinkRelation translate_static(duckdb::LogicalOperator& op);
   FlinkRelation lookup_join(duckdb::LogicalOperator& op, size_t side);
 
   duckdb::Connection& connection_;
   const std::map<std::string, ConnectorTable>& tables_;
   const std::map<std::string, FlinkQuery>& views_;
   FlinkQueryContext context_;
-  std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the current clause
+  std::vector<duckdb::LogicalOperator*> ancestors_;  // the ancestors of the current clause
   // For each enclosing correlated subquery, the values that it takes from the outer rows.
-  std::vector<FlinkRelation> outer_;
+  std::vector<FlinkRelation> outer_values_;
 };
 
-FlinkRelation FlinkPlanner::input_of(duckdb::LogicalOperator& op, size_t number) {
-  path_.push_back(&op);
-  FlinkRelation rows = translate(*op.children[number]);
-  path_.pop_back();
+FlinkRelation FlinkPlanner::translate_input(duckdb::LogicalOperator& op, size_t input_index) {
+  ancestors_.push_back(&op);
+  FlinkRelation rows = translate(*op.children[input_index]);
+  ancestors_.pop_back();
   if (op.children.size() == 1) {
     extract_python_calls(op, rows);
   }
@@ -493,17 +496,17 @@ std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& op) const {
 }
 
 const duckdb::LogicalOperator* FlinkPlanner::parent_operator() const {
-  const auto found = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
-    return one->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
+  const auto found = std::find_if(ancestors_.rbegin(), ancestors_.rend(), [](const auto* ancestor) {
+    return ancestor->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
   });
-  if (found == path_.rend()) {
+  if (found == ancestors_.rend()) {
     return nullptr;
   }
   return *found;
 }
 
 FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& op) {
-  FlinkRelation rows = is_static(op) ? values(op) : dispatch(op);
+  FlinkRelation rows = is_static(op) ? translate_static(op) : dispatch(op);
   if (op.type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION &&
       op.type != duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
     std::erase_if(rows.fields, is_python_result);  // other clauses pass all input fields on
@@ -532,7 +535,7 @@ FlinkRelation FlinkPlanner::dispatch(duckdb::LogicalOperator& op) {
     case LOGICAL_GET: return scan(op.Cast<duckdb::LogicalGet>());
     case LOGICAL_PROJECTION: return project(op);
     case LOGICAL_FILTER: {
-      FlinkRelation rows = input_of(op);
+      FlinkRelation rows = translate_input(op);
       std::string condition = "TRUE";
       for (const auto& expression : op.expressions) {
         condition += " AND " + rows.translate(*expression);
@@ -568,7 +571,7 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
   }
   const FlinkQuery* const view = table->is_view ? &views_.at(table->name) : nullptr;
   const bool has_rowtime = view ? view->event_time.has_value() : !table->is_changelog;
-  FlinkRelation rows(context_, "SELECT * FROM " + flink_name(table->name),
+  FlinkRelation rows(context_, "SELECT * FROM " + flink_identifier(table->name),
                      view ? view->is_updating : table->is_changelog);
   const auto columns = op.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
@@ -578,13 +581,13 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
       continue;
     }
     const ColumnSpec& column = table->columns[index.GetPrimaryIndex()];
-    (void)rows.add(flink_name(column.name + kFlinkValueSuffix), flink_type_of(op.types[i]));
+    (void)rows.add(flink_identifier(column.name + kFlinkValueSuffix), flink_type_of(op.types[i]));
     if (column.name == table->event_time && has_rowtime) {
-      rows.fields.back().rowtime = flink_name(kFlinkRowtime);
+      rows.fields.back().rowtime = flink_identifier(kFlinkRowtime);
       rows.fields.back().retention = table->retention;
     }
   }
-  rows.rename();
+  rows.rename_fields();
   return rows;
 }
 
@@ -597,7 +600,7 @@ std::map<const duckdb::Expression*, size_t> add_shared_fallback(const duckdb::Lo
     // project() needs the members of a struct, which may be the key of a session.
     if (!session_of(*expression) && !as_call(*expression, "struct_pack") &&
         needs_duckdb(*expression)) {
-      rows.note_use_of(*expression);
+      rows.clear_session_if_bound_used(*expression);
       expressions.push_back(expression.get());
     }
   }
@@ -618,12 +621,13 @@ std::map<const duckdb::Expression*, size_t> add_shared_fallback(const duckdb::Lo
 // as projections that compute window_start and window_end.
 FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
   using Role = FlinkField::Role;
-  FlinkRelation rows = input_of(op);
-  const auto bound = [&rows](Role role) {
+  FlinkRelation rows = translate_input(op);
+  const auto index_of_bound = [&rows](Role role) {
     return static_cast<size_t>(std::ranges::find(rows.fields, role, &FlinkField::role) -
                                rows.fields.begin());
   };
-  const std::map<const duckdb::Expression*, size_t> shared = add_shared_fallback(op, rows);
+  const std::map<const duckdb::Expression*, size_t> fallback_indexes =
+      add_shared_fallback(op, rows);
   std::vector<size_t> indexes;
   bool has_session = false;
   for (const auto& expression : op.expressions) {
@@ -631,28 +635,30 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& op) {
     const auto* const end = as_call(*expression, "stream_window_end");
     const FlinkField time =
         begin || end ? rows.ensure_field(*(begin ? begin : end)->GetChildren()[0]) : FlinkField();
-    if (shared.contains(expression.get())) {
-      indexes.push_back(shared.at(expression.get()));
+    if (fallback_indexes.contains(expression.get())) {
+      indexes.push_back(fallback_indexes.at(expression.get()));
     } else if (const auto session = session_of(*expression)) {
       if (!std::exchange(has_session, true)) {
         const FlinkFields keys = add_session_keys(rows, session->key);
-        const FlinkField event = rows.ensure_field(session->time);
-        if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
+        const FlinkField event_time = rows.ensure_field(session->time);
+        if (event_time.rowtime.empty() || event_time.offset != 0 ||
+            session->gap % kFlinkTimeUnitMicros != 0) {
           throw_unsupported_in_flink(
-              session->gap % kFlinkTimeUnit != 0
+              session->gap % kFlinkTimeUnitMicros != 0
                   ? "a session gap that is not a whole number of milliseconds"
                   : "a session over rows that an earlier operator has buffered");
         }
-        rows.require_millis(event);
-        rows.add_window(event, session->gap, 0, keys);
+        rows.require_millis(event_time);
+        rows.add_window(event_time, session->gap, 0, keys);
       }
-      indexes.push_back(bound(session->kind == TimeColumn::Kind::kEnd ? Role::kEnd : Role::kBegin));
+      indexes.push_back(index_of_bound(
+          session->kind == TimeColumn::Kind::kWindowEnd ? Role::kWindowEnd : Role::kWindowBegin));
     } else if (begin && !time.rowtime.empty()) {
       const Time size = flink_duration(*begin->GetChildren()[1]);
       rows.add_window(time, size, size);
-      indexes.push_back(bound(Role::kBegin));
-    } else if (end && time.role == Role::kBegin) {
-      (void)rows.add_window_bound(Role::kEnd);
+      indexes.push_back(index_of_bound(Role::kWindowBegin));
+    } else if (end && time.role == Role::kWindowBegin) {
+      (void)rows.add_window_bound(Role::kWindowEnd);
       indexes.push_back(rows.fields.size() - 1);
     } else {
       indexes.push_back(rows.ensure_field_index(*expression));
@@ -667,62 +673,62 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
   if (op.expressions.size() != 1) {
     throw_unsupported_in_flink("several calls of unnest() in one SELECT");
   }
-  FlinkRelation rows = input_of(op);
+  FlinkRelation rows = translate_input(op);
   const duckdb::Expression& list =
       *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
   const auto* const hop = as_call(list, "stream_window_begins");
   const auto* const pane = hop ? as_call(*hop->GetChildren()[0], "stream_window_begin") : nullptr;
   const auto* const elements = as_call(list, "list_value");
-  std::vector<std::string> values;
+  std::vector<std::string> value_expressions;
   if (pane != nullptr) {
     const Time slide = flink_duration(*hop->GetChildren()[1]);
     const Time size = flink_duration(*hop->GetChildren()[2]);
-    const size_t count = rows.fields.size();
+    const size_t field_count = rows.fields.size();
     const FlinkField time = rows.ensure_field(*pane->GetChildren()[0]);
     if (!time.rowtime.empty() && size % slide == 0) {
       rows.add_window(time, size, slide);
       rows.fields.pop_back();
       return rows;
     }
-    rows.fields.resize(count);
+    rows.fields.resize(field_count);
     rows.flush();
     for (Time shift = 0; size / slide <= kFlinkSlidesMax && shift < size; shift += slide) {
-      values.push_back(flink_floor(time.name, slide) + " - " + flink_interval(shift));
+      value_expressions.push_back(flink_floor(time.name, slide) + " - " + flink_interval(shift));
     }
   }
   for (size_t i = 0; elements != nullptr && i < elements->GetChildren().size(); ++i) {
-    values.push_back(rows.translate(*elements->GetChildren()[i]));
+    value_expressions.push_back(rows.translate(*elements->GetChildren()[i]));
   }
-  if (values.empty() && hop) {
+  if (value_expressions.empty() && hop) {
     throw_unsupported_in_flink(
         "a hop() with this many slides per window, over rows that an earlier operator has "
         "buffered");
   }
-  if (values.empty()) {
+  if (value_expressions.empty()) {
     (void)rows.add(rows.unnest(rows.translate(list), op.types.back()),
                    flink_type_of(op.types.back()));
     return rows;
   }
-  std::vector<FlinkRelation> copies(values.size(), rows);
-  for (size_t i = 0; i < values.size(); ++i) {
-    (void)copies[i].add(values[i], flink_type_of(op.types.back()));
+  std::vector<FlinkRelation> copies(value_expressions.size(), rows);
+  for (size_t i = 0; i < value_expressions.size(); ++i) {
+    (void)copies[i].add(value_expressions[i], flink_type_of(op.types.back()));
   }
   return FlinkRelation::union_all(std::move(copies));
 }
 
 // Translates a GROUP BY. GROUPING SETS become a UNION ALL with one aggregation per set.
 FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
-  FlinkRelation rows = input_of(aggregate);
+  FlinkRelation rows = translate_input(aggregate);
   if (!aggregate.grouping_functions.empty()) {
     throw_unsupported_in_flink("grouping()");
   }
   std::vector<FlinkRelation::FunctionCall> calls;
-  std::string unordered;
+  std::string order_dependent_function;
   for (const auto& expression : aggregate.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
     calls.push_back(translate_aggregate(rows, call, rows.is_updating()));
     if (depends_on_arrival_order(call)) {
-      unordered = call.Function().GetName().GetIdentifierName();
+      order_dependent_function = call.Function().GetName().GetIdentifierName();
     }
   }
   if (calls.empty() && aggregate.groups.empty()) {
@@ -754,21 +760,22 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
   } else {
     rows = FlinkRelation::union_all(std::move(sets));
   }
-  if (!unordered.empty()) {
-    rows.mark_order_dependent(unordered + "() over " + sources_of(aggregate));
+  if (!order_dependent_function.empty()) {
+    rows.mark_order_dependent(order_dependent_function + "() over " + sources_of(aggregate));
   }
   return rows;
 }
 
 FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& op) {
-  FlinkRelation rows = input_of(op);
-  const size_t count = rows.fields.size();
+  FlinkRelation rows = translate_input(op);
+  const size_t field_count = rows.fields.size();
   const FlinkFields keys = ensure_keys(rows, op.distinct_targets);
-  const bool is_whole =
-      rows.fields.size() == count && std::ranges::all_of(rows.fields, [&keys](const auto& field) {
+  const bool is_keyed_by_all_fields =
+      rows.fields.size() == field_count &&
+      std::ranges::all_of(rows.fields, [&keys](const auto& field) {
         return std::ranges::count(keys, field.name, &FlinkField::name) > 0;
       });
-  if (is_whole) {
+  if (is_keyed_by_all_fields) {
     rows.distinct();
   } else if (op.order_by) {
     rows.top_n(keys, add_sort_fields(rows, op.order_by->orders), 1);
@@ -778,22 +785,23 @@ FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& op) {
     throw_unsupported_in_flink(
         "DISTINCT ON without ORDER BY, if its input is windowed or has updates");
   }
-  if (!is_whole && (!op.order_by || may_tie(op, op.distinct_targets, op.order_by->orders))) {
+  if (!is_keyed_by_all_fields &&
+      (!op.order_by || may_tie(op, op.distinct_targets, op.order_by->orders))) {
     rows.mark_order_dependent("DISTINCT ON with possible ties over " + sources_of(op));
   }
-  rows.fields.resize(count);
+  rows.fields.resize(field_count);
   return rows;
 }
 
 FlinkRelation FlinkPlanner::window_function(duckdb::LogicalOperator& op) {
-  FlinkRelation rows = input_of(op);
+  FlinkRelation rows = translate_input(op);
   rows.clear_session();
-  const int64_t rank_max = rank_limit(op, path_).value_or(kFlinkAllRows);
+  const int64_t rank_max = rank_limit(op, ancestors_).value_or(kFlinkAllRows);
   for (const auto& call : op.expressions) {
-    const ptrdiff_t count = std::ssize(rows.fields);
+    const ptrdiff_t field_count = std::ssize(rows.fields);
     FlinkOverTranslator(rows, call->Cast<duckdb::BoundWindowExpression>())
         .add(std::clamp<int64_t>(rank_max, 1, kFlinkAllRows));
-    rows.fields.erase(rows.fields.begin() + count, rows.fields.end() - 1);
+    rows.fields.erase(rows.fields.begin() + field_count, rows.fields.end() - 1);
     rows.flush();
   }
   for (const auto& expression : op.expressions) {
@@ -819,15 +827,16 @@ std::pair<uint64_t, uint64_t> limit_and_offset(const duckdb::LogicalLimit& limit
 // Translates an ORDER BY together with the LIMIT that follows it, if there is one.
 FlinkRelation FlinkPlanner::order(duckdb::LogicalOrder& op) {
   using enum duckdb::LogicalOperatorType;
-  FlinkRelation rows = input_of(op);
+  FlinkRelation rows = translate_input(op);
   const duckdb::LogicalOperator* const parent = parent_operator();
   if (parent == nullptr || parent->type != LOGICAL_LIMIT) {
     const duckdb::LogicalOperator& below = *op.children[0];
-    const auto limit = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
-      return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER;
-    });
+    const auto limit =
+        std::find_if(ancestors_.rbegin(), ancestors_.rend(), [](const auto* ancestor) {
+          return ancestor->type != LOGICAL_PROJECTION && ancestor->type != LOGICAL_FILTER;
+        });
     if (below.type != LOGICAL_DISTINCT || !below.Cast<duckdb::LogicalDistinct>().order_by ||
-        (limit != path_.rend() && (*limit)->type == LOGICAL_LIMIT)) {
+        (limit != ancestors_.rend() && (*limit)->type == LOGICAL_LIMIT)) {
       throw_unsupported_in_flink("ORDER BY without LIMIT");
     }
     return rows;
@@ -858,7 +867,7 @@ bool reads_no_columns(const duckdb::LogicalOperator& op) {
 }
 
 FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& op) {
-  FlinkRelation rows = input_of(op);
+  FlinkRelation rows = translate_input(op);
   const duckdb::LogicalOperator* below = op.children[0].get();
   while (below->type == duckdb::LogicalOperatorType::LOGICAL_PROJECTION) {
     below = below->children[0].get();
@@ -882,14 +891,14 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& op) {
   }
   std::vector<FlinkRelation> inputs;
   for (size_t i = 0; i < op.children.size(); ++i) {
-    inputs.push_back(input_of(op, i));
+    inputs.push_back(translate_input(op, i));
     (void)inputs.back().add(std::to_string(i), "INT");
   }
   FlinkRelation rows = FlinkRelation::union_all(std::move(inputs));
   const FlinkField side = rows.fields.back();
   rows.fields.pop_back();
-  const size_t count = rows.fields.size();
-  for (size_t i = 0; i < count && !op.setop_all; ++i) {
+  const size_t field_count = rows.fields.size();
+  for (size_t i = 0; i < field_count && !op.setop_all; ++i) {
     // Collations cannot be translated. In other clauses, DuckDB's binder adds them to the plan,
     // where they are rejected. It does not do so for set operations, so check the types here.
     duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(op.types[i]));
@@ -900,9 +909,9 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& op) {
   }
   if (!is_union) {
     rows.group(FlinkFields(rows.fields), {{"MIN(", side, "INT"}, {"MAX(", side, "INT"}});
-    rows.filter(rows.fields[count].name + " = 0 AND " + rows.fields[count + 1].name +
+    rows.filter(rows.fields[field_count].name + " = 0 AND " + rows.fields[field_count + 1].name +
                 (op.type == duckdb::LogicalOperatorType::LOGICAL_EXCEPT ? " = 0" : " = 1"));
-    rows.fields.resize(count);
+    rows.fields.resize(field_count);
   } else if (!op.setop_all) {
     rows.distinct();
   }
@@ -918,16 +927,17 @@ bool is_existence_join(duckdb::JoinType type) {
 // removed, unless they cannot affect the result, as in a simple EXISTS.
 FlinkRelation FlinkPlanner::outer_values() {
   using enum duckdb::LogicalOperatorType;
-  FlinkRelation rows = outer_.back();
-  const auto parent = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
-    return one->type != LOGICAL_PROJECTION && one->type != LOGICAL_FILTER &&
-           one->type != LOGICAL_COMPARISON_JOIN && one->type != LOGICAL_CROSS_PRODUCT;
-  });
+  FlinkRelation rows = outer_values_.back();
+  const auto parent =
+      std::find_if(ancestors_.rbegin(), ancestors_.rend(), [](const auto* ancestor) {
+        return ancestor->type != LOGICAL_PROJECTION && ancestor->type != LOGICAL_FILTER &&
+               ancestor->type != LOGICAL_COMPARISON_JOIN && ancestor->type != LOGICAL_CROSS_PRODUCT;
+      });
   if ((*parent)->type != LOGICAL_DELIM_JOIN || !is_existence_join(type_of_join(**parent)) ||
-      outer_.size() > 1) {
+      outer_values_.size() > 1) {
     rows.distinct();
   }
-  rows.rename();
+  rows.rename_fields();
   return rows;
 }
 
@@ -948,7 +958,7 @@ std::optional<FlinkRelation::IntervalJoinBounds> find_interval_bounds(
     const size_t r = field_index(right, second->column);
     auto& bounds =
         found.emplace(std::pair(l, r), FlinkRelation::IntervalJoinBounds{l, r}).first->second;
-    const Time distance = first->length + left[l].offset - second->length - right[r].offset;
+    const Time distance = first->offset + left[l].offset - second->offset - right[r].offset;
     const duckdb::ExpressionType type = condition.GetComparisonType();
     if (type == COMPARE_EQUAL || type == COMPARE_LESSTHAN || type == COMPARE_LESSTHANOREQUALTO) {
       bounds.lower = std::max(bounds.lower, distance);
@@ -969,27 +979,27 @@ std::optional<FlinkRelation::IntervalJoinBounds> find_interval_bounds(
 FlinkRelation::Join split_conditions(duckdb::LogicalOperator& op, FlinkRelation& left,
                                      FlinkRelation& right) {
   FlinkRelation::Join join;
-  const auto rest = std::make_shared<FlinkExpressions>();
+  const auto residual_conditions = std::make_shared<FlinkExpressions>();
   if (op.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
-    rest->push_back(op.Cast<duckdb::LogicalAnyJoin>().condition->Copy());
+    residual_conditions->push_back(op.Cast<duckdb::LogicalAnyJoin>().condition->Copy());
   } else if (op.type != duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
-    const auto& compared = op.Cast<duckdb::LogicalComparisonJoin>();
-    join.interval = find_interval_bounds(compared, left.fields, right.fields);
-    for (const duckdb::JoinCondition& condition : compared.conditions) {
+    const auto& comparison_join = op.Cast<duckdb::LogicalComparisonJoin>();
+    join.interval = find_interval_bounds(comparison_join, left.fields, right.fields);
+    for (const duckdb::JoinCondition& condition : comparison_join.conditions) {
       if (is_equality(condition)) {
         join.keys.push_back(
             {ensure_key_index(left, condition.GetLHS()),
              ensure_key_index(right, condition.GetRHS()),
              condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL});
       } else {
-        rest->push_back(duckdb::JoinCondition::CreateExpression(condition.Copy()));
+        residual_conditions->push_back(duckdb::JoinCondition::CreateExpression(condition.Copy()));
       }
     }
   }
-  if (!rest->empty()) {
-    join.condition = [rest](const FlinkFields& fields) {
+  if (!residual_conditions->empty()) {
+    join.condition = [residual_conditions](const FlinkFields& fields) {
       std::string text;
-      for (const auto& condition : *rest) {
+      for (const auto& condition : *residual_conditions) {
         text += " AND " + flink_expression(*condition, names_of(fields), call_duckdb_by_row);
       }
       return text;
@@ -1007,13 +1017,14 @@ void join_exists(duckdb::JoinType type, FlinkRelation& left, FlinkRelation right
     throw_unsupported_in_flink("a semi or anti join whose condition is not an equality");
   }
   std::vector<size_t> indexes;
-  bool is_timed = false;
+  bool has_rowtime_key = false;
   for (FlinkRelation::JoinKey& key : join.keys) {
-    is_timed |= !left.fields[key.left].rowtime.empty() && !right.fields[key.right].rowtime.empty();
+    has_rowtime_key |=
+        !left.fields[key.left].rowtime.empty() && !right.fields[key.right].rowtime.empty();
     indexes.push_back(std::exchange(key.right, indexes.size()));
   }
   right.fields = fields_at(right, indexes);
-  right.distinct(is_timed);
+  right.distinct(has_rowtime_key);
   (void)right.add("TRUE", "BOOLEAN");
   join.interval.reset();
   join.type = type == duckdb::JoinType::SEMI ? "INNER" : "LEFT";
@@ -1043,7 +1054,7 @@ void join_in_subquery(FlinkRelation& left, FlinkRelation right, const FlinkRelat
                  "BOOLEAN");
 }
 
-bool has_one_match(duckdb::LogicalOperator& join);
+bool has_at_most_one_match(duckdb::LogicalOperator& join);
 
 // Returns true if no two rows of the clause can be equal in all of these expressions.
 bool is_unique_by(duckdb::LogicalOperator& op, const std::vector<const duckdb::Expression*>& keys) {
@@ -1057,13 +1068,13 @@ bool is_unique_by(duckdb::LogicalOperator& op, const std::vector<const duckdb::E
   };
   switch (op.type) {
     case LOGICAL_PROJECTION: {
-      std::vector<const duckdb::Expression*> below;
+      std::vector<const duckdb::Expression*> child_keys;
       for (size_t i = 0; i < columns.size(); ++i) {
         if (is_key(columns[i])) {
-          below.push_back(op.expressions[i].get());
+          child_keys.push_back(op.expressions[i].get());
         }
       }
-      return is_unique_by(*op.children[0], below);
+      return is_unique_by(*op.children[0], child_keys);
     }
     case LOGICAL_AGGREGATE_AND_GROUP_BY: {
       const auto& aggregate = op.Cast<duckdb::LogicalAggregate>();
@@ -1074,14 +1085,14 @@ bool is_unique_by(duckdb::LogicalOperator& op, const std::vector<const duckdb::E
     case LOGICAL_COMPARISON_JOIN:
       return (type_of_join(op) == duckdb::JoinType::LEFT ||
               type_of_join(op) == duckdb::JoinType::INNER) &&
-             has_one_match(op) && is_unique_by(*op.children[0], keys);
+             has_at_most_one_match(op) && is_unique_by(*op.children[0], keys);
     default: return false;
   }
 }
 
 // Returns true if each left row is guaranteed to match at most one right row. This matters for
 // scalar subqueries, for which a second match is an error.
-bool has_one_match(duckdb::LogicalOperator& join) {
+bool has_at_most_one_match(duckdb::LogicalOperator& join) {
   std::vector<const duckdb::Expression*> keys;
   for (const auto& condition : join.Cast<duckdb::LogicalComparisonJoin>().conditions) {
     if (is_equality(condition)) {
@@ -1094,11 +1105,11 @@ bool has_one_match(duckdb::LogicalOperator& join) {
 bool FlinkPlanner::is_static(const duckdb::LogicalOperator& op) const {
   return stream_of(op, tables_) == nullptr &&
          op.type != duckdb::LogicalOperatorType::LOGICAL_DELIM_GET &&
-         std::ranges::all_of(op.children, [this](const auto& one) { return is_static(*one); });
+         std::ranges::all_of(op.children, [this](const auto& child) { return is_static(*child); });
 }
 
-FlinkFixedTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys) {
-  FlinkFixedTable table{op.GetColumnBindings(), op.types};
+FlinkStaticTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpressions keys) {
+  FlinkStaticTable table{op.GetColumnBindings(), op.types};
   FlinkExpressions columns;
   for (size_t i = 0; i < table.columns.size(); ++i) {
     columns.push_back(
@@ -1121,11 +1132,12 @@ FlinkFixedTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpress
   result->ThrowIfError();
   size_t bytes = 0;
   for (const auto& row : result->Collection().Rows()) {
-    std::vector<duckdb::Value> parts[2];
+    std::vector<duckdb::Value> key_and_row[2];
     for (size_t i = 0; i < count; ++i) {
-      parts[i < table.columns.size() ? 1 : 0].push_back(row.GetValue(i));
+      key_and_row[i < table.columns.size() ? 1 : 0].push_back(row.GetValue(i));
     }
-    const auto added = table.rows_by_key.emplace(encode_row(parts[0]), encode_row(parts[1]));
+    const auto added =
+        table.rows_by_key.emplace(encode_row(key_and_row[0]), encode_row(key_and_row[1]));
     bytes += added->first.size() + added->second.size();
     if (bytes > kFlinkTableBytesMax) {
       throw_unsupported_in_flink(
@@ -1135,7 +1147,8 @@ FlinkFixedTable FlinkPlanner::evaluate(duckdb::LogicalOperator& op, FlinkExpress
   return table;
 }
 
-std::vector<std::string> FlinkPlanner::look_up(const FlinkFixedTable& table, const FlinkRow& key) {
+std::vector<std::string> FlinkPlanner::add_table_lookup(const FlinkStaticTable& table,
+                                                        const FlinkRow& key) {
   std::string list;
   size_t matches = 1;
   for (const auto& [row_key, row] : table.rows_by_key) {
@@ -1148,7 +1161,7 @@ std::vector<std::string> FlinkPlanner::look_up(const FlinkFixedTable& table, con
   }
   const std::string name =
       "quorate.table." + std::to_string(list.size()) + "." + std::to_string(crc32c(list));
-  context_.query.tables[name] = "[" + list + "]";
+  context_.query.static_tables[name] = "[" + list + "]";
   std::vector<std::string> rows;
   while (rows.size() < matches) {
     rows.push_back("`$lookup`('" + name + "', " + flink_string(flink_descriptor(key.type())) +
@@ -1158,16 +1171,17 @@ std::vector<std::string> FlinkPlanner::look_up(const FlinkFixedTable& table, con
 }
 
 // The whole table becomes a single value, a list of its rows.
-FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& op) {
-  FlinkFixedTable table = evaluate(op, {});
+FlinkRelation FlinkPlanner::translate_static(duckdb::LogicalOperator& op) {
+  FlinkStaticTable table = evaluate(op, {});
   std::string list;
   for (const auto& [key, row] : std::exchange(table.rows_by_key, {})) {
     add_item(list, flink_json_string(row));
   }
   table.rows_by_key.emplace(encode_row({}), "[" + list + "]");
   FlinkRelation rows(context_, "SELECT 0 AS n", false);
-  table.add_row(rows, rows.unnest(look_up(table, {}).front(), duckdb::LogicalType::VARCHAR));
-  rows.rename();
+  table.add_row(rows,
+                rows.unnest(add_table_lookup(table, {}).front(), duckdb::LogicalType::VARCHAR));
+  rows.rename_fields();
   context_.query.has_permanent_state = true;
   return rows;
 }
@@ -1201,7 +1215,7 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
 }
 
 // Keeps one of each group of equal rows.
-void remove_duplicates(FlinkFixedTable& table) {
+void remove_duplicates(FlinkStaticTable& table) {
   const std::set<std::pair<std::string, std::string>> rows(table.rows_by_key.begin(),
                                                            table.rows_by_key.end());
   table.rows_by_key = {rows.begin(), rows.end()};
@@ -1209,7 +1223,7 @@ void remove_duplicates(FlinkFixedTable& table) {
 
 // Without a match, x IN (table) is NULL if the table has a NULL, or if x is NULL and the table has
 // any row. Returns the row of the table that causes this result.
-std::string witness_of_null(const FlinkFixedTable& table) {
+std::string row_that_yields_null(const FlinkStaticTable& table) {
   const auto found = table.rows_by_key.find(encode_row({duckdb::Value()}));
   return flink_string(
       (found == table.rows_by_key.end() ? table.rows_by_key.begin() : found)->second);
@@ -1218,12 +1232,12 @@ std::string witness_of_null(const FlinkFixedTable& table) {
 // Translates a join between a stream and an ordinary table. `side` says which input is the stream.
 // Each row looks up its candidates in expressions, so the join needs no state, and keeps windows.
 FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side) {
-  FlinkRelation rows = input_of(op, side);
+  FlinkRelation rows = translate_input(op, side);
   rows.clear_session();
   const duckdb::JoinType type = type_of_join(op);
   std::array<FlinkExpressions, 2> keys;
   const auto condition = condition_of(op, keys);
-  FlinkFixedTable table = evaluate(*op.children[1 - side], std::move(keys[1 - side]));
+  FlinkStaticTable table = evaluate(*op.children[1 - side], std::move(keys[1 - side]));
   if (is_existence_join(type)) {
     remove_duplicates(table);
   }
@@ -1231,9 +1245,9 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
   for (const auto& expression : keys[side]) {
     key.add(rows.translate(*expression), expression->GetReturnType());
   }
-  std::vector<std::string> candidates = look_up(table, key);
+  std::vector<std::string> candidates = add_table_lookup(table, key);
   if (type == duckdb::JoinType::MARK && !table.rows_by_key.empty()) {
-    candidates.push_back(witness_of_null(table));
+    candidates.push_back(row_that_yields_null(table));
   }
   std::vector<std::string> matches;
   std::string any_match = "(FALSE";
@@ -1285,34 +1299,34 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
 // text (see boxed()), and a field that says which input the row came from.
 FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   using enum duckdb::ExpressionType;
-  FlinkRelation left = input_of(op, 0);
-  FlinkRelation right = input_of(op, 1);
-  const size_t count = left.fields.size();
+  FlinkRelation left = translate_input(op, 0);
+  FlinkRelation right = translate_input(op, 1);
+  const size_t left_field_count = left.fields.size();
   const FlinkFields columns = right.fields;
-  const auto order = std::ranges::find_if_not(op.conditions, is_equality);
+  const auto time_condition = std::ranges::find_if_not(op.conditions, is_equality);
   const FlinkRelation::Join join = split_conditions(op, left, right);
   const bool is_inner = op.join_type == duckdb::JoinType::INNER;
   if (join.keys.size() + 1 != op.conditions.size() ||
       (!is_inner && op.join_type != duckdb::JoinType::LEFT)) {
     throw_unsupported_in_flink("an ASOF JOIN other than an inner or left one by keys and time");
   }
-  const size_t time = left.ensure_field_index(order->GetLHS());
-  const FlinkField times[] = {left.fields[time], right.ensure_field(order->GetRHS())};
-  const bool is_strict = order->GetComparisonType() == COMPARE_GREATERTHAN;
+  const size_t time = left.ensure_field_index(time_condition->GetLHS());
+  const FlinkField times[] = {left.fields[time], right.ensure_field(time_condition->GetRHS())};
+  const bool is_strict = time_condition->GetComparisonType() == COMPARE_GREATERTHAN;
   if (times[0].rowtime.empty() || times[1].rowtime.empty() || times[0].offset != times[1].offset ||
-      (!is_strict && order->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
+      (!is_strict && time_condition->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
     throw_unsupported_in_flink(
         "FOR SYSTEM_TIME AS OF, or an ASOF JOIN that does not match by earlier event time");
   }
-  const FlinkFields before[] = {left.fields, std::exchange(right.fields, {})};
-  left.fields.resize(count);
+  const FlinkFields original_fields[] = {left.fields, std::exchange(right.fields, {})};
+  left.fields.resize(left_field_count);
   for (const FlinkField& field : left.fields) {
     (void)right.add("CAST(NULL AS " + field.type + ")", field.type);
   }
   right.fields[time] = times[1];
   for (const FlinkRelation::JoinKey& key : join.keys) {
-    left.fields.push_back(before[0][key.left]);
-    right.fields.push_back(before[1][key.right]);
+    left.fields.push_back(original_fields[0][key.left]);
+    right.fields.push_back(original_fields[1][key.right]);
     right.filter(key.matches_null ? "TRUE" : right.fields.back().name + " IS NOT NULL");
   }
   for (const FlinkField& column : columns) {
@@ -1323,12 +1337,12 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   (void)right.add("0", "INT");
   FlinkRelation rows = FlinkRelation::union_all({left, right});
   const FlinkFields all_fields = rows.fields;
-  const auto boxes = all_fields.end() - 1 - std::ssize(columns);
-  const FlinkFields keys(boxes - std::ssize(join.keys), boxes);
+  const auto first_boxed_field = all_fields.end() - 1 - std::ssize(columns);
+  const FlinkFields keys(first_boxed_field - std::ssize(join.keys), first_boxed_field);
   std::vector<FlinkRelation::FunctionCall> calls;
   std::vector<FlinkRelation::SortField> orders = {{all_fields[time]},
                                                   {all_fields.back(), is_strict}};
-  for (auto box = boxes; box + 1 != all_fields.end(); ++box) {
+  for (auto box = first_boxed_field; box + 1 != all_fields.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
     // Flink may compute this join twice if the query uses its result twice. Break ties by value, so
     // that the same row is chosen each time.
@@ -1336,13 +1350,13 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   }
   rows.sort(keys, orders);
   rows.over(calls, keys, all_fields[time], "ROWS UNBOUNDED PRECEDING");
-  const FlinkFields found(rows.fields.end() - std::ssize(columns), rows.fields.end());
+  const FlinkFields matched_fields(rows.fields.end() - std::ssize(columns), rows.fields.end());
   rows.filter(all_fields.back().name + " = 1" +
-              (is_inner ? " AND " + found[0].name + " IS NOT NULL" : ""));
-  rows.fields.resize(count);
+              (is_inner ? " AND " + matched_fields[0].name + " IS NOT NULL" : ""));
+  rows.fields.resize(left_field_count);
   rows.fields[time].retention = times[0].retention;
   for (size_t i = 0; i < columns.size(); ++i) {
-    (void)rows.add(unboxed(found[i].name, columns[i].type), columns[i].type);
+    (void)rows.add(unboxed(matched_fields[i].name, columns[i].type), columns[i].type);
     rows.fields.back().binding = columns[i].binding;
   }
   context_.query.has_permanent_state = true;
@@ -1358,37 +1372,39 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& op) {
                                                          {JoinType::OUTER, "FULL"}};
   const JoinType type = type_of_join(op);
   const bool is_correlated = op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN;
-  const bool is_mark = type == JoinType::MARK;
+  const bool is_mark_join = type == JoinType::MARK;
   for (const size_t side : {0, 1}) {
-    const bool follows_side =
+    const bool can_use_lookup =
         type == JoinType::INNER ||
         (side == 0 ? type == JoinType::LEFT || is_existence_join(type) : type == JoinType::RIGHT);
-    if (!is_correlated && follows_side && is_static(*op.children[1 - side])) {
+    if (!is_correlated && can_use_lookup && is_static(*op.children[1 - side])) {
       return lookup_join(op, side);
     }
   }
-  const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_one_match(op);
+  const bool is_scalar = is_correlated && type == JoinType::SINGLE && has_at_most_one_match(op);
   if (!is_existence_join(type) && !is_scalar &&
       (is_correlated || type == JoinType::SINGLE || !kTypes.contains(type))) {
     throw_unsupported_in_flink(
         "a correlated subquery other than EXISTS, IN and an aggregate, or a lateral join. "
         "Instead of 'FROM t, unnest(list)', write 'SELECT unnest(list) FROM t'");
   }
-  FlinkRelation left = input_of(op, 0);
+  FlinkRelation left = translate_input(op, 0);
   if (is_correlated) {
-    outer_.push_back(left);
-    outer_.back().fields = ensure_keys(
-        outer_.back(), op.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns);
+    outer_values_.push_back(left);
+    outer_values_.back().fields =
+        ensure_keys(outer_values_.back(),
+                    op.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns);
   }
-  FlinkRelation right = input_of(op, 1);
+  FlinkRelation right = translate_input(op, 1);
   if (is_correlated) {
-    outer_.pop_back();
+    outer_values_.pop_back();
   }
-  const ptrdiff_t counts[] = {std::ssize(left.fields), std::ssize(right.fields)};
+  const ptrdiff_t field_counts[] = {std::ssize(left.fields), std::ssize(right.fields)};
   FlinkRelation::Join conditions = split_conditions(op, left, right);
-  const ptrdiff_t with_keys = std::ssize(left.fields);
+  const ptrdiff_t left_count_with_keys = std::ssize(left.fields);
   if (is_existence_join(type)) {
-    if (!is_mark || std::ranges::all_of(conditions.keys, &FlinkRelation::JoinKey::matches_null)) {
+    if (!is_mark_join ||
+        std::ranges::all_of(conditions.keys, &FlinkRelation::JoinKey::matches_null)) {
       join_exists(type, left, std::move(right), std::move(conditions));
     } else if (conditions.keys.size() == 1 && !is_correlated) {
       join_in_subquery(left, std::move(right), conditions);
@@ -1397,14 +1413,17 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& op) {
           "a correlated or multi-column subquery in NOT IN (or IN used as a value)");
     }
     left.fields.back().binding = op.GetColumnBindings().back();
-    left.fields.erase(left.fields.begin() + counts[0], left.fields.end() - (is_mark ? 1 : 0));
+    left.fields.erase(left.fields.begin() + field_counts[0],
+                      left.fields.end() - (is_mark_join ? 1 : 0));
     return left;
   }
   conditions.type = kTypes.at(type);
-  conditions.ignores_retention = !outer_.empty();
+  conditions.ignores_retention = !outer_values_.empty();
   left.join(std::move(right), std::move(conditions));
-  left.fields.erase(left.fields.begin() + with_keys + counts[1], left.fields.end());
-  left.fields.erase(left.fields.begin() + counts[0], left.fields.begin() + with_keys);
+  left.fields.erase(left.fields.begin() + left_count_with_keys + field_counts[1],
+                    left.fields.end());
+  left.fields.erase(left.fields.begin() + field_counts[0],
+                    left.fields.begin() + left_count_with_keys);
   return left;
 }
 

@@ -33,14 +33,14 @@ class PythonCallExtractor {
     if (expression->GetExpressionClass() == duckdb::ExpressionClass::BOUND_CASE) {
       return extract_from_case(expression->Cast<duckdb::BoundCaseExpression>(), guard);
     }
-    static const std::map<duckdb::ExpressionType, std::string> kContinuesIf = {
+    static const std::map<duckdb::ExpressionType, std::string> kShortCircuitGuards = {
         {duckdb::ExpressionType::CONJUNCTION_AND, " IS NOT FALSE"},
         {duckdb::ExpressionType::CONJUNCTION_OR, " IS NOT TRUE"},
         {duckdb::ExpressionType::OPERATOR_COALESCE, " IS NULL"}};
-    const auto test = kContinuesIf.find(expression->GetExpressionType());
+    const auto test = kShortCircuitGuards.find(expression->GetExpressionType());
     duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](ExpressionPtr& child) {
       extract(child, guard);
-      if (test != kContinuesIf.end()) {
+      if (test != kShortCircuitGuards.end()) {
         guard += " AND " + rows_.translate(*child) + test->second;
       }
     });
@@ -87,7 +87,9 @@ void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
   using enum duckdb::LogicalOperatorType;
   bool is_volatile = false;
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
-      op, [&](PythonCallExtractor::ExpressionPtr* one) { is_volatile |= (*one)->IsVolatile(); });
+      op, [&](PythonCallExtractor::ExpressionPtr* operand) {
+        is_volatile |= (*operand)->IsVolatile();
+      });
   if (!is_volatile) {
     return;
   }

@@ -13,11 +13,11 @@ using FlinkRole = FlinkField::Role;
 
 // The table option `retention` says how long a join retains the table's rows. If only one table of
 // a join sets it, the other table gets this retention of 100 years, which stands for "forever".
-constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
+constexpr Time kFlinkInfiniteRetention = Time{36'500} * 86'400 * 1'000'000;
 
 // Returns the distinct field names, separated by commas. If `windowed` is true, the window's
 // start and end are omitted.
-std::string flink_list(const FlinkFields& fields, bool windowed = false) {
+std::string field_name_list(const FlinkFields& fields, bool windowed = false) {
   std::string list;
   for (auto field = fields.begin(); field != fields.end(); ++field) {
     if (!(windowed && field->is_window_bound()) &&
@@ -49,7 +49,7 @@ std::string partition_by(const std::string& list) {
 // the result to the type of its argument.
 std::string flink_aggregate(const FlinkRelation::FunctionCall& call,
                             const std::string& window = "") {
-  const std::string text = call.function + call.argument.name + call.rest + ")" + window;
+  const std::string text = call.function + call.argument.name + call.suffix + ")" + window;
   if (call.finish) {
     return text;
   }
@@ -60,7 +60,7 @@ std::string flink_aggregate(const FlinkRelation::FunctionCall& call,
 }
 
 Time floor_millis(Time time) {
-  return time - (time % kFlinkTimeUnit + kFlinkTimeUnit) % kFlinkTimeUnit;
+  return time - (time % kFlinkTimeUnitMicros + kFlinkTimeUnitMicros) % kFlinkTimeUnitMicros;
 }
 
 }  // namespace
@@ -84,9 +84,9 @@ DuckDbCaller FlinkRelation::duckdb_caller() {
     return call_duckdb_by_row;
   }
   return [this](const std::string& arguments) {
-    const std::string result = new_name();
-    select_ = "SELECT *" + from_clause() + duckdb_join(arguments, result);
-    return result;
+    const std::string result_column = new_name();
+    select_ = "SELECT *" + flush_to_from_clause() + duckdb_join(arguments, result_column);
+    return result_column;
   };
 }
 
@@ -94,7 +94,7 @@ std::string FlinkRelation::translate(const duckdb::Expression& expression) {
   return flink_expression(expression, names_of(fields), duckdb_caller());
 }
 
-void FlinkRelation::note_use_of(const duckdb::Expression& expression) {
+void FlinkRelation::clear_session_if_bound_used(const duckdb::Expression& expression) {
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       expression, [this](const duckdb::BoundColumnRefExpression& column) {
         if (fields[field_index(fields, column.Binding())].is_window_bound()) {
@@ -107,7 +107,7 @@ size_t FlinkRelation::ensure_field_index(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
     return field_index(fields, expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
   }
-  note_use_of(expression);
+  clear_session_if_bound_used(expression);
   (void)add(translate(expression), flink_type_of(expression.GetReturnType()));
   if (const auto* const pack = as_call(expression, "struct_pack")) {
     for (const auto& member : pack->GetChildren()) {
@@ -135,12 +135,12 @@ void FlinkRelation::flush() {
   }
 }
 
-std::string FlinkRelation::from_clause() {
+std::string FlinkRelation::flush_to_from_clause() {
   flush();
   return " FROM (" + select_ + ")";
 }
 
-void FlinkRelation::rename() {
+void FlinkRelation::rename_fields() {
   std::map<std::string, std::string> names;
   std::string list;
   const auto select = [&](std::string& name) {
@@ -159,7 +159,7 @@ void FlinkRelation::rename() {
     select(window_->end);
     select(window_->time);
   }
-  select_ = "SELECT " + (list.empty() ? "0 AS " + new_name() : list) + from_clause();
+  select_ = "SELECT " + (list.empty() ? "0 AS " + new_name() : list) + flush_to_from_clause();
 }
 
 void FlinkRelation::clear_window() {
@@ -190,16 +190,16 @@ void FlinkRelation::clear_rowtimes() {
 // session's start and end into ordinary fields.
 void FlinkRelation::filter(const std::string& condition) {
   clear_session();
-  select_ = "SELECT *" + from_clause() + " WHERE " + condition;
+  select_ = "SELECT *" + flush_to_from_clause() + " WHERE " + condition;
 }
 
 std::string FlinkRelation::call_python(const std::string& name, const std::string& argument,
                                        bool is_scalar) {
   is_scalar &= !context_->is_view;
   const std::string function = (is_scalar ? "scalar_" : "table_") + name;
-  context_->query.functions.insert(function);
+  context_->query.python_functions.insert(function);
   flush();
-  const std::string call = flink_name(function) + "(" + add(argument, "STRING").name + ")";
+  const std::string call = flink_identifier(function) + "(" + add(argument, "STRING").name + ")";
   fields.pop_back();
   flush();
   if (is_scalar) {
@@ -207,18 +207,18 @@ std::string FlinkRelation::call_python(const std::string& name, const std::strin
     return call;
   }
   clear_window();
-  const std::string result = new_name();
-  select_ =
-      "SELECT *" + from_clause() + " CROSS JOIN LATERAL TABLE(" + call + ") AS t(" + result + ")";
+  const std::string result_column = new_name();
+  select_ = "SELECT *" + flush_to_from_clause() + " CROSS JOIN LATERAL TABLE(" + call + ") AS t(" +
+            result_column + ")";
   // A filter stays above the call if its fields seem to depend on the result.
-  const std::string always_true = "COALESCE(CHAR_LENGTH(" + result + "), 0) >= 0";
+  const std::string always_true = "COALESCE(CHAR_LENGTH(" + result_column + "), 0) >= 0";
   for (size_t i = 0; context_->is_view && i < fields.size(); ++i) {
     const FlinkField copy =
         add("CASE WHEN " + always_true + " THEN " + fields[i].name + " END", "");
     fields.pop_back();
     fields[i].name = copy.name;
   }
-  return result;
+  return result_column;
 }
 
 std::string FlinkRelation::unnest(const std::string& list, const duckdb::LogicalType& element) {
@@ -226,7 +226,7 @@ std::string FlinkRelation::unnest(const std::string& list, const duckdb::Logical
   const FlinkField argument = add(list, "STRING");
   fields.pop_back();
   const std::string item = new_name();
-  select_ = "SELECT *" + from_clause() +
+  select_ = "SELECT *" + flush_to_from_clause() +
             flink_async_join("`$elements`(" + argument.name + ")", item) + " WHERE " + item +
             " IS NOT NULL";
   return flink_member(item, 0, element);
@@ -235,7 +235,7 @@ std::string FlinkRelation::unnest(const std::string& list, const duckdb::Logical
 // Adds a field for the start or the end of the window, depending on `role`. The field's `offset` is
 // its distance from Flink's window_time column, which is one millisecond before the window's end.
 FlinkField FlinkRelation::add_window_bound(FlinkRole role) {
-  const bool is_end = role == FlinkRole::kEnd;
+  const bool is_end = role == FlinkRole::kWindowEnd;
   std::string shift;
   if (window_->shift != 0) {
     shift = " + " + flink_interval(window_->shift);
@@ -245,7 +245,7 @@ FlinkField FlinkRelation::add_window_bound(FlinkRole role) {
   FlinkField& field = fields.back();
   field.role = role;
   field.rowtime = window_->slide > 0 ? window_->time : "";
-  field.offset = window_->shift + kFlinkTimeUnit - (is_end ? 0 : window_->size);
+  field.offset = window_->shift + kFlinkTimeUnitMicros - (is_end ? 0 : window_->size);
   return field;
 }
 
@@ -260,11 +260,11 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
     filter("(" + window_->begin + " < " + window_->end + ") IS NOT FALSE");
   }
   clear_window();
-  std::string partitions = flink_list(keys);
+  std::string partitions = field_name_list(keys);
   if (keys.size() > 1) {  // otherwise the second key would be an argument of the function
     partitions = "(" + partitions + ")";
   }
-  std::string call = "((SELECT *" + from_clause() + ") " + partition_by(partitions) +
+  std::string call = "((SELECT *" + flush_to_from_clause() + ") " + partition_by(partitions) +
                      ", DESCRIPTOR(" + time.rowtime + "), ";
   call += (slide > 0 && slide < size ? flink_interval(slide) + ", " : "") + flink_interval(size);
   if (slide > 0 && time.offset % slide != 0) {
@@ -288,19 +288,19 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
       field.rowtime = "";
     }
   }
-  window_->keys = count_session_keys(fields);
-  rename();
-  (void)add_window_bound(FlinkRole::kBegin);
-  (void)add_window_bound(FlinkRole::kEnd);
+  window_->key_count = count_session_keys(fields);
+  rename_fields();
+  (void)add_window_bound(FlinkRole::kWindowBegin);
+  (void)add_window_bound(FlinkRole::kWindowEnd);
   flush();
   context_->query.has_session |= slide == 0;
   context_->query.window_delay += size + std::max(slide, slide == 0 ? size : 0);
 }
 
 bool FlinkRelation::is_windowed(const FlinkFields& keys) const {
-  const bool has_plain = std::ranges::count(keys, FlinkRole::kPlain, &FlinkField::role) > 0;
+  const bool has_plain_key = std::ranges::count(keys, FlinkRole::kPlain, &FlinkField::role) > 0;
   return window_ && std::ranges::any_of(keys, &FlinkField::is_window_bound) &&
-         (window_->slide > 0 || (count_session_keys(keys) == window_->keys && !has_plain));
+         (window_->slide > 0 || (count_session_keys(keys) == window_->key_count && !has_plain_key));
 }
 
 // In SQL, an aggregate without GROUP BY returns a row even for empty input, but Flink emits nothing
@@ -312,13 +312,13 @@ void FlinkRelation::add_empty_input_row(const std::vector<FunctionCall>& calls) 
     add_item(names, call.argument.name);
     add_item(nulls, "CAST(NULL AS " + call.argument.type + ")");
   }
-  select_ = "SELECT " + names + from_clause() + " UNION ALL SELECT " + nulls;
+  select_ = "SELECT " + names + flush_to_from_clause() + " UNION ALL SELECT " + nulls;
   context_->query.has_permanent_state = true;
 }
 
 void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCall>& calls) {
   const bool is_final = is_windowed(keys);
-  std::string groups = flink_list(keys, is_final);
+  std::string groups = field_name_list(keys, is_final);
   if (is_final) {
     add_item(groups, window_->begin + ", " + window_->end);
     add_item(groups, window_->time);
@@ -331,7 +331,8 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCal
     fields.push_back({new_name(), call.type});
     add_item(list, flink_aggregate(call) + " AS " + fields.back().name);
   }
-  select_ = "SELECT " + list + from_clause() + (groups.empty() ? "" : " GROUP BY " + groups);
+  select_ =
+      "SELECT " + list + flush_to_from_clause() + (groups.empty() ? "" : " GROUP BY " + groups);
   const std::optional<Window> window = window_;
   clear_rowtimes();
   window_ = window;
@@ -356,31 +357,32 @@ void FlinkRelation::finish_calls(const std::vector<FunctionCall>& calls) {
   for (size_t i = 0; i < calls.size(); ++i) {
     const size_t index = fields.size() - calls.size() + i;
     if (calls[i].finish) {
-      const FlinkField result =
+      const FlinkField result_field =
           add(calls[i].finish(fields[index].name, duckdb_caller()), calls[i].type);
       fields.pop_back();
-      fields[index] = result;
+      fields[index] = result_field;
     }
   }
   flush();
 }
 
-void FlinkRelation::distinct(bool may_wait) {
+void FlinkRelation::distinct(bool allows_delay) {
   const auto time =
       std::ranges::find_if(fields, [](const auto& field) { return !field.rowtime.empty(); });
   if (is_updating_ || is_windowed(fields)) {
     group(FlinkFields(fields), {});
-  } else if (may_wait && time != fields.end()) {
+  } else if (allows_delay && time != fields.end()) {
     // Deduplicate by grouping in windows of one millisecond. Windows bound the state, because Flink
     // frees each closed window. They are this short so that each result keeps the event time of its
     // input rows.
     const auto index = static_cast<size_t>(time - fields.begin());
-    const FlinkField before = *time;
+    const FlinkField original_time = *time;
     context_->query.needs_event_time = true;
-    add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
+    add_window({.name = "", .rowtime = original_time.rowtime}, kFlinkTimeUnitMicros,
+               kFlinkTimeUnitMicros);
     group(FlinkFields(fields), {});
     fields[index].rowtime = window_->time;
-    fields[index].offset = before.offset;
+    fields[index].offset = original_time.offset;
     fields.resize(fields.size() - 2);
     clear_window();
   } else {
@@ -390,16 +392,17 @@ void FlinkRelation::distinct(bool may_wait) {
 
 void FlinkRelation::deduplicate(const FlinkFields& keys) {
   clear_window();
-  keep_first(flink_list(keys), "PROCTIME()", 1);
+  keep_first_rows(field_name_list(keys), "PROCTIME()", 1);
   fields.pop_back();
 }
 
-void FlinkRelation::keep_first(const std::string& partitions, const std::string& order,
-                               int64_t count) {
+void FlinkRelation::keep_first_rows(const std::string& partitions, const std::string& order,
+                                    int64_t count) {
   flush();
   const FlinkField number =
       add("ROW_NUMBER() OVER (" + partition_by(partitions) + " ORDER BY " + order + ")", "BIGINT");
-  select_ = "SELECT *" + from_clause() + " WHERE " + number.name + " <= " + std::to_string(count);
+  select_ = "SELECT *" + flush_to_from_clause() + " WHERE " + number.name +
+            " <= " + std::to_string(count);
   context_->query.has_permanent_state |= partitions.empty();
 }
 
@@ -407,7 +410,7 @@ void FlinkRelation::top_n(const FlinkFields& partitions, const std::vector<SortF
                           int64_t count) {
   clear_session();
   const bool is_final = is_windowed(partitions);
-  std::string keys = flink_list(partitions, is_final);
+  std::string keys = field_name_list(partitions, is_final);
   add_item(keys, is_final ? window_->begin + ", " + window_->end : "");
   std::string order;
   for (const SortField& sort_field : orders) {
@@ -417,7 +420,7 @@ void FlinkRelation::top_n(const FlinkFields& partitions, const std::vector<SortF
   // Flink 2.3 treats a top-1 query as a deduplication, and never retracts a row that it has
   // emitted. So if the result can change, ask for at least the top 2. The filter below drops the
   // extra row.
-  keep_first(keys, order, is_final ? count : std::max<int64_t>(count, 2));
+  keep_first_rows(keys, order, is_final ? count : std::max<int64_t>(count, 2));
   clear_rowtimes();
   if (is_final) {
     return;
@@ -447,7 +450,7 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortFi
       add_item(measures, "A." + field.name + " AS " + field.name);
     }
   }
-  const size_t count = fields.size();
+  const size_t field_count = fields.size();
   std::string order = rowtime;
   for (const SortField& sort_field : orders) {
     const std::string test = sort_field.has_nulls_first ? " IS NOT NULL" : " IS NULL";
@@ -456,12 +459,12 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortFi
   }
   // Pass the input as a CTE, because Flink's validator fails if MATCH_RECOGNIZE reads a subquery
   // that contains a join.
-  const std::string input = flink_name("$unsorted" + std::to_string(++context_->names));
-  select_ = "SELECT * FROM (WITH " + input + " AS (SELECT " + rowtime + ", " + flink_list(fields) +
-            from_clause() + ") SELECT * FROM " + input + " MATCH_RECOGNIZE (" +
-            partition_by(flink_list(partitions)) + " ORDER BY " + order + " MEASURES " + measures +
-            " PATTERN (A) DEFINE A AS TRUE))";
-  fields.resize(count);
+  const std::string input = flink_identifier("$unsorted" + std::to_string(++context_->name_count));
+  select_ = "SELECT * FROM (WITH " + input + " AS (SELECT " + rowtime + ", " +
+            field_name_list(fields) + flush_to_from_clause() + ") SELECT * FROM " + input +
+            " MATCH_RECOGNIZE (" + partition_by(field_name_list(partitions)) + " ORDER BY " +
+            order + " MEASURES " + measures + " PATTERN (A) DEFINE A AS TRUE))";
+  fields.resize(field_count);
 }
 
 void FlinkRelation::require_millis(const FlinkField& time) {
@@ -472,7 +475,7 @@ void FlinkRelation::require_millis(const FlinkField& time) {
 
 void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFields& partitions,
                          const FlinkField& time, const std::string& frame) {
-  const std::string window = " OVER (" + partition_by(flink_list(partitions)) + " ORDER BY " +
+  const std::string window = " OVER (" + partition_by(field_name_list(partitions)) + " ORDER BY " +
                              time.rowtime + " " + frame + ")";
   flush();
   clear_window();
@@ -499,7 +502,7 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   }
   clear_window();
   clear_rowtimes();
-  select_ = "SELECT *" + from_clause() + " LIMIT " + std::to_string(count) + " OFFSET " +
+  select_ = "SELECT *" + flush_to_from_clause() + " LIMIT " + std::to_string(count) + " OFFSET " +
             std::to_string(offset);
   context_->query.has_permanent_state = true;
 }
@@ -529,8 +532,8 @@ std::optional<FlinkRelation::IntervalJoinBounds> FlinkRelation::retention_bounds
         "the table option 'keep' in a join where one side has no event time");
   }
   return IntervalJoinBounds{bounds.left, bounds.right,
-                            second.retention > 0 ? -second.retention : -kFlinkForever,
-                            first.retention > 0 ? first.retention : kFlinkForever};
+                            second.retention > 0 ? -second.retention : -kFlinkInfiniteRetention,
+                            first.retention > 0 ? first.retention : kFlinkInfiniteRetention};
 }
 
 void FlinkRelation::merge_order_dependent(const FlinkRelation& other) {
@@ -546,30 +549,30 @@ void FlinkRelation::merge_order_dependent(const FlinkRelation& other) {
 
 void FlinkRelation::join(FlinkRelation right, Join join) {
   merge_order_dependent(right);
-  const bool are_final = !is_updating_ && !right.is_updating_;
-  bool by_window = false;
+  const bool are_inputs_append_only = !is_updating_ && !right.is_updating_;
+  bool is_window_join = false;
   for (const JoinKey& key : join.keys) {
     const FlinkField& first = fields[key.left];
     const FlinkField& second = right.fields[key.right];
-    by_window |=
-        first.is_window_bound() && first.role == second.role && window_->is_like(*right.window_);
+    is_window_join |= first.is_window_bound() && first.role == second.role &&
+                      window_->is_compatible_with(*right.window_);
     if (!join.interval && !first.rowtime.empty() && !second.rowtime.empty()) {
       join.interval = {key.left, key.right, first.offset - second.offset,
                        first.offset - second.offset};
     }
   }
   const bool is_inner = join.type == "INNER";
-  const bool keeps_rowtimes = is_inner && !by_window && join.interval;
-  if (by_window) {
+  const bool keeps_rowtimes = is_inner && !is_window_join && join.interval;
+  if (is_window_join) {
     join.interval.reset();
-  } else if (are_final && is_inner && !join.interval && !join.ignores_retention) {
+  } else if (are_inputs_append_only && is_inner && !join.interval && !join.ignores_retention) {
     join.interval = retention_bounds(right);
     context_->query.has_permanent_state |= !join.interval;
   }
   const bool drops_nulls =
       keeps_rowtimes && std::ranges::none_of(join.keys, &JoinKey::matches_null);
   context_->query.needs_event_time |= join.interval && !drops_nulls;
-  join_rows(right, join, by_window);
+  join_rows(right, join, is_window_join);
   // An outer interval join may emit unmatched rows one millisecond behind the watermark. Later
   // operators would see them as late, so the time columns can no longer serve as event times.
   if (!keeps_rowtimes) {
@@ -578,44 +581,46 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
   if (join.type == "FULL") {
     clear_window();
   }
-  is_updating_ = !are_final || (!is_inner && !by_window && !join.interval);
+  is_updating_ = !are_inputs_append_only || (!is_inner && !is_window_join && !join.interval);
   context_->query.has_permanent_state |= is_updating_ && join.keys.empty();
 }
 
 void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool windowed) {
   for (FlinkRelation* const side : {this, &right}) {
-    size_t time = 0;
+    size_t time_index = 0;
     if (join.interval) {
-      time = side == this ? join.interval->left : join.interval->right;
+      time_index = side == this ? join.interval->left : join.interval->right;
     }
-    const FlinkFields before = side->fields;
+    const FlinkFields original_fields = side->fields;
     side->clear_rowtimes();
-    for (size_t i = 0; join.interval && i < before.size(); ++i) {
-      if (before[i].rowtime == before[time].rowtime) {
-        side->fields[i] = before[i];
+    for (size_t i = 0; join.interval && i < original_fields.size(); ++i) {
+      if (original_fields[i].rowtime == original_fields[time_index].rowtime) {
+        side->fields[i] = original_fields[i];
       }
     }
     if (!windowed) {
       side->clear_window();
     }
-    side->rename();
+    side->rename_fields();
   }
-  std::string on = "TRUE";
+  std::string on_condition = "TRUE";
   if (windowed) {
-    on = window_->begin + " = " + right.window_->begin + " AND " + window_->end + " = " +
-         right.window_->end;
+    on_condition = window_->begin + " = " + right.window_->begin + " AND " + window_->end + " = " +
+                   right.window_->end;
   }
   for (const JoinKey& key : join.keys) {
-    on += " AND " + fields[key.left].name + (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
-          right.fields[key.right].name;
+    on_condition += " AND " + fields[key.left].name +
+                    (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
+                    right.fields[key.right].name;
   }
   if (const auto& interval = join.interval) {
     // Flink truncates event times (rowtimes) to milliseconds, so widen the interval by 1 ms at each
     // end. The other join conditions compare the exact times.
     const std::string& left = fields[interval->left].rowtime;
-    on += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
-          flink_interval(floor_millis(interval->lower) - kFlinkTimeUnit) + " AND " + left + " + " +
-          flink_interval(floor_millis(interval->upper) + kFlinkTimeUnit);
+    on_condition += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
+                    flink_interval(floor_millis(interval->lower) - kFlinkTimeUnitMicros) + " AND " +
+                    left + " + " +
+                    flink_interval(floor_millis(interval->upper) + kFlinkTimeUnitMicros);
   }
   const std::optional<Window> window = join.type == "RIGHT" ? right.window_ : window_;
   if (join.type != "INNER") {  // an unmatched row has NULL for the other side's window bounds
@@ -624,9 +629,10 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool windo
   window_ = window;
   fields.insert(fields.end(), right.fields.begin(), right.fields.end());
   if (join.condition) {
-    on += join.condition(fields);
+    on_condition += join.condition(fields);
   }
-  select_ = "SELECT *" + from_clause() + " " + join.type + " JOIN (" + right.select_ + ") ON " + on;
+  select_ = "SELECT *" + flush_to_from_clause() + " " + join.type + " JOIN (" + right.select_ +
+            ") ON " + on_condition;
 }
 
 FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
@@ -635,7 +641,8 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
   for (const FlinkRelation& input : inputs) {
     combined.merge_order_dependent(input);
     combined.is_updating_ |= input.is_updating_;
-    if (!combined.window_ || !input.window_ || !combined.window_->is_like(*input.window_)) {
+    if (!combined.window_ || !input.window_ ||
+        !combined.window_->is_compatible_with(*input.window_)) {
       combined.clear_window();
     }
     for (size_t i = 0; i < combined.fields.size(); ++i) {
@@ -645,11 +652,11 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
         field.role = FlinkRole::kPlain;
       }
       field.is_comparable &= other.is_comparable;
-      const bool is_same = !other.rowtime.empty() && field.offset == other.offset;
-      if (!is_same) {
+      const bool has_same_rowtime = !other.rowtime.empty() && field.offset == other.offset;
+      if (!has_same_rowtime) {
         field.rowtime = "";
       }
-      if (!is_same || field.retention != other.retention) {
+      if (!has_same_rowtime || field.retention != other.retention) {
         field.retention = 0;
       }
     }
@@ -668,8 +675,8 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
       add_item(list, field.rowtime.empty() ? "" : input.fields[i].rowtime + " AS " + field.rowtime);
     }
     add_item(list, combined.window_ ? input.window_->begin + ", " + input.window_->end : "");
-    combined.select_ +=
-        (combined.select_.empty() ? "SELECT " : " UNION ALL SELECT ") + list + input.from_clause();
+    combined.select_ += (combined.select_.empty() ? "SELECT " : " UNION ALL SELECT ") + list +
+                        input.flush_to_from_clause();
   }
   if (combined.window_) {
     combined.window_->time.clear();
@@ -677,15 +684,15 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
   return combined;
 }
 
-std::string FlinkRelation::result() {
+std::string FlinkRelation::result_sql() {
   std::string list;
   for (size_t i = 0; i < fields.size(); ++i) {
     add_item(list, fields[i].name + " AS r" + std::to_string(i));
   }
-  return "SELECT " + list + from_clause();
+  return "SELECT " + list + flush_to_from_clause();
 }
 
-std::string FlinkRelation::view_result(std::optional<size_t> time) {
+std::string FlinkRelation::view_result_sql(std::optional<size_t> time) {
   if (!order_dependent_steps_.empty()) {
     throw_unsupported_in_flink(*order_dependent_steps_.begin() +
                                " in a materialized view without a connector");
@@ -694,7 +701,7 @@ std::string FlinkRelation::view_result(std::optional<size_t> time) {
     context_->query.event_time = time;
     fields.push_back({fields[*time].rowtime});
   }
-  return result();
+  return result_sql();
 }
 
 }  // namespace quorate::stream::kernel

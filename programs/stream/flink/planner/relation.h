@@ -21,7 +21,7 @@
 namespace quorate::stream::kernel {
 
 struct FlinkField {
-  enum class Role : uint8_t { kPlain, kBegin, kEnd, kSessionKey };
+  enum class Role : uint8_t { kPlain, kWindowBegin, kWindowEnd, kSessionKey };
 
   std::string name;
   std::string type = {};
@@ -37,7 +37,9 @@ struct FlinkField {
   // For a struct that was built from other fields: their names at that time.
   std::vector<std::string> members = {};
 
-  [[nodiscard]] bool is_window_bound() const { return role == Role::kBegin || role == Role::kEnd; }
+  [[nodiscard]] bool is_window_bound() const {
+    return role == Role::kWindowBegin || role == Role::kWindowEnd;
+  }
 };
 using FlinkFields = std::vector<FlinkField>;
 
@@ -47,7 +49,7 @@ using FlinkFields = std::vector<FlinkField>;
 
 // The state that all FlinkRelations of one query share.
 struct FlinkQueryContext {
-  size_t names = 0;  // the number of column names that are in use
+  size_t name_count = 0;  // the number of column names that are in use
   bool is_view = false;
   FlinkQuery query;
 };
@@ -58,7 +60,7 @@ class FlinkRelation {
     std::string function;  // the text before the argument, such as "SUM(DISTINCT "
     FlinkField argument;
     std::string type;
-    std::string rest = {};  // the text after the argument
+    std::string suffix = {};  // the text after the argument
     // If set, it returns the SQL that computes the result from that of Flink's function.
     std::function<std::string(const std::string&, const DuckDbCaller&)> finish = {};
   };
@@ -104,11 +106,11 @@ class FlinkRelation {
   [[nodiscard]] size_t ensure_field_index(const duckdb::Expression& expression);
   [[nodiscard]] FlinkField ensure_field(const duckdb::Expression& expression);
   // Calls clear_session() if the expression uses the bounds of the window.
-  void note_use_of(const duckdb::Expression& expression);
+  void clear_session_if_bound_used(const duckdb::Expression& expression);
   // Ends the current SELECT list, so that later calls of add() can refer to the fields in it.
   void flush();
   // Gives new names to the fields and their hidden columns, and drops all other columns.
-  void rename();
+  void rename_fields();
   void filter(const std::string& condition);
   // Calls a Python function for each row (python.h), and returns SQL for its result.
   [[nodiscard]] std::string call_python(const std::string& name, const std::string& argument,
@@ -126,8 +128,9 @@ class FlinkRelation {
   void clear_session();
   // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
   void group(const FlinkFields& keys, const std::vector<FunctionCall>& calls);
-  // Removes duplicates. With `may_wait`, a row may be held back until the watermark has passed it.
-  void distinct(bool may_wait = false);
+  // Removes duplicates. With `allows_delay`, a row may be held back until the watermark has passed
+  // it.
+  void distinct(bool allows_delay = false);
   // Keeps only the first row to arrive for each key. REQUIRES: !is_updating().
   void deduplicate(const FlinkFields& keys);
   // Keeps the first rows of each partition, and appends their row number.
@@ -155,9 +158,9 @@ class FlinkRelation {
   [[nodiscard]] static FlinkRelation union_all(std::vector<FlinkRelation> inputs);
 
   // Returns the query, whose columns are the fields.
-  [[nodiscard]] std::string result();
+  [[nodiscard]] std::string result_sql();
   // Returns the query of a materialized view, which also has the rowtime of the field `time`.
-  [[nodiscard]] std::string view_result(std::optional<size_t> time);
+  [[nodiscard]] std::string view_result_sql(std::optional<size_t> time);
   [[nodiscard]] bool is_updating() const { return is_updating_; }
   // Returns true if a GROUP BY on these keys is a windowed aggregation, whose groups are final once
   // their window closes.
@@ -174,21 +177,23 @@ class FlinkRelation {
     std::string begin = {};
     std::string end = {};
     std::string time = {};  // Flink's window_time; empty if an operator has dropped it
-    size_t keys = 0;        // the number of different keys of a session
+    size_t key_count = 0;   // the number of different keys of a session
 
-    [[nodiscard]] bool is_like(const Window& other) const {
+    [[nodiscard]] bool is_compatible_with(const Window& other) const {
       return slide > 0 && size == other.size && slide == other.slide && shift == other.shift;
     }
   };
 
-  [[nodiscard]] std::string new_name() const { return "c" + std::to_string(++context_->names); }
-  [[nodiscard]] std::string from_clause();
+  [[nodiscard]] std::string new_name() const {
+    return "c" + std::to_string(++context_->name_count);
+  }
+  [[nodiscard]] std::string flush_to_from_clause();
   void clear_window();
   void clear_rowtimes();
   void merge_order_dependent(const FlinkRelation& other);
   void add_empty_input_row(const std::vector<FunctionCall>& calls);
   void finish_calls(const std::vector<FunctionCall>& calls);
-  void keep_first(const std::string& partitions, const std::string& order, int64_t count);
+  void keep_first_rows(const std::string& partitions, const std::string& order, int64_t count);
   [[nodiscard]] std::optional<IntervalJoinBounds> retention_bounds(
       const FlinkRelation& right) const;
   void join_rows(FlinkRelation& right, const Join& join, bool windowed);

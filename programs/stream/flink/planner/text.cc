@@ -8,22 +8,22 @@ namespace quorate::stream::kernel {
 namespace {
 
 std::string enclosed_in(char quote, std::string_view text) {
-  std::string result(1, quote);
+  std::string result_column(1, quote);
   for (const char byte : text) {
-    result.append(byte == quote ? 2 : 1, byte);
+    result_column.append(byte == quote ? 2 : 1, byte);
   }
-  return result + quote;
+  return result_column + quote;
 }
 
 }  // namespace
 
-std::string flink_name(std::string_view name) { return enclosed_in('`', name); }
+std::string flink_identifier(std::string_view name) { return enclosed_in('`', name); }
 
 std::string flink_string(std::string_view text) { return enclosed_in('\'', text); }
 
 // An INTERVAL literal in Flink is limited to 999 days, so a longer interval is written as a sum.
 std::string flink_interval(Time length) {
-  const long long millis = std::abs(length) / kFlinkTimeUnit;
+  const long long millis = std::abs(length) / kFlinkTimeUnitMicros;
   const long long days = millis / 86'400'000;
   const char* const sign = length < 0 ? "-" : "";
   char text[96];
@@ -39,17 +39,17 @@ std::string flink_interval(Time length) {
 }
 
 std::string flink_json_string(std::string_view text) {
-  std::string result = "\"";
+  std::string result_column = "\"";
   for (const char byte : text) {
     if (static_cast<unsigned char>(byte) < ' ' || byte == '"' || byte == '\\') {
       char escape[8];
       (void)std::snprintf(escape, sizeof(escape), "\\u%04x", byte);
-      result += escape;
+      result_column += escape;
     } else {
-      result += byte;
+      result_column += byte;
     }
   }
-  return result + '"';
+  return result_column + '"';
 }
 
 void add_item(std::string& list, const std::string& item) {
@@ -69,8 +69,9 @@ std::string flink_call(std::string_view name, const std::string& descriptor,
 }
 
 // For an inner join, Flink would move a later filter into the call, and then reject it.
-std::string flink_async_join(const std::string& call, const std::string& result) {
-  return " LEFT JOIN LATERAL TABLE(" + call + ") AS " + result + "_row(" + result + ") ON TRUE";
+std::string flink_async_join(const std::string& call, const std::string& result_column) {
+  return " LEFT JOIN LATERAL TABLE(" + call + ") AS " + result_column + "_row(" + result_column +
+         ") ON TRUE";
 }
 
 std::string flink_assertion(const std::string& test, const std::string& message) {

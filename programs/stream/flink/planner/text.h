@@ -18,7 +18,7 @@ namespace quorate::stream::kernel {
 inline constexpr const char* kFlinkValueSuffix = "$value";
 // This column of a source has the event time in milliseconds. It is Flink's rowtime attribute.
 inline constexpr const char* kFlinkRowtime = "$rowtime";
-inline constexpr Time kFlinkTimeUnit = 1'000;
+inline constexpr Time kFlinkTimeUnitMicros = 1'000;
 
 struct FlinkQuery {
   std::string select;        // its columns are named r0, r1 and so on
@@ -29,9 +29,9 @@ struct FlinkQuery {
   bool has_session = false;
   bool needs_event_time = false;  // a row whose event time is NULL would give a wrong result
   // The functions of the Python module quorate.flink that it calls.
-  std::set<std::string> functions;
+  std::set<std::string> python_functions;
   // The fixed tables that it reads, by the name of the job parameter that must carry each one.
-  std::map<std::string, std::string> tables;
+  std::map<std::string, std::string> static_tables;
   // For a materialized view: the index of the column whose rowtime follows the other columns.
   std::optional<size_t> event_time;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row
@@ -45,11 +45,11 @@ struct FlinkValue {
   std::string descriptor = {};
   bool is_groupable = false;  // equal values have the same bytes in Flink
   bool may_fail = false;
-  std::string join = {};  // `sql` needs this text at the end of the FROM clause
+  std::string join_clause = {};  // `sql` needs this text at the end of the FROM clause
 };
 using FlinkValues = std::map<std::string, FlinkValue>;
 
-[[nodiscard]] std::string flink_name(std::string_view name);
+[[nodiscard]] std::string flink_identifier(std::string_view name);
 [[nodiscard]] std::string flink_string(std::string_view text);
 [[nodiscard]] std::string flink_json_string(std::string_view text);
 // REQUIRES: the length is a whole number of milliseconds.
@@ -60,8 +60,9 @@ void add_item(std::string& list, const std::string& item);
 // Returns a call of a function in flink/java/Functions.java, whose result has this descriptor.
 [[nodiscard]] std::string flink_call(std::string_view name, const std::string& descriptor,
                                      const std::vector<std::string>& arguments);
-// Returns a left join with an asynchronous table function, whose column is named `result`.
-[[nodiscard]] std::string flink_async_join(const std::string& call, const std::string& result);
+// Returns a left join with an asynchronous table function, whose column is named `result_column`.
+[[nodiscard]] std::string flink_async_join(const std::string& call,
+                                           const std::string& result_column);
 // Returns a condition that is true if `test` is, and otherwise fails the job with `message`.
 [[nodiscard]] std::string flink_assertion(const std::string& test, const std::string& message);
 

@@ -13,7 +13,7 @@ namespace quorate::service {
 ServiceInfo describe_cache() {
   ServiceInfo info = describe_verbs<cache::Verbs>();
   info.make = make_machine<coherence::State>;
-  info.cache_console_summary = [](const coherence::CacheFront& front) -> ConsoleSummary {
+  info.cache_console_summary = [](const coherence::NodeCacheApi& front) -> ConsoleSummary {
     const coherence::CacheTotals sum = front.totals();
     return {{{"entries", sum.entries},
              {"hits", sum.hits},

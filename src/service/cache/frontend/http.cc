@@ -64,30 +64,34 @@ Status remove(RouteContext& context, const Request& request, const Responder& re
   return Status::success();
 }
 
-constexpr ParameterDoc kRegionName = {"region", ParameterLocation::kPath, "string",
-                                      cache::kRegion.text};
-constexpr ParameterDoc kKeyName = {"key", ParameterLocation::kPath, "string",
-                                   "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr ParameterDoc kTtlText = {"ttl", ParameterLocation::kQuery, "string", cache::kTtl.text};
+constexpr ParameterDoc kRegionParameter = {"region", ParameterLocation::kPath, "string",
+                                           cache::kRegion.text};
+constexpr ParameterDoc kCacheKeyParameter = {
+    "key", ParameterLocation::kPath, "string",
+    "Any bytes, percent-encoded; slashes need no encoding."};
+constexpr ParameterDoc kTtlParameter = {"ttl", ParameterLocation::kQuery, "string",
+                                        cache::kTtl.text};
 
-constexpr ParameterDoc kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
-constexpr ParameterDoc kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
-constexpr ParameterDoc kDelete[] = {kRegionName, kKeyName, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kGetParameters[] = {kRegionParameter, kCacheKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kPutParameters[] = {kRegionParameter, kCacheKeyParameter, kTtlParameter,
+                                           kIdempotencyKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kDeleteParameters[] = {kRegionParameter, kCacheKeyParameter,
+                                              kIdempotencyKeyParameter, kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Caches";
 constexpr std::string_view kPutResponseExample = R"({"version":1})";
 
-constexpr RouteDefinition<RouteContext> kRows[] = {
+constexpr RouteDefinition<RouteContext> kRoutes[] = {
     {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
-      "Return the current raw value, from the node's memory if it is cached there.", kGet,
-      BodyKind::kNone, "", "ada", RouteAccess::kKnown, "", true},
+      "Return the current raw value, from the node's memory if it is cached there.", kGetParameters,
+      BodyKind::kNone, "", "ada", RouteAccess::kAuthenticated, "", true},
      get},
     {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
-      "Store the body. Once the request has succeeded, no node serves the old value.", kPut,
-      BodyKind::kRaw, "ada", kPutResponseExample},
+      "Store the body. Once the request has succeeded, no node serves the old value.",
+      kPutParameters, BodyKind::kRaw, "ada", kPutResponseExample},
      put},
     {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,
-      "Delete a value. A missing value is not an error.", kDelete, BodyKind::kNone, "",
+      "Delete a value. A missing value is not an error.", kDeleteParameters, BodyKind::kNone, "",
       R"({"count":1})"},
      remove},
 };
@@ -96,7 +100,7 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
 
 void bind_cache(const ServiceDependencies& dependencies, Router& router) {
   cache::Caches& caches = verb::api_of<cache::Verbs>(dependencies.services);
-  add_routes(kRows, std::make_shared<RouteContext>(RouteContext{caches, dependencies.clock}),
+  add_routes(kRoutes, std::make_shared<RouteContext>(RouteContext{caches, dependencies.clock}),
              router);
 }
 

@@ -21,7 +21,7 @@ class CachesOverHttp : public ::testing::Test {
     bind_cache({{&any_, 1}, clock_, timer_}, router_);
   }
   Response say(Method method, std::string target, std::string body = {}) {
-    return ask(router_, method, std::move(target), std::move(body));
+    return send_test_request(router_, method, std::move(target), std::move(body));
   }
 
   kv::Cluster cluster_;

@@ -87,7 +87,7 @@ RedisBacking::~RedisBacking() {
 }
 
 RedisLink* RedisBacking::connection_for(const Region& region) {
-  const std::string& address = region.settings.redis;
+  const std::string& address = region.settings.redis_url;
   if (const auto found = connections_.find(address); found != connections_.end()) {
     return found->second.get();
   }
@@ -107,16 +107,16 @@ Status RedisBacking::check_ready(const Region& region) {
   return connection->check_ready();
 }
 
-void RedisBacking::load(const StoreRequest& request, Loaded done) {
+void RedisBacking::load(const StoreRequest& request, LoadCallback done) {
   if (const Status status = check_ready(request.region); !status.ok()) {
     done(status, {});
     return;
   }
   const std::string fence_key = fence_key_of(request);
   const std::string fencing_token = zero_padded(request.fencing_token);
-  const std::string max = std::to_string(limits::kValueBytesMax);
+  const std::string value_bytes_max = std::to_string(limits::kValueBytesMax);
   connection_for(request.region)
-      ->call({"EVAL", kLoadScript, "2", request.key, fence_key, fencing_token, max},
+      ->call({"EVAL", kLoadScript, "2", request.key, fence_key, fencing_token, value_bytes_max},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                if (!outcome.ok()) {
@@ -141,7 +141,7 @@ void RedisBacking::load(const StoreRequest& request, Loaded done) {
              });
 }
 
-void RedisBacking::save(const StoreRequest& request, const Value& value, Saved done) {
+void RedisBacking::save(const StoreRequest& request, const Value& value, SaveCallback done) {
   if (const Status status = check_ready(request.region); !status.ok()) {
     done(status, false);
     return;

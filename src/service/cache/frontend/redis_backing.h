@@ -24,8 +24,8 @@ class RedisBacking final : public service::cache::BackingStore {
   RedisBacking& operator=(const RedisBacking&) = delete;
 
   [[nodiscard]] Status check_ready(const service::cache::Region& region) override;
-  void load(const StoreRequest& request, Loaded done) override;
-  void save(const StoreRequest& request, const Value& value, Saved done) override;
+  void load(const StoreRequest& request, LoadCallback done) override;
+  void save(const StoreRequest& request, const Value& value, SaveCallback done) override;
 
  private:
   // Returns the connection to the region's server. It is null only for an invalid address, which

@@ -32,23 +32,23 @@ ParseStatus consume_item(char kind, std::string_view text, std::string_view& byt
                          RedisReply& reply) {
   if (kind == '+' || kind == '-' || kind == ':') {
     reply.items.emplace_back(text);
-    return ParseStatus::kWhole;
+    return ParseStatus::kComplete;
   }
   int64_t size = 0;
   if (kind != '$' || !parse_whole_number(text, size) || size > kReplyBytesMax) {
-    return ParseStatus::kWrong;
+    return ParseStatus::kMalformed;
   }
   if (size < 0) {
     reply.items.emplace_back();
-    return ParseStatus::kWhole;
+    return ParseStatus::kComplete;
   }
   const auto length = static_cast<size_t>(size);
   if (bytes.size() < length + 2) {
-    return ParseStatus::kPart;
+    return ParseStatus::kIncomplete;
   }
   reply.items.emplace_back(bytes.substr(0, length));
   bytes.remove_prefix(length + 2);
-  return ParseStatus::kWhole;
+  return ParseStatus::kComplete;
 }
 
 }  // namespace
@@ -60,28 +60,28 @@ ParseStatus consume_reply(std::string_view& bytes, RedisReply& reply) {
   for (bool is_first = true; items_left > 0; --items_left) {
     const std::optional<std::string_view> line = consume_line(rest);
     if (!line.has_value()) {
-      return ParseStatus::kPart;
+      return ParseStatus::kIncomplete;
     }
     if (line->empty()) {
-      return ParseStatus::kWrong;
+      return ParseStatus::kMalformed;
     }
     if (is_first && line->front() == '*') {
       if (!parse_whole_number(line->substr(1), items_left) || items_left > kReplyItemsMax) {
-        return ParseStatus::kWrong;
+        return ParseStatus::kMalformed;
       }
       // The array header is not an item, so compensate for the --left at the end of this iteration.
       ++items_left;
     } else {
       reply.is_error = is_first && line->front() == '-';
       const ParseStatus parse_status = consume_item(line->front(), line->substr(1), rest, reply);
-      if (parse_status != ParseStatus::kWhole) {
+      if (parse_status != ParseStatus::kComplete) {
         return parse_status;
       }
     }
     is_first = false;
   }
   bytes = rest;
-  return ParseStatus::kWhole;
+  return ParseStatus::kComplete;
 }
 
 void write_command(const std::vector<std::string_view>& arguments, std::string& out) {
@@ -125,7 +125,7 @@ void RedisLink::call(const std::vector<std::string_view>& arguments, Done done) 
     done(Status(Code::kResourceExhausted, "too many requests to the Redis server are pending"), {});
     return;
   }
-  write_command(arguments, unsent_);
+  write_command(arguments, queued_output_);
   pending_calls_.push_back({std::move(done), environment_.clock.now() + kCallTimeout});
   arm_timeout_timer();
   if (state_ == State::kIdle) {
@@ -188,7 +188,7 @@ void RedisLink::log_in() {
   boost::system::error_code ignored;
   socket_.set_option(tcp::no_delay(true), ignored);
   const std::string database = std::to_string(address_.database);
-  write_command({"SELECT", database}, sending_);
+  write_command({"SELECT", database}, output_in_flight_);
   expect_login_reply([](RedisLink& self) { self.on_logged_in(); });
   if (!address_.password.empty()) {
     std::vector<std::string_view> arguments = {"AUTH"};
@@ -198,7 +198,7 @@ void RedisLink::log_in() {
     arguments.push_back(address_.password);
     std::string command;
     write_command(arguments, command);
-    sending_.insert(0, command);
+    output_in_flight_.insert(0, command);
     expect_login_reply([](RedisLink&) {});
   }
   send();
@@ -230,20 +230,20 @@ void RedisLink::on_logged_in() {
 }
 
 void RedisLink::maybe_send() {
-  if (state_ == State::kUp && sending_.empty() && !unsent_.empty()) {
-    sending_.swap(unsent_);
+  if (state_ == State::kUp && output_in_flight_.empty() && !queued_output_.empty()) {
+    output_in_flight_.swap(queued_output_);
     send();
   }
 }
 
 void RedisLink::send() {
-  asio::async_write(socket_, asio::buffer(sending_),
+  asio::async_write(socket_, asio::buffer(output_in_flight_),
                     [self = shared_from_this(), generation = generation_](
                         const boost::system::error_code& error, size_t) {
                       if (self->generation_ != generation) {
                         return;
                       }
-                      self->sending_.clear();
+                      self->output_in_flight_.clear();
                       if (error) {
                         self->fail(error.message());
                       } else {
@@ -274,9 +274,9 @@ void RedisLink::on_bytes(size_t size) {
   std::string_view rest = bytes;
   const uint64_t generation = generation_;
   RedisReply reply;
-  ParseStatus parse_status = ParseStatus::kPart;
+  ParseStatus parse_status = ParseStatus::kIncomplete;
   while (generation == generation_ &&
-         (parse_status = consume_reply(rest, reply)) == ParseStatus::kWhole) {
+         (parse_status = consume_reply(rest, reply)) == ParseStatus::kComplete) {
     if (pending_calls_.empty()) {
       return fail("it sent a response without a request");
     }
@@ -287,7 +287,7 @@ void RedisLink::on_bytes(size_t size) {
   if (generation != generation_) {
     return;
   }
-  if (parse_status == ParseStatus::kWrong) {
+  if (parse_status == ParseStatus::kMalformed) {
     return fail("it does not speak the Redis protocol");
   }
   // A long reply arrives in many pieces. The buffer is moved, because copying it for each piece
@@ -341,8 +341,8 @@ void RedisLink::fail(const std::string& reason) {
   boost::system::error_code ignored;
   socket_.close(ignored);
   socket_ = tcp::socket(environment_.io);
-  unsent_.clear();
-  sending_.clear();
+  queued_output_.clear();
+  output_in_flight_.clear();
   received_.clear();
   const Status status = unreachable_error();
   const Status outcome = was_up ? Status(Code::kUnknownOutcome, status.message()) : status;

@@ -34,7 +34,7 @@ struct RedisReply {
   std::vector<std::string> items = {};  // a null reply becomes an empty string
 };
 
-enum class ParseStatus : uint8_t { kWhole, kPart, kWrong };
+enum class ParseStatus : uint8_t { kComplete, kIncomplete, kMalformed };
 // Removes one reply from the front of the bytes, if it is complete.
 [[nodiscard]] ParseStatus consume_reply(std::string_view& bytes, RedisReply& reply);
 
@@ -85,8 +85,8 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
   Instant up_since_;
   uint64_t generation_ = 0;  // a generation number; callbacks of earlier connections do nothing
   std::string last_error_;   // why the last connection ended; empty if there is no problem
-  std::string unsent_;
-  std::string sending_;
+  std::string queued_output_;
+  std::string output_in_flight_;
   std::deque<Call> pending_calls_;  // in the order of their responses
   std::string received_;
   std::array<char, 64 * 1024> read_buffer_ = {};

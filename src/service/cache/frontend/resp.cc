@@ -37,7 +37,7 @@ AcceptResult get(Client& client, Arguments arguments) {
   }
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   caches_of(client).call(cache::Get{arguments[1], arguments[2]}, read_call_options(client),
                          [target = reply_target_of(client, *ticket), wants_version](
@@ -59,14 +59,14 @@ AcceptResult get(Client& client, Arguments arguments) {
                              target.fail(entry.status());
                            }
                          });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // CACHE.GETMANY region key [key ...]. The reply has the same form as that of MGET.
 AcceptResult get_many(Client& client, Arguments arguments) {
   const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
   caches_of(client).call(verb, read_call_options(client),
@@ -87,14 +87,14 @@ AcceptResult get_many(Client& client, Arguments arguments) {
                              }
                            });
                          });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 template <class V>
 AcceptResult send_write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
   const std::optional<ReplyTicket> ticket = client.begin_write({}, keys);
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   caches_of(client).call(verb, call_options(client),
                          [target = reply_target_of(client, *ticket)](
@@ -102,14 +102,14 @@ AcceptResult send_write(Client& client, const V& verb, const std::vector<std::st
                            target.report_if_timed_out(answer, origin, RequestKind::kCache);
                            target.finish([&](ReplyWriter& reply) {
                              if (answer.ok()) {
-                               ReplyFieldSink::write(verb::AnyAnswerRef(*answer), V::kVerb.reply,
-                                                     reply);
+                               ReplyFieldSink::write(verb::AnyAnswerRef(*answer),
+                                                     V::kVerb.reply_field, reply);
                              } else {
-                               write_failure(answer.status(), reply);
+                               write_redis_error(answer.status(), reply);
                              }
                            });
                          });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 // CACHE.PUT region key value [TTL ms]; CACHE.CAS region key value [VERSION n] [TTL ms];
@@ -119,13 +119,13 @@ AcceptResult write_single_key(Client& client, Arguments arguments) {
   // Insert the word "value" before the value, which clients pass as the third positional argument.
   // The value may be empty, so V declares it as an optional field, and parse_arguments() expects
   // the name of an optional field before its value.
-  constexpr bool kHasLoad = std::same_as<V, cache::CompleteLoad>;
+  constexpr bool kHasLoadToken = std::same_as<V, cache::CompleteLoad>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
-  if (kHasLoad) {
+  if (kHasLoadToken) {
     words.push_back(arguments[4]);
   }
   words.insert(words.end(), {"value", arguments[3]});
-  words.insert(words.end(), arguments.begin() + (kHasLoad ? 5 : 4), arguments.end());
+  words.insert(words.end(), arguments.begin() + (kHasLoadToken ? 5 : 4), arguments.end());
   V verb;
   if (const Status status = parse_arguments(words, verb); !status.ok()) {
     return client.refuse("ERR " + status.message());
@@ -173,7 +173,7 @@ AcceptResult cas_many(Client& client, Arguments arguments) {
 
 constexpr std::string_view kSinceVersion = "7.0.15";
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
-constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
+constexpr uint32_t kWriteFlags = kWrite | kNoScript | kNoMulti;
 
 constexpr CommandSpec kCacheCommands[] = {
     {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSinceVersion,
@@ -182,20 +182,20 @@ constexpr CommandSpec kCacheCommands[] = {
      get},
     {"cache.getmany", -3, kReadFlags, 2, -1, 1, "cache", kSinceVersion,
      "Returns the current values of several keys.", get_many},
-    {"cache.put", -4, kChange, 2, 2, 1, "cache", kSinceVersion,
+    {"cache.put", -4, kWriteFlags, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value, with an optional TTL in milliseconds.", write_single_key<cache::Put>},
-    {"cache.cas", -4, kChange, 2, 2, 1, "cache", kSinceVersion,
+    {"cache.cas", -4, kWriteFlags, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value if the key has the given VERSION. Without VERSION, the key must have no "
      "value. Returns 1 if the value was stored.",
      write_single_key<cache::Cas>},
-    {"cache.store", -5, kChange, 2, 2, 1, "cache", kSinceVersion,
+    {"cache.store", -5, kWriteFlags, 2, 2, 1, "cache", kSinceVersion,
      "Stores a value with the load token from cache.load, unless the key has changed since.",
      write_single_key<cache::CompleteLoad>},
-    {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSinceVersion, "Stores several values.",
+    {"cache.putmany", -4, kWriteFlags, 2, -2, 2, "cache", kSinceVersion, "Stores several values.",
      put_many},
-    {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSinceVersion,
+    {"cache.casmany", -5, kWriteFlags, 2, -3, 3, "cache", kSinceVersion,
      "Stores each value if its key has the given version; version 0 means no value.", cas_many},
-    {"cache.delete", -3, kChange, 2, -1, 1, "cache", kSinceVersion,
+    {"cache.delete", -3, kWriteFlags, 2, -1, 1, "cache", kSinceVersion,
      "Deletes values. Returns how many were deleted.", remove},
 };
 

@@ -50,7 +50,7 @@ Status acquire_one(LockRouteContext& context, const Request& request, const Resp
   Item::Input item;
   input("", acquire.owner);
   input("", item);
-  lock::Acquire::options(acquire, input);
+  lock::Acquire::option_fields(acquire, input);
   RETURN_IF_ERROR(source.finish());
   acquire.items = {item.value()};
   return run_verb(context, acquire, request, responder);
@@ -62,12 +62,13 @@ Status watch(LockRouteContext& context, const Request& request, const Responder&
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr ParameterDoc kName = {"name", ParameterLocation::kPath, "string",
-                                "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr ParameterDoc kDomain = {"domain", ParameterLocation::kQuery, "integer",
-                                  lock::kDomain.text};
+constexpr ParameterDoc kNameParameter = {"name", ParameterLocation::kPath, "string",
+                                         "Any bytes, percent-encoded; slashes need no encoding."};
+constexpr ParameterDoc kDomainParameter = {"domain", ParameterLocation::kQuery, "integer",
+                                           lock::kDomain.text};
 
-constexpr ParameterDoc kLockParameters[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
+constexpr ParameterDoc kLockParameters[] = {kNameParameter, kDomainParameter,
+                                            kIdempotencyKeyParameter, kTimeoutParameter};
 constexpr ParameterDoc kLockWatchParameters[] = {
     {"name", ParameterLocation::kQuery, "string",
      "Watches one lock, with its holders and waiters."},
@@ -75,16 +76,16 @@ constexpr ParameterDoc kLockWatchParameters[] = {
      "Watches all locks whose names begin with this prefix."},
     {"format", ParameterLocation::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
-    kDomain,
+    kDomainParameter,
     {"Accept", ParameterLocation::kHeader, "string",
      "text/event-stream is the same as format=events."}};
 
-constexpr std::string_view kGranted =
+constexpr std::string_view kGrantedResponseExample =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
-constexpr RouteDefinition<LockRouteContext> kRows[] = {
+constexpr RouteDefinition<LockRouteContext> kRoutes[] = {
     {as_blocking(
-         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
+         {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.title,
           "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
           "semaphore, and set `limit` to its total number of permits. If the lock is not free, the "
           "request fails with precondition_failed. If `wait` is set, the request instead waits up "
@@ -92,11 +93,12 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
           "deadlock fails with deadlock and details.cycle. An unknown owner is created, and exists "
           "until it releases its last lock. Closing the connection cancels the wait.",
           kLockParameters, BodyKind::kJson,
-          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
-          RouteAccess::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+          R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})",
+          kGrantedResponseExample, RouteAccess::kAuthenticated,
+          R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
     {as_streaming(
-         {Method::kGet, "/v1/locks:watch", lock::State::kName.text,
+         {Method::kGet, "/v1/locks:watch", lock::State::kName.title,
           "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
           "server-sent events. A `lock` event has the new state of a lock that is in use. A "
           "`free` event names a lock that is no longer in use. The `ready` event follows the "
@@ -111,7 +113,7 @@ constexpr RouteDefinition<LockRouteContext> kRows[] = {
 
 void bind_lock(const ServiceDependencies& dependencies, Router& router) {
   lock::Api& api = verb::api_of<lock::State>(dependencies.services);
-  add_routes(kRows,
+  add_routes(kRoutes,
              std::make_shared<LockRouteContext>(LockRouteContext{
                  api, dependencies.clock, verb::AnyApi(api),
                  std::make_shared<LockWatches>(api, dependencies.clock, dependencies.timer)}),

@@ -42,16 +42,16 @@ class LockGroup final : public state::NotifyingProposer {
   }
   // Records the lock owners' heartbeats and responds. The special handling of heartbeats just after
   // a leader election is not simulated.
-  void heartbeat(const state::Query& beat, state::Done done) override {
+  void heartbeat(const state::Query& request, state::Done done) override {
     std::vector<std::string> subjects;
-    machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
+    machines_.of(kGroup).append_renewed_leases(request.service, request.body, subjects);
     for (const std::string& subject : subjects) {
-      heard_.at[subject] = now;
+      heartbeats_.last_heartbeat_at[subject] = now;
     }
-    query(beat, std::move(done));
+    query(request, std::move(done));
   }
-  state::LocalReadView read_here(GroupId group, state::ServiceId service,
-                                 state::ReadMode) override {
+  state::LocalReadView read_local(GroupId group, state::ServiceId service,
+                                  state::ReadMode) override {
     if (!injected_error.ok()) {
       return {};
     }
@@ -60,11 +60,12 @@ class LockGroup final : public state::NotifyingProposer {
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kGroup; }
   // Advances time, and expires leases and waits as the leader does.
-  void pass(Duration time) {
+  void advance_time(Duration time) {
     now = now + time;
     state::BatchWriter batch;
-    heard_.now = now;
-    static_cast<void>(machines_.of(kGroup).add_due_commands(now, heard_, active_level(), batch));
+    heartbeats_.now = now;
+    static_cast<void>(
+        machines_.of(kGroup).add_due_commands(now, heartbeats_, active_level(), batch));
     if (!batch.empty()) {
       EXPECT_TRUE(machines_.apply(kGroup, batch, now).status.ok());
     }
@@ -78,13 +79,13 @@ class LockGroup final : public state::NotifyingProposer {
 
   struct FakeHeartbeats final : state::HeartbeatView {
     [[nodiscard]] Duration silence_of(state::ServiceId, std::string_view subject) const override {
-      const auto found = at.find(std::string(subject));
-      if (found == at.end()) {
+      const auto found = last_heartbeat_at.find(std::string(subject));
+      if (found == last_heartbeat_at.end()) {
         return Duration::seconds(1'000'000);
       }
       return now - found->second;
     }
-    std::map<std::string, Stamp> at;
+    std::map<std::string, Stamp> last_heartbeat_at;
     Stamp now;
   };
 
@@ -95,22 +96,24 @@ class LockGroup final : public state::NotifyingProposer {
     return registry;
   }
 
-  FakeHeartbeats heard_;
+  FakeHeartbeats heartbeats_;
   state::Machines machines_;
 };
 
 class LocksOverHttp : public ::testing::Test {
  protected:
   LocksOverHttp() {
-    bind_verbs(any_, clock_, router_);
-    bind_lock({{&any_, 1}, clock_, timer_}, router_);
+    bind_verbs(any_api_, clock_, router_);
+    bind_lock({{&any_api_, 1}, clock_, timer_}, router_);
   }
 
-  Response say(Method method, std::string target, std::string body = {}, TestHeaders headers = {}) {
-    return ask(router_, method, std::move(target), std::move(body), std::move(headers));
+  Response send_request(Method method, std::string target, std::string body = {},
+                        TestHeaders headers = {}) {
+    return send_test_request(router_, method, std::move(target), std::move(body),
+                             std::move(headers));
   }
   Response post(std::string target, std::string body = {}) {
-    return say(Method::kPost, std::move(target), std::move(body));
+    return send_request(Method::kPost, std::move(target), std::move(body));
   }
   // Makes the lock watches check for changes now. Watches pause between checks, so the clock is
   // advanced past that pause before the timer fires.
@@ -121,20 +124,21 @@ class LocksOverHttp : public ::testing::Test {
   }
   [[nodiscard]] std::shared_ptr<RecordingExchange> begin_watch(std::string target,
                                                                TestHeaders headers = {}) {
-    auto watch = begin(router_, Method::kGet, std::move(target), "", std::move(headers));
+    auto watch =
+        start_test_request(router_, Method::kGet, std::move(target), "", std::move(headers));
     timer_.fire();
     return watch;
   }
   [[nodiscard]] std::shared_ptr<RecordingExchange> begin_post(std::string target,
                                                               std::string body) {
-    return begin(router_, Method::kPost, std::move(target), std::move(body));
+    return start_test_request(router_, Method::kPost, std::move(target), std::move(body));
   }
 
   LockGroup group_;
   listener::FakeClock clock_{group_.now};
   listener::ManualTimer timer_;
   service::lock::Api api_{group_};
-  verb::AnyApi any_{api_};
+  verb::AnyApi any_api_{api_};
   Router router_;
 };
 

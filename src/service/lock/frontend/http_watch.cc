@@ -30,9 +30,9 @@ constexpr Duration kScanDelayPerPage = Duration::millis(50);
 // The memory that a watch needs for each lock, besides its name.
 constexpr size_t kLockOverheadBytes = 96;
 
-constexpr state::ReadMode kHere = {.consistency = state::Consistency::kEventual,
-                                   .staleness_bound = {},
-                                   .wants_notification = true};
+constexpr state::ReadMode kLocalReadMode = {.consistency = state::Consistency::kEventual,
+                                            .staleness_bound = {},
+                                            .wants_notification = true};
 
 }  // namespace
 
@@ -76,11 +76,11 @@ class LockWatches::LockWatch final : public verb::Watch {
   }
   [[nodiscard]] bool has_changes(size_t, const state::LocalReadView& view) const override {
     return !is_query_in_flight_ &&
-           (!next_page_.empty() ||
+           (!page_cursor_.empty() ||
             (view.machine == nullptr ? is_stale(0) : view.origin.index != scanned_index_));
   }
   [[nodiscard]] Instant advance(size_t, const state::LocalReadView& view, Instant now) override {
-    const bool is_first_page = next_page_.empty();
+    const bool is_first_page = page_cursor_.empty();
     const bool has_local_replica = view.machine != nullptr;
     const Instant due = is_first_page && !has_local_replica
                             ? std::max(backoff_until_, next_remote_scan_at_)
@@ -94,7 +94,7 @@ class LockWatches::LockWatch final : public verb::Watch {
       set_stale(0, false);
       ++scan_number_;
     }
-    const std::string after = std::exchange(next_page_, {});
+    const std::string after = std::exchange(page_cursor_, {});
     if (scope_.is_single_lock) {
       send_query(lock::Info{scope_.domain, scope_.name});
     } else {
@@ -109,7 +109,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   template <class V>
   void send_query(const V& query) {
     is_query_in_flight_ = true;
-    watches_.api_.call(query, {.mode = kHere},
+    watches_.api_.call(query, {.mode = kLocalReadMode},
                        [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
                                                        const state::AnswerOrigin&) {
                          const std::shared_ptr<verb::Watch> self = weak.lock();
@@ -162,7 +162,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     watches_.loop_.charge(page->locks.size() * kLockOverheadBytes);
     ++pages_;
     if (page->more) {
-      next_page_ = page->locks.back().name;
+      page_cursor_ = page->locks.back().name;
     } else {
       backoff_until_ =
           backoff_until_ + kScanDelayPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
@@ -244,8 +244,8 @@ class LockWatches::LockWatch final : public verb::Watch {
   std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
   Instant next_remote_scan_at_;
   Instant backoff_until_;
-  std::string next_page_;  // the current scan continues after this name
-  size_t pages_ = 0;       // pages that the current scan has read
+  std::string page_cursor_;  // the current scan continues after this name
+  size_t pages_ = 0;         // pages that the current scan has read
   bool is_query_in_flight_ = false;
   bool has_sent_ready_ = false;
 };
@@ -275,7 +275,7 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
                                  name.has_value()};
   RETURN_IF_ERROR(verb::check(scope.query()));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, scope.query()));
-  RETURN_IF_ERROR(loop_.admit());
+  RETURN_IF_ERROR(loop_.check_capacity());
   if (request.method == Method::kHead) {
     responder.send({.content_type = *use_sse ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();

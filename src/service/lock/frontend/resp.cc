@@ -49,7 +49,7 @@ struct OwnerOptions : LockOptions {
   service::lock::Ticket ticket = {};
   static void fields(auto& self, auto& io) {
     LockOptions::fields(self, io);
-    io("lease", self.lease, service::lock::kLeaseIfMade);
+    io("lease", self.lease, service::lock::kImplicitOwnerLease);
     io("ticket", self.ticket, service::lock::Acquire::kTicket);
   }
 };
@@ -82,7 +82,7 @@ void write_wait(const lock::WaitStatus& wait, ReplyWriter& reply) {
   reply.field("state", lock::name_of(wait.state));
   reply.field("ticket", wait.ticket.value());
   reply.field("token", wait.token.value());
-  reply.field("ahead", wait.ahead);
+  reply.field("ahead", wait.waiters_ahead);
   if (is_deadlock) {
     reply.field("cycle", wait.cycle);
   }
@@ -129,11 +129,11 @@ void write_owner(const lock::OwnerDetails& details, ReplyWriter& reply) {
   reply.map(6);
   reply.field("lease_ms", details.lease.millis());
   reply.field("lease_end_ms", details.wait.lease_end.millis());
-  reply.field("broken", details.broken);
+  reply.field("broken", details.force_released_count);
   reply.field("held_count", details.held_count);
   reply.bulk("held");
-  reply.array(details.held.size());
-  for (const lock::HeldLock& held : details.held) {
+  reply.array(details.held_locks.size());
+  for (const lock::HeldLock& held : details.held_locks) {
     reply.map(4);
     reply.field("name", held.name);
     reply.field("mode", lock::name_of(held.mode));
@@ -170,13 +170,13 @@ void acquire_and_reply(const ReplyTarget& target, const V& verb) {
           } else if (is_lock_unavailable(acquired.status())) {
             reply.null();
           } else {
-            write_failure(acquired.status(), reply);
+            write_redis_error(acquired.status(), reply);
           }
         });
       });
   if (!*is_done) {
     target.client().begin_wait([&locks, wait_id, target] {
-      locks.give_up(wait_id);
+      locks.cancel_call(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
@@ -293,7 +293,7 @@ void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
         target,
         lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
         [](const lock::ReleaseResult& released, ReplyWriter& reply) {
-          reply.integer(static_cast<int64_t>(released.left));
+          reply.integer(static_cast<int64_t>(released.remaining_count));
         });
   }
 }
@@ -339,7 +339,7 @@ void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
                    }
                    write_remaining_lease(lease, target, reply);
                    if (with_broken) {
-                     reply.integer(static_cast<int64_t>(lease.broken));
+                     reply.integer(static_cast<int64_t>(lease.force_released_count));
                    }
                  });
 }
@@ -370,12 +370,12 @@ void start_owner(Client& client, Arguments arguments, ReplyTicket ticket) {
 // Returns the cluster's identity as 16 hex digits, or an empty string if this node does not know it
 // yet.
 std::string cluster_identity_of(state::Proposer& proposer) {
-  const state::LocalReadView view = proposer.read_here(meta::kMetaGroup, state::ServiceId::kMeta,
-                                                       {state::Consistency::kEventual, {}});
+  const state::LocalReadView view = proposer.read_local(meta::kMetaGroup, state::ServiceId::kMeta,
+                                                        {state::Consistency::kEventual, {}});
   const meta::State* const state = state::machine_cast<meta::State>(view.machine);
   char text[17] = {};
   if (state != nullptr && state->map().settings.cluster_id != 0) {
-    std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.identity);
+    std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.cluster_nonce);
   }
   return text;
 }
@@ -389,8 +389,8 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   const ReplyTarget target = reply_target_of(client, ticket);
   lock::Api& locks = client.context().api_of<lock::State>();
   const verb::AnyApi api(locks);
-  const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& each) {
-    return equals_ignore_case(arguments[2], each.verb.name);
+  const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& info) {
+    return equals_ignore_case(arguments[2], info.verb.name);
   });
   if (verb == api.verbs().end()) {
     return target.fail("ERR no such lock operation");
@@ -413,7 +413,7 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
     target.end_wait();
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
-        return write_refusal(answer.status(), reply);
+        return write_status_error(answer.status(), reply);
       }
       reply.array(2);
       reply.bulk(cluster_identity);
@@ -427,9 +427,9 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
                      std::string(arguments[4].substr(0, limits::kNameBytesMax)),
                  "asked");
   }
-  if (verb->verb.waits && wait_id != 0 && !outcome->has_value()) {
+  if (verb->verb.may_block && wait_id != 0 && !outcome->has_value()) {
     client.begin_wait([&locks, wait_id, target] {
-      locks.give_up(wait_id);
+      locks.cancel_call(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
@@ -438,40 +438,40 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
 constexpr std::string_view kGroup = "lock";
 constexpr std::string_view kSinceVersion = "7.0.15";
 constexpr uint32_t kHeartbeatFlags = kWrite | kNoScript | kNoMulti;
-constexpr uint32_t kChange = kHeartbeatFlags | kAcceptsOnce;
+constexpr uint32_t kWriteFlags = kHeartbeatFlags | kAcceptsOnce;
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr CommandSpec kLockCommands[] = {
-    {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSinceVersion,
+    {"lock.acquire", -4, kWriteFlags, 1, 1, 1, kGroup, kSinceVersion,
      "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS. PERMITS acquires "
      "COUNT permits of a semaphore that has LIMIT permits in total. LEASE sets the owner's lease. "
      "Returns the fencing token, or null if the lock does not become free within WAIT.",
      start_acquire},
-    {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSinceVersion,
+    {"lock.acquiremany", -5, kWriteFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Takes several locks for an owner, all or none. Pass the number of locks, then the name and "
      "mode of each lock. For a semaphore, the mode has the form PERMITS COUNT 2 LIMIT 5.",
      start_acquire_many},
-    {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
+    {"lock.upgrade", -3, kWriteFlags, 1, 1, 1, kGroup, kSinceVersion,
      "Upgrades a shared lock to exclusive, ahead of all waiters. Returns the new token.",
      start_upgrade},
-    {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
+    {"lock.downgrade", -3, kWriteFlags, 1, 1, 1, kGroup, kSinceVersion,
      "Downgrades an exclusive lock to shared. The token is unchanged.", start_downgrade},
-    {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSinceVersion,
+    {"lock.release", -3, kWriteFlags, 1, 1, 1, kGroup, kSinceVersion,
      "Releases a lock. COUNT is the number of re-entrant holds or semaphore permits to release "
      "(default: 1; 0 releases all). Returns how many the owner still has.",
      start_release},
-    {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSinceVersion,
+    {"lock.open", -2, kWriteFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
      start_open},
     {"lock.renew", -2, kHeartbeatFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Renews the lease of an owner. Returns the remaining milliseconds and, with WITHBROKEN, how "
      "many of its locks were revoked.",
      start_renew},
-    {"lock.break", -2, kChange, 1, 1, 1, kGroup, kSinceVersion,
+    {"lock.break", -2, kWriteFlags, 1, 1, 1, kGroup, kSinceVersion,
      "Revokes a lock from its holders. Returns the number of holders.", start_break},
     {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Returns the locks that an owner holds and waits for.", start_owner},
-    {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSinceVersion,
+    {"lock.call", 5, kWriteFlags, 0, 0, 0, kGroup, kSinceVersion,
      "Calls any lock operation. Takes the expected cluster id (or 'any'), the operation, the "
      "domain, and the fields as JSON. Returns the cluster id and the operation's response.",
      start_call},

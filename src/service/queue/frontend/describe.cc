@@ -9,8 +9,9 @@ namespace {
 
 std::vector<IncidentCount> dead_letter_incidents(const AnyMachine& machine, Stamp) {
   std::vector<IncidentCount> incidents;
-  for (const auto& [name, died] : machine_cast<queue::State>(&machine)->summary().died()) {
-    incidents.push_back({std::string(name), died, "Delivered too often"});
+  for (const auto& [name, dead_letter_count] :
+       machine_cast<queue::State>(&machine)->summary().dead_lettered_counts()) {
+    incidents.push_back({std::string(name), dead_letter_count, "Delivered too often"});
   }
   return incidents;
 }
@@ -26,7 +27,7 @@ ServiceInfo describe_queue() {
              {"delayed", stats.counts.delayed},
              {"in_flight", stats.counts.in_flight},
              {"dead", stats.counts.dead}},
-            stats.counts.died};
+            stats.counts.dead_lettered};
   };
   info.incidents = dead_letter_incidents;
   // A queue that keeps producing dead letters is reported at most once a minute.

@@ -42,12 +42,12 @@ Status produce_raw_message(RouteContext& context, const Request& request,
   return Status::success();
 }
 
-constexpr ParameterDoc kName = {"queue", ParameterLocation::kPath, "string",
-                                "Name of the queue: any bytes."};
+constexpr ParameterDoc kQueueParameter = {"queue", ParameterLocation::kPath, "string",
+                                          "Name of the queue: any bytes."};
 
 using Message = queue::Produce::Message;
-constexpr ParameterDoc kSend[] = {
-    kName,
+constexpr ParameterDoc kProduceParameters[] = {
+    kQueueParameter,
     {"key", ParameterLocation::kQuery, "string", Message::kKey.text},
     {"priority", ParameterLocation::kQuery, "integer", Message::kPriority.text},
     {"delay", ParameterLocation::kQuery, "string", Message::kDelay.text},
@@ -57,17 +57,17 @@ constexpr ParameterDoc kSend[] = {
      "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
     {"fence_domain", ParameterLocation::kQuery, "integer",
      "The domain of the lock named in `fence` (default: 0)."},
-    kKeyParameter,
+    kIdempotencyKeyParameter,
     kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";
-constexpr std::string_view kSent = R"({"ids":[17],"known":0})";
+constexpr std::string_view kProduceResponseExample = R"({"ids":[17],"known":0})";
 
-constexpr RouteDefinition<RouteContext> kRows[] = {
+constexpr RouteDefinition<RouteContext> kRoutes[] = {
     {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
       "Send the raw body as one message. The response comes after a majority has stored it on "
       "disk. The first message creates the queue.",
-      kSend, BodyKind::kRaw, "resize 4711", kSent},
+      kProduceParameters, BodyKind::kRaw, "resize 4711", kProduceResponseExample},
      produce_raw_message},
 };
 
@@ -75,7 +75,8 @@ constexpr RouteDefinition<RouteContext> kRows[] = {
 
 void bind_queue(const ServiceDependencies& dependencies, Router& router) {
   verb::Api<queue::State>& api = verb::api_of<queue::State>(dependencies.services);
-  add_routes(kRows, std::make_shared<RouteContext>(RouteContext{api, dependencies.clock}), router);
+  add_routes(kRoutes, std::make_shared<RouteContext>(RouteContext{api, dependencies.clock}),
+             router);
 }
 
 }  // namespace quorate::http

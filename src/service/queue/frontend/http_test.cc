@@ -34,7 +34,8 @@ class QueuesOverHttp : public ::testing::Test {
   }
 
   Response say(Method method, std::string target, std::string body = {}, TestHeaders headers = {}) {
-    return ask(router_, method, std::move(target), std::move(body), std::move(headers));
+    return send_test_request(router_, method, std::move(target), std::move(body),
+                             std::move(headers));
   }
   Response post(std::string target, std::string body = {}, TestHeaders headers = {}) {
     return say(Method::kPost, "/v1/queues/" + std::move(target), std::move(body),
@@ -94,24 +95,27 @@ TEST_F(QueuesOverHttp, a_batch_supports_all_message_attributes) {
 }
 
 TEST_F(QueuesOverHttp, a_long_poll_returns_when_a_message_arrives) {
-  const auto waiting = begin(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
-  EXPECT_FALSE(waiting->answered);
+  const auto waiting =
+      start_test_request(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
+  EXPECT_FALSE(waiting->has_responded);
   post("q/messages", "x");
   group_.tell();
-  ASSERT_TRUE(waiting->answered);
-  EXPECT_TRUE(has(waiting->answer, R"("body":"x")"));
-  const auto in_vain = begin(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
+  ASSERT_TRUE(waiting->has_responded);
+  EXPECT_TRUE(has(waiting->sent_response, R"("body":"x")"));
+  const auto in_vain =
+      start_test_request(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
   clock_.monotonic = clock_.monotonic + Duration::seconds(20);
   api_.waiters().poll(clock_.monotonic);
-  EXPECT_EQ(in_vain->answer.body, "{\"messages\":[]}\n");
+  EXPECT_EQ(in_vain->sent_response.body, "{\"messages\":[]}\n");
 }
 
 TEST_F(QueuesOverHttp, a_client_that_disconnects_consumes_no_message) {
-  const auto waiting = begin(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
-  EXPECT_EQ(api_.waiters().waiting(), 1u);
-  waiting->leave();
-  EXPECT_EQ(api_.waiters().waiting(), 0u);
-  EXPECT_EQ(waiting->answer.status, 503) << "for a server that stops";
+  const auto waiting =
+      start_test_request(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
+  EXPECT_EQ(api_.waiters().waiting_count(), 1u);
+  waiting->disconnect();
+  EXPECT_EQ(api_.waiters().waiting_count(), 0u);
+  EXPECT_EQ(waiting->sent_response.status, 503) << "for a server that stops";
 }
 
 TEST_F(QueuesOverHttp, a_late_acknowledgement_is_refused_under_a_fence) {

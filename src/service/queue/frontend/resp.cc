@@ -24,7 +24,7 @@ template <class V, class Write>
 AcceptResult call_queue(Client& client, const V& command, Write write_reply) {
   const std::optional<ReplyTicket> ticket = begin_write_of(client, command.queue);
   if (!ticket.has_value()) {
-    return AcceptResult::kLater;
+    return AcceptResult::kDeferred;
   }
   client.context().api_of<queue::State>().call(
       command, call_options(client),
@@ -34,11 +34,11 @@ AcceptResult call_queue(Client& client, const V& command, Write write_reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
           } else {
-            write_refusal(answer.status(), reply);
+            write_status_error(answer.status(), reply);
           }
         });
       });
-  return AcceptResult::kYes;
+  return AcceptResult::kAccepted;
 }
 
 int64_t message_id_of(const queue::ProduceResult::ProducedId& produced_id) {
@@ -96,8 +96,8 @@ AcceptResult produce_batch(Client& client, std::string_view name,
 // Replies with the number of messages that each call has acknowledged. If a receipt was given
 // twice, its first use counts.
 void write_ack_counts(const std::vector<std::vector<queue::Receipt>>& calls,
-                      const queue::SettleResult& result, ReplyWriter& reply) {
-  std::multiset<queue::Receipt> stale(result.stale.begin(), result.stale.end());
+                      const queue::ReceiptBatchResult& result, ReplyWriter& reply) {
+  std::multiset<queue::Receipt> stale(result.stale_receipts.begin(), result.stale_receipts.end());
   std::vector<int64_t> counts(calls.size());
   for (size_t at = calls.size(); at-- > 0;) {
     for (const queue::Receipt& receipt : calls[at]) {
@@ -126,11 +126,11 @@ AcceptResult ack_batch(Client& client, std::string_view name, std::span<const Ar
       command.receipts.push_back(*receipt);
     }
   }
-  return call_queue(
-      client, command,
-      [receipts = std::move(receipts)](const queue::SettleResult& result, ReplyWriter& reply) {
-        write_ack_counts(receipts, result, reply);
-      });
+  return call_queue(client, command,
+                    [receipts = std::move(receipts)](const queue::ReceiptBatchResult& result,
+                                                     ReplyWriter& reply) {
+                      write_ack_counts(receipts, result, reply);
+                    });
 }
 
 // QUEUE.BATCH name PRODUCE|ACK count argument... [count argument... ...]
@@ -157,15 +157,15 @@ AcceptResult start_batch(Client& client, Arguments arguments) {
 }
 
 constexpr std::string_view kSinceVersion = "7.0.15";
-constexpr uint32_t kSend = kWrite | kNoScript | kNoMulti;
+constexpr uint32_t kWriteFlags = kWrite | kNoScript | kNoMulti;
 
 constexpr CommandSpec kQueueCommands[] = {
-    {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSinceVersion,
+    {"queue.produce", -3, kWriteFlags, 1, 1, 1, "queue", kSinceVersion,
      "Sends a message and returns its number. Options: KEY, HEADER, PRIORITY, DELAY, TTL, ID.",
      start_produce},
-    {"queue.producemany", -3, kSend, 1, 1, 1, "queue", kSinceVersion,
+    {"queue.producemany", -3, kWriteFlags, 1, 1, 1, "queue", kSinceVersion,
      "Sends messages, all or none. Returns their numbers.", start_produce_many},
-    {"queue.batch", -5, kSend, 1, 1, 1, "queue", kSinceVersion,
+    {"queue.batch", -5, kWriteFlags, 1, 1, 1, "queue", kSinceVersion,
      "Runs several PRODUCE or several ACK calls as one command. Returns the reply of each.",
      start_batch},
 };

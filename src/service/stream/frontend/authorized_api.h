@@ -31,8 +31,8 @@ class AuthorizedApi final : public verb::Api<State> {
       Submit submit = request;
       // The flag must depend only on the request, because a retry with the same idempotency key
       // must have the same encoding. A held submission never replaces a job.
-      const bool resumes = request.from == request.job && request.savepoint == 0;
-      submit.keeps_checkpoint = !resumes && request.held.empty();
+      const bool resumes = request.from_job == request.job && request.savepoint == 0;
+      submit.keeps_checkpoint = !resumes && request.hold_reason.empty();
       return verb::Api<State>::call(submit, options, std::move(done));
     } else {
       if constexpr (std::same_as<V, CommitCheckpoint>) {

@@ -49,20 +49,20 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
   metrics
       .counter("quorate_stream_job_late_rows_total",
                "Rows that came after their window had closed, or have no event time.", labels)
-      .add(progress.load.late);
+      .add(progress.load.late_rows);
   metrics
       .counter("quorate_stream_job_skipped_lines_total",
                "Lines that could not be read, and were skipped.", labels)
-      .add(progress.load.skipped);
+      .add(progress.load.skipped_lines);
   set_gauge("running", "1 while a worker runs the job.",
             job.job_status.state == stream::JobState::kRunning ? 1 : 0);
-  Labels with_step = labels;
+  Labels labels_with_step = labels;
   const std::string_view step = job.health.stalled_on;
-  with_step.push_back({"step", is_plain_text(step) ? std::string(step) : ""});
+  labels_with_step.push_back({"step", is_plain_text(step) ? std::string(step) : ""});
   metrics
       .gauge("quorate_stream_job_stalled",
              "1 while the job makes no progress. The label names the step that it waits for.",
-             with_step)
+             labels_with_step)
       .set(step.empty() ? 0 : 1);
   set_gauge("latency_p99_ms", "Time from when a record was sent until its rows were written.",
             static_cast<uint64_t>(job.health.latency_p99.millis()));
@@ -72,10 +72,10 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
   set_gauge("watermark_delay_ms", "How far event time is behind the clock.",
             millis_since(progress.event_time, now));
   set_gauge("busy_percent", "CPU usage in percent, averaged over the job's threads.",
-            progress.load.busy);
+            progress.load.busy_percent);
   set_gauge("blocked_percent",
             "Share of the time in which the job waited for sinks and checkpoints.",
-            progress.load.blocked);
+            progress.load.blocked_percent);
   set_gauge("checkpoint_ms", "Duration of the previous checkpoint.",
             static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
   set_gauge("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
@@ -83,9 +83,9 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
             millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
 }
 
-void report_jobs(const LeaderMachines& led, Metrics& metrics) {
+void report_jobs(const LeaderMachines& leader_machines, Metrics& metrics) {
   size_t reported = 0;
-  for (const LocalReadView& view : led.machines) {
+  for (const LocalReadView& view : leader_machines.machines) {
     const stream::Answer answer =
         machine_cast<stream::State>(view.machine)->query(stream::List{}, view.now);
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {

@@ -39,13 +39,13 @@ namespace task = service::task;
 
 namespace {
 
-constexpr uint64_t kPage = 500;
-constexpr Duration kWait = Duration::seconds(20);
+constexpr uint64_t kEventsPerPage = 500;
+constexpr Duration kLongPollTimeout = Duration::seconds(20);
 // The delay before the stream tries again, after a failure or when the server has no memory for
 // responses.
-constexpr Duration kPause = Duration::millis(50);
+constexpr Duration kRetryDelay = Duration::millis(50);
 // Backpressure: the stream pauses while this many bytes are waiting to be sent to the client.
-constexpr size_t kRoomBytes = 256 * 1024;
+constexpr size_t kQueuedBytesMax = 256 * 1024;
 
 // Streams the task changes of one run to one HTTP client.
 class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
@@ -56,7 +56,7 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
         run_(query.run),
         pool_(query.pool),
         after_(query.after),
-        only_ended_(query.only_ends),
+        only_ended_(query.only_ended),
         use_sse_(use_sse),
         responder_(std::move(responder)) {}
 
@@ -78,7 +78,7 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
   void open() {
     stream_ = responder_.stream(event_stream_head(use_sse_), [weak = weak_from_this()] {
       if (const std::shared_ptr<RunEventStream> self = weak.lock()) {
-        self->dependencies_.api.give_up(std::exchange(self->call_id_, 0));
+        self->dependencies_.api.cancel_call(std::exchange(self->call_id_, 0));
       }
     });
     fetch_events();
@@ -93,18 +93,18 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
     if (!stream_->is_connected()) {
       return;
     }
-    if (stream_->queued_bytes() > kRoomBytes) {
+    if (stream_->queued_bytes() > kQueuedBytesMax) {
       if (!stream_->notify_on_progress([self = shared_from_this()] { self->schedule_fetch({}); })) {
-        schedule_fetch(kPause);
+        schedule_fetch(kRetryDelay);
       }
       return;
     }
-    const task::ListEvents query{run_, pool_, after_, only_ended_, kPage};
+    const task::ListEvents query{run_, pool_, after_, only_ended_, kEventsPerPage};
     call_id_ = dependencies_.api.call(
         query,
         {.caller = responder_.request().caller.get(),
          .mode = {.consistency = state::Consistency::kEventual, .staleness_bound = {}},
-         .wait_until = dependencies_.clock.now() + kWait},
+         .wait_until = dependencies_.clock.now() + kLongPollTimeout},
         [self = shared_from_this()](const Result<task::EventPage>& page,
                                     const state::AnswerOrigin&) {
           // The client may have lost its rights during the wait.
@@ -118,7 +118,7 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
   void handle_page(const Result<task::EventPage>& page) {
     call_id_ = 0;
     if (!page.ok() && info_of(page.status().code()).retry != RetrySafety::kNo) {
-      schedule_fetch(kPause);
+      schedule_fetch(kRetryDelay);
       return;
     }
     if (!page.ok()) {
@@ -200,7 +200,7 @@ Status follow_run(const RunStreamDependencies& dependencies, const Request& requ
 
 namespace {
 
-constexpr ParameterDoc kFollow[] = {
+constexpr ParameterDoc kFollowParameters[] = {
     {"run", ParameterLocation::kPath, "string", "Name of the run, which the client chooses."},
     {"pool", ParameterLocation::kQuery, "string", "Name of the worker pool (default: 'default')."},
     {"after", ParameterLocation::kQuery, "integer",
@@ -212,21 +212,22 @@ constexpr ParameterDoc kFollow[] = {
      "'events' (server-sent events) or 'lines' (JSON lines). The default is 'lines', unless the "
      "Accept header asks for events."}};
 
-constexpr std::string_view kGroup = "Runs and workers";
+constexpr std::string_view kDocGroup = "Runs and workers";
 
-constexpr RouteDefinition<const RunStreamDependencies> kRows[] = {
+constexpr RouteDefinition<const RunStreamDependencies> kRoutes[] = {
     {as_streaming(
-         {Method::kGet, "/v1/runs/{run...}/follow", kGroup,
+         {Method::kGet, "/v1/runs/{run...}/follow", kDocGroup,
           "Follow a run: stream each change of a task as it happens, and finally the result "
           "of the run.",
-          kFollow, BodyKind::kNone, "", R"({"task":1,"name":"parser.strings","state":"running"})"}),
+          kFollowParameters, BodyKind::kNone, "",
+          R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
 };
 
 }  // namespace
 
 void bind_task(const ServiceDependencies& dependencies, Router& router) {
-  add_routes(kRows,
+  add_routes(kRoutes,
              std::make_shared<const RunStreamDependencies>(
                  RunStreamDependencies{verb::api_of<task::State>(dependencies.services),
                                        dependencies.clock, dependencies.timer}),

@@ -19,7 +19,7 @@ namespace task = service::task;
 
 // `.min = 1` only marks the payload as required, which makes it a positional argument after the
 // task's name. The payload may still be empty.
-constexpr verb::Rule kPayloadWord = {.min = 1, .text = "Input for the worker."};
+constexpr verb::Rule kPayloadArgument = {.min = 1, .text = "Input for the worker."};
 
 // One task and its run: the fields of task::Submit that a Redis command can express.
 struct SubmitArguments {
@@ -29,19 +29,19 @@ struct SubmitArguments {
     using Fields = task::Submit::Task;
     io("run", self.submit.run, task::kRunName);
     io("name", self.item.name, Fields::kName);
-    io("payload", self.item.payload, kPayloadWord);
+    io("payload", self.item.payload, kPayloadArgument);
     io("pool", self.submit.pool, task::kPool);
-    io("last", self.submit.last, task::Submit::kLast);
+    io("last", self.submit.seals_run, task::Submit::kSealsRun);
     io("family", self.item.family, Fields::kFamily);
     io("cpu", self.item.cpu, Fields::kCpu);
     io("memory", self.item.memory, Fields::kMemory);
     io("lock", self.item.locks, Fields::kLocks);
     io("label", self.item.labels, Fields::kLabels);
-    io("alone", self.item.alone, Fields::kAlone);
+    io("alone", self.item.is_exclusive, Fields::kExclusive);
     io("after", self.item.after, Fields::kAfter);
-    io("expected", self.item.expected, Fields::kExpected);
-    io("time_limit", self.item.time_limit, Fields::kLimit);
-    io("retries", self.item.retries, Fields::kOwnRetries);
+    io("expected", self.item.expected_duration, Fields::kExpectedDuration);
+    io("time_limit", self.item.time_limit, Fields::kTimeLimit);
+    io("retries", self.item.retries, Fields::kTaskRetries);
   }
 };
 
@@ -50,7 +50,7 @@ struct ReportArguments {
   std::string_view pool = verb::kDefaultPool;
   static void fields(auto& self, auto& io) {
     io("", self.result);
-    io("pool", self.pool, verb::kWorkPool);
+    io("pool", self.pool, verb::kWorkerPool);
   }
 };
 
@@ -59,7 +59,7 @@ struct RegisterArguments {
   static void fields(auto& self, auto& io) {
     using Fields = task::Register;
     io("worker", self.worker.worker, task::kWorkerName);
-    io("pool", self.worker.pool, verb::kWorkPool);
+    io("pool", self.worker.pool, verb::kWorkerPool);
     io("cpu", self.worker.cpu, Fields::kCpu);
     io("memory", self.worker.memory, Fields::kMemory);
     io("label", self.worker.labels, Fields::kLabels);
@@ -79,7 +79,7 @@ void call_and_reply(Client& client, ReplyTicket ticket, const Verb& verb, Write 
           if (answer.ok()) {
             write_reply(*answer, reply);
           } else {
-            write_refusal(answer.status(), reply);
+            write_status_error(answer.status(), reply);
           }
         });
       });
@@ -94,7 +94,7 @@ void start_submit(Client& client, Arguments arguments, ReplyTicket ticket) {
   parsed.submit.tasks = {parsed.item};
   call_and_reply(client, ticket, parsed.submit,
                  [](const task::SubmitResult& submitted, ReplyWriter& reply) {
-                   reply.integer(static_cast<int64_t>(submitted.first));
+                   reply.integer(static_cast<int64_t>(submitted.first_position));
                  });
 }
 
@@ -128,19 +128,19 @@ void start_register(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 constexpr std::string_view kSinceVersion = "7.0.15";
-constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kAcceptsOnce | kNoInline;
+constexpr uint32_t kWriteCommandFlags = kWrite | kNoScript | kNoMulti | kAcceptsOnce | kNoInline;
 
 constexpr CommandSpec kTaskCommands[] = {
-    {"task.submit", -4, kChange, 1, 1, 1, "task", kSinceVersion,
+    {"task.submit", -4, kWriteCommandFlags, 1, 1, 1, "task", kSinceVersion,
      "Adds a task to a run. Returns its position in the run. Options: POOL, LAST, FAMILY, CPU, "
      "MEMORY, LOCK, LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
      start_submit},
-    {"task.report", -3, kChange, 1, 1, 1, "task", kSinceVersion,
+    {"task.report", -3, kWriteCommandFlags, 1, 1, 1, "task", kSinceVersion,
      "Reports how an attempt ended, such as passed, failed or skipped. Returns what the cluster "
      "did with the result, such as 'counted', or 'superseded' if it came too late. "
      "Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
      start_report},
-    {"task.register", -2, kChange, 1, 1, 1, "task", kSinceVersion,
+    {"task.register", -2, kWriteCommandFlags, 1, 1, 1, "task", kSinceVersion,
      "Registers a worker. Returns a number that identifies this worker process. "
      "Options: POOL, CPU, MEMORY, LABEL, LEASE.",
      start_register},

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// ReplyAllowance: decides how many elements a command such as LPOP or XREADGROUP returns. Its COUNT
+// ReplyBudget: decides how many elements a command such as LPOP or XREADGROUP returns. Its COUNT
 // is an upper bound, so it returns the elements that fit. If it failed instead, each retry would
 // fail too, and a backlog would stop its consumer forever.
 //
-// The allowance of a write must not depend on the RESP version or on earlier replies: replicas
+// The budget of a write must not depend on the RESP version or on earlier replies: replicas
 // replay a script's writes without either, and must remove the same elements as the leader.
 #pragma once
 
@@ -28,14 +28,14 @@ inline constexpr size_t kPipelineReplyBytes = 1024 * 1024;
   return text.size() + digits + 5;
 }
 
-class ReplyAllowance {
+class ReplyBudget {
  public:
   // Room for the parts of a reply that are not elements, such as a key and array headers.
   static constexpr size_t kFramingBytes = 64 * 1024;
-  static constexpr size_t kWriteBytes =
+  static constexpr size_t kWriteReplyBytesMax =
       limits::kRedisReplyBytesMax - kPipelineReplyBytes - kFramingBytes;
 
-  explicit ReplyAllowance(size_t bytes = kWriteBytes) : bytes_left_(bytes) {}
+  explicit ReplyBudget(size_t bytes = kWriteReplyBytesMax) : bytes_left_(bytes) {}
 
   // Starts a part of the reply, such as the entries of one stream. Its elements, except for the
   // first, must leave `reserved_bytes` for the later parts.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "redis/reply_allowance.h"
+#include "redis/reply_budget.h"
 
 #include <gtest/gtest.h>
 
@@ -92,15 +92,15 @@ TEST_F(Backlog, a_stream_whose_first_entry_does_not_fit_is_omitted_instead_of_em
   EXPECT_TRUE(harness_.last.replies.starts_with("*1\r\n"));
 }
 
-TEST(reply_allowance, only_the_first_element_of_a_part_may_use_the_reserved_bytes) {
-  ReplyAllowance allowance(100);
-  allowance.begin_part(30);
-  EXPECT_TRUE(allowance.try_add(40) && allowance.try_add(30));
-  EXPECT_FALSE(allowance.try_add(1));
-  allowance.begin_part(20);
-  EXPECT_TRUE(allowance.try_add(30));
-  allowance.begin_part(0);
-  EXPECT_FALSE(allowance.try_add(1));
+TEST(reply_budget, only_the_first_element_of_a_part_may_use_the_reserved_bytes) {
+  ReplyBudget budget(100);
+  budget.begin_part(30);
+  EXPECT_TRUE(budget.try_add(40) && budget.try_add(30));
+  EXPECT_FALSE(budget.try_add(1));
+  budget.begin_part(20);
+  EXPECT_TRUE(budget.try_add(30));
+  budget.begin_part(0);
+  EXPECT_FALSE(budget.try_add(1));
 }
 
 }  // namespace
