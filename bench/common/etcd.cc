@@ -153,8 +153,8 @@ class GrpcChannel {
   std::vector<std::string> hpack_table_;
   std::string method_;
   std::string request_bytes_;
-  std::string
-      pending_acks_;  // acknowledgements of SETTINGS and PING frames, sent with the next call
+  // Acknowledgements of SETTINGS and PING frames, sent with the next call.
+  std::string pending_acks_;
   std::string unparsed_;
   std::string data_;
   size_t consumed_ = 0;
@@ -269,8 +269,8 @@ ComparedServer etcd_locks(const EtcdStore& store, uint32_t clients) {
   for (uint64_t lease = 1; lease <= clients; ++lease) {
     (void)call_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
   }
-  const auto lock_keys =
-      std::make_shared<std::vector<std::string>>(clients);  // each client's lock key
+  // Each client's lock key.
+  const auto lock_keys = std::make_shared<std::vector<std::string>>(clients);
   const auto make_request = [lock_keys](size_t client) {
     const std::string& key = (*lock_keys)[client];
     if (key.empty()) {

@@ -39,8 +39,8 @@ struct HostOptions {
   int priority = 0;
   int64_t snapshot_mb = 64;
   bool is_smoke_test = false;  // for a smoke test: no busy polling, long election timeouts
-  uint32_t preferred_leader =
-      0;  // a NodeProcess hands its leaderships to this node; 0: it keeps them
+  // A NodeProcess hands its leaderships to this node; 0: it keeps them.
+  uint32_t preferred_leader = 0;
   // If true, LeaderHostedCluster's constructor waits until the nodes have preallocated their spare
   // WAL segments, so that this disk traffic does not disturb the measurement.
   bool waits_for_spare_segments = true;

@@ -41,8 +41,8 @@ struct LockLoadResult {
   Histogram operation_latency;  // latency of acquires and releases together, in nanoseconds
   Histogram acquire_latency;
   Histogram release_latency;
-  Histogram
-      handoff_latency;  // nanoseconds from sending a release until a waiting client has the lock
+  // Nanoseconds from sending a release until a waiting client has the lock.
+  Histogram handoff_latency;
   [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
 };
 

@@ -34,8 +34,8 @@ struct QueueLoadOptions {
   // Without a backlog, consumers block until a message arrives.
   uint32_t backlog = 0;
   bool enqueue_only = false;  // only enqueue the `backlog` messages, and consume nothing
-  bool use_dedup_ids =
-      false;           // give messages deduplication IDs, so that producers can retry safely
+  // Give messages deduplication IDs, so that producers can retry safely.
+  bool use_dedup_ids = false;
   double seconds = 3;  // how long producers send; consumers then drain the queues
   // An optional function that injects a server failure. It is called after a quarter of `seconds`.
   // Producers then continue at least until each queue has delivered a message that was sent after
@@ -56,8 +56,8 @@ struct QueueLoadResult {
   double seconds = 0;             // from the first request to the last acknowledgement
   double longest_gap_ms = 0;  // longest pause between deliveries of a queue while producers send
   Histogram enqueue_latency;  // ns from when an enqueue was due until its response
-  Histogram
-      dequeue_latency;  // ns from when a consume was due until its response; needs a `backlog`
+  // Ns from when a consume was due until its response; needs a `backlog`.
+  Histogram dequeue_latency;
   Histogram delivery_latency;  // ns from when a message was due to be sent until a consumer has it
   [[nodiscard]] WorkloadEvidence evidence() const {
     return {"messages delivered", delivered, sent};

@@ -347,8 +347,8 @@ class AmqpQueueProtocol final : public QueueProtocol {
     for (AmqpFrame frame = parse_amqp_frame(response); frame.size > 0;
          frame = parse_amqp_frame(response)) {
       if (frame.is_method(kDeliver)) {
-        const size_t tag_offset =
-            5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
+        // Offset of the delivery tag.
+        const size_t tag_offset = 5 + read_number(frame.payload, 4, 1);
         messages.push_back({std::string(frame.payload.substr(tag_offset, 8)), UINT64_MAX});
       } else if (frame.type == kBodyFrame && !messages.empty()) {
         messages.back().number = find_message_number(frame.payload);
@@ -416,8 +416,8 @@ class AmqpQueueProtocol final : public QueueProtocol {
     return complete_size;
   }
 
-  uint64_t batch_first_tag_ =
-      0;  // delivery tags of the last batch: batch_first_tag_..batch_last_tag_
+  // Delivery tags of the last batch: batch_first_tag_..batch_last_tag_.
+  uint64_t batch_first_tag_ = 0;
   uint64_t batch_last_tag_ = 0;
 };
 

@@ -169,8 +169,8 @@ struct CoreBench::GatewayCluster {
   std::vector<std::unique_ptr<NodeProcess>> nodes;
   std::unique_ptr<InProcessHost> host;
   std::string value = std::string(100, 'v');
-  std::vector<StoredKey>
-      written_keys;  // keys to read back: all from write(), and one of each batch
+  // Keys to read back: all from write(), and one of each batch.
+  std::vector<StoredKey> written_keys;
 };
 
 namespace {
@@ -459,8 +459,8 @@ void CoreBench::measure_bulk(uint32_t members) {
 
 void CoreBench::measure_lease_reads() {
   HostOptions host_options = new_cluster_options(12);
-  host_options.waits_for_spare_segments =
-      false;  // only reads are measured, so the disk does not matter
+  // Only reads are measured, so the disk does not matter.
+  host_options.waits_for_spare_segments = false;
   LeaderHostedCluster cluster(host_options, 3);
   InProcessHost& host = cluster.host();
   std::vector<std::string> keys;

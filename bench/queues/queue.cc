@@ -207,8 +207,8 @@ class QueueBench {
     std::string id;
     std::string description;
     double target;
-    std::vector<double> cpu_us_per_run =
-        {};  // the CPU time of all nodes for a message, in each run
+    // The CPU time of all nodes for a message, in each run.
+    std::vector<double> cpu_us_per_run = {};
     uint64_t sent = 0;
     uint64_t delivered = 0;
   };

@@ -23,8 +23,8 @@ namespace {
 constexpr uint32_t kClientCount = 50;
 constexpr double kPacedPerSecond = 1'000;  // far below saturation at every cluster size
 constexpr double kPacedListsPerSecond = 100;
-constexpr const char* kWorkerPool =
-    "default";  // the worker pool; its name determines the Raft group
+// The worker pool; its name determines the Raft group.
+constexpr const char* kWorkerPool = "default";
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
 constexpr uint64_t kTasksPerRun = 250'000;
@@ -217,8 +217,8 @@ class RedundancyBench {
 
   void measure_status_updates() {
     uint64_t number = 0;
-    std::map<size_t, std::string>
-        last_status;  // the last status that each client has sent, as JSON
+    // The last status that each client has sent, as JSON.
+    std::map<size_t, std::string> last_status;
     const std::vector<NamedValue> values = measure_operation({leader()}, [&](size_t client) {
       last_status[client] = R"("status":"step )" + std::to_string(++number) + "\"";
       return http_request(

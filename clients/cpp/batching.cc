@@ -90,8 +90,8 @@ std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef>
     return requests;
   }
   std::vector<RequestBatch> batches;
-  std::map<int, size_t>
-      newest_batch_by_slot;  // the index in `batches` of each hash slot's last batch
+  // The index in `batches` of each hash slot's last batch.
+  std::map<int, size_t> newest_batch_by_slot;
   for (RequestRef& request : requests) {
     if (request->block_time.count() !=
         0) {  // it has its own connection, and so no place in the order

@@ -21,7 +21,7 @@ class Watch::State {
   explicit State(std::string_view after) : delivered_cursor_(after) {}
   virtual ~State() = default;
 
-  // ---- for the source of changes, on one thread ----------------------------------------------
+  // ---- for the source of changes, on one thread -------------------------------------------------
   void deliver(Change change);
   // Advances the cursor without delivering a change. This is used when the node has processed log
   // entries that do not affect the watched keys.

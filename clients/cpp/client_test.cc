@@ -292,7 +292,7 @@ TEST(wire_client, a_coroutine_can_await_client_calls_and_other_coroutines) {
   EXPECT_EQ(std::max(*first.wait(), *second.wait()), 12);
 }
 
-// ---- real nodes -----------------------------------------------------------------------------
+// ---- real nodes ---------------------------------------------------------------------------------
 
 TEST_F(ClusterTest, the_client_encodes_commands_and_decodes_their_replies) {
   const auto client = Client::connect({.nodes = {nodes_[1]}}).value();

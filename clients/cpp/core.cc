@@ -275,7 +275,7 @@ void ClientCore::send_shared(const RequestRef& request) {
   connection->add(request);
 }
 
-// ---- dedicated connections --------------------------------------------------------------------
+// ---- dedicated connections ----------------------------------------------------------------------
 
 void ClientCore::send_dedicated(const RequestRef& request) {
   close_dedicated(*request);

@@ -90,10 +90,10 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_guard_;
   boost::asio::steady_timer timer_;
   Router router_;  // the I/O thread changes its node list under mutex_, for nodes()
-  std::vector<std::shared_ptr<NodeConnection>>
-      connections_;  // shared connections, by the router's node number
-  std::vector<std::shared_ptr<NodeConnection>>
-      dedicated_connections_;  // dedicated connections of single requests
+  // Shared connections, by the router's node number.
+  std::vector<std::shared_ptr<NodeConnection>> connections_;
+  // Dedicated connections of single requests.
+  std::vector<std::shared_ptr<NodeConnection>> dedicated_connections_;
   // Dedicated connections without a request, by node number; see Request::reuses_connection.
   std::multimap<size_t, std::shared_ptr<NodeConnection>> idle_connections_;
   std::list<RequestRef> in_flight_;

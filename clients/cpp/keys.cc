@@ -174,7 +174,7 @@ std::string_view routing_key(const Txn& txn) {
 
 }  // namespace
 
-// ---- one key -----------------------------------------------------------------------------------
+// ---- one key ------------------------------------------------------------------------------------
 
 Pending<bool> Client::persist(std::string_view key) {
   return send_write(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
@@ -218,7 +218,7 @@ Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLim
   return send_write(*core_, command.words(), {name, nullptr}, as_rate_limit);
 }
 
-// ---- many keys ---------------------------------------------------------------------------------
+// ---- many keys ----------------------------------------------------------------------------------
 
 Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& options) {
   if (pairs.empty()) {
@@ -274,7 +274,7 @@ Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& get_opt
                            get_options, as_page);
 }
 
-// ---- indexes -----------------------------------------------------------------------------------
+// ---- indexes ------------------------------------------------------------------------------------
 
 Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
   CommandBuilder command = {"KV.CREATEINDEX", index, field};

@@ -189,8 +189,8 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // The identity of the first cluster that responded; guarded by mutex_. It is sent with each later
   // call, so that nodes of any other cluster reject the session.
   std::string cluster_id_{kAnyCluster};
-  const std::unique_ptr<wire::ClientCore>
-      core_;  // declared last: its thread uses the other members
+  // Declared last: its thread uses the other members.
+  const std::unique_ptr<wire::ClientCore> core_;
 };
 
 }  // namespace

@@ -100,7 +100,7 @@ class PendingReleases {
   // Sends the pending releases until none is left or no node responds. Returns true if none is
   // left.
   [[nodiscard]] bool flush();
-  // Like pay(), but returns false at once if another thread is already in pay().
+  // Like flush(), but returns false at once if another thread is already in flush().
   [[nodiscard]] bool try_flush();
 
  private:

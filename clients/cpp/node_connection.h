@@ -92,8 +92,8 @@ struct Request {
   bool has_unknown_outcome = false;  // an earlier attempt has an unknown outcome
   Time retry_at;
   Time next_probe_at;  // When to ping the node next, during a long blocking call.
-  std::list<std::shared_ptr<Request>>::iterator
-      in_flight_position;                      // its position in ClientCore::under_way_
+  // Its position in ClientCore::in_flight_.
+  std::list<std::shared_ptr<Request>>::iterator in_flight_position;
   std::shared_ptr<NodeConnection> connection;  // its dedicated connection, if any
 };
 using RequestRef = std::shared_ptr<Request>;

@@ -54,8 +54,8 @@ class Router {
   const size_t seed_count_;  // the number of configured nodes, which come first
   const bool is_sticky_;
   size_t sticky_node_ = 0;  // the node that a sticky router uses
-  std::vector<uint16_t>
-      leaders_;  // the leader's node number by hash slot; empty until update_slots()
+  // The leader's node number by hash slot; empty until update_slots().
+  std::vector<uint16_t> leaders_;
   size_t round_robin_counter_ = 0;
 };
 

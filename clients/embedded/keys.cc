@@ -18,7 +18,7 @@ static_assert(static_cast<int>(ReadLevel::kEventual) ==
 
 namespace {
 
-// ---- conversions between the public types and those of the store -------------------------------
+// ---- conversions between the public types and those of the store --------------------------------
 
 // Converts the fields that PutOptions and WriteOptions have in common.
 template <class Options>

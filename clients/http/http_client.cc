@@ -325,8 +325,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
   state_->was_wait_interrupted = false;
   const LeaseClock::time_point call_started_at = LeaseClock::now();
   for (int attempts = 1;; ++attempts) {
-    // The Idempotency-Age header lets the cluster reject retries that are too old to deduplicate.
-    // That protection is needed only if an earlier attempt may have taken effect.
+    // If an attempt may have taken effect, the cluster must reject retries too old to deduplicate.
     if (maybe_applied || request.idempotency_key_age > Duration() ||
         (request.is_blocking && attempts > 1)) {
       set_age_header(request.idempotency_key_age, call_started_at, attempt_request);
@@ -362,8 +361,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
       if (outcome.permanent_error != Code::kOk) {
         return final_error(maybe_applied, failure_of(outcome, target_node));
       }
-      // If a node has responded to an earlier attempt with an error, keep that error. It is more
-      // informative than this connection error.
+      // An earlier error from a node is more informative than this connection error.
       if (!is_error_from_node) {
         last_error = failure_of(outcome, target_node);
       }

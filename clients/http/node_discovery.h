@@ -31,8 +31,8 @@ class ClusterIdPin {
  private:
   std::mutex mutex_;
   std::string cluster_id_;
-  std::map<std::string, std::string>
-      seen_cluster_ids_;  // the last identity seen at each configured address
+  // The last identity seen at each configured address.
+  std::map<std::string, std::string> seen_cluster_ids_;
 };
 
 class NodeDiscovery {

@@ -64,7 +64,7 @@ using ExtraFields = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] HttpRequest make_http_request(const verb::Verb& verb, const RequestFields& fields,
                                             HttpRequest request,
                                             const ExtraFields& extra_fields = {});
-// Returns call options with an idempotency key, for the `how` argument of call_verb() and
+// Returns call options with an idempotency key, for the options argument of call_verb() and
 // make_http_request(). The write then takes effect once, even if it is sent several times.
 [[nodiscard]] HttpRequest with_idempotency_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
@@ -82,8 +82,8 @@ using ExtraFields = std::vector<std::pair<std::string, std::string>>;
 struct ResponseBody {
   boost::json::value tree = {};
   std::string text = {};  // as it arrived over HTTP
-  std::deque<std::string> base64_decoded_strings =
-      {};          // owns the strings that were decoded from base64
+  // Owns the strings that were decoded from base64.
+  std::deque<std::string> base64_decoded_strings = {};
   Stamp now = {};  // the node's clock, if the response reveals it
 };
 

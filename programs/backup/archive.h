@@ -27,8 +27,8 @@ struct ArchiveStatus {
   // The index of the last archived entry of each group, and the time up to which the logs of all
   // groups are archived. The log of an individual group may be archived beyond that time.
   ClusterLogPosition position = {};
-  std::vector<uint64_t> entry_timestamps =
-      {};  // timestamps of the entries at `position`; zero if unknown
+  // Timestamps of the entries at `position`; zero if unknown.
+  std::vector<uint64_t> entry_timestamps = {};
 };
 
 struct Archive {

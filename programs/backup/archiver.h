@@ -76,8 +76,8 @@ class Archiver {
   ProgressReporter silent_progress_;
   std::unique_ptr<BackupJob> base_job_;
   std::string base_path_;
-  uint64_t newest_base_at_ms_ =
-      0;  // the time of the newest base of this timeline; zero if it has none
+  // The time of the newest base of this timeline; zero if it has none.
+  uint64_t newest_base_at_ms_ = 0;
   uint64_t damaged_base_number_ = 0;  // the number of the last base that was found damaged, or zero
   Clock::time_point fetch_target_at_;
   Clock::time_point sync_at_;

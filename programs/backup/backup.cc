@@ -35,7 +35,7 @@ ExitCode require_local_path(CommandContext& context) {
   return kRun(context);
 }
 
-// ---- create, follow ----------------------------------------------------------------------------
+// ---- create, follow -----------------------------------------------------------------------------
 
 struct BackupSummary {
   uint64_t at_ms = 0;
@@ -182,7 +182,7 @@ ExitCode forget(CommandContext& context) {
   return print_response(context, response, [](const json::object&) { return "ok\n"; });
 }
 
-// ---- verify ------------------------------------------------------------------------------------
+// ---- verify -------------------------------------------------------------------------------------
 
 void print_range(CommandContext& context, uint64_t from_ms, uint64_t to_ms) {
   const json::object summary_json = {{"from_ms", from_ms}, {"to_ms", to_ms}};

@@ -83,8 +83,8 @@ class BackupJob {
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   FileHeader header_;
-  std::vector<uint64_t>
-      snapshot_nodes_;  // for each group, the node that has opened its snapshot, or zero
+  // For each group, the node that has opened its snapshot, or zero.
+  std::vector<uint64_t> snapshot_nodes_;
   std::chrono::steady_clock::time_point last_keep_alive_ = std::chrono::steady_clock::now();
   Phase phase_ = Phase::kStart;
   uint32_t group_ = 0;

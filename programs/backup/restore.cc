@@ -140,8 +140,8 @@ class SnapshotUploader {
   CommandContext& context_;
   ProgressReporter& progress_;
   const uint64_t id_ = random_id();
-  std::map<uint32_t, UploadedImage>
-      groups_;  // the groups whose restore has begun but is not committed
+  // The groups whose restore has begun but is not committed.
+  std::map<uint32_t, UploadedImage> groups_;
   std::chrono::steady_clock::time_point last_keep_alive_ = std::chrono::steady_clock::now();
   bool is_reachable_ = true;
 };

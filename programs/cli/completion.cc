@@ -80,7 +80,7 @@ Items top_level_items(std::span<const CompletionCommand> top_level_commands) {
   return items;
 }
 
-// ---- bash --------------------------------------------------------------------------------------
+// ---- bash ---------------------------------------------------------------------------------------
 
 std::string bash_words(const Items& items) {
   std::string names;
@@ -121,7 +121,7 @@ std::string bash_script(std::span<const CompletionCommand> top_level_commands) {
          "complete -o default -F _quorate quorate\n";
 }
 
-// ---- zsh ---------------------------------------------------------------------------------------
+// ---- zsh ----------------------------------------------------------------------------------------
 
 // Formats the items as an array for zsh's _describe function, which expects 'name:summary'.
 std::string zsh_items(const Items& items) {

@@ -94,8 +94,8 @@ namespace {
 
 constexpr int kOffsetStep = 10;
 constexpr int kOffsetMax = 900;
-constexpr Duration kClusterStartTimeout =
-    Duration::seconds(60);               // generous, for a heavily loaded machine
+// generous, for a heavily loaded machine.
+constexpr Duration kClusterStartTimeout = Duration::seconds(60);
 constexpr size_t kLogTailBytes = 1'500;  // log tail shown if a node does not start
 constexpr int kReadyPollsMax = 50;
 constexpr std::chrono::milliseconds kReadyPollInterval(100);

@@ -35,8 +35,8 @@ enum class TeardownScope : uint8_t {
   kExceptSession,  // keep the expensive session fixtures, as more files may come
 };
 
-// Returns the path of the file that ProcessPool::stop() creates. While it exists, pytest processes
-// start no more tests.
+// Returns the path of the file that ProcessPool::skip_remaining_tests() creates. While it exists,
+// pytest processes start no more tests.
 [[nodiscard]] std::string stop_file_path(const std::string& folder);
 
 // Says that all tests must run in a single, ordinary pytest process instead of in
@@ -90,8 +90,8 @@ class PytestMonitor : public ProcessMonitor {
   // test file, such as the process's log, so that the receiver can tell which run they belong to.
   std::string run_id_;
   std::string line_;  // an incomplete message
-  std::deque<TestProcessSpec>
-      files_;              // queued by enqueue_file(); the first is running if is_file_running_
+  // Queued by enqueue_file(); the first is running if is_file_running_.
+  std::deque<TestProcessSpec> files_;
   std::string test_name_;  // name of the running test
   // The output that has bypassed pytest's capturing since the last test started.
   TruncatedOutput output_;

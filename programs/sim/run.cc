@@ -116,8 +116,8 @@ class Simulation {
  private:
   struct ActiveWorkload {
     Workload& workload;
-    std::string_view
-        not_idle_message;  // describes the failure if the workload does not become idle
+    // Describes the failure if the workload does not become idle.
+    std::string_view not_idle_message;
   };
   // A helper that configures tracing in the middle of Simulation's member initialization, so that
   // the constructors of later members can already write to the trace.

@@ -44,8 +44,8 @@ struct Totals {
   uint64_t faults = 0;
   double simulated_hours = 0;
   double wall_seconds = 0;
-  std::vector<std::string>
-      unreached_counters;  // must_reach counters that stayed zero, as "plan: counter"
+  // must_reach counters that stayed zero, as "plan: counter".
+  std::vector<std::string> unreached_counters;
   std::string first_failure;
   uint64_t first_failure_seed = 0;
 };

@@ -177,8 +177,8 @@ Result<Subprocess> Subprocess::spawn(const Program& program, const ProcessOption
                                     error_pipe->write.get(), ::getpid()});
   Result<Subprocess> child = adopt(pid, options);
   RETURN_IF_ERROR(child);
-  error_pipe->write
-      .close();  // a successful exec closes the child's copy, and read() returns nothing
+  // A successful exec closes the child's copy, and read() returns nothing.
+  error_pipe->write.close();
   while (::read(error_pipe->read.get(), &child->exec_error_, sizeof(int)) < 0 && errno == EINTR) {
   }
   return child;

@@ -7,7 +7,7 @@
 //   report  sends results until the cluster acknowledges them
 //
 // The thread that runs the tasks never waits for the cluster. It calls drain_updates() when the
-// descriptor `wake` becomes readable.
+// descriptor `wake_fd` becomes readable.
 #pragma once
 
 #include <condition_variable>

@@ -28,8 +28,8 @@ struct DriverOptions {
   // The command that starts pytest; unset for other tools. With pytest, the list of tests is not
   // known in advance: the pytest processes discover the tests during the run.
   std::optional<runner::LaunchSpec> pytest_command;
-  bool imports_all_files =
-      false;                  // each pytest process imports all test files before it runs a test
+  // Each pytest process imports all test files before it runs a test.
+  bool imports_all_files = false;
   bool splits_files = false;  // the tests of a file may run in different processes
   // Called with the test files that pytest has found. It must add them to the run.
   std::function<void(const std::vector<std::string>&)> on_files;

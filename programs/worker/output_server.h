@@ -68,8 +68,8 @@ class PytestSessions {
     std::string errors;
     std::string logs;
     std::map<std::string, std::string> texts;
-    uint64_t last_used_sequence =
-        0;  // sequence number of the last begin(); the lowest is evicted first
+    // Sequence number of the last begin(); the lowest is evicted first.
+    uint64_t last_used_sequence = 0;
     int wake_fd = -1;
     bool is_end_requested = false;
   };

@@ -197,8 +197,8 @@ struct FieldTypeRule {
   std::string_view names;
   bool (*matches)(const json::value&);
   std::string_view expected;
-  const JsonObjectSchema* nested_schema =
-      nullptr;  // the schema of objects nested in the value, if any
+  // The schema of objects nested in the value, if any.
+  const JsonObjectSchema* nested_schema = nullptr;
 };
 
 // The fields that a JSON object may have: those in `rules`, plus all fields of the schema `base`.

@@ -23,8 +23,8 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr uint64_t kProjectBytesMax = uint64_t{8} << 30U;
-constexpr std::string_view kProbeFilePrefix =
-    ".quorate-";  // the name of each SharedFolderProbe file starts with this
+// The name of each SharedFolderProbe file starts with this.
+constexpr std::string_view kProbeFilePrefix = ".quorate-";
 
 bool is_needed_build_file(const fs::path& path) {
   const std::string extension = path.extension().string();

@@ -30,8 +30,8 @@ class PytestController {
     bool is_remote = false;     // the tests run on a cluster
     bool splits_files = false;  // the tests of a file may run in different processes
     Instant deadline = Instant::never();
-    bool is_single_process =
-        false;  // only prepare a run in a single pytest process (runner::SingleProcessFallback)
+    // Only prepare a run in a single pytest process (runner::SingleProcessFallback).
+    bool is_single_process = false;
   };
 
   PytestController(Options options, system::StopSignal& signals, ProgressDisplay& display);

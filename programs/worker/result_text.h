@@ -27,9 +27,9 @@ inline constexpr size_t kPackedBytesMax = 64 * 1024;
 inline constexpr size_t kMessageBytesMax = 4 * 1024;
 
 // Formats a report as a human-readable message. The first line has the form "file.cc:12: message",
-// and Report::detail follows on the next lines.
+// and AttemptReport::detail follows on the next lines.
 [[nodiscard]] std::string format_message(const runner::AttemptReport& report);
-// The inverse of format_message(): sets place, message and detail.
+// The inverse of format_message(): sets location, message and detail.
 void parse_message(std::string_view text, runner::AttemptReport& report);
 
 }  // namespace quorate::worker

@@ -137,8 +137,8 @@ class TaskClient {
                                                 uint64_t request_number,
                                                 const std::vector<std::string>& held_attempts,
                                                 LeaseMode mode);
-  // Long-polls for newly assigned tasks for up to `wait`. `cursor` is the cursor LeasedTasks::last
-  // from the previous call of lease_tasks() or next().
+  // Long-polls for newly assigned tasks for up to `wait`. `cursor` is the cursor
+  // LeasedTasks::cursor from the previous call of lease_tasks() or next().
   [[nodiscard]] Result<LeasedTasks> fetch_assigned(const WorkerOffer& offer, uint64_t instance,
                                                    uint64_t cursor, Duration wait);
   [[nodiscard]] Result<verbs::HeartbeatResult> send_heartbeat(

@@ -68,8 +68,8 @@ class CacheHolder {
   };
   struct FillResult {
     std::vector<ReaderId> served;
-    std::vector<ReaderId>
-        to_retry;  // readers that must retry; the response may be too old for them
+    // Readers that must retry; the response may be too old for them.
+    std::vector<ReaderId> to_retry;
   };
   // The writes that the reader of a stale line waits for.
   struct RefreshPoint {
@@ -158,8 +158,8 @@ class CacheHolder {
     // A generation number. Each response cached from this leader and group stores a copy, and is
     // valid only while the copy matches. Changing the number thus invalidates all of them.
     uint64_t generation = 0;
-    std::vector<AppliedNotification> notifications =
-        {};  // the newest of this session, ordered by number
+    // The newest of this session, ordered by number.
+    std::vector<AppliedNotification> notifications = {};
     // At the local time `group_time_sampled_at`, the group's time was at most `group_time`.
     // Refreshed lines compute their TTL from this pair, because this node's wall clock may be
     // wrong.
@@ -172,11 +172,11 @@ class CacheHolder {
     uint32_t region = 0;
     std::string query;
     Instant sent_at;
-    bool is_invalidated =
-        false;  // the line was invalidated meanwhile, so do not cache the response
+    // The line was invalidated meanwhile, so do not cache the response.
+    bool is_invalidated = false;
     bool is_refreshable = false;
-    uint64_t last_invalidation_sequence =
-        0;                       // the newest invalidation that did not make the request void
+    // The newest invalidation that did not make the request void.
+    uint64_t last_invalidation_sequence = 0;
     ReaderId newest_reader = 0;  // readers up to this one arrived before the request was sent
     std::vector<ReaderId> readers;
   };

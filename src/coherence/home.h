@@ -79,7 +79,7 @@ class CacheHome {
   explicit CacheHome(const Options& options)
       : options_(options), next_sequence_(options.first_sequence) {}
 
-  // ---- leadership -----------------------------------------------------------------------------
+  // ---- leadership -------------------------------------------------------------------------------
   // Called when this node becomes the group's leader. No write may be proposed before
   // `writes_allowed_at`, when the leases of earlier leaders have expired (rules 11 and 15 in
   // docs/internals/cache.md).
@@ -100,7 +100,7 @@ class CacheHome {
     return directory == nullptr || !directory->is_leader || now >= directory->writes_allowed_at;
   }
 
-  // ---- reads ----------------------------------------------------------------------------------
+  // ---- reads ------------------------------------------------------------------------------------
   // Records that the node `reader` is about to cache the response with the id `line`. Returns the
   // header for the response, without its times, or nothing if the response must not be cached.
   // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
@@ -120,7 +120,7 @@ class CacheHome {
   // lines.
   std::vector<OutgoingNotification> on_applied(GroupId group, Index applied_index);
 
-  // ---- messages -------------------------------------------------------------------------------
+  // ---- messages ---------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
   // resends the invalidations that the node has not acknowledged.
   [[nodiscard]] std::optional<LeaseGrant> renew(NodeId holder, const LeaseRequest& request,
@@ -162,8 +162,8 @@ class CacheHome {
     Instant writes_allowed_at;
     Instant last_fill_at;  // when a node was last allowed to cache a response of this group
     std::unordered_map<LineId, LineHolders, LineHash> holders;
-    std::unordered_map<LineId, uint32_t, LineHash>
-        unapplied_writes;                 // for each line, the number of unapplied writes
+    // For each line, the number of unapplied writes.
+    std::unordered_map<LineId, uint32_t, LineHash> unapplied_writes;
     uint32_t unapplied_group_writes = 0;  // unapplied writes that may change every line
     PeerMask all_holders = 0;             // nodes that may have cached any line of the group
     std::vector<PendingWrite> writes;     // ordered by ticket

@@ -23,7 +23,7 @@ constexpr PermissionName kRights[] = {
     {"read", rights::kRead}, {"write", rights::kWrite}, {"admin", rights::kAdmin}};
 constexpr PermissionName kCategories[] = {{"dangerous", rights::kDangerous}};
 
-// ---- reading -----------------------------------------------------------------------------------
+// ---- reading ------------------------------------------------------------------------------------
 
 // Parses the name of a service in a grant. An empty name means all services, which is stored as
 // ServiceId::kNode.
@@ -122,7 +122,7 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
   return grants;
 }
 
-// ---- writing -----------------------------------------------------------------------------------
+// ---- writing ------------------------------------------------------------------------------------
 
 void write_permission_names(std::string_view field, uint8_t bits,
                             std::span<const PermissionName> names, JsonWriter& json) {

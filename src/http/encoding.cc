@@ -88,7 +88,7 @@ bool gzip(std::string_view body, std::string& compressed) {
   return fits;
 }
 
-// ---- zstd --------------------------------------------------------------------------------------
+// ---- zstd ---------------------------------------------------------------------------------------
 
 constexpr int kZstdLevel = 1;
 constexpr int kZstdWindowBitsMax = 23;  // the largest window that RFC 9659 allows

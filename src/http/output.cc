@@ -120,7 +120,7 @@ void Connection::finish_response(bool keep_alive) {
     stop_accepting_requests();
   }
   if (is_processing()) {
-    return;  // advance() is running, and will send the response
+    return;  // the running request loop will send the response
   }
   if (keep_alive) {
     wake();

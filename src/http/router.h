@@ -68,8 +68,8 @@ struct RouteDoc {
   bool is_mutating_get = false;    // a GET that modifies data
   bool may_block = false;  // requests may block, so their latency says nothing about the server
   bool is_read_only_post = false;  // a POST that modifies nothing
-  bool is_administrative =
-      false;  // it configures or removes an object, so the audit log records it
+  // It configures or removes an object, so the audit log records it.
+  bool is_administrative = false;
   // True if the response is a stream of server-sent events. A route that can also stream JSON lines
   // documents that by giving JSON in `response_example`.
   bool is_streaming = false;

@@ -58,7 +58,7 @@ class OutputBuffer {
   // True if the output is a single buffer, which first_unsent() returns.
   [[nodiscard]] bool is_single_chunk() const { return chunks_.size() == 1; }
 
-  // ---- writing: one call takes at most kWriteBytesMax ------------------------------------------
+  // ---- writing: one call takes at most kWriteBytesMax -------------------------------------------
   // Returns the beginning of the unsent bytes. REQUIRES: there are unsent bytes, and no write is in
   // progress.
   [[nodiscard]] boost::asio::const_buffer first_unsent() const;
@@ -111,7 +111,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Lifts the limits of login::Budget for good, because the client has shown valid credentials.
   void on_authenticated();
 
-  // ---- for writers that wait ------------------------------------------------------------------
+  // ---- for writers that wait --------------------------------------------------------------------
   // Calls `callback` once, when a response was completed or a write has ended, or when the
   // connection closes. Spurious calls are possible. `callback` runs in the middle of the
   // connection's own code, so it must only schedule work. REQUIRES: the connection is not closed.
@@ -119,7 +119,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
     progress_callbacks_.push_back(std::move(callback));
   }
 
-  // ---- views ----------------------------------------------------------------------------------
+  // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] uint64_t id() const { return accept_info_.id; }
   [[nodiscard]] uint16_t port() const { return accept_info_.port; }
   [[nodiscard]] const std::string& peer() const { return peer_; }
@@ -156,7 +156,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   Connection(std::shared_ptr<ConnectionSet> connection_set, std::unique_ptr<Stream> stream,
              AcceptInfo accept_info);
 
-  // ---- the protocol ---------------------------------------------------------------------------
+  // ---- the protocol -----------------------------------------------------------------------------
   // True if a new client must show credentials. Otherwise its TLS handshake counts as its login.
   [[nodiscard]] virtual bool needs_login() const = 0;
   // Called once, after the handshake.
@@ -191,7 +191,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // their responses. It counts against the server's budget for input.
   [[nodiscard]] virtual size_t request_bytes() const = 0;
 
-  // ---- for the protocol -----------------------------------------------------------------------
+  // ---- for the protocol -------------------------------------------------------------------------
   [[nodiscard]] std::string_view input() const {
     return {input_.data() + input_begin_, input_bytes()};
   }

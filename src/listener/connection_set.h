@@ -88,7 +88,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   ConnectionSet(EventLoop loop, const env::Clock& clock, const Limits& limits);
   virtual ~ConnectionSet();
 
-  // ---- for the server -------------------------------------------------------------------------
+  // ---- for the server ---------------------------------------------------------------------------
   void start_sweeping();
   // Lets responses that complete asynchronously be sent at the end of the same iteration of the
   // event loop. Without this call, they are sent in the next iteration.
@@ -104,7 +104,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   // Closes everything now. The server must call this before it is destroyed.
   void stop();
 
-  // ---- for connections ------------------------------------------------------------------------
+  // ---- for connections --------------------------------------------------------------------------
   void wake(std::shared_ptr<Connection> connection);
   // Queues a connection that has yielded. It continues after the connections that are already
   // queued.
@@ -124,7 +124,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   };
   TrafficCounters traffic;
 
-  // ---- views ----------------------------------------------------------------------------------
+  // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
   [[nodiscard]] login::Budget* login_budget() const { return login_budget_; }  // may be null
   [[nodiscard]] Instant now() const { return clock_.now(); }
@@ -180,8 +180,8 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
 
   EndOfTurnScheduler at_end_of_turn_;
   std::vector<std::shared_ptr<Connection>> woken_;
-  std::vector<std::shared_ptr<Connection>>
-      woken_batch_;  // the batch in run_woken(); reuses its memory
+  // The batch in run_woken(); reuses its memory.
+  std::vector<std::shared_ptr<Connection>> woken_batch_;
   Instant woken_at_;
   std::deque<std::shared_ptr<Connection>> run_queue_;
   bool run_queue_posted_ = false;

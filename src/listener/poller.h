@@ -33,8 +33,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
  public:
   class Pollable {
    public:
-    // `events` has the epoll flags, or is zero if the call results from again(). The object may
-    // destroy itself during the call.
+    // `events` has the epoll flags, or is zero if the call results from schedule_ready(). The
+    // object may destroy itself during the call.
     virtual void on_ready(uint32_t events) = 0;
     // This call results from schedule_slow_call(), and may destroy the object too.
     virtual void on_slow_call() = 0;
@@ -54,8 +54,9 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void remove(Token token, int descriptor);
   // Schedules a call of on_ready() with no events, unless the object is removed before then.
   void schedule_ready(Token token);
-  // Like again(), for a call that may take milliseconds. Only one of them runs per callback of the
-  // event loop, so that hundreds of uploads do not delay the small requests of other clients.
+  // Like schedule_ready(), for a call that may take milliseconds. Only one of them runs per
+  // callback of the event loop, so that hundreds of uploads do not delay the small requests of
+  // other clients.
   void schedule_slow_call(Token token);
   // Schedules the completion callback of a read or write. It never runs inside this call.
   void post_completion(Stream::Done done, const IoError& error, size_t size);
@@ -74,9 +75,9 @@ class Poller : public std::enable_shared_from_this<Poller> {
     IoError error;
     size_t size;
   };
-  // The callbacks that post_completion() and again() have scheduled. One handler on the event loop
-  // runs them. That handler owns the batch, so the batch is freed even if the loop is destroyed
-  // first.
+  // The callbacks that post_completion() and schedule_ready() have scheduled. One handler on the
+  // event loop runs them. That handler owns the batch, so the batch is freed even if the loop is
+  // destroyed first.
   struct DeferredCallbacks {
     std::vector<Completion> completions;
     std::vector<Token> ready_tokens;
@@ -108,8 +109,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
   size_t events_count_ = 0;
   size_t next_event_ = 0;
   DeferredCallbacks* batch_ = nullptr;  // posted, but not yet run
-  std::deque<Token>
-      slow_calls_;  // from schedule_slow_call(); a handler is posted unless this is empty
+  // From schedule_slow_call(); a handler is posted unless this is empty.
+  std::deque<Token> slow_calls_;
 };
 
 }  // namespace quorate::listener

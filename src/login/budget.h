@@ -151,8 +151,8 @@ class Budget {
   TimeShare accept_share_;
   TimeShare password_share_;
   std::map<std::string, Source> sources_;  // by network_of()
-  std::map<std::pair<int64_t, uint64_t>, Source*>
-      sources_by_ticket_count_;   // the most tickets first
+  // The most tickets first.
+  std::map<std::pair<int64_t, uint64_t>, Source*> sources_by_ticket_count_;
   Schedule schedule_;             // when each source may run a step
   size_t cleanup_threshold_ = 0;  // unused sources are removed when there are this many sources
   size_t pending_ = 0;

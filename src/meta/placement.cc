@@ -518,8 +518,8 @@ class LeaderBalancer {
   std::vector<size_t> leader_;  // the leader of each group, or nodes_ if it has none
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
-  NodePairCounts
-      transferable_;  // for each pair (a, b), the number of groups that a leads and b could lead
+  // For each pair (a, b), the number of groups that a leads and b could lead.
+  NodePairCounts transferable_;
 };
 
 // Returns how many voters the meta group should have, normally the largest possible odd number. It

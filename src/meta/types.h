@@ -3,10 +3,10 @@
 // users.
 //
 // Each group has four placement fields. Rebalancing makes `reported` equal to `desired_voters`.
-//   birth      the members the group was founded with: the configuration at index 0 of its log
-//   wanted     the nodes that should have its replicas; computed in apply() by placement.h
-//   reported   the nodes that actually have its replicas, as last reported by the group's leader
-//   preferred  the node that should lead the group, so that leaders are spread evenly
+//   initial_members   the founding members: the configuration at index 0 of its log
+//   desired_voters    the nodes that should have its replicas; computed by placement.h
+//   reported          the nodes that have its replicas, as last reported by the group's leader
+//   preferred_leader  the node that should lead the group, so that leaders are spread evenly
 #pragma once
 
 #include <array>
@@ -80,8 +80,8 @@ struct Node {
   NodeState state = NodeState::kJoining;
   // The meta group's leader has had no heartbeat from the node for a long time.
   bool dead = false;
-  bool remove_after_drain =
-      false;  // the node is draining, and is removed once its replicas have moved
+  // The node is draining, and is removed once its replicas have moved.
+  bool remove_after_drain = false;
   // The node is draining because it was dead for too long; it becomes active again if it returns.
   bool evicted = false;
   NodeId replaces;  // the node whose replicas this one takes over when it becomes active

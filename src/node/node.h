@@ -4,7 +4,7 @@
 // a "turn".
 //
 //   frames, proposals, disk completions, timers       mark groups dirty (TurnScheduler)
-//   turn():  work() of each dirty group               step Raft, collect its output
+//   turn():  process_pending() of each dirty group    step Raft, collect its output
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
@@ -63,7 +63,7 @@ class Node final : public state::Proposer,
   // objects that are destroyed before the node.
   void shut_down();
 
-  // ---- state::Proposer ------------------------------------------------------------------------
+  // ---- state::Proposer --------------------------------------------------------------------------
   void propose(const state::Command& command, state::Done done) override;
   void query(const state::Query& query, state::Done done) override {
     dispatcher_.query(query, std::move(done));

@@ -195,7 +195,7 @@ void PlacementDriver::reconcile() {
   update_node_liveness(*map);
 }
 
-// ---- as any node -------------------------------------------------------------------------------
+// ---- as any node --------------------------------------------------------------------------------
 
 void PlacementDriver::apply_map(const meta::ClusterMap& map) {
   generation_ = map.generation;
@@ -340,7 +340,7 @@ std::vector<NodeId> PlacementDriver::replica_nodes(GroupId id) const {
   return nodes;
 }
 
-// ---- as a group's leader -----------------------------------------------------------------------
+// ---- as a group's leader ------------------------------------------------------------------------
 
 bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balance) {
   Group& group = *node_.group(desired.id);
@@ -500,7 +500,7 @@ void PlacementDriver::send_reports() {
       /*is_internal=*/true);
 }
 
-// ---- as the leader of group 0 ------------------------------------------------------------------
+// ---- as the leader of group 0 -------------------------------------------------------------------
 
 // Proposes the Bootstrap command, which creates the cluster map of a new cluster, at the highest
 // format level that all founding nodes support. Does nothing until this leader has applied the
@@ -573,7 +573,7 @@ void PlacementDriver::evict_dead_nodes(const meta::ClusterMap& map) {
   }
 }
 
-// ---- commands to the meta group ----------------------------------------------------------------
+// ---- commands to the meta group -----------------------------------------------------------------
 
 void PlacementDriver::propose_if_idle(const meta::Command& command) {
   if (!command_in_flight_) {

@@ -322,7 +322,7 @@ std::shared_ptr<IoEngine> make_blocking_engine(Loop& loop) {
   return std::make_shared<BlockingIoEngine>(loop);
 }
 
-// ---- direct I/O --------------------------------------------------------------------------------
+// ---- direct I/O ---------------------------------------------------------------------------------
 
 DirectIoWriter::~DirectIoWriter() { release(); }
 
@@ -416,7 +416,7 @@ size_t DirectIoWriter::overlay_pending_write(uint64_t offset, std::span<char> ou
   return std::max<size_t>(filled, end - offset);
 }
 
-// ---- the background thread ---------------------------------------------------------------------
+// ---- the background thread ----------------------------------------------------------------------
 
 BackgroundThread::~BackgroundThread() {
   {
@@ -474,7 +474,7 @@ void BackgroundThread::run_task(Task& task) {
   }
 }
 
-// ---- a file ------------------------------------------------------------------------------------
+// ---- a file -------------------------------------------------------------------------------------
 
 File::~File() {
   // There is no need to wait for a sync in flight. The kernel has its own reference to the file,

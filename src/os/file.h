@@ -157,15 +157,15 @@ struct FileState {
   std::vector<QueuedWrite> running;
   // The buffer for direct writes, which bypass the page cache.
   DirectIoWriter direct_writer;
-  bool is_direct_write =
-      false;             // true while `running` is a direct write from the buffer `direct_writer`
+  // True while `running` is a direct write from the buffer `direct_writer`.
+  bool is_direct_write = false;
   bool unsynced = true;  // earlier writes, even of another process, may be unsynced
   Status sync_error;
   bool open = true;        // false once the File is destroyed; callbacks no longer run then
   bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop
   bool syncing = false;    // a sync of `running` is in flight
-  bool is_small_batch =
-      false;  // the running batch is small, so its sync time is reported to InlineSyncPolicy
+  // The running batch is small, so its sync time is reported to InlineSyncPolicy.
+  bool is_small_batch = false;
   Instant sync_started_at;
   Instant sync_last_pending_at;  // the last time when the sync was known to be unfinished
   Duration sync_duration;        // see env::File::last_sync_time()

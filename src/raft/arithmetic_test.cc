@@ -17,7 +17,7 @@ std::vector<NodeId> nodes(const std::vector<uint32_t>& ids) {
   return out;
 }
 
-// ---- quorum ------------------------------------------------------------------------------------
+// ---- quorum -------------------------------------------------------------------------------------
 
 TEST(quorum, the_quorum_index_is_the_median_of_the_voters) {
   struct Row {
@@ -103,7 +103,7 @@ TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
   }
 }
 
-// ---- progress ----------------------------------------------------------------------------------
+// ---- progress -----------------------------------------------------------------------------------
 
 TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match) {
   struct Row {
@@ -193,7 +193,7 @@ TEST(progress, the_inflight_byte_count_stays_correct_in_a_long_pipeline) {
   }
 }
 
-// ---- configurations ----------------------------------------------------------------------------
+// ---- configurations -----------------------------------------------------------------------------
 
 MemberChange change(ChangeKind kind, uint32_t node) { return {kind, NodeId(node)}; }
 constexpr ChangeKind kVoter = ChangeKind::kAddVoter;
@@ -319,7 +319,7 @@ TEST(configs, a_payload_that_does_not_decode_changes_nothing) {
   EXPECT_EQ(configs.newest(), make({1}));
 }
 
-// ---- reads -------------------------------------------------------------------------------------
+// ---- reads --------------------------------------------------------------------------------------
 
 TEST(heartbeat_rounds, round_numbers_always_increase_and_never_overstate_their_send_time) {
   HeartbeatRounds rounds;

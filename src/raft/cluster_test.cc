@@ -10,7 +10,7 @@
 
 namespace quorate::raft::testing {
 
-// ---- disk and machine --------------------------------------------------------------------------
+// ---- disk and machine ---------------------------------------------------------------------------
 
 void Disk::write(const Entries& entries) {
   for (const Entry& entry : entries) {
@@ -80,7 +80,7 @@ void Machine::restore(const std::string& image) {
   words = bar == std::string::npos ? "" : image.substr(bar + 1);
 }
 
-// ---- replica lifecycle -------------------------------------------------------------------------
+// ---- replica lifecycle --------------------------------------------------------------------------
 
 Replica& Cluster::add(const Options& options, const Config& config) {
   Replica& replica = replicas[options.id.value()];
@@ -248,7 +248,7 @@ void Cluster::release_reads(uint32_t id) {
   });
 }
 
-// ---- snapshot I/O ------------------------------------------------------------------------------
+// ---- snapshot I/O -------------------------------------------------------------------------------
 
 bool Cluster::io_one(uint32_t id) {
   Replica& replica = at(id);
@@ -342,7 +342,7 @@ void Cluster::take_snapshot(uint32_t id, Index index) {
   drain(id);
 }
 
-// ---- messages and time -------------------------------------------------------------------------
+// ---- messages and time --------------------------------------------------------------------------
 
 void Cluster::deliver(Message message) {
   const uint32_t from = message.from.value();

@@ -135,7 +135,7 @@ void make_joint(const Config& old, Config& next) {
   }
 }
 
-// ---- bytes: docs/formats/raft.md ---------------------------------------------------------------
+// ---- bytes: docs/formats/raft.md ----------------------------------------------------------------
 
 void encode_nodes(const std::vector<NodeId>& nodes, Writer& out) {
   out.varint(nodes.size());

@@ -78,8 +78,8 @@ class ConfigHistory {
     Index index;
     ConfigChange change;
     Config config;
-    bool is_config_from_entry =
-        false;  // `config` was read from the entry, not computed from `change`
+    // `config` was read from the entry, not computed from `change`.
+    bool is_config_from_entry = false;
   };
   // Recomputes the configurations in entries_[first] and later, each by applying its change to the
   // configuration before it.

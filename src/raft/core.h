@@ -42,10 +42,10 @@ struct Follower {
   NodeId leader;        // zero: not known
   Index matched;        // the log is known to match the leader's through this index
   Index leader_commit;  // the leader's newest commit index; may be beyond `matched`
-  // True while the group is idle and the leader has stopped its heartbeats; see Node::quiet().
+  // True while the group is idle and the leader has stopped its heartbeats; see Node::is_quiet().
   bool quiet = false;
-  bool unsent_read_needs_quorum =
-      false;  // true if the unsent ReadIndexRequest must not be served from a lease
+  // True if the unsent ReadIndexRequest must not be served from a lease.
+  bool unsent_read_needs_quorum = false;
   // The sequence number of the ReadIndexRequest that is queued but not yet sent, or zero if there
   // is none. New reads share that request until it is sent.
   uint64_t unsent_read_request_id = 0;
@@ -95,7 +95,7 @@ struct Leader {
   Instant last_heartbeat_at;     // when the last round of heartbeats was sent
   Instant quorum_check_at;       // when to check next that a quorum is still responding
   Index term_first_index;        // the first entry of this leader's term
-  Index last_withheld;           // the last of Options::last_withheld before `first`, or zero
+  Index last_withheld;           // the last withheld entry before term_first_index, or zero
   uint64_t confirmed_round = 0;  // the newest heartbeat round that a quorum has answered
   // The number of the first heartbeat round after the group's last idle (quiet) period.
   uint64_t first_round_after_quiet = 0;
@@ -121,7 +121,7 @@ struct PendingRepair {
 struct Node::Core {
   Core(const Options& options_in, RestoredState restored, Instant start);
 
-  // ---- node.cc ------------------------------------------------------------------------------
+  // ---- node.cc ----------------------------------------------------------------------------------
   void set_timing(const PeerTiming& new_timing);
   void advance_time(Instant instant);
   void step(Message& message);
@@ -164,7 +164,7 @@ struct Node::Core {
   [[nodiscard]] bool is_vote_durable() const;
   void evict_cached_entries();
 
-  // ---- candidate.cc ---------------------------------------------------------------------------
+  // ---- candidate.cc -----------------------------------------------------------------------------
   void reset_election_timer();
   void note_late_vote();
   [[nodiscard]] int timeout_factor() const;
@@ -188,7 +188,7 @@ struct Node::Core {
   void on_vote_answer(NodeId from, const VoteAnswer& ack);
   void on_timeout_now(NodeId from);
 
-  // ---- follower.cc ----------------------------------------------------------------------------
+  // ---- follower.cc ------------------------------------------------------------------------------
   [[nodiscard]] bool accept_leader(NodeId from);
   void note_leader_contact(Follower& follower);
   void on_append(NodeId from, Append& append);
@@ -214,7 +214,7 @@ struct Node::Core {
   bool repair_entry(const Entry& entry);
   [[nodiscard]] std::optional<Message> log_reset_message() const;
 
-  // ---- leader.cc ------------------------------------------------------------------------------
+  // ---- leader.cc --------------------------------------------------------------------------------
   [[nodiscard]] Leader& leader_state() { return std::get<Leader>(role); }
   [[nodiscard]] const Leader& leader_state() const { return std::get<Leader>(role); }
   void become_leader();
@@ -324,8 +324,8 @@ struct Node::Core {
   // Node::diverged().
   bool suspect = false;
   bool diverged = false;
-  bool is_campaign_disabled =
-      false;  // the log can no longer be applied, so the replica must not lead
+  // The log can no longer be applied, so the replica must not lead.
+  bool is_campaign_disabled = false;
   // The on-disk copy of `suspect`, which is cleared later than the flag in memory. While it is set,
   // the replica could not vote after a restart, so a membership change must not rely on its vote.
   bool suspect_on_disk = false;

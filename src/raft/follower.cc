@@ -315,7 +315,7 @@ void Node::Core::expire_reads() {
   });
 }
 
-// ---- repair ------------------------------------------------------------------------------------
+// ---- repair -------------------------------------------------------------------------------------
 //
 // A replica that cannot read some of its entries fetches them from its peers. Entries with the same
 // index and term are equal (log matching), so any peer's copy will do, even without a leader. Until

@@ -85,7 +85,7 @@ void Node::Core::broadcast_commit() {
   }
 }
 
-// ---- rounds ------------------------------------------------------------------------------------
+// ---- rounds -------------------------------------------------------------------------------------
 
 // Sends a heartbeat to every follower. Each such broadcast is a numbered round. When a quorum has
 // answered a round, this replica is known to have been the leader when the round began.
@@ -254,7 +254,7 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& ack)
   }
 }
 
-// ---- quiet -------------------------------------------------------------------------------------
+// ---- quiet --------------------------------------------------------------------------------------
 
 // Returns true if the leader may stop its heartbeats: the group has been idle for a while, and
 // every connected follower has stored and applied the whole log.
@@ -294,7 +294,7 @@ void Node::Core::quiesce() {
   release_idle_memory();
 }
 
-// ---- reads -------------------------------------------------------------------------------------
+// ---- reads --------------------------------------------------------------------------------------
 
 bool Node::Core::is_lease_valid(Instant at) const {
   const auto* leader = std::get_if<Leader>(&role);
@@ -387,7 +387,7 @@ void Node::Core::answer_read(const PendingRead& read, bool ok) {
                                                .refused = !ok}));
 }
 
-// ---- commit ------------------------------------------------------------------------------------
+// ---- commit -------------------------------------------------------------------------------------
 
 // Handles a follower's response.
 void Node::Core::step_leader(const Message& message) {
@@ -630,7 +630,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
   }
 }
 
-// ---- the fast path -----------------------------------------------------------------------------
+// ---- the fast path ------------------------------------------------------------------------------
 //
 // These functions handle a single command while the followers are up to date and the group is
 // otherwise idle. The resulting messages are then known in advance, so no Ready is built. On
@@ -739,7 +739,7 @@ void Node::Core::on_link(NodeId node, bool up) {
   if (up && disconnected != disconnected_peers.end()) {
     *disconnected = disconnected_peers.back();
     disconnected_peers.pop_back();
-    // `cut` lists all disconnected nodes, even non-members, because they may join the group later.
+    // The list also has non-members, because they may join the group later.
   } else if (!up && disconnected == disconnected_peers.end()) {
     disconnected_peers.push_back(node);
   }

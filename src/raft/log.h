@@ -72,7 +72,7 @@ class Log {
   // that are both durable and applied. A `bytes_max` of 0 also frees the emptied vectors.
   void evict(Index applied, size_t bytes_max);
 
-  // ---- durability ---------------------------------------------------------------------------
+  // ---- durability -------------------------------------------------------------------------------
   // Returns true if some entries have not yet been handed to the caller to be written to disk.
   [[nodiscard]] bool has_unwritten() const {
     return submitted_ < last_ || !repaired_entries_.empty();
@@ -91,7 +91,7 @@ class Log {
   // crash.
   [[nodiscard]] Index durable() const;
 
-  // ---- holes --------------------------------------------------------------------------------
+  // ---- holes ------------------------------------------------------------------------------------
   // True if the log has a hole: entries that became unreadable on disk. A hole counts as repaired
   // once the entries have been fetched from a peer and are durable again.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !repairs_.empty(); }
@@ -117,8 +117,8 @@ class Log {
   };
   struct HoleRepair {
     Index index;
-    uint64_t
-        ready_number;  // the number of the Ready that writes the repaired entry; zero if none yet
+    // The number of the Ready that writes the repaired entry; zero if none yet.
+    uint64_t ready_number;
   };
 
   [[nodiscard]] size_t cached_count() const { return entries_.size() - head_; }

@@ -196,7 +196,7 @@ TEST(log, adjacent_holes_are_merged) {
   log.check_invariants();
 }
 
-// ---- recovery ----------------------------------------------------------------------------------
+// ---- recovery -----------------------------------------------------------------------------------
 
 struct MendedRow {
   const char* what;
@@ -258,7 +258,7 @@ TEST(recovery, recovery_reconciles_the_log_with_the_snapshot_and_the_commit_inde
   }
 }
 
-// ---- against a model ---------------------------------------------------------------------------
+// ---- against a model ----------------------------------------------------------------------------
 
 TEST(log, agrees_with_a_plain_vector_under_random_operations) {
   for (uint64_t seed = 1; seed <= 200; ++seed) {

@@ -143,7 +143,7 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
   return entries;
 }
 
-// ---- the fields of each kind -------------------------------------------------------------------
+// ---- the fields of each kind --------------------------------------------------------------------
 //
 // visit_fields(io, message) calls io(bit, field) for each field, in the order of the bits. A flag
 // that is stored only in the mask takes no bytes, so it may be visited out of order.
@@ -400,7 +400,7 @@ Result<Message> decode_message(const Buffer& frame) {
   return message;
 }
 
-// ---- the fast path -----------------------------------------------------------------------------
+// ---- the fast path ------------------------------------------------------------------------------
 
 namespace {
 

@@ -16,7 +16,7 @@
 
 namespace quorate::raft {
 
-// ---- kinds -------------------------------------------------------------------------------------
+// ---- kinds --------------------------------------------------------------------------------------
 //
 // Each struct's kKind identifies it on the wire and must not change. message.cc describes how the
 // fields are encoded.
@@ -184,7 +184,7 @@ struct RepairAnswer {
   bool operator==(const RepairAnswer&) const = default;
 };
 
-// ---- messages ----------------------------------------------------------------------------------
+// ---- messages -----------------------------------------------------------------------------------
 
 struct Message {
   using Body =

@@ -93,7 +93,7 @@ const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
 
 }  // namespace
 
-// ---- terms and dispatch ------------------------------------------------------------------------
+// ---- terms and dispatch -------------------------------------------------------------------------
 
 Node::Core::Core(const Options& options_in, RestoredState restored, Instant start)
     : term(restored.hard_state.term),
@@ -361,7 +361,7 @@ void Node::Core::wake() {
   }
 }
 
-// ---- log and commit, whatever the role ---------------------------------------------------------
+// ---- log and commit, whatever the role ----------------------------------------------------------
 
 void Node::Core::append(Entry entry) {
   newest_timestamp = std::max(newest_timestamp, entry.timestamp);
@@ -435,7 +435,7 @@ bool Node::Core::is_quiet() const {
   return follower != nullptr && follower->quiet;
 }
 
-// ---- the public interface ----------------------------------------------------------------------
+// ---- the public interface -----------------------------------------------------------------------
 
 Node::Node(const Options& options, RestoredState restored, Instant now)
     : core_(std::make_unique<Core>(options, reconcile_restored_state(std::move(restored)), now)) {}
@@ -1049,7 +1049,7 @@ void Node::Core::send_timeout_now(NodeId target) {
 // bottleneck, and the size is doubled. If bandwidth is the bottleneck, the size is halved, because
 // a large chunk delays the appends of other groups.
 
-// ---- leader ------------------------------------------------------------------------------------
+// ---- leader -------------------------------------------------------------------------------------
 
 void Node::Core::replicate_snapshot(Progress& peer) {
   if (peer.is_paused) {
@@ -1152,7 +1152,7 @@ void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& ack) {
   }
 }
 
-// ---- follower ----------------------------------------------------------------------------------
+// ---- follower -----------------------------------------------------------------------------------
 
 void Node::Core::on_snapshot(NodeId from, SnapshotChunk& chunk) {
   const SnapshotMeta& meta = chunk.snapshot;

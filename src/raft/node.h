@@ -51,7 +51,7 @@ class Node {
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  // ---- inputs -------------------------------------------------------------------------------
+  // ---- inputs -----------------------------------------------------------------------------------
   void step(Message&& message, Instant now);
   void tick(Instant now);
   // The next three functions fail with kNotLeader unless this replica leads. A proposal fails with
@@ -83,7 +83,7 @@ class Node {
   // has no deadline and relies on the caller to detect a failure of the leader's node.
   [[nodiscard]] bool is_quiet() const;
 
-  // ---- outputs and their completions ----------------------------------------------------------
+  // ---- outputs and their completions ------------------------------------------------------------
   [[nodiscard]] bool has_ready() const;
   [[nodiscard]] Ready take_ready();
   // Like take_ready() above, but reuses the memory of `ready`, whose contents are dropped.

@@ -51,8 +51,8 @@ class Inflight {
 
 struct Progress {
   NodeId node;
-  bool vote_unreliable =
-      true;  // true if the follower may be unable to vote; see Node::vote_unreliable()
+  // True if the follower may be unable to vote; see Node::is_vote_unreliable().
+  bool vote_unreliable = true;
   // True if the follower's latest report says that it may have lost entries. Such a follower does
   // not count towards any quorum.
   bool suspect = false;
@@ -147,8 +147,8 @@ class ReadQueue {
 
  private:
   std::vector<PendingRead> reads_;
-  size_t reads_without_round_ =
-      0;  // the number of reads at the end of reads_ that have no round yet
+  // The number of reads at the end of reads_ that have no round yet.
+  size_t reads_without_round_ = 0;
 };
 
 }  // namespace quorate::raft

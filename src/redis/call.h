@@ -148,8 +148,8 @@ struct BatchContext {
   // the next script or transaction.
   Status limit_error = {};
   uint64_t steps = 0;
-  uint64_t lua_steps =
-      0;  // the interpreter's own work, which is limited by time, not by the budget
+  // The interpreter's own work, which is limited by time, not by the budget.
+  uint64_t lua_steps = 0;
   uint64_t write_memory_bytes = 0;  // the store's WriteCost::memory_bytes at the last charge
   uint64_t temporary_bytes = 0;     // allocated by the running commands
   DbIndex effects_db = 0;           // the database that is selected at the end of `effects`

@@ -136,7 +136,7 @@ struct KeyPositions {
   // different rights. The function must tolerate any arguments of the right arity; the command
   // itself rejects malformed arguments.
   void (*find_keys)(Arguments arguments, KeyUses& uses) = nullptr;
-  CopyEstimator copy_estimator = nullptr;  // null: see Command::copied()
+  CopyEstimator copy_estimator = nullptr;  // null: see Command::copy_estimator()
   // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
   // little more memory, for example for the name of a new key. A node at its memory limit still
   // accepts such a command, until it has also used up its memory reserve.

@@ -184,8 +184,8 @@ class RpcEndpoint {
   NodeId dropped_peer_;  // the peer and number of the last frame that the outbox could not send
   uint64_t dropped_frame_ = 0;
   std::map<NodeId, size_t> open_requests_;  // unanswered requests per peer
-  std::map<NodeId, std::unique_ptr<RequestDeduplicator>>
-      deduplicators_;  // at most limits::kPeersMax
+  // At most limits::kPeersMax.
+  std::map<NodeId, std::unique_ptr<RequestDeduplicator>> deduplicators_;
   Counters counters_;
   ObjectLifetime lifetime_;
 };

@@ -701,7 +701,7 @@ bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, std::string& reason) {
   return false;
 }
 
-// ---- administrative commands -------------------------------------------------------------------
+// ---- administrative commands --------------------------------------------------------------------
 
 void NodeAdmin::propose(const meta::Command& command, Done done) {
   deps_.placement.propose(command, [done = std::move(done)](meta::Answer answer) mutable {
@@ -787,7 +787,7 @@ void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
   propose(meta::SetLeaderZones{std::move(zones)}, std::move(done));
 }
 
-// ---- metrics -----------------------------------------------------------------------------------
+// ---- metrics ------------------------------------------------------------------------------------
 
 namespace {
 

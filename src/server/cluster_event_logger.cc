@@ -48,8 +48,8 @@ void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
 }
 
 void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
-  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>>
-      groups_by_leader_change;  // by old and new leader
+  // By old and new leader.
+  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> groups_by_leader_change;
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
       continue;

@@ -53,8 +53,8 @@ class ClusterEventLogger {
   const Logger& log_;
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
-  std::map<std::string, int>
-      warning_poll_counts_;  // for each warning, the polls in a row that showed it
+  // For each warning, the polls in a row that showed it.
+  std::map<std::string, int> warning_poll_counts_;
   std::map<std::string_view, LogThrottle> retry_log_throttles_;
   uint64_t snapshots_installed_ = 0;
   uint64_t checksum_mismatches_ = 0;

@@ -103,8 +103,8 @@ class MemoryMonitor {
   Instant now_;                    // the time of the last poll
   Instant limit_confirmed_until_;  // see confirm_limit()
   bool is_confirming_limit_ = false;
-  bool limit_confirmation_failed_ =
-      false;  // confirm_limit() has failed, so this node does not evict
+  // confirm_limit() has failed, so this node does not evict.
+  bool limit_confirmation_failed_ = false;
   // After the limit is raised, peers may still report a memory shortage based on the old limit.
   // Their reports are ignored until this time.
   Instant ignore_peer_reports_until_;

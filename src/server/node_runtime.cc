@@ -512,9 +512,10 @@ Status NodeRuntime::open_http() {
       request_kind = resp::RequestKind::kCache;
     }
     node_->dispatcher().report_timeout(
-        group, {started_at,
-                !has_path_prefix("/v1/") || !resp::is_timeout_cluster_fault(caller, request_kind),
-                user_hash_of(caller)});
+        group,
+        {started_at,
+         !has_path_prefix("/v1/") || !resp::is_timeout_caused_by_cluster(caller, request_kind),
+         user_hash_of(caller)});
   };
   // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
   // TLS, since either one already stops the attack.

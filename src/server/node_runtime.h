@@ -111,8 +111,8 @@ class NodeRuntime {
   [[nodiscard]] kv::Api& kv() { return *kv_; }
   [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
   [[nodiscard]] Services& services() { return *services_; }
-  // Returns the node's in-memory cache. If Options::cache_mutex is set, any thread may call hit()
-  // on it.
+  // Returns the node's in-memory cache. If Options::cache_mutex is set, any thread may call
+  // try_read_cached() on it.
   [[nodiscard]] coherence::NodeCacheApi& local_cache() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
@@ -187,8 +187,8 @@ class NodeRuntime {
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
   std::unique_ptr<PasswordHashWorker> password_hasher_;
-  std::unique_ptr<AuditLog>
-      audit_;  // Null if access control is off; `authenticator_` is then null too.
+  // Null if access control is off; `authenticator_` is then null too.
+  std::unique_ptr<AuditLog> audit_;
   std::unique_ptr<NodeAuthenticator> authenticator_;
   std::unique_ptr<PrincipalAdmin> principal_admin_;
   std::unique_ptr<kv::Api> kv_;

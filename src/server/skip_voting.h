@@ -52,8 +52,8 @@ class SkipVoting {
 
   node::Node& node_;
   env::Disk& disk_;
-  std::map<GroupId, std::shared_ptr<VoteRound>>
-      rounds_;  // shared with the callbacks of the requests
+  // Shared with the callbacks of the requests.
+  std::map<GroupId, std::shared_ptr<VoteRound>> rounds_;
 };
 
 }  // namespace quorate::server

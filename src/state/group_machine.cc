@@ -148,8 +148,8 @@ class GroupMachine::Prefetcher {
   };
   const GroupMachine& group_;
   BatchReader reader_;
-  std::array<PrefetchHint, kFarPrefetchGap>
-      hints_;  // for the commands [near_prefetched_count_, begun_)
+  // For the commands [near_prefetched_count_, begun_).
+  std::array<PrefetchHint, kFarPrefetchGap> hints_;
   size_t prefetched_count_ = 0;
   size_t near_prefetched_count_ = 0;
 };

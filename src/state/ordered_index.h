@@ -76,8 +76,8 @@ class OrderedIndex {
   // The result of a search. Passing it to insert() or erase() for the same key saves a second
   // search. They ignore a path that is empty, or older than the last change of the index.
   struct SearchPath {
-    uint64_t positions =
-        0;  // the position in each node, as digits to the base kSlots; the root's last
+    // The position in each node, as digits to the base kSlots; the root's last.
+    uint64_t positions = 0;
     uint32_t version = 0;
     Ref found = Slab::kNone;
   };

@@ -114,7 +114,7 @@ class Sessions : private Table::RestoreObserver {
   static constexpr int64_t kAnswerRetentionMillisMin = 30 * 1'000;
 
   enum class DedupAction : uint8_t {
-    kRun,     // a new command: run it, then keep() its answer
+    kRun,     // a new command: run it, then store its answer
     kReplay,  // a duplicate: `answer` holds the original answer
     kRefuse,  // do not run it; `refusal` says why
   };

@@ -110,8 +110,8 @@ class SpillStore {
     uint32_t items = 0;
     uint64_t live_bytes = 0;  // total size of the live items
     BlockLocation location = BlockLocation::kMemory;
-    std::array<uint16_t, kPagesPerBlock> items_per_page =
-        {};  // live items per page; unused for a large item
+    // Live items per page; unused for a large item.
+    std::array<uint16_t, kPagesPerBlock> items_per_page = {};
   };
   using Blocks = std::map<uint64_t, Block>;
 

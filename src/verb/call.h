@@ -14,7 +14,7 @@
 //   demand()                  The maximum number of items that a blocked command takes. Default: 1.
 //   undo(answer)              Returns the command that gives back what a client did not receive,
 //                             because it had stopped waiting.
-//   subject()                 Names the object to wait on; passed to the state machine's ready().
+//   subject()                 Names the object to wait on; passed to the machine's ready_count().
 //                             Default: the name of the first resource.
 //   may_grow()                Replaces Verb::may_grow, if that depends on the fields.
 //   epoch()                   The version of the routing settings that the command expects.

@@ -92,7 +92,7 @@ struct FenceWatermark {
 // Checks a write's fencing token against `previous`, the record of the largest token seen so far.
 // Fails with kPreconditionFailed if `previous` has a larger token and has not expired. Otherwise
 // returns the updated record, which often equals `previous`. If there is no record yet, pass one
-// with token zero. The result never ends earlier than `before`, even if `lifetime` has been
+// with token zero. The result never ends earlier than `previous`, even if `lifetime` has been
 // lowered.
 [[nodiscard]] Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& previous,
                                                  const ApplyContext& context, Duration lifetime);

@@ -23,7 +23,7 @@
 //   3. A verb without kVerb is internal: clients cannot call it.
 //   4. The fields of an unnamed struct, io("", self.owner), count as fields of the outer struct.
 //   5. Answers and stored records are declared in the same way. If clients should see an answer in
-//      another form than the encoded one, give it a method shown() that returns that form.
+//      another form than the encoded one, give it a method client_form() that returns that form.
 //   6. If clients should write a list item in another form than the encoded one, give it a nested
 //      struct Input of that form, with a method value() that returns the item.
 //

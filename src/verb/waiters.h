@@ -112,8 +112,8 @@ class Waiters final : public Polled, private AppliedListener {
     // The log index at which the last attempt found nothing. There is no point in retrying until
     // the local replica has applied at least this index.
     Index last_empty_index = {};
-    bool is_repeat_attempt =
-        false;  // the last two attempts were made at the same log index; see retry_waiters()
+    // The last two attempts were made at the same log index; see retry_waiters().
+    bool is_repeat_attempt = false;
     bool is_attempt_in_flight = false;  // an attempt is in flight
     bool is_cancelled = false;
     bool has_failed = false;  // the last attempt failed; the next poll sets `retry_at`

@@ -106,16 +106,16 @@ class Watch : public std::enable_shared_from_this<Watch> {
     bool is_ready = false;  // true while this group of the watch is queued in WatchLoop::ready_
     bool is_subscribed = false;  // true while it is in WatchLoop::subscribers_
     bool is_stale = true;
-    Instant next_advance_at =
-        Instant::never();  // the earliest time for which a call of advance() is planned
+    // The earliest time for which a call of advance() is planned.
+    Instant next_advance_at = Instant::never();
   };
 
   const std::shared_ptr<WatchClient> client_;
   std::vector<Schedule> schedules_;
   uint64_t id_ = 0;
   Phase phase_ = Phase::kStarting;
-  bool awaits_writable_ =
-      false;  // notify_when_writable() was called, and its callback has not run yet
+  // notify_when_writable() was called, and its callback has not run yet.
+  bool awaits_writable_ = false;
 };
 
 class WatchLoop final : public Polled, private AppliedListener {

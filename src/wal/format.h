@@ -44,8 +44,8 @@ enum class HeaderCopy : uint8_t { kHead, kTail };
 struct BatchHeader {
   uint64_t log_id = 0;  // a random id that all batches of one log share
   uint64_t number = 0;  // 1, 2, 3, ... without a gap
-  uint64_t durable_batch =
-      0;  // all batches through this number were synced when this batch was written
+  // All batches through this number were synced when this batch was written.
+  uint64_t durable_batch = 0;
   uint32_t segment = 0;
   uint32_t oldest_segment = 0;  // segments before this one are not needed any more
   // The size of the segment file. A crash cannot shrink the file, so recovery treats a file that is

@@ -160,7 +160,7 @@ TEST(wal_format, one_flipped_bit_is_distinguished_from_a_torn_write) {
   EXPECT_FALSE(is_single_bit_error(torn, crc));
 }
 
-// ---- the golden files --------------------------------------------------------------------------
+// ---- the golden files ---------------------------------------------------------------------------
 
 std::string golden_path(const std::string& name) {
   return testing::repository_path(QUORATE_TESTDATA "/golden_v1/" + name);

@@ -65,8 +65,8 @@ class LogReplayer {
                      const BatchItemIterator& items);
 
   std::vector<uint8_t> preloaded_kinds_;
-  bool verify_payloads_ =
-      true;  // true if the current batch has a bad payload, so each must be checked
+  // True if the current batch has a bad payload, so each must be checked.
+  bool verify_payloads_ = true;
   uint64_t first_batch_ = 1;
   std::map<GroupId, RebuiltGroup> groups_;
 };
@@ -151,8 +151,8 @@ RebuiltGroup& LogReplayer::group_of(const DirectoryItem& item, uint64_t batch) {
   if (previous_batch != group.last_batch && (!inserted || previous_batch >= first_batch_)) {
     group.has_lost_item = true;
   }
-  group.may_have_lost_batches =
-      false;  // `item.back` has shown whether the lost batches affected this group
+  // `item.back` has shown whether the lost batches affected this group.
+  group.may_have_lost_batches = false;
   group.last_batch = batch;
   return group;
 }
@@ -442,8 +442,8 @@ Status Recovery::scan_headers() {
       ++blank_segments;
       continue;
     }
-    std::vector<BatchHeader>
-        oldest_segment_changes;  // the first header with each value of `oldest_segment_changes`
+    // The first header with each value of `oldest_segment_changes`.
+    std::vector<BatchHeader> oldest_segment_changes;
     uint64_t at = 0;
     while (const auto found = next_batch(**bytes, recovered_.log_id, at)) {
       recovered_.log_id = found->header.log_id;

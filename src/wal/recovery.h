@@ -34,8 +34,8 @@ struct RebuiltGroup {
   uint64_t state_batch = 0;              // the batch with its newest state
   uint64_t bounds_batch = 0;             // the batch with its newest compaction point
   std::vector<Index> preloaded_indexes;  // entries whose kind is in Options::preloaded_kinds
-  bool marked_tail_suspect =
-      false;  // an item records that the group may have lost its last entries
+  // An item records that the group may have lost its last entries.
+  bool marked_tail_suspect = false;
   // All groups share the WAL. True if whole WAL batches were lost after this group's last readable
   // record. Recovery cannot tell whether those batches held more records of this group.
   bool may_have_lost_batches = false;
@@ -50,16 +50,16 @@ struct RebuiltGroup {
 struct RecoveredLog {
   uint64_t log_id = 0;  // the id of the log; 0 if the directory has no log
   uint64_t next_batch = 1;
-  uint64_t durable_batch =
-      0;  // the last batch known to be durable; later ones must be synced again
+  // The last batch known to be durable; later ones must be synced again.
+  uint64_t durable_batch = 0;
   uint32_t next_segment = 1;
   uint32_t oldest_segment = 1;
-  uint32_t newest_segment =
-      0;  // the segment that the marker file "newest-N" names; 0: no such file
+  // The segment that the marker file "newest-N" names; 0: no such file.
+  uint32_t newest_segment = 0;
   uint64_t first_needed_batch = 0;  // the first batch of segment `oldest_segment`; 0: unknown
   std::vector<Segment> segments;
-  std::vector<std::string>
-      obsolete_files;  // files to remove: already freed, or after the end of the log
+  // Files to remove: already freed, or after the end of the log.
+  std::vector<std::string> obsolete_files;
   std::vector<std::string> spares;
   std::map<GroupId, RebuiltGroup> groups;
   std::vector<std::string> messages;

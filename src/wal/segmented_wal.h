@@ -103,8 +103,8 @@ struct GroupEntry {
   uint64_t state_batch = 0;
   uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
   bool tail_suspect = false;
-  bool is_pinned_by_entries =
-      false;  // the pinned segment holds an entry of the group, not just its state
+  // The pinned segment holds an entry of the group, not just its state.
+  bool is_pinned_by_entries = false;
   // True if a read error kept an entry from being copied forward, so its segment cannot be freed.
   bool rewrite_failed = false;
   uint32_t pinned_segment = 0;  // the number of the oldest segment that the group needs; 0: none
@@ -257,8 +257,8 @@ class SegmentedWal final : public Wal {
   // `oldest_segment`. The second records in its header that the first is durable.
   uint32_t written_oldest_segment_ = 1;  // `oldest_segment` of the last written batch
   uint32_t durable_oldest_segment_ = 1;  // `oldest_segment` of the last durable batch
-  uint32_t inflight_durable_oldest_ =
-      1;  // durable_oldest_segment_ at the time when the batch in flight was sealed
+  // durable_oldest_segment_ at the time when the batch in flight was sealed.
+  uint32_t inflight_durable_oldest_ = 1;
   // inflight_durable_oldest_ of the last written batch. Once that batch is synced, both batches
   // described above are on disk for the segments before this number, so they can be freed.
   uint32_t freeable_before_ = 1;
@@ -270,8 +270,8 @@ class SegmentedWal final : public Wal {
   env::TimerId timer_id_ = env::TimerId::kNone;
   env::TimerId retry_timer_ = env::TimerId::kNone;  // set while a write is postponed
   Instant last_write_;
-  bool durable_marker_due_ =
-      false;  // write even an empty batch, to record that the previous one is durable
+  // Write even an empty batch, to record that the previous one is durable.
+  bool durable_marker_due_ = false;
   bool sync_due_ = false;
   DirectoryItem item_;  // the item being built; reused to avoid allocations
   Stats stats_;

@@ -134,8 +134,8 @@ class Segments {
   // write callback.
   std::unique_ptr<env::File> last_prealloc_file_;
   uint64_t prealloc_offset_ = 0;
-  uint64_t last_seen_end_ =
-      0;  // newest().end at the last check; a change means that the log is busy
+  // newest().end at the last check; a change means that the log is busy.
+  uint64_t last_seen_end_ = 0;
   env::TimerId prealloc_timer_ = env::TimerId::kNone;
 };
 

@@ -83,8 +83,8 @@ class FileSnapshotStore final : public SnapshotStore {
                ObjectLifetime::AliveToken caller_alive, Done done);
 
  private:
-  using CompleteSnapshots =
-      std::vector<std::shared_ptr<CompleteSnapshot>>;  // sorted by index, then term
+  // Sorted by index, then term.
+  using CompleteSnapshots = std::vector<std::shared_ptr<CompleteSnapshot>>;
 
   Status load_partial(const std::string& name);
   Status load_complete(std::map<GroupId, std::vector<SnapshotInfo>>& found);

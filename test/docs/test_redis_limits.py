@@ -17,7 +17,8 @@ ROWS = {
     "server and connection commands in a MULTI": ["kSlowCommandsMax", "kPostCommitCommandsMax"],
     "keys of a `KV.*` command": ["kBatchItemsMax"],
     "the commands and the watched keys of a MULTI": [
-        "kTransactionBytesMax", "kArgumentOverheadBytes", "kWatchedKeyBytes", "kHandlerCommandBytes"],
+        "kTransactionBytesMax", "kArgumentOverheadBytes", "kWatchedKeyBytes",
+        "kHandlerCommandBytes"],
     "strings that a MULTI writes": ["kKvWorkBytesMax"],
     "work and memory": [],
     "pending commands": ["kRespInFlightMax"],

@@ -18,7 +18,7 @@ namespace {
 namespace json = boost::json;
 using client::HttpResponse;
 
-// ---- grants ------------------------------------------------------------------------------------
+// ---- grants -------------------------------------------------------------------------------------
 
 Result<json::object> grant_to_json(std::string_view text, const std::string& scope) {
   const Result<meta::Grant> parsed = meta::parse_grant(text, scope);
@@ -86,7 +86,7 @@ std::string format_grant(const json::object& grant) {
   return out;
 }
 
-// ---- commands ----------------------------------------------------------------------------------
+// ---- commands -----------------------------------------------------------------------------------
 
 ExitCode print_result(CommandContext& context, const Result<HttpResponse>& response,
                       const std::string& success_text) {
@@ -214,7 +214,7 @@ ExitCode show_self(CommandContext& context) {
   return ExitCode::kDone;
 }
 
-// ---- the tables --------------------------------------------------------------------------------
+// ---- the tables ---------------------------------------------------------------------------------
 
 constexpr FlagSpec kScopeFlag = {
     "--keyspace", "NAME",

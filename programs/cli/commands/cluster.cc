@@ -19,7 +19,7 @@ namespace {
 namespace json = boost::json;
 using client::HttpResponse;
 
-// ---- reading the status ------------------------------------------------------------------------
+// ---- reading the status -------------------------------------------------------------------------
 
 std::string get_text(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains({name.data(), name.size()});
@@ -236,7 +236,7 @@ bool all_groups_have_leaders(const json::object& status) {
                      [](const json::object& group) { return get_number(group, "leader") != 0; });
 }
 
-// ---- commands ----------------------------------------------------------------------------------
+// ---- commands -----------------------------------------------------------------------------------
 
 ExitCode show_cluster_status(CommandContext& context) {
   const Result<HttpResponse> response = context.call({.target = "/cluster/status"});
@@ -415,7 +415,7 @@ ExitCode leaders(CommandContext& context) {
       zones.empty() ? "leaders prefer no zone" : "leaders prefer " + list);
 }
 
-// ---- the table ---------------------------------------------------------------------------------
+// ---- the table ----------------------------------------------------------------------------------
 
 constexpr FlagSpec kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
 constexpr FlagSpec kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};

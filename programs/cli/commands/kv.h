@@ -20,7 +20,7 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Command> keyspace_commands();
 [[nodiscard]] ExitCode keyspace_main(const std::vector<std::string>& words, ConsoleIo& io);
 
-// ---- declared verbs; kv.cc ---------------------------------------------------------------------
+// ---- declared verbs; kv.cc ----------------------------------------------------------------------
 
 // Builds the fields of a request from the command line. Required fields come from the positional
 // arguments, and optional fields from flags. The field "value" is not read here.
@@ -37,7 +37,7 @@ namespace quorate::cli {
 // as "ok, version {version}".
 [[nodiscard]] ExitCode run_declared_verb(CommandContext& context, const verb::VerbInfo& verb);
 
-// ---- commands that need more than run_declared_verb() ------------------------------------------------
+// ---- commands that need more than run_declared_verb() -------------------------------------------
 
 // Commands on one key (kv_keys.cc).
 [[nodiscard]] ExitCode kv_put(CommandContext& context);

@@ -247,8 +247,8 @@ class LockAcquisition {
   const std::string owner_;
   const service::lock::OwnerRef owner_ref_ = {.owner = owner_};
   const LockItems items_;
-  std::map<std::string, uint64_t, std::less<>>
-      prior_holds_;  // hold counts by lock name, before the claim
+  // Hold counts by lock name, before the claim.
+  std::map<std::string, uint64_t, std::less<>> prior_holds_;
   std::mutex mutex_;
   Request request_;            // the most recent request; guarded by mutex_
   bool is_withdrawn_ = false;  // guarded by mutex_; once it is set, request_ no longer changes
@@ -557,8 +557,8 @@ struct LockRunOptions {
   std::vector<std::string> names;  // the names of the locks
   std::vector<std::string> command;
   std::string owner;
-  bool has_explicit_owner =
-      false;  // the user passed --owner, so other processes may use the same owner
+  // The user passed --owner, so other processes may use the same owner.
+  bool has_explicit_owner = false;
   Duration lease;
   Duration wait;
   Duration grace;

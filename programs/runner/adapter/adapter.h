@@ -21,7 +21,8 @@
 namespace quorate::runner {
 
 // A placeholder for the path of a temporary report file, as in "--outputFile={report}". It is
-// replaced only at the end of an argument, and only if LaunchSpec::reports is set to kReportFile.
+// replaced only at the end of an argument, and only if LaunchSpec::report_glob is set to
+// kReportFile.
 inline constexpr std::string_view kReportFile = "{report}";
 
 struct SuiteRequest {
@@ -51,7 +52,7 @@ class ReportReader {
 
   // Parses a line of output. Returns true if the line is machine-readable and should not be shown.
   virtual bool parse_line(std::string_view /*line*/, Instant /*now*/) { return false; }
-  // Parses a file named by LaunchSpec::reports, after the process has exited.
+  // Parses a file named by LaunchSpec::report_glob, after the process has exited.
   [[nodiscard]] virtual Status parse_report(const std::string& /*text*/) { return {}; }
   // Called at the end of the input. Fails if results are missing.
   [[nodiscard]] virtual Status finish(Instant /*now*/) { return {}; }

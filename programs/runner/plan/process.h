@@ -70,8 +70,8 @@ struct ProcessEvent {
   std::vector<std::string> names = {};
   AttemptReport report = {};
   ProcessExit process_exit = {};
-  std::vector<std::string> groups =
-      {};  // for kTestsCollected with collect_only: the xdist_group of each test
+  // For kTestsCollected with collect_only: the xdist_group of each test.
+  std::vector<std::string> groups = {};
   bool is_machine_error = false;  // kProcessExited: the tool cannot start on this machine
 };
 

@@ -24,8 +24,8 @@ struct ResourceAllocation {
   std::string id;
   uint32_t slots = 0;
 };
-using GroupAllocation =
-    std::vector<ResourceAllocation>;  // the allocations for one RequirementGroup
+// The allocations for one RequirementGroup.
+using GroupAllocation = std::vector<ResourceAllocation>;
 
 class ResourcePool {
  public:

@@ -106,7 +106,8 @@ class LocalRun final : public RunProgressView {
   void record_not_run();
 
   // Returns the IDs of exited processes whose background children are no longer needed, such as a
-  // server that a fixture started. The caller kills those children with ProcessPool::release().
+  // server that a fixture started. The caller kills those children with
+  // ProcessPool::kill_descendants().
   [[nodiscard]] std::vector<uint32_t> drain_released_processes() {
     return std::exchange(released_processes_, {});
   }

@@ -37,8 +37,8 @@ inline constexpr size_t kOutcomeCount = 8;
 struct VerdictRules {
   bool will_fail = false;
   int skip_code = -1;  // negative: none
-  std::vector<std::string>
-      pass_patterns;  // regular expressions over the output, in CMake's dialect
+  // Regular expressions over the output, in CMake's dialect.
+  std::vector<std::string> pass_patterns;
   std::vector<std::string> fail_patterns;
   std::vector<std::string> skip_patterns;
   // CTest's TIMEOUT_AFTER_MATCH: when the output matches one of these regular expressions, the
@@ -55,8 +55,8 @@ struct LaunchSpec {
   std::vector<std::string> argv;
   std::string folder;                    // working directory; empty: the current one
   std::vector<std::string> environment;  // "NAME=value", added to the inherited one
-  std::vector<std::string>
-      environment_modifications;  // CTest's "NAME=operation:value", applied afterwards
+  // CTest's "NAME=operation:value", applied afterwards.
+  std::vector<std::string> environment_modifications;
   std::vector<std::string> required_files;
   std::string input;    // contents of its standard input
   Duration time_limit;  // zero: none

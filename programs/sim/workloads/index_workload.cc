@@ -13,8 +13,8 @@ namespace {
 constexpr kv::KeyspaceId kKeyspace{7};
 constexpr GroupId kKeyspaceGroup{1};
 constexpr Duration kTimeout = Duration::seconds(1);
-constexpr Duration kClientStepTimeout =
-    Duration::millis(1'500);  // a process may die before it responds
+// A process may die before it responds.
+constexpr Duration kClientStepTimeout = Duration::millis(1'500);
 constexpr uint64_t kDocuments = 16;
 constexpr uint64_t kDocumentOwners = 4;
 constexpr uint64_t kBadges = 24;
@@ -110,7 +110,7 @@ state::ReadMode IndexWorkload::random_read_mode() {
   return mode;
 }
 
-// ---- writing -----------------------------------------------------------------------------------
+// ---- writing ------------------------------------------------------------------------------------
 
 void IndexWorkload::write(Client& client, LockFrontend& frontend) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
@@ -305,7 +305,7 @@ void IndexWorkload::check_unique(const IndexScanComparison& comparison) {
   }
 }
 
-// ---- the watch ---------------------------------------------------------------------------------
+// ---- the watch ----------------------------------------------------------------------------------
 
 void IndexWorkload::watch(Client& client, LockFrontend& frontend) {
   const state::ReadMode mode = random_read_mode();

@@ -69,8 +69,8 @@ class KvChecker {
     uint64_t min_revision = 0;
     uint64_t revision = 0;
     bool uses_unique_index = false;
-    std::optional<uint64_t>
-        searched_value;  // the value searched for; if unset, all keys with the field
+    // The value searched for; if unset, all keys with the field.
+    std::optional<uint64_t> searched_value;
     std::vector<LookupHit> hits;
   };
   struct UniqueViolation {  // a write that was rejected by the unique index
@@ -129,8 +129,8 @@ class KvChecker {
     Instant seen_at;
   };
   struct CommittedHistory {
-    std::map<Index, uint64_t>
-        revision_by_log_index;            // the revision that was first seen at each applied index
+    // The revision that was first seen at each applied index.
+    std::map<Index, uint64_t> revision_by_log_index;
     std::vector<CommittedChange> events;  // events[i] has revision i + 1
     bool has_gap = false;
   };

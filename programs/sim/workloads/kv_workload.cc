@@ -146,7 +146,7 @@ bool KvWorkload::accept_response(Client& client, uint64_t operation, NodeId node
   return true;
 }
 
-// ---- writes ------------------------------------------------------------------------------------
+// ---- writes -------------------------------------------------------------------------------------
 
 void KvWorkload::run_setup_step(Client& client, kv::Api& api, uint64_t step) {
   const auto done = [this, &client, step, operation = client.operation, node = client.node](
@@ -369,7 +369,7 @@ void KvWorkload::acquire_rate_token(Client& client, kv::Api& api) {
       });
 }
 
-// ---- reads -------------------------------------------------------------------------------------
+// ---- reads --------------------------------------------------------------------------------------
 
 void KvWorkload::get(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
@@ -475,7 +475,7 @@ void KvWorkload::find(Client& client, kv::Api& api) {
       });
 }
 
-// ---- watches -----------------------------------------------------------------------------------
+// ---- watches ------------------------------------------------------------------------------------
 
 void KvWorkload::run_watcher(Watcher& watcher) {
   const bool is_lost = watcher.watcher_sink == nullptr || watcher.watcher_sink->is_disconnected() ||

@@ -92,8 +92,8 @@ class KvWorkload final : public Workload {
   KvChecker checker_;
   std::vector<Client> clients_;
   std::vector<Watcher> watchers_;
-  std::map<GroupId, uint64_t>
-      setup_steps_done_;  // the number of setup steps that have succeeded, by group
+  // The number of setup steps that have succeeded, by group.
+  std::map<GroupId, uint64_t> setup_steps_done_;
   std::map<GroupId, RateLimitBucket> buckets_;
   std::map<std::pair<NodeId, GroupId>, Index> applied_;
   uint64_t next_value_ = 1;

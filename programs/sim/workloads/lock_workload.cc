@@ -204,7 +204,7 @@ LockFrontend* LockWorkload::frontend(Client& client) {
   return cluster_.frontend<LockFrontend>(client.node);
 }
 
-// ---- leases ------------------------------------------------------------------------------------
+// ---- leases -------------------------------------------------------------------------------------
 
 void LockWorkload::send_heartbeat(Client& client, uint64_t session) {
   if (client.session != session || client.is_between_sessions || client.heartbeats_stopped) {
@@ -294,7 +294,7 @@ void LockWorkload::check_exclusion(const Client& client, const HeldLock& held) {
   }
 }
 
-// ---- steps -------------------------------------------------------------------------------------
+// ---- steps --------------------------------------------------------------------------------------
 
 void LockWorkload::step(Client& client) {
   const uint64_t step = ++client.step;

@@ -162,11 +162,11 @@ class LockWorkload final : public Workload {
     int steps_left = 0;
     bool heartbeats_stopped = false;  // the client has stopped sending heartbeats
     bool is_between_sessions = true;
-    std::map<uint32_t, Instant>
-        lease_valid_until;  // until when the client relies on its lease, by domain
+    // Until when the client relies on its lease, by domain.
+    std::map<uint32_t, Instant> lease_valid_until;
     std::vector<HeldLock> held;
-    std::set<LockKey>
-        released_keys;  // locks that this session has released and will not request again
+    // Locks that this session has released and will not request again.
+    std::set<LockKey> released_keys;
     // The acquire or upgrade request that is in progress.
     service::lock::Acquire request;
     std::vector<std::string> lock_names;  // owns the strings that `request` points to

@@ -51,8 +51,8 @@ class QueueWorkload final : public Workload {
     service::queue::MessageId id = {};
     bool is_accepted = false;  // the queue has confirmed the message to its producer
     Index ack_index = {};      // log index of the successful Ack; zero if none is known
-    service::queue::DeliveryNumber last_delivery =
-        {};  // the newest delivery that a consumer has seen
+    // The newest delivery that a consumer has seen.
+    service::queue::DeliveryNumber last_delivery = {};
     Index last_delivery_index = {};
     // The delivery number in the receipt of the successful Ack.
     service::queue::DeliveryNumber acked_delivery = {};
@@ -63,8 +63,8 @@ class QueueWorkload final : public Workload {
     Token token;  // the consumer's fencing token; unset if it used no fence
   };
   struct FenceUsage {
-    std::map<Index, Token>
-        max_token_by_index;  // the largest fencing token of a Consume at each log index
+    // The largest fencing token of a Consume at each log index.
+    std::map<Index, Token> max_token_by_index;
   };
 
   void produce(uint32_t client);

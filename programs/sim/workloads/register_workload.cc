@@ -12,8 +12,8 @@
 namespace quorate::sim {
 namespace {
 
-// The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt). It is
-// longer, so that the node normally times out first.
+// The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt_timeout). It
+// is longer, so that the node normally times out first.
 constexpr int64_t kClientTimeoutPerMille = 1250;
 constexpr Duration kRetryTimeout = Duration::seconds(8);
 constexpr Duration kStalenessBounds[] = {Duration::millis(50), Duration::millis(300),

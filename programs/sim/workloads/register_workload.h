@@ -123,8 +123,8 @@ class RegisterWorkload final : public Workload {
   // a lower index. The key is (process, group, incarnation of the replica from
   // Cluster::replica_incarnation()).
   std::map<std::tuple<IncarnationId, GroupId, uint64_t>, Index> seen_index_;
-  std::vector<uint32_t>
-      register_by_value_;  // for each unique value, the register that it was written to
+  // For each unique value, the register that it was written to.
+  std::vector<uint32_t> register_by_value_;
   uint64_t operations_ = 0;
   uint64_t completed_operations_ = 0;
   uint64_t unknown_outcomes_ = 0;

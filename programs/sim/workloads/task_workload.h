@@ -90,15 +90,15 @@ class TaskWorkload final : public Workload {
     uint64_t cpu = 1;
     Sequence registration_id = {};
     uint64_t lease_request_number = 0;
-    bool is_push_mode =
-        false;  // the worker is in push mode, and fetches its tasks with FetchAssigned
+    // The worker is in push mode, and fetches its tasks with FetchAssigned.
+    bool is_push_mode = false;
     Sequence fetch_cursor = {};  // the cursor for FetchAssigned: the newest lease received
     Instant last_acked_at = {};  // when the last acknowledged heartbeat was sent; zero: never
     std::set<AttemptId> running = {};
     std::set<AttemptId> finished = {};  // finished; the results are on the worker's simulated disk
     std::set<AttemptId> stopping = {};
-    std::set<AttemptId> cancelled_early =
-        {};  // attempts that were cancelled before the worker received them
+    // Attempts that were cancelled before the worker received them.
+    std::set<AttemptId> cancelled_early = {};
   };
 
   void submit();

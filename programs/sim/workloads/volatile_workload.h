@@ -73,8 +73,8 @@ class VolatileWorkload final : public Workload {
   void finish(const Operation& operation, const Status& status);
   [[nodiscard]] kv::WriteOptions write_options() const;
 
-  std::vector<uint64_t>
-      operation_number_by_client_;  // for each client, the number of its current operation
+  // For each client, the number of its current operation.
+  std::vector<uint64_t> operation_number_by_client_;
   std::map<uint32_t, Partition> partitions_;
   std::map<std::string, Revision, std::less<>> revision_by_value_;  // by value
   uint64_t last_value_ = 0;

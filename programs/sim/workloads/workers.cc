@@ -124,10 +124,9 @@ void TaskWorkload::request_tasks(Worker& worker) {
     if (result.ok()) {
       worker.fetch_cursor = result->last_lease_sequence;
       // In push mode, the cluster assigns tasks by itself and the worker fetches them with
-      // FetchAssigned, using `last_lease_sequence` as a cursor. A response may have no cursor, for
-      // example after a timeout. The worker then goes back to asking with LeaseTasks. That request
-      // lists the attempts that the worker holds, so that the cluster can detect assignments that
-      // never arrived.
+      // FetchAssigned and this cursor. A response may have no cursor, for example after a timeout.
+      // The worker then goes back to asking with LeaseTasks. That request lists the attempts that
+      // the worker holds, so that the cluster can detect assignments that never arrived.
       worker.is_push_mode = !result->last_lease_sequence.none();
       on_tasks_leased(worker, *result, origin.index);
     } else if (result.status().code() == Code::kNotFound) {

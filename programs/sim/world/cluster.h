@@ -86,7 +86,7 @@ class Cluster {
   Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions services = {});
   ~Cluster();
 
-  // ---- processes ------------------------------------------------------------------------------
+  // ---- processes --------------------------------------------------------------------------------
   // Starts the machine's process unless it is running. Returns false if the node could not start,
   // for example because its disk is damaged.
   bool start(NodeId id);
@@ -108,14 +108,14 @@ class Cluster {
   // Rolling upgrades are simulated with a fictional next release, which has this format level.
   static constexpr uint8_t kNewerFormatLevel = state::kFormatLevel + 1;
 
-  // ---- machines, with placement ---------------------------------------------------------------
+  // ---- machines, with placement -----------------------------------------------------------------
   // Adds a machine with the next unused node id, and returns that id. Returns an empty id if the
   // plan has no spare machines left.
   [[nodiscard]] NodeId add_spare_node();
   // Switches a machine off for good.
   void retire(NodeId id);
 
-  // ---- views ----------------------------------------------------------------------------------
+  // ---- views ------------------------------------------------------------------------------------
   // Returns the node of the machine, or null while its process is not running.
   [[nodiscard]] node::Node* node(NodeId id);
   [[nodiscard]] IncarnationId incarnation(NodeId id) const;
@@ -211,8 +211,8 @@ class Cluster {
     DriftingClock clock;
     DiskImage image;
     std::unique_ptr<Process> process;
-    std::vector<uint64_t>
-        replica_incarnations;  // by group; see replica_incarnation(). Odd while the replica exists.
+    // By group; see replica_incarnation(). Odd while the replica exists.
+    std::vector<uint64_t> replica_incarnations;
     uint64_t start_count = 0;
     uint64_t boot_count = 0;
     bool is_off = true;               // the machine must boot before its next process starts

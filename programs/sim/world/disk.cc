@@ -37,7 +37,7 @@ std::string normalize_path(const std::string& path) {
 
 }  // namespace
 
-// ---- File --------------------------------------------------------------------------------------
+// ---- File ---------------------------------------------------------------------------------------
 
 class File : public env::File {
  public:
@@ -189,7 +189,7 @@ Status File::complete(const PendingWrite& submitted) {
   return finish_sync();
 }
 
-// ---- DiskImage ---------------------------------------------------------------------------------
+// ---- DiskImage ----------------------------------------------------------------------------------
 
 bool DiskImage::begin_operation() {
   if (frozen_) {
@@ -478,7 +478,7 @@ void DiskImage::wipe() {
   operations_until_power_cut_ = 0;
 }
 
-// ---- Disk --------------------------------------------------------------------------------------
+// ---- Disk ---------------------------------------------------------------------------------------
 
 Status Disk::make_directory(const std::string& raw_path) {
   if (!image_.begin_operation()) {

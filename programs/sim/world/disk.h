@@ -64,7 +64,7 @@ class DiskImage {
   [[nodiscard]] const DiskParameters& parameters() const { return parameters_; }
   [[nodiscard]] const DiskStats& stats() const { return stats_; }
 
-  // ---- faults ---------------------------------------------------------------------------------
+  // ---- faults -----------------------------------------------------------------------------------
   // Simulates a power cut: each unsynced change is kept, torn or lost at random. No process may be
   // using the image.
   void crash();
@@ -106,7 +106,7 @@ class DiskImage {
     durable_ = visible_;
   }
 
-  // ---- views ----------------------------------------------------------------------------------
+  // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
 
  private:

@@ -167,7 +167,7 @@ NodeId Nemesis::random_leader() {
   return leader;
 }
 
-// ---- processes ---------------------------------------------------------------------------------
+// ---- processes ----------------------------------------------------------------------------------
 
 void Nemesis::crash(const FaultRule& rule) {
   const NodeId id = random_running_node();
@@ -225,7 +225,7 @@ void Nemesis::pause(const FaultRule& rule) {
   repair_after(rule, [this, id] { cluster_.resume(id); });
 }
 
-// ---- network -----------------------------------------------------------------------------------
+// ---- network ------------------------------------------------------------------------------------
 
 void Nemesis::partition(const FaultRule& rule) {
   std::vector<NodeId> side_a, side_b;
@@ -459,7 +459,7 @@ void Nemesis::network_storm(const FaultRule& rule) {
   });
 }
 
-// ---- disks -------------------------------------------------------------------------------------
+// ---- disks --------------------------------------------------------------------------------------
 
 void Nemesis::slow_disk(const FaultRule& rule) {
   const NodeId id = random_node();
@@ -571,7 +571,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
   });
 }
 
-// ---- clocks ------------------------------------------------------------------------------------
+// ---- clocks -------------------------------------------------------------------------------------
 
 // Makes a clock run up to 4.5% fast or slow. Two clocks then differ by less than the 10% margin
 // that leader leases allow for.
@@ -826,7 +826,7 @@ bool Nemesis::survives_bit_rot(const std::vector<NodeId>& voters) const {
   return !has_bit_rot || static_cast<size_t>(lost) * 2 < voters.size();
 }
 
-// ---- machines ----------------------------------------------------------------------------------
+// ---- machines -----------------------------------------------------------------------------------
 
 void Nemesis::join(const FaultRule&) { operator_.join(); }
 void Nemesis::leave(const FaultRule&) { operator_.leave(); }

@@ -34,8 +34,8 @@ struct SimulationPlan {
   // The cluster.
   uint64_t nodes = 3;
   uint64_t spares = 0;  // machines that membership changes may bring in
-  uint64_t automatic_placement =
-      0;  // 1: node::PlacementDriver assigns the replicas, as in production
+  // 1: node::PlacementDriver assigns the replicas, as in production.
+  uint64_t automatic_placement = 0;
   uint64_t groups = 2;
   uint64_t replication = 0;  // replicas per group; zero: all nodes
   uint64_t zones = 0;        // the initial nodes are split evenly among the zones; zero: none

@@ -42,7 +42,7 @@ class World {
   World(const World&) = delete;
   World& operator=(const World&) = delete;
 
-  // ---- events -------------------------------------------------------------------------------
+  // ---- events -----------------------------------------------------------------------------------
   void schedule_at(Instant when, Action action) {
     schedule_at(IncarnationId(), when, std::move(action));
   }
@@ -88,7 +88,7 @@ class World {
     return counts_;
   }
 
-  // ---- timeline -----------------------------------------------------------------------------
+  // ---- timeline ---------------------------------------------------------------------------------
   void set_tracing(bool enabled) { is_tracing_ = enabled; }
   [[nodiscard]] bool tracing() const { return is_tracing_; }
   // Prints a line of the timeline if tracing is on. `node` is zero for events that belong to no

@@ -34,8 +34,8 @@ class ChangelogDecoder {
 
  private:
   using Fields = std::vector<JsonFieldCompleter::Member>;
-  using Key =
-      std::vector<std::string>;  // a JSON value for each column of key_columns_; empty if unknown
+  // A JSON value for each column of key_columns_; empty if unknown.
+  using Key = std::vector<std::string>;
 
   [[nodiscard]] Status add_debezium_event(std::string_view value,
                                           std::vector<std::string>& objects);
@@ -50,8 +50,8 @@ class ChangelogDecoder {
 
   const bool is_debezium_;
   const bool has_keys_;  // true for Kafka, whose messages have keys
-  std::vector<std::string>
-      key_columns_;                   // the PRIMARY KEY columns; empty if one of them is computed
+  // The PRIMARY KEY columns; empty if one of them is computed.
+  std::vector<std::string> key_columns_;
   std::vector<std::string> columns_;  // all columns that are not computed
   // The event time column into which the commit time of a deletion is written. Empty if deletions
   // keep the timestamp of the deleted row.

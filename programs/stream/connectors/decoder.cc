@@ -130,7 +130,7 @@ std::string fast_json_query(const ConnectorTable& table, const std::vector<Colum
 
 // A row from the far future would advance the watermark and make all other rows late. So a row's
 // watermark is ignored if it is more than this far ahead of the wall clock (the default of the
-// option `future_skew_max`). A day covers any UTC offset, so timestamps in local time still work.
+// option `ahead`). A day covers any UTC offset, so timestamps in local time still work.
 constexpr kernel::Time kDefaultWatermarkAheadMax = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =

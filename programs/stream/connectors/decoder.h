@@ -133,13 +133,13 @@ class RowDecoder {
   bool skips_errors_ = false;  // skip unparsable lines instead of failing
   size_t field_count_ = 1;
   size_t watermark_column_ = 0;  // index of the watermark column
-  kernel::Time watermark_ahead_max_ =
-      0;  // how far a watermark may be ahead of the clock; 0: no watermark
+  // How far a watermark may be ahead of the clock; 0: no watermark.
+  kernel::Time watermark_ahead_max_ = 0;
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
   std::unique_ptr<JsonRowParser> fast_parser_;
-  kernel::FilterProjectChain
-      fast_conversion_;  // converts the output of fast_parser_ to the table's columns
+  // Converts the output of fast_parser_ to the table's columns.
+  kernel::FilterProjectChain fast_conversion_;
   std::unique_ptr<kernel::TextBatchBuilder> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
   kernel::FilterProjectChain chain_;   // converts the raw text in texts_ to the table's columns
@@ -154,8 +154,8 @@ class RowDecoder {
   std::optional<ChangelogDecoder> changelog_decoder_;
   std::optional<MessageMetadataColumns> metadata_columns_;
   kernel::FilterProjectChain row_projection_;  // adds computed columns and the watermark
-  std::vector<size_t>
-      identity_line_indexes_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
+  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines.
+  std::vector<size_t> identity_line_indexes_;
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> pending_skipped_;
 };

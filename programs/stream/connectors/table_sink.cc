@@ -173,8 +173,8 @@ class TextTableSink final : public Sink {
   const Row column_names_;
   const WriteTextCallback write_;
   const bool is_updating_;
-  std::multiset<Row, NaturalCellOrder>
-      current_rows_;  // the rows of an updating result, shown as a preview
+  // The rows of an updating result, shown as a preview.
+  std::multiset<Row, NaturalCellOrder> current_rows_;
   bool has_changed_ = false;
   std::vector<size_t> widths_;
   std::vector<Row> final_rows_;  // not written yet

@@ -37,7 +37,7 @@ struct CheckpointImage {
   };
   std::string_view engine_version;
   uint64_t taken_at = 0;  // wall clock time of the checkpoint; 0 (very old) if it was not saved
-  std::string_view table_versions;  // the result of ClusterConnector::save_marks()
+  std::string_view table_versions;  // the result of ClusterConnector::save_table_versions()
   std::vector<SavedSource> sources;
   std::vector<SavedQuery> queries;
   std::string_view state_log;

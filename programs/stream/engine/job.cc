@@ -1193,8 +1193,8 @@ class Job::ReaderThreadJob final : public ReaderTask {
   const std::unique_ptr<Job> job_;
   const size_t buffered_bytes_max_;  // limit for the bytes that this reader's sinks buffer
   uint64_t rows_collected_ = 0;      // rows read at the last collect()
-  std::map<std::string, uint64_t>
-      rows_collected_by_table_;  // rows read from each table at the last collect()
+  // Rows read from each table at the last collect().
+  std::map<std::string, uint64_t> rows_collected_by_table_;
 };
 
 Status Job::read_in_parallel() {

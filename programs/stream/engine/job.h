@@ -240,20 +240,20 @@ class Job {
   // the rows for the sinks. commit_checkpoint() needs it once the checkpoint is complete.
   std::shared_ptr<const std::string> checkpoint_header_;
   std::optional<Checkpointer> checkpointer_;  // declared after the members that its thread uses
-  std::future<Result<CompactedCheckpoint>>
-      compaction_;  // compaction in progress; uses the store of checkpointer_
+  // Compaction in progress; uses the store of checkpointer_.
+  std::future<Result<CompactedCheckpoint>> compaction_;
   // emit_pending_output() emits the results of a large window in steps. While input rows are
   // waiting, the next step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_emit_at_;
   std::chrono::steady_clock::time_point last_mini_batch_at_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration mini_batch_duration_ = {};
   std::chrono::steady_clock::time_point memory_checked_at_;
-  std::map<std::string, uint64_t>
-      rows_at_checkpoint_;  // SourceDispatcher::rows() at the last checkpoint, by table
+  // SourceDispatcher::rows() at the last checkpoint, by table.
+  std::map<std::string, uint64_t> rows_at_checkpoint_;
   LoadMeter load_meter_;
   LatencyMeter latency_;
-  bool has_transactional_sink_ =
-      false;  // a sink writes its rows only when their checkpoint is complete
+  // A sink writes its rows only when their checkpoint is complete.
+  bool has_transactional_sink_ = false;
   StepMetrics step_metrics_;
   uint64_t read_sequence_ = 0;  // sequence number for SourceDispatcher::last_read_sequence()
   size_t reader_count_ = 1;

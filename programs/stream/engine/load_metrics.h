@@ -39,8 +39,8 @@ struct DroppedRowCounts {
 struct LoadMetrics {
   uint64_t lag = 0;           // rows that are available in the sources but not yet read
   uint64_t busy_percent = 0;  // CPU usage in percent, averaged over the job's threads
-  uint64_t blocked_percent =
-      0;  // percent of the time that the job waited for sinks and checkpoints
+  // Percent of the time that the job waited for sinks and checkpoints.
+  uint64_t blocked_percent = 0;
   std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
   // `steps` and `partitions` are collected at most once a second. They are empty in any LoadMetrics
   // that is measured in between.

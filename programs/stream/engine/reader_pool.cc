@@ -88,7 +88,7 @@ void ReaderPool::run(ReaderThread& reader, ReaderTask& task) {
       }
     }
     if (request != nullptr) {
-      // Between calls of collect(), this thread runs work() and has no caller to report an error
+      // Between calls of collect(), this thread runs its task and has no caller to report an error
       // to. Such an error is therefore returned by the next collect().
       response.set_value(failure.ok() ? task.collect(*request) : Result<ReaderOutput>(failure));
       has_work = true;

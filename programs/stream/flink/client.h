@@ -19,8 +19,8 @@ namespace quorate::stream::flink {
 // The value of `--runner`: flink=URL[,state=rocksdb][,web=URL].
 struct RunnerOptions {
   std::string gateway;
-  std::string
-      job_manager_url;  // the URL of the job manager; empty: as in the gateway's configuration
+  // The URL of the job manager; empty: as in the gateway's configuration.
+  std::string job_manager_url;
   std::string state_backend;  // the state backend; empty: Flink's default
 
   [[nodiscard]] static Result<RunnerOptions> parse(std::string_view text);

@@ -380,8 +380,8 @@ Status FlinkAttempt::poll() {
   run_.has_ended = job_status_.has_ended();
   run_.was_stopped |= checkpoint_.is_final_savepoint;
   if (job_status_.state == "FINISHED" && !checkpoint_.is_final_savepoint) {
-    run_.state_path = run_.table_versions =
-        "";  // Flink deletes the state of a job that has read all its input
+    // Flink deletes the state of a job that has read all its input.
+    run_.state_path = run_.table_versions = "";
     run_.was_stopped = false;
   }
   if (!run_.has_ended && previous_progress == std::pair(checkpoint_.number, status_message())) {

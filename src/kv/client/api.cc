@@ -502,7 +502,7 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
   }
 }
 
-// ---- indexes -----------------------------------------------------------------------------------
+// ---- indexes ------------------------------------------------------------------------------------
 
 void Api::create_index(const CreateIndex& command, const WriteOptions& options,
                        DoneOf<CreateIndex> done) {

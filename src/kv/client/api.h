@@ -199,7 +199,7 @@ class Api {
   void changes(GroupId group, const Changes& query, const ReadOptions& options,
                DoneOf<Changes> done);
 
-  // ---- Indexes --------------------------------------------------------------------------------
+  // ---- Indexes ----------------------------------------------------------------------------------
 
   // These run in every group of the keyspace. They are idempotent, so repeat the call if it has
   // failed in some groups. A unique index needs a keyspace that lives in a single group.
@@ -215,7 +215,7 @@ class Api {
   void read_change_feed(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
                         DoneOf<ReadChangeFeed> done);
 
-  // ---- Keyspaces ------------------------------------------------------------------------------
+  // ---- Keyspaces --------------------------------------------------------------------------------
 
   // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
   // spread over all groups by hash slot. Call it before any other call that names the keyspace.

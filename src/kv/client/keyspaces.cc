@@ -186,7 +186,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   return settings;
 }
 
-// ---- reading -----------------------------------------------------------------------------------
+// ---- reading ------------------------------------------------------------------------------------
 
 std::optional<Keyspace> Keyspaces::find_locally(const std::string& name) const {
   const LocalReadView view =
@@ -339,7 +339,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
       });
 }
 
-// ---- create, change ----------------------------------------------------------------------------
+// ---- create, change -----------------------------------------------------------------------------
 
 // An older release could not decode the settings.
 Status Keyspaces::check_format_level(const SettingsUpdate& requested) const {
@@ -514,7 +514,7 @@ void Keyspaces::finish_applying_settings(const Keyspace& keyspace, const SharedC
                  });
 }
 
-// ---- drop --------------------------------------------------------------------------------------
+// ---- drop ---------------------------------------------------------------------------------------
 
 void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
   if (parse_database_name(name) != 0) {

@@ -874,7 +874,7 @@ void run_read_commands(kv::Api& api, GroupId group, const kv::RedisBatch& batch,
       });
 }
 
-// ---- a page of a collection --------------------------------------------------------------------
+// ---- a page of a collection ---------------------------------------------------------------------
 
 void write_element(redis::Type type, const kv::Strings& element, JsonWriter& json) {
   json.begin_object();
@@ -956,7 +956,7 @@ struct CollectionPageRequest {
   }
 };
 
-// ---- commands ----------------------------------------------------------------------------------
+// ---- commands -----------------------------------------------------------------------------------
 
 // The commands that /v1/kv:commands accepts. None of them blocks or runs a script.
 constexpr std::string_view kImportExportCommands =

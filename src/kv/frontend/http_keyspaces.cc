@@ -18,7 +18,7 @@ struct KeyspaceHandlers {
   kv::Api& api;
 };
 
-// ---- answers -----------------------------------------------------------------------------------
+// ---- answers ------------------------------------------------------------------------------------
 
 std::string_view stage_name(kv::KeyspaceSettings::LifecycleStage stage) {
   switch (stage) {
@@ -67,7 +67,7 @@ kv::Keyspaces::Done<kv::Keyspace> respond_with_keyspace(const Responder& respond
   };
 }
 
-// ---- rows --------------------------------------------------------------------------------------
+// ---- rows ---------------------------------------------------------------------------------------
 
 // Reads an optional setting from the body. A missing field leaves `setting` unset, which keeps the
 // setting. A null becomes 0, which removes a quota or turns compression off.
@@ -259,7 +259,7 @@ Status list(const KeyspaceHandlers& handlers, const Request& request, const Resp
   return Status::success();
 }
 
-// ---- the table ---------------------------------------------------------------------------------
+// ---- the table ----------------------------------------------------------------------------------
 
 constexpr ParameterDoc kNameParameters[] = {
     {"name", ParameterLocation::kPath, "string", "The keyspace."}};

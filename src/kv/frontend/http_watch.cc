@@ -170,8 +170,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
 
   ChangeJsonCache& json_cache_;
   bool is_cursor_stale_ = false;  // the position is past the last cursor that was sent
-  std::deque<ChangeJsonCache::Text>
-      pending_pieces_;             // not yet written to the stream; none is empty
+  // Not yet written to the stream; none is empty.
+  std::deque<ChangeJsonCache::Text> pending_pieces_;
   size_t front_piece_offset_ = 0;  // the bytes of the first piece already written
   Instant last_progress_at_;       // when the client last read something
   bool is_finished_ = false;       // the stream ends after these pieces

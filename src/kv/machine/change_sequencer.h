@@ -97,8 +97,8 @@ class ChangeSequencer {
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const ChangeHistory& history() const { return history_; }
   // The history of Pub/Sub messages, which is kept apart from history(). It includes the events
-  // that end subscriptions: kForgotten (a subscribed node is gone) and kKeyspaceDropped (a keyspace
-  // was dropped).
+  // that end subscriptions: kSubscriptionsDropped (a subscribed node is gone) and kKeyspaceDropped
+  // (a keyspace was dropped).
   [[nodiscard]] const ChangeHistory& pubsub_history() const { return pubsub_history_; }
   // The time of the current command.
   [[nodiscard]] Stamp command_time() const { return command_time_; }

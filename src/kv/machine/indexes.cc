@@ -161,7 +161,7 @@ std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
   return all;
 }
 
-// ---- maintenance on writes ---------------------------------------------------------------------
+// ---- maintenance on writes ----------------------------------------------------------------------
 
 uint64_t SecondaryIndexes::plan_updates(KeyspaceId keyspace, std::string_view key,
                                         std::string_view before, std::string_view after) {
@@ -290,7 +290,7 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
   return Status::success();
 }
 
-// ---- create, drop ------------------------------------------------------------------------------
+// ---- create, drop -------------------------------------------------------------------------------
 
 Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys) {
   if (const Index* const index = find(command.keyspace, command.index)) {
@@ -357,7 +357,7 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
   table_.put(index_definition_key(keyspace, index.name), encode_index(index.record));
 }
 
-// ---- incremental build and removal -------------------------------------------------------------
+// ---- incremental build and removal --------------------------------------------------------------
 
 // Continues building and dropping the keyspace's indexes, within a budget of `steps_left` steps.
 // Returns true if no work remains. If the build of a unique index refuses a value, the entries
@@ -449,7 +449,7 @@ bool SecondaryIndexes::has_background_work(KeyspaceId keyspace) const {
   });
 }
 
-// ---- restore, invariants -----------------------------------------------------------------------
+// ---- restore, invariants ------------------------------------------------------------------------
 
 bool SecondaryIndexes::update_derived_state(const TableKeyParts& parts, std::string_view record,
                                             int64_t sign) {

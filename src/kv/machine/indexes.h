@@ -107,8 +107,8 @@ class SecondaryIndexes {
 
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
-  std::vector<PlannedUpdate>
-      planned_updates_;  // the changes from plan_updates() that are not yet written
+  // The changes from plan_updates() that are not yet written.
+  std::vector<PlannedUpdate> planned_updates_;
   state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
   ChangeCost change_cost_;

@@ -143,7 +143,8 @@ struct Flush {
 };
 
 struct Compare {
-  // The property of the key that is compared. kExpiryTime is its expiry time (see Item::ends()).
+  // The property of the key that is compared. kExpiryTime is its expiry time (see
+  // Item::expiry_micros()).
   enum class Property : uint8_t {
     kVersion = 0,
     kCreated = 1,

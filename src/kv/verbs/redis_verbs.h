@@ -97,8 +97,8 @@ struct RedisBatch {
   // see redis::BatchContext::level. For a client's commands, the node uses the cluster's active
   // level.
   uint8_t level = state::kBaselineLevel;
-  bool is_clock_skewed =
-      false;  // set by Api::propose_redis_batch(); see redis::BatchContext::is_clock_skewed
+  // Set by Api::propose_redis_batch(); see redis::BatchContext::is_clock_skewed.
+  bool is_clock_skewed = false;
   // True if the sender can fetch a reply that does not fit into the answer (large_reply.h).
   bool accepts_large_reply = false;
 

@@ -56,7 +56,7 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   CacheProtocol(const CacheProtocol&) = delete;
   CacheProtocol& operator=(const CacheProtocol&) = delete;
 
-  // ---- coherence::NodeCacheApi --------------------------------------------------------------------
+  // ---- coherence::NodeCacheApi ------------------------------------------------------------------
   void read(const coherence::CacheableRead& read, state::Done done) override;
   [[nodiscard]] bool try_read_cached(const coherence::CacheableRead& read,
                                      std::string& answer) override;
@@ -76,7 +76,7 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   [[nodiscard]] coherence::NodeCacheStats stats() const override;
   [[nodiscard]] coherence::CacheTotals totals() const override;
 
-  // ---- for the node ---------------------------------------------------------------------------
+  // ---- for the node -----------------------------------------------------------------------------
   [[nodiscard]] bool is_enabled() const { return settings_.is_enabled; }
   [[nodiscard]] Duration lease() const { return settings_.lease; }
   [[nodiscard]] coherence::CacheHome& home() { return home_; }
@@ -86,13 +86,13 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   }
   // Records that the node `reader` will cache a response, and returns how long it may keep the
   // response. REQUIRES: the response was read from committed state, this node leads the group under
-  // a valid lease, and the group's writes invalidate cached copies (CacheHome::watches()).
+  // a valid lease, and the group's writes invalidate cached copies (CacheHome::is_tracking()).
   [[nodiscard]] coherence::FillHeader make_fill_header(GroupId group,
                                                        const coherence::CacheableResponse& answer,
                                                        NodeId reader,
                                                        coherence::CacheHome::ValueKind kind);
   // Tells the nodes with stale lines of the group which writes are included in its state at
-  // `applied`. Returns true if there are such nodes. REQUIRES: CacheHome::watches().
+  // `applied`. Returns true if there are such nodes. REQUIRES: CacheHome::is_tracking().
   [[nodiscard]] bool send_notifications(GroupId group, Index applied);
   // Retries the reads that wait for this node's replica of the group.
   void resume_refreshes(GroupId group);

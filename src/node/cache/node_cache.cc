@@ -105,13 +105,13 @@ class GroupCacheGate final : public CacheGate {
   };
   // The state of one term of leadership.
   struct TermState {
-    bool knows_prior_leases =
-        false;  // true once the expiry of earlier leaders' cache leases is known
+    // True once the expiry of earlier leaders' cache leases is known.
+    bool knows_prior_leases = false;
     bool has_blocked_entry = false;  // may_propose() has blocked an entry; see take_blocked_flag()
     Instant leader_since;
     Instant lease_proposed_at;  // when the length of the cache lease was last proposed to the log
-    Index
-        untracked_through;  // entries through this index were proposed without invalidating caches
+    // Entries through this index were proposed without invalidating caches.
+    Index untracked_through;
     std::array<PendingInvalidation, 2> invalidations;
   };
 

@@ -113,8 +113,8 @@ class Bootstrapper {
   UniqueFunction<void()> on_group_counts_changed_;
   std::vector<NodeId> ready_members_;  // founders that have reached this node's stage
   bool is_pending_ = false;  // this node waits for the other founders and has no groups yet
-  bool group_counts_are_final_ =
-      false;  // a node that already has groups has reported how many there are
+  // A node that already has groups has reported how many there are.
+  bool group_counts_are_final_ = false;
   bool has_seen_election_ = false;  // the replicas here may have taken part in elections
   // If this is a cluster's only initial node (founder), an empty directory may mean a new cluster
   // or lost data. So the node creates a cluster only at this time, and only if no node of an

@@ -230,15 +230,15 @@ class Group final : public Tickable,
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
   // favour of work that other nodes wait for. It returns true at most twice in a row.
   [[nodiscard]] bool try_defer_apply();
-  // fetch_ahead() prefetches the memory that process_pending() and apply_committed() will use. That
+  // prefetch() prefetches the memory that process_pending() and apply_committed() will use. That
   // memory is reached through chains of pointers, and a pointer must be fetched before its target
   // can be. So the function is called with the steps 0 to 6, with other work in between.
   static constexpr int kPrefetchSteps = 7;
-  static constexpr int kFirstApplyPrefetchStep =
-      2;  // the first step that prefetches for apply_committed()
+  // The first step that prefetches for apply_committed().
+  static constexpr int kFirstApplyPrefetchStep = 2;
   void prefetch(int step);
-  bool are_proposals_held =
-      false;  // set by TurnScheduler while the group's proposals are held back
+  // Set by TurnScheduler while the group's proposals are held back.
+  bool are_proposals_held = false;
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
@@ -311,23 +311,23 @@ class Group final : public Tickable,
   ReadPath read_path_;
   WritePath write_path_;
   DivergenceCheck divergence_check_;
-  std::unique_ptr<VolatileReplica>
-      volatile_replica_;  // only on a leader, from its first volatile request
+  // Only on a leader, from its first volatile request.
+  std::unique_ptr<VolatileReplica> volatile_replica_;
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.
   uint64_t wake_count_ = 0;
-  uint64_t prefetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
+  uint64_t prefetch_hint_ = 0;  // passed from one step of prefetch() to the next
   int apply_deferrals_ = 0;     // how many times in a row apply_committed() has been postponed
 
-  // The members from here on are rarely used, so fetch_ahead() does not prefetch them.
+  // The members from here on are rarely used, so prefetch() does not prefetch them.
   SnapshotTaker snapshot_taker_;
   SnapshotSender snapshot_sender_;
   SnapshotInstaller snapshot_installer_;
   Instant role_changed_at_;  // when the role, the leader or the term last changed
 };
 
-// ---- prefetching ------------------------------------------------------------------------------
+// ---- prefetching --------------------------------------------------------------------------------
 
 // With fewer groups than this, all of them stay in the CPU caches, so prefetching gains nothing.
 inline constexpr size_t kPrefetchGroupsMin = 32;

@@ -2,7 +2,7 @@
 // TurnScheduler: decides which groups do their work and apply their entries in one iteration of the
 // event loop (a "turn"), and in which order.
 //
-//   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
+//   mark_dirty() --> dirty --> process_pending() --> frames and flush --> apply_committed()
 //                      ^          \--> try_hold_proposals(): its proposals wait for a flush or a
 //                      round to end
 //                      +------------------/
@@ -135,7 +135,7 @@ class TurnScheduler {
 
   // Asks the event loop to call Delegate::turn(), unless that is already scheduled.
   void schedule();
-  // Schedules a call of the group's work() in the next run_dirty_groups().
+  // Schedules a call of the group's process_pending() in the next run_dirty_groups().
   void mark_dirty(Group& group);
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
@@ -143,8 +143,9 @@ class TurnScheduler {
   void note_volatile_changed(const Group& group);
   // Drops all pointers to the group. Must be called when a group is destroyed.
   void remove_group(Group& group);
-  // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are
-  // many (`has_many_dirty_groups`), they are processed in blocks that fit into the CPU caches.
+  // Calls process_pending() and apply_committed() of all groups that mark_dirty() has scheduled. If
+  // there are many (`has_many_dirty_groups`), they are processed in blocks that fit into the CPU
+  // caches.
   void run_dirty_groups(bool has_many_dirty_groups);
 
   // Returns true if the group should hold back its proposals until the current WAL flush or
@@ -170,14 +171,15 @@ class TurnScheduler {
 
   Context& context_;
   const Dependencies deps_;
-  std::vector<Group*> dirty_;  // the groups whose work() the next run_dirty_groups() calls
+  // The groups whose process_pending() the next run_dirty_groups() calls.
+  std::vector<Group*> dirty_;
   // The groups that run_dirty_groups(), apply_committed() and process_redirtied() are iterating
   // over. An element becomes null if its group is destroyed meanwhile.
   std::vector<Group*> processing_groups_;
   std::vector<Group*> applying_groups_;
   std::vector<Group*> redirtied_;
-  std::vector<Group*>
-      groups_holding_proposals_;  // groups whose proposals wait for a flush or replication round
+  // Groups whose proposals wait for a flush or replication round.
+  std::vector<Group*> groups_holding_proposals_;
   BatchingPolicy batching_policy_;
   bool is_scheduled_ = false;
   bool is_processing_in_blocks_ = false;  // run_dirty_groups() is working in blocks

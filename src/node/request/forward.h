@@ -113,7 +113,7 @@ struct ForwardAnswer {
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
 // Encodes a request that is addressed to a node itself and not to one of its groups; see
-// Requests::ask().
+// RequestDispatcher::query_node().
 [[nodiscard]] std::string encode_node_query(std::string_view query);
 // Decodes a request that is addressed to the node itself. Returns nullopt if the bytes are
 // malformed, or if the request is addressed to a group.

@@ -11,7 +11,7 @@
 namespace quorate::node {
 namespace {
 
-// A cluster of four nodes, in which `asker_` has no replica of the group of `key_`.
+// A cluster of four nodes, in which `asker_` has no replica of the group of "key".
 class NotificationsTest : public ::testing::Test,
                           protected TestCluster,
                           private state::AppliedListener {

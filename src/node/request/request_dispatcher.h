@@ -112,7 +112,7 @@ class RequestDispatcher final : public RequestRerouter,
   RequestDispatcher(const Environment& environment, Context& context, const Dependencies& deps,
                     uint64_t incarnation);
 
-  // ---- from the clients of this node; see state::Proposer -------------------------------------
+  // ---- from the clients of this node; see state::Proposer ---------------------------------------
   void propose(const state::Command& command, state::Done&& done);
   void query(const state::Query& query, state::Done done);
   // Routes a request that is not written to the log, such as a query or a client's heartbeat.

@@ -43,8 +43,8 @@ struct Counters {
   uint64_t forwarded = 0;
   uint64_t commands_displaced = 0;  // commands retried because their entry was overwritten
   uint64_t commands_resent = 0;     // commands sent again although they may have been applied
-  uint64_t command_yields =
-      0;  // how often a long command or script paused to let the event loop run
+  // How often a long command or script paused to let the event loop run.
+  uint64_t command_yields = 0;
   uint64_t speculations = 0;
   uint64_t speculation_micros = 0;  // total time for which speculative execution blocked its group
   // Speculative commands, such as scripts, that were aborted by their time limit, by a client, or
@@ -140,8 +140,8 @@ struct Context {
   // crash_loop_guard.h.
   std::optional<GroupId> group_retrying_crash;
   std::set<CompletionWatermark*> completion_watermarks;  // one for each replica
-  std::vector<SkippedCommand> skipped_commands =
-      options.skipped_commands;  // including the confirmations since the start
+  // Including the confirmations since the start.
+  std::vector<SkippedCommand> skipped_commands = options.skipped_commands;
   // The time spent so far, in this iteration of the event loop, on serving reads immediately. Once
   // it exceeds a limit, further reads are queued for later iterations, so that a client with many
   // reads cannot block the node.

@@ -39,8 +39,8 @@ namespace quorate::node {
 struct CrashFile {
   struct CrashRecord {
     uint64_t applying_index;  // the index of the entry that is being applied, or zero
-    uint64_t
-        suspect_index;  // the index of the entry that was being applied at the last crash, or zero
+    // The index of the entry that was being applied at the last crash, or zero.
+    uint64_t suspect_index;
     uint32_t command;  // the position, within entry `suspect`, of the command that was started last
     uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
     CompletionWatermark::Position watermark;
@@ -50,8 +50,8 @@ struct CrashFile {
   // have completed more commands since. Must be called before on_start().
   void bind_to(uint64_t file_identity);
   // Called at startup. If the previous process died while it was applying an entry, counts a crash
-  // for that entry. `current_boot` identifies the current boot of the machine (Options::boot). The
-  // caller must sync the file before any entry is applied.
+  // for that entry. `current_boot` identifies the current boot of the machine (Options::boot_id).
+  // The caller must sync the file before any entry is applied.
   void on_start(uint64_t current_boot);
   void on_clean_stop(const Options::Sync& sync);
 

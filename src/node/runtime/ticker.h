@@ -27,8 +27,8 @@ class Tickable {
 
   [[nodiscard]] bool is_receiving_ticks() const { return active_index_ != kInactiveIndex; }
 
-  bool dirty = false;     // set by TurnScheduler while the group is scheduled for work()
-  bool tick_due = false;  // a tick was postponed; TurnScheduler delivers it after work()
+  bool dirty = false;     // set by TurnScheduler until process_pending() runs
+  bool tick_due = false;  // a tick was postponed; it follows process_pending()
 
  private:
   friend class Ticker;

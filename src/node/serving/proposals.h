@@ -215,16 +215,16 @@ class Proposals {
   std::vector<PendingCommand> open_commands_;
   bool open_is_speculative_ = false;
   std::vector<Batch> closed_batches_;  // closed batches, oldest first
-  std::vector<PendingCommand>
-      taken_commands_;    // the commands between take_batch() and on_proposed()
+  // The commands between take_batch() and on_proposed().
+  std::vector<PendingCommand> taken_commands_;
   Buffer taken_payload_;  // the payload of the commands in taken_commands_
   uint64_t next_batch_version_ = 0;
   std::vector<InflightBatch> inflight_;  // sorted by index
-  std::vector<InflightBatch>
-      displaced_;  // overwritten entries that wait for a retry, sorted by index
+  // Overwritten entries that wait for a retry, sorted by index.
+  std::vector<InflightBatch> displaced_;
   std::vector<PendingCommand> applying_commands_;
-  std::vector<std::vector<PendingCommand>>
-      spare_vectors_;  // empty vectors, kept for their capacity
+  // Empty vectors, kept for their capacity.
+  std::vector<std::vector<PendingCommand>> spare_vectors_;
   size_t pending_ = 0;
   FairQueue fair_queue_;
   std::optional<uint32_t> timed_out_script_;  // see reorder()

@@ -106,8 +106,8 @@ class ReadIndexQueue {
   Instant last_round_started_at_;  // when the latest read index request began
   bool refresh_requested_ = false;
   std::vector<ConfirmedReads> granted_;
-  StalenessBound
-      latest_bound_;  // the newest read index that was obtained, and when it was requested
+  // The newest read index that was obtained, and when it was requested.
+  StalenessBound latest_bound_;
 };
 
 }  // namespace quorate::node

@@ -102,8 +102,8 @@ class ReadPath {
   std::unique_ptr<Backlog> backlog_;
   TimePerUser backlog_times_;
   ResponseWindows response_windows_{ResponseWindows::kGroupWindowBytes};
-  bool has_held_reads_ =
-      false;  // new forwarded reads must queue up, or they would starve the held ones
+  // New forwarded reads must queue up, or they would starve the held ones.
+  bool has_held_reads_ = false;
 };
 
 }  // namespace quorate::node

@@ -31,7 +31,7 @@ class ResponseWindows {
   static constexpr uint64_t kCongestedBytes = 1024 * 1024;
   struct Window {
     uint64_t bytes = 0;
-    uint64_t end_offset = 0;  // Link::total after its last response
+    uint64_t end_offset = 0;  // LinkProgress::total after its last response
 
     // If the link compresses its frames, this becomes true somewhat early.
     [[nodiscard]] bool is_sent(LinkProgress link) const {

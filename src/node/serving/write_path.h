@@ -154,12 +154,12 @@ class WritePath final : private state::AnswerSink {
   Proposals proposals_;
   WriteStalls::Stopwatch stall_stopwatch_{context_.write_stalls};
   std::unique_ptr<SpeculativeExecutor> speculation_;
-  bool expiry_since_speculation_ =
-      false;  // an expiry command was proposed since the last speculation
+  // An expiry command was proposed since the last speculation.
+  bool expiry_since_speculation_ = false;
   bool is_throttled_ = false;
   bool must_reorder_ = false;  // set after a slow script or a long write
-  Proposals::CommandQueueKind preferred_queue_ =
-      Proposals::CommandQueueKind::kScripts;  // kWrites if a slow script ran last
+  // kWrites if a slow script ran last.
+  Proposals::CommandQueueKind preferred_queue_ = Proposals::CommandQueueKind::kScripts;
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
   Instant prioritize_reads_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
@@ -172,8 +172,8 @@ class WritePath final : private state::AnswerSink {
   Instant paused_at_ = Instant::never();
   Instant saturated_until_;  // see is_saturated_by_others()
   TimePerUser script_times_;
-  uint64_t batching_round_ =
-      0;  // the replication round that this group has joined (see BatchingPolicy), or zero
+  // The replication round that this group has joined (see BatchingPolicy), or zero.
+  uint64_t batching_round_ = 0;
   Index batching_round_end_index_;  // the group leaves the round when this index is applied
 };
 

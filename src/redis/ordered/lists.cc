@@ -46,8 +46,8 @@ void lpush(Call& call) {
 
 // Returns how many of the requested elements fit into the reply.
 uint64_t count_to_pop(List& list, const PopArguments& pop) {
-  constexpr uint64_t kReplyOverheadBytesMax =
-      32;  // the framing, and the digits of a packed integer
+  // The framing, and the digits of a packed integer.
+  constexpr uint64_t kReplyOverheadBytesMax = 32;
   const uint64_t requested_count = std::min(pop.count.value_or(1), list.count);
   ReplyBudget reply_budget = pop.reply_budget();
   if (requested_count <= 1 ||

@@ -14,7 +14,7 @@
 
 namespace quorate::redis::plain {
 
-// ---- for KeyPositions::find_keys ---------------------------------------------------------------------
+// ---- for KeyPositions::find_keys ----------------------------------------------------------------
 template <size_t kTargetAt>
 void find_target_and_source_keys(Arguments arguments, KeyUses& uses) {
   uses.push_back({arguments[kTargetAt], rights::kWrite});

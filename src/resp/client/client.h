@@ -233,8 +233,8 @@ class Client final : public Session {
   uint64_t revocations_before_wait_ = 0;
   bool is_disconnected_ = false;  // the client has disconnected, so no command may wait
 
-  ConcurrencyClass in_flight_class_ =
-      ConcurrencyClass::kExclusive;  // the kind of the commands in flight
+  // The kind of the commands in flight.
+  ConcurrencyClass in_flight_class_ = ConcurrencyClass::kExclusive;
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
   // writes to these slots wait, so that they cannot overtake a retry of that write.
   std::set<uint16_t> slots_with_remote_writes_;
@@ -243,11 +243,11 @@ class Client final : public Session {
   CommandOptions options_;
   redis::KeyUses key_uses_;  // a member, so that its capacity is reused
   uint64_t command_count_ = 0;
-  uint64_t prefetched_until_ =
-      0;                   // the value of command_count_ at the first key that is not prefetched
+  // The value of command_count_ at the first key that is not prefetched.
+  uint64_t prefetched_until_ = 0;
   Instant read_ended_at_;  // when the last read from the local replica ended
-  CommandTable::Entry* cached_entry_ =
-      nullptr;  // the result of the last find(), for the name in cached_name_
+  // The result of the last find(), for the name in cached_name_.
+  CommandTable::Entry* cached_entry_ = nullptr;
   std::string cached_name_;
 };
 

@@ -99,8 +99,8 @@ void LoginState::recheck_credentials() {
        connection_ref = connection_.shared_from_this()](Result<CallerRef> auth_result) {
         ASSERT(is_checking_rights());
         state_ = State::kCurrent;
-        rights_checked_at_ =
-            backend_.clock.now();  // otherwise a slow check would be repeated at once
+        // Otherwise a slow check would be repeated at once.
+        rights_checked_at_ = backend_.clock.now();
         if (generation ==
             login_generation_) {  // otherwise the client has logged in again meanwhile
           end_recheck(auth_result);

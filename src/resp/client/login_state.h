@@ -105,8 +105,8 @@ class LoginState {
   State state_ = State::kCurrent;
   CallerRef caller_;
   listener::Credentials credentials_;
-  bool has_home_keyspace_ =
-      false;  // the user's login selects a keyspace other than the default one
+  // The user's login selects a keyspace other than the default one.
+  bool has_home_keyspace_ = false;
   Instant rights_checked_at_;
   // Counts logins and resets, so that recheck_credentials() can discard a result for an earlier
   // login.

@@ -453,7 +453,7 @@ void Pipeline::deliver(const kv::RedisBatchResult& result) {
   }
 }
 
-bool is_timeout_cluster_fault(const Caller* caller, RequestKind kind) {
+bool is_timeout_caused_by_cluster(const Caller* caller, RequestKind kind) {
   const auto allows_writes = [kind](const Caller::Grant& grant) {
     const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
     return (grant.rights & rights::kWrite) != 0 &&
@@ -470,7 +470,7 @@ void report_failure(Backend& backend, const LoginState& login, const FailedReque
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
     backend.on_timeout(request.group, request.started_at, login.caller(),
                        status.code() == Code::kResourceExhausted ||
-                           !is_timeout_cluster_fault(login.caller(), request.kind) ||
+                           !is_timeout_caused_by_cluster(login.caller(), request.kind) ||
                            (request.kind == RequestKind::kKeys && is_read_only_user(login)));
   }
 }
@@ -512,8 +512,8 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& resul
   ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
   if (in_flight_batch_.done) {
-    CommandBatch finished_batch =
-        std::exchange(in_flight_batch_, {});  // the callback may start another batch
+    // The callback may start another batch.
+    CommandBatch finished_batch = std::exchange(in_flight_batch_, {});
     finished_batch.done(status, result);
   } else {
     in_flight_batch_.tickets.clear();

@@ -54,8 +54,8 @@ struct CommandBatch {
   // Replies must be sent in command order, so each command has a ticket that reserves its position.
   // Set only for a batch that Pipeline::add() has collected.
   std::vector<ReplyTicket> tickets = {};
-  Instant rights_checked_at =
-      {};  // LoginState::rights_checked_at() when the first of these commands was accepted
+  // LoginState::rights_checked_at() when the first of these commands was accepted.
+  Instant rights_checked_at = {};
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
   // data that `batch` and `options` point to.
   Done done = {};
@@ -121,21 +121,21 @@ class Pipeline {
   State state_ = State::kIdle;
   CommandBatch in_flight_batch_;
   CommandBatch next_batch_;
-  std::vector<CommandBatch>
-      queued_;  // batches from start() that wait until in_flight_batch_ is answered
+  // Batches from start() that wait until in_flight_batch_ is answered.
+  std::vector<CommandBatch> queued_;
   int64_t retries_ = 0;
-  uint64_t revocations_at_start_ =
-      0;              // LoginState::revocations() at the first attempt of a batch from start()
+  // LoginState::revocations() at the first attempt of a batch from start().
+  uint64_t revocations_at_start_ = 0;
   Instant deadline_;  // when to stop retrying; never() before the first attempt
-  bool uses_other_resp_version_ =
-      false;  // in_flight_batch_ is being retried with the other RESP version
+  // in_flight_batch_ is being retried with the other RESP version.
+  bool uses_other_resp_version_ = false;
 };
 
 enum class RequestKind : uint8_t { kKeys, kService, kCache };
 // True if a timeout of this request shows a problem of the cluster, whatever else the user is
 // doing. That is not so for a user who may only read the subject, or for the cache, whose backing
 // store may be down. `caller` may be null.
-[[nodiscard]] bool is_timeout_cluster_fault(const Caller* caller, RequestKind kind);
+[[nodiscard]] bool is_timeout_caused_by_cluster(const Caller* caller, RequestKind kind);
 struct FailedRequest {
   GroupId group;
   Instant started_at;

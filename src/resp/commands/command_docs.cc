@@ -304,8 +304,8 @@ void run_command_list(Client& client, Arguments arguments, ReplyWriter& reply) {
   const bool is_filtered = arguments.size() == 5 && equals_ignore_case(arguments[2], "filterby");
   const bool by_pattern = is_filtered && equals_ignore_case(arguments[3], "pattern");
   const bool by_category = is_filtered && equals_ignore_case(arguments[3], "aclcat");
-  const bool by_module =
-      is_filtered && equals_ignore_case(arguments[3], "module");  // there are no modules
+  // There are no modules.
+  const bool by_module = is_filtered && equals_ignore_case(arguments[3], "module");
   if (arguments.size() > 2 && !by_pattern && !by_category && !by_module) {
     reply.error(kSyntaxError);
     return;

@@ -52,7 +52,7 @@ using ImmediateHandler = void (*)(Client& client, Arguments arguments, ReplyWrit
 // handler must eventually pass it to Connection::finish().
 using ExclusiveHandler = void (*)(Client& client, Arguments arguments, ReplyTicket ticket);
 // The handler of a kConcurrent command. It reserves the slot for its reply with
-// Client::begin_read() or begin_write(). If those return nothing, it must return kLater, and is
+// Client::begin_read() or begin_write(). If those return nothing, it must return kDeferred, and is
 // called again later.
 using ConcurrentHandler = Session::AcceptResult (*)(Client& client, Arguments arguments);
 

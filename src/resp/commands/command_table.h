@@ -18,8 +18,8 @@ class CommandTable {
  public:
   struct Entry {
     const CommandSpec* spec = nullptr;
-    const CommandSpec* parent =
-        nullptr;  // for a subcommand, the row of its command; otherwise null
+    // For a subcommand, the row of its command; otherwise null.
+    const CommandSpec* parent = nullptr;
     // The state machine's implementation of the command, or null if it has none. Some commands,
     // such as KEYS, also have a handler in this folder. The state machine's version is then only
     // used inside a MULTI.
@@ -62,8 +62,8 @@ class CommandTable {
   Entry& add(const redis::Command& command, const CommandSpec* parent);
 
   Metrics* const metrics_;
-  std::deque<CommandSpec>
-      data_command_specs_;  // the rows that were built for the state machine's commands
+  // The rows that were built for the state machine's commands.
+  std::deque<CommandSpec> data_command_specs_;
   std::deque<Entry> entries_;
   std::vector<Entry*> commands_;
   std::unordered_map<std::string_view, Entry*> by_name_;

@@ -39,7 +39,7 @@ struct Context;
 void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done);
 
-// ---- cluster.cc --------------------------------------------------------------------------------
+// ---- cluster.cc ---------------------------------------------------------------------------------
 // Returns the node's id as CLUSTER NODES shows it: 40 hexadecimal digits.
 [[nodiscard]] std::string node_name(uint64_t cluster, NodeId node);
 
@@ -54,7 +54,7 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, ReplyWrite
 // Implements the HELP subcommand of every command that has one.
 void run_help(Client& client, Arguments arguments, ReplyWriter& reply);
 
-// ---- connection.cc -----------------------------------------------------------------------------
+// ---- connection.cc ------------------------------------------------------------------------------
 // Returns this node's lines for a CLIENT LIST that runs on another node. Each client id includes
 // the id of this node (see kIdsPerNode), so that CLIENT KILL cannot confuse clients of different
 // nodes.

@@ -52,7 +52,7 @@ class Connection final : public listener::Connection {
   }
   [[nodiscard]] std::weak_ptr<Connection> weak_from_this() { return shared_from_this(); }
 
-  // ---- for its session ----------------------------------------------------------------------
+  // ---- for its session --------------------------------------------------------------------------
   // Returns a writer that puts a reply directly into the output buffer. The caller must check
   // is_full() if the reply can be large. REQUIRES: no command is in flight.
   [[nodiscard]] ReplyWriter reply();

@@ -182,8 +182,8 @@ class Subscribers {
   Backend& backend_;
   Topology& topology_;
   ChangeFeed feed_{backend_, ChangeFeed::FeedKind::kMessages};
-  std::map<kv::KeyspaceId, KeyspaceSubscribers>
-      keyspaces_;  // only close_keyspace() removes entries
+  // Only close_keyspace() removes entries.
+  std::map<kv::KeyspaceId, KeyspaceSubscribers> keyspaces_;
   Members members_;
   size_t bytes_ = 0;                  // the estimated memory of all subscriptions
   size_t pattern_weight_ = 0;         // the cost of matching a message against all patterns

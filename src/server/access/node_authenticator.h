@@ -115,8 +115,8 @@ class NodeAuthenticator final : public listener::Authenticator {
     std::string hash;
     std::vector<AuthCallback> waiters = {};
   };
-  std::list<PasswordCheck>
-      password_checks_;  // a queue; the PasswordHashWorker runs only the first check
+  // A queue; the PasswordHashWorker runs only the first check.
+  std::list<PasswordCheck> password_checks_;
 
   // The request for the meta group's log index. It is shared with the request's callback.
   struct MetaIndexRequest {

@@ -103,8 +103,8 @@ struct LoadResult {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadAttemptId load_token =
-      {};  // the number that the caller must pass to CompleteLoad with the value
+  // The number that the caller must pass to CompleteLoad with the value.
+  LoadAttemptId load_token = {};
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);

@@ -159,8 +159,8 @@ class RegionCatalog {
   std::unordered_map<std::string, Region, NameHash, std::equal_to<>> cache_;
   Index cache_index_;
   std::set<kv::KeyspaceId> stale_regions_;  // regions whose settings a group has rejected as stale
-  std::map<std::string, std::vector<FindCallback>>
-      pending_lookups_;  // callers that wait for refresh()
+  // Callers that wait for refresh().
+  std::map<std::string, std::vector<FindCallback>> pending_lookups_;
   ObjectLifetime lifetime_;
 };
 

@@ -70,8 +70,8 @@ class UnloggedRegions {
     HomeRequest::Condition condition = HomeRequest::Condition::kNone;
     uint64_t expected_version = 0;
     coherence::WriteId write_id = {};
-    bool is_from_backing_store =
-        false;              // the value was read from the backing store, not written by a client
+    // The value was read from the backing store, not written by a client.
+    bool is_from_backing_store = false;
     int fence_retries = 0;  // retries so far because the store had seen a larger fencing number
   };
   // Writes or removes a value. `succeeded` in the response says whether the condition held.
@@ -81,8 +81,8 @@ class UnloggedRegions {
   void claim_load(const KeyLocationRef& location, Duration lease, Done done);
   void release_claim(const KeyLocationRef& location, uint64_t claim_token);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One
-  // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
-  // The values in the backing store are not deleted.
+  // request (kRemovePrefix or kDrain) drops only a limited number, so it is repeated until none are
+  // left. The values in the backing store are not deleted.
   void sweep_all_groups(const Region& region, const HomeRequest& request, Duration timeout,
                         Done done);
 

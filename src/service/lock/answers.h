@@ -45,8 +45,8 @@ struct OwnerLease {                   // the result of OpenOwner and Renew
   OwnerIncarnation incarnation = {};  // changes if the owner expires and is opened again
   bool created = false;               // true if the command created the owner
   Stamp lease_end = {};
-  uint64_t force_released_count =
-      0;  // how many locks have been force-released from this owner by Break
+  // How many locks have been force-released from this owner by Break.
+  uint64_t force_released_count = 0;
   static void fields(auto& self, auto& io) {
     io("number", self.incarnation);
     io("opened", self.created);
@@ -87,8 +87,8 @@ struct AcquireResult {
 };
 
 struct ReleaseResult {
-  uint64_t remaining_count =
-      0;  // how many re-entrant holds, or semaphore permits, the owner still has
+  // How many re-entrant holds, or semaphore permits, the owner still has.
+  uint64_t remaining_count = 0;
   static void fields(auto& self, auto& io) { io("left", self.remaining_count); }
   bool operator==(const ReleaseResult&) const = default;
 };
@@ -308,8 +308,8 @@ struct OwnerDetails {  // the result of the query GetOwner
   std::vector<HeldLock> held_locks = {};  // sorted by name; may be truncated
   WaitStatus wait = {};
   std::vector<std::string_view> waits_for = {};
-  uint64_t force_released_count =
-      0;  // how many locks have been force-released from this owner by Break
+  // How many locks have been force-released from this owner by Break.
+  uint64_t force_released_count = 0;
   static void fields(auto& self, auto& io) {
     io("number", self.incarnation);
     io("lease", self.lease);

@@ -95,8 +95,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // Maps the ticket (id) of each wait to the calls that wait for it. There may be several calls,
     // because retries with the same idempotency key share a ticket.
     std::multimap<Ticket, uint64_t> calls_by_ticket;
-    std::vector<uint64_t>
-        unchecked_calls;         // ids of the calls whose state must be read at the next check
+    // Ids of the calls whose state must be read at the next check.
+    std::vector<uint64_t> unchecked_calls;
     uint64_t wake_count = 0;     // State::wake_count() at the last check
     bool is_remote = false;      // the last check found no local replica
     bool needs_refresh = false;  // the group has applied entries, so ask its leader about all waits
@@ -156,8 +156,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, WaitingClientRef> waits_;
-  std::map<uint64_t, WaitingClientRef>
-      abandoned_calls_;  // calls abandoned before the group had responded to them
+  // Calls abandoned before the group had responded to them.
+  std::map<uint64_t, WaitingClientRef> abandoned_calls_;
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, HeartbeatBatches> heartbeats_;
   ObjectLifetime lifetime_;

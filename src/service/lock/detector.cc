@@ -82,8 +82,8 @@ std::set<std::string> DeadlockGraph::deadlocked_owners() const {
   };
   struct OwnerVertex {
     size_t blocked_requests = 0;
-    std::vector<std::pair<Request*, uint64_t>> dependent_requests =
-        {};  // with the permits that it holds
+    // With the permits that it holds.
+    std::vector<std::pair<Request*, uint64_t>> dependent_requests = {};
   };
   std::map<std::string_view, OwnerVertex> waiters;
   std::deque<Request> requests;
@@ -155,8 +155,8 @@ std::vector<std::pair<std::string_view, DeadlockGraph::CycleEdge>> DeadlockGraph
 std::vector<DeadlockGraph::CycleEdge> DeadlockGraph::cycle_through(
     std::string_view owner, const std::set<std::string>& deadlocked) const {
   const std::string start(owner);
-  std::map<std::string_view, std::pair<std::string_view, CycleEdge>>
-      predecessors;  // predecessor and edge
+  // Predecessor and edge.
+  std::map<std::string_view, std::pair<std::string_view, CycleEdge>> predecessors;
   std::deque<std::string_view> queue;
   if (deadlocked.contains(start)) {
     queue.push_back(start);

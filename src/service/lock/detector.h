@@ -234,8 +234,8 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     std::set<GroupId> pending_groups;  // groups that have not responded in this round
     size_t edges = 0;                  // edges received in this pass
     size_t rounds = 0;                 // query rounds since the last poll; see kRoundsPerPollMax
-    bool is_past_expand_deadline =
-        false;                   // the deadline `expand_deadline` has passed: follow no more edges
+    // The deadline `expand_deadline` has passed: follow no more edges.
+    bool is_past_expand_deadline = false;
     bool is_incomplete = false;  // a group was skipped or a limit was reached
   };
 

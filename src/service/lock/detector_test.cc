@@ -501,7 +501,7 @@ TEST_F(DetectorTest, a_new_leader_searches_the_waits_of_its_predecessor) {
   EXPECT_EQ(detector.counts().resolved, 1u);
 }
 
-// ---- the knot search on its own ----------------------------------------------------------------
+// ---- the knot search on its own -----------------------------------------------------------------
 
 BlockedRequest wait_for(std::string owner, uint32_t domain,
                         std::vector<BlockedRequest::Blocker> blockers) {

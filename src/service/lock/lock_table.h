@@ -64,8 +64,8 @@ struct Lock {
   uint64_t used_permits = 0;   // permits in use
   std::map<OwnerIncarnation, Hold> holds = {};
   std::map<WaiterSortKey, QueuedRequest> queue = {};
-  std::set<WaiterSortKey> exclusive_waiters =
-      {};  // the exclusive waiters in `queue`, for fast lookup
+  // The exclusive waiters in `queue`, for fast lookup.
+  std::set<WaiterSortKey> exclusive_waiters = {};
   // True while the lock is in State::touched_locks_, the list of locks whose waiters the current
   // command may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
@@ -110,8 +110,8 @@ struct Owner {
   Duration lease = {};
   Stamp lease_end = {};
   bool is_transient = false;
-  uint64_t force_released_count =
-      0;  // how many locks have been force-released from this owner by Break
+  // How many locks have been force-released from this owner by Break.
+  uint64_t force_released_count = 0;
   Wait wait = {};
   std::map<std::string_view, Lock*> held_locks = {};
 

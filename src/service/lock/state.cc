@@ -767,7 +767,7 @@ void State::grant_waiters(Lock& lock, const ApplyContext& context) {
   }
 }
 
-// ---- how long locks were held ------------------------------------------------------------------
+// ---- how long locks were held -------------------------------------------------------------------
 
 namespace {
 

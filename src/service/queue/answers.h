@@ -153,8 +153,8 @@ struct ConsumeResult {
   QueueIncarnation queue = {};
   Stamp lease_end = {};
   std::vector<MessageView> messages = {};
-  std::vector<Receipt> stale_receipts =
-      {};  // the receipts of Consume::ack that acknowledged nothing
+  // The receipts of Consume::ack that acknowledged nothing.
+  std::vector<Receipt> stale_receipts = {};
   static void fields(auto& self, auto& io) {
     io("queue", self.queue);
     io("lease_end", self.lease_end);

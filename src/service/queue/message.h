@@ -66,8 +66,8 @@ struct MessageView {
   DeliveryNumber delivery = {};  // the latest delivery; none if never delivered, or nacked
   uint64_t deliveries = 0;
   Stamp produced_at = {};
-  Stamp state_timestamp =
-      {};  // when the delay or lease ends, or when the message became a dead letter
+  // When the delay or lease ends, or when the message became a dead letter.
+  Stamp state_timestamp = {};
   uint64_t priority = 0;
   std::string_view key = {};
   std::vector<MessageHeader> headers = {};

@@ -154,8 +154,8 @@ class PartitionRouter {
   [[nodiscard]] RoundRobin& round_robin_of(std::string_view queue);
 
   std::map<std::string, RoundRobin, std::less<>> round_robins_;
-  std::map<std::string, uint64_t, std::less<>>
-      partition_counts_;  // cached partition counts, by queue
+  // Cached partition counts, by queue.
+  std::map<std::string, uint64_t, std::less<>> partition_counts_;
 };
 
 // ---- routing ------------------------------------------------------------------------------------

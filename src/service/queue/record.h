@@ -159,8 +159,8 @@ struct QueueRecord {
 struct DedupRecord {
   MessageId message = {};
   Stamp expires_at = {};
-  Duration clock_jumps =
-      {};  // total of the clock jumps (ApplyContext::clock_jumps) when `expires_at` was set
+  // Total of the clock jumps (ApplyContext::clock_jumps) when `expires_at` was set.
+  Duration clock_jumps = {};
 
   // Returns the end of the deduplication window. If the clock has jumped forward since the record
   // was written, the end moves by the same amount, so that a jump cannot shorten the window.

@@ -89,7 +89,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // queue.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
   // Returns how many messages are available to blocked consumers. `subject` identifies what they
-  // wait for (see awaited()): the queue's name and the partition count that the consumers assume.
+  // wait for (see consumer_wait_key()): the queue's name and the partition count that the consumers
+  // assume.
   [[nodiscard]] uint64_t ready_count(std::string_view subject) const;
 
   // A counter that tells blocked consumers when to check again. It increases when a message becomes

@@ -51,8 +51,8 @@ struct ResourceAmount {
 };
 
 struct RegisterResult {
-  Sequence instance =
-      {};  // identifies this worker process, which passes it to LeaseTasks and Heartbeat
+  // Identifies this worker process, which passes it to LeaseTasks and Heartbeat.
+  Sequence instance = {};
   static void fields(auto& self, auto& io) { io("instance", self.instance); }
   bool operator==(const RegisterResult&) const = default;
 };
@@ -407,8 +407,8 @@ struct TaskView {
   // The result of the newest attempt. For a finished task, this is its final result. The output and
   // the return value are included only if the query asks for them.
   TaskResult result = {};
-  std::vector<AttemptView> other_attempts =
-      {};  // earlier attempts; only if the query asks for details
+  // Earlier attempts; only if the query asks for details.
+  std::vector<AttemptView> other_attempts = {};
   std::string_view arguments = {};
   std::string_view payload = {};  // only if the query asks for payloads
   OwnedText wait_reason = {};

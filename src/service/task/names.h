@@ -107,10 +107,10 @@ enum class ResultDisposition : uint8_t {
 // The kinds of event that a blocked client can wait for. make_wait_key() puts one of these letters
 // at the start of the "subject", the string that tells Waiters what the client is waiting for.
 inline constexpr char kAwaitTasks = 't';  // tasks that a worker may take
-inline constexpr char kAwaitPushedTasks =
-    'l';                                   // tasks pushed to a worker after lease number `after`
-inline constexpr char kAwaitRunEnd = 'w';  // the end of a run
-inline constexpr char kAwaitEvents = 'e';  // events of a run after the sequence `after`
+// Tasks pushed to a worker after lease number `after`.
+inline constexpr char kAwaitPushedTasks = 'l';
+inline constexpr char kAwaitRunEnd = 'w';         // the end of a run
+inline constexpr char kAwaitEvents = 'e';         // events of a run after the sequence `after`
 inline constexpr char kAwaitTaskEndEvents = 'f';  // like kAwaitEvents, but only for tasks that end
 [[nodiscard]] std::string make_wait_key(char kind, std::string_view pool, std::string_view name,
                                         Sequence after = {});

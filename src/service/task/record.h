@@ -205,8 +205,8 @@ struct UnfitWorkerRecord {
 struct AttemptRecord {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease_number =
-      0;  // sequence number among the worker's leases; the query FetchAssigned pages by it
+  // Sequence number among the worker's leases; the query FetchAssigned pages by it.
+  uint64_t lease_number = 0;
   bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;
@@ -266,8 +266,8 @@ struct TestHistoryRecord {
   uint64_t runs = 0;
   uint64_t failures = 0;
   uint64_t flakes = 0;
-  std::string_view recent_results =
-      {};  // the most recent results, one letter each; see TestHistoryView
+  // The most recent results, one letter each; see TestHistoryView.
+  std::string_view recent_results = {};
   Stamp last_run_at = {};
   static void fields(auto& self, auto& io) {
     io("expected", self.expected_duration);

@@ -438,7 +438,7 @@ void RunLifecycle::drop(Run& run, const ApplyContext& context) {
   advance_run(run, context);
 }
 
-// ---- incremental work --------------------------------------------------------------------------
+// ---- incremental work ---------------------------------------------------------------------------
 
 // Advances a run after a change: ends the tasks that can no longer run, and finishes the run if it
 // is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,

@@ -36,7 +36,7 @@ Status quota_error(std::string_view limit_name) {
                 "the group has reached its limit of " + std::string(limit_name));
 }
 
-// ---- pools, workers and runs -------------------------------------------------------------------
+// ---- pools, workers and runs --------------------------------------------------------------------
 
 RequirementClass& Pool::requirement_class_of(const Submit::Task& task) {
   const auto [position, is_new] = requirement_classes.try_emplace(requirements_key(task));
@@ -208,7 +208,7 @@ std::optional<TaskNumber> Run::next_task_to_abort() const {
   return wait_queues.begin()->second.begin()->second.begin()->task;
 }
 
-// ---- finding -----------------------------------------------------------------------------------
+// ---- finding ------------------------------------------------------------------------------------
 
 const Pool* SchedulerIndex::find_pool(std::string_view name) const {
   const auto found = pools_.find(name);
@@ -309,7 +309,7 @@ TaskStatus SchedulerIndex::task_status_of(RunNumber run, TaskNumber number) cons
   return decode_record<TaskStatus>(*task_status);
 }
 
-// ---- changing ----------------------------------------------------------------------------------
+// ---- changing -----------------------------------------------------------------------------------
 
 Pool& SchedulerIndex::find_or_create_pool(std::string_view name) {
   const auto position = pools_.try_emplace(std::string(name)).first;
@@ -433,7 +433,7 @@ void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
   dirty_workers_.clear();
 }
 
-// ---- restoring ---------------------------------------------------------------------------------
+// ---- restoring ----------------------------------------------------------------------------------
 
 void SchedulerIndex::clear() {
   pools_.clear();
@@ -481,7 +481,7 @@ bool SchedulerIndex::restore_run(RunNumber number, std::string_view record) {
   return stored.dropped || run.pool->runs_by_name.emplace(stored.name, run.number).second;
 }
 
-// ---- invariants --------------------------------------------------------------------------------
+// ---- invariants ---------------------------------------------------------------------------------
 
 std::string SchedulerIndex::debug_string() const {
   std::string text;

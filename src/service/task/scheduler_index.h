@@ -112,8 +112,8 @@ struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
   OwnedVerb<RunRecord> record{RunRecord()};
-  std::map<std::string_view, WaitQueue> wait_queues =
-      {};                // the waiting tasks, by RequirementClass::key
+  // The waiting tasks, by RequirementClass::key.
+  std::map<std::string_view, WaitQueue> wait_queues = {};
   uint64_t waiting = 0;  // tasks in `wait_queues`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
@@ -126,8 +126,8 @@ struct Run {
   // The tasks that have ended, keyed by the sequence number of their last change. This index serves
   // the ListEvents query.
   std::map<Sequence, TaskNumber> ended_by_sequence = {};
-  std::map<Sequence, TaskNumber> unfinished_by_sequence =
-      {};  // like `ended_by_sequence`, for unfinished tasks
+  // Like `ended_by_sequence`, for unfinished tasks.
+  std::map<Sequence, TaskNumber> unfinished_by_sequence = {};
   // The newest task with each name. Only kRollingRun and its predecessors have this index.
   std::unordered_map<std::string, TaskNumber, TaskNameHash, std::equal_to<>> tasks_by_name = {};
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
@@ -138,7 +138,7 @@ struct Run {
   std::map<std::string, Sequence, std::less<>> refusing_workers = {};
   // The run has up to two timers in the timer queue (DeadlineQueue): one at `deadline`, and one for
   // pending cleanup if `has_cleanup_timer` is set. They are recorded here so that
-  // RunLifecycle::schedule() can remove them when they are outdated.
+  // RunLifecycle::update_timers() can remove them when they are outdated.
   Stamp deadline = Stamp::never();
   bool has_cleanup_timer = false;
   bool is_queued = false;  // true while the run is in the scheduling queue (Pool::run_queue)
@@ -169,8 +169,9 @@ struct Run {
   void reserve_resources(TaskNumber task, const AttemptRecord& attempt,
                          const RequirementClass& requirement_class);
   void release_resources(TaskNumber task, const AttemptRecord& attempt);
-  // Ends the run early with this outcome, unless it has an outcome already. RunLifecycle::work()
-  // then cancels the remaining tasks. `reason` is the text that a client gave for cancelling.
+  // Ends the run early with this outcome, unless it has an outcome already.
+  // RunLifecycle::advance_run() then cancels the remaining tasks. `reason` is the text that a
+  // client gave for cancelling.
   void stop(RunOutcome outcome, std::string_view reason = {});
   // Returns the run's next sequence number, to be used as an attempt token or as an event id.
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
@@ -196,8 +197,8 @@ struct Run {
 // process, so the whole batch reserves only the resources of a single task.
 struct LeasedBatch {
   const RequirementClass* requirement_class = nullptr;
-  uint64_t lease_number =
-      0;  // counts the leases granted to this worker; see AttemptRecord::lease_number
+  // Counts the leases granted to this worker; see AttemptRecord::lease_number.
+  uint64_t lease_number = 0;
   std::set<TaskNumber> tasks = {};
 };
 
@@ -221,8 +222,8 @@ struct Worker {
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
   uint64_t task_count = 0;  // the tasks of all batches
   bool is_dirty = false;
-  mutable uint64_t change_count_when_idle =
-      0;  // value of Pool::change_count when a search last found nothing
+  // Value of Pool::change_count when a search last found nothing.
+  mutable uint64_t change_count_when_idle = 0;
 
   // reserve() and release() track the use of memory and named resources. Pool::set_cpu_used()
   // tracks processors.
@@ -268,8 +269,8 @@ struct Pool {
   std::map<std::string, RequirementClass, std::less<>> requirement_classes = {};
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
   std::set<RunSortKey> run_queue = {};            // runs with waiting tasks, in scheduling order
-  std::set<FreeCapacityKey> push_workers =
-      {};  // workers in push mode (LeaseTasks::push), the least busy first
+  // Workers in push mode (LeaseTasks::push), the least busy first.
+  std::set<FreeCapacityKey> push_workers = {};
   // Incremented on every change that could make a task available to an idle worker. This
   // invalidates the cached results of may_have_work().
   uint64_t change_count = 1;
@@ -329,7 +330,7 @@ class SchedulerIndex {
 
   void clear();
   void restore(const GroupCounters& totals);
-  // Restores a kRun, kSharedData or kUnfit record from a snapshot. Returns false if it is
+  // Restores a kRun, kSharedData or kUnfitWorker record from a snapshot. Returns false if it is
   // malformed.
   [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
 
@@ -396,12 +397,12 @@ class SchedulerIndex {
   std::map<RunNumber, Run> runs_;
   std::set<std::pair<Stamp, RunNumber>> ended_runs_;  // by RunRecord::ended_at; none is dropped
   TaskCounts task_counts_;
-  GroupCounters
-      totals_;  // GroupCounters::eviction_cursor is left empty here; save_dirty() fills it in
+  // GroupCounters::eviction_cursor is left empty here; save_dirty() fills it in.
+  GroupCounters totals_;
   size_t worker_count_ = 0;
   uint64_t wake_count_ = 0;
-  bool are_totals_dirty_ =
-      false;  // this and the next two members list what save_dirty() must write
+  // This and the next two members list what save_dirty() must write.
+  bool are_totals_dirty_ = false;
   std::vector<Run*> dirty_runs_;
   std::vector<Worker*> dirty_workers_;
 };

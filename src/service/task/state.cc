@@ -26,7 +26,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 }
 
 // Any command may add a task or free resources, so every successful command ends by assigning tasks
-// to the workers in push mode, which receive tasks without polling (LeaseTasks::push_tasks).
+// to the workers in push mode, which receive tasks without polling.
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -117,7 +117,7 @@ void State::append_renewed_leases(const Query& query, std::vector<std::string>& 
 
 bool State::has_lease(std::string_view subject) const { return table_.find(subject).has_value(); }
 
-// ---- snapshots and invariants ------------------------------------------------------------------
+// ---- snapshots and invariants -------------------------------------------------------------------
 
 void State::restore_begin() {
   named_task_explainer_ = {};
@@ -361,8 +361,8 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
 // Explains why a task has not started. The text is empty if the task is not waiting.
 OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Task& task,
                        WaitExplainer& explainer) {
-  constexpr size_t kListedDependenciesMax =
-      8;  // dependencies listed by number; each costs a lookup
+  // Dependencies listed by number; each costs a lookup.
+  constexpr size_t kListedDependenciesMax = 8;
   if (task.task_status.state == TaskState::kDelayed) {
     return {std::string(kBackoffWaitReason)};
   }

@@ -62,7 +62,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns 1 if the event that a blocked client waits for has happened, and otherwise 0. `subject`
-  // describes the event; see subject_of().
+  // describes the event; see make_wait_key().
   [[nodiscard]] uint64_t ready_count(std::string_view subject) const;
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.

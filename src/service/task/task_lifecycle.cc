@@ -68,7 +68,7 @@ void index_stopping_attempt(Run& run, const Task& task, const AttemptRecord& att
 
 }  // namespace
 
-// ---- indexes -----------------------------------------------------------------------------------
+// ---- indexes ------------------------------------------------------------------------------------
 
 // Adds a task to the in-memory counters and indexes that match its state. remove_from_indexes() is
 // the exact inverse.
@@ -248,7 +248,7 @@ void TaskLifecycle::erase(Run& run, TaskNumber number) {
   erase_prefix(table_, prefix);
 }
 
-// ---- attempts ----------------------------------------------------------------------------------
+// ---- attempts -----------------------------------------------------------------------------------
 
 // Copies the task's latest attempt to a separate record before a new attempt overwrites it, so that
 // a late result can still be matched to the old attempt.
@@ -522,7 +522,7 @@ std::string_view TaskLifecycle::text_if_fits(std::string_view text) const {
   return scheduler_.has_capacity(text.size()) ? text : std::string_view();
 }
 
-// ---- stopping attempts -------------------------------------------------------------------------
+// ---- stopping attempts --------------------------------------------------------------------------
 
 void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
   const Task task = scheduler_.task_of(run, number);
@@ -555,7 +555,7 @@ bool TaskLifecycle::end_stopping(Run& run, const AttemptId& attempt) {
   return true;
 }
 
-// ---- restoring ---------------------------------------------------------------------------------
+// ---- restoring ----------------------------------------------------------------------------------
 
 // In a snapshot, a task's definition comes before its state (TaskStatus). So the task is first
 // indexed as new, and indexed again when its state record arrives.

@@ -2,7 +2,7 @@
 // TaskLifecycle: the life cycle of a single task, from submission through its attempts to its
 // verdict. Only this class writes task records. It keeps the in-memory indexes (SchedulerIndex) and
 // the timers consistent with those records. After a change, the caller must call
-// RunLifecycle::work(), or at least mark the run as dirty with SchedulerIndex::mark_dirty().
+// RunLifecycle::advance_run(), or at least mark the run as dirty with SchedulerIndex::mark_dirty().
 // Invariants:
 //
 //   1. Only the result of a task's newest attempt counts, and only once. The attempts of a task
@@ -53,7 +53,7 @@ class TaskLifecycle {
                             const ApplyContext& context);
   // Ends a task without a result, for example because it was cancelled. Returns the cost of doing
   // so, which grows with the number of dependencies. The caller must charge this cost to the
-  // current command's work limit (RunLifecycle::spend()).
+  // current command's work limit (RunLifecycle::charge_steps()).
   [[nodiscard]] uint64_t abort_task(Run& run, TaskNumber number, Verdict verdict,
                                     const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources and locks until its process has exited.

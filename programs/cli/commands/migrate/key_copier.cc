@@ -30,7 +30,7 @@ size_t size_of(const Strings& words) {
   return bytes;
 }
 
-// ---- reading -----------------------------------------------------------------------------------
+// ---- reading ------------------------------------------------------------------------------------
 
 // Runs HPEXPIRETIME commands on `source`. A server without that command has no hash field TTLs, so
 // the result is then a null reply for each command.
@@ -362,7 +362,7 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
   return Status::success();
 }
 
-// ---- comparing ---------------------------------------------------------------------------------
+// ---- comparing ----------------------------------------------------------------------------------
 
 // Computes hashes of each key's content, so that two copies can be compared. The result does not
 // depend on the page size, or on the order in which a set or hash returns its members.
@@ -504,7 +504,7 @@ Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {
   return libraries;
 }
 
-// ---- writing -----------------------------------------------------------------------------------
+// ---- writing ------------------------------------------------------------------------------------
 
 Status KeyWriter::add_command(const std::string& key, Strings command) {
   const size_t bytes = size_of(command);

@@ -33,7 +33,7 @@ using kv::name_of_database;
 
 namespace {
 
-// ---- import ------------------------------------------------------------------------------------
+// ---- import -------------------------------------------------------------------------------------
 
 // Passes commands on to a KeyWriter, and notes which keys exist in the source, and their sizes.
 class KeyRecordingSink final : public KeySink {
@@ -50,8 +50,8 @@ class KeyRecordingSink final : public KeySink {
     return writer_.add_command(key, std::move(command));
   }
 
-  std::map<std::string, size_t>
-      bytes_by_key;  // with the approximate size of a reply with all elements
+  // With the approximate size of a reply with all elements.
+  std::map<std::string, size_t> bytes_by_key;
   std::set<std::string> streams;
 
  private:
@@ -657,11 +657,11 @@ class RedisImport {
   std::bitset<kSlots> source_slots_;  // the hash slots that the source owns
   std::vector<Database> databases_;
   Failures library_failures_;
-  std::map<std::string, int64_t>
-      command_call_counts_;  // the last result of fetch_command_call_counts()
+  // The last result of fetch_command_call_counts().
+  std::map<std::string, int64_t> command_call_counts_;
 };
 
-// ---- export ------------------------------------------------------------------------------------
+// ---- export -------------------------------------------------------------------------------------
 
 class RespExportSink final : public KeySink {
  public:

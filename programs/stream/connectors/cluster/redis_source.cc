@@ -133,8 +133,8 @@ class RedisStreamSource final : public Source {
     stop_id_ = reader.bytes();
     starts_at_oldest_ = false;
     restored_skipped_count_ = reader.varint();
-    create_revision_ =
-        reader.remaining() > 0 ? reader.varint() : 0;  // early builds did not save it
+    // Early builds did not save it.
+    create_revision_ = reader.remaining() > 0 ? reader.varint() : 0;
     if (!reader.done()) {
       return Status(Code::kCorrupted, "the saved position in a stream is damaged");
     }
@@ -270,8 +270,8 @@ class RedisStreamSource final : public Source {
   uint64_t stop_count_ = UINT64_MAX;  // the value of entries_read_ at which the source ends
   std::string stop_id_ = "+";         // the id of the last entry before stop_count_
   bool starts_at_oldest_ = false;     // the first read() begins with the oldest entry
-  uint64_t page_size_ =
-      kernel::kBatchRowsMax;  // entries per request; lowered if they are too large
+  // Entries per request; lowered if they are too large.
+  uint64_t page_size_ = kernel::kBatchRowsMax;
   uint64_t lag_ = 0;
   uint64_t restored_skipped_count_ = 0;  // entries skipped before the restart
   std::chrono::steady_clock::time_point ready_at_;

@@ -277,8 +277,8 @@ class KafkaSink final : public Sink {
   size_t current_producer_ = 0;  // the index of the producer for records_
   // The next three fields are for an eager sink.
   bool has_opened_ = false;
-  TransactionalProducer* sealed_producer_ =
-      nullptr;                        // has the sealed rows, until they are committed
+  // Has the sealed rows, until they are committed.
+  TransactionalProducer* sealed_producer_ = nullptr;
   bool is_sealed_in_flight_ = false;  // some of these rows may not have reached the brokers
   std::future<Status> pending_commit_;
 };

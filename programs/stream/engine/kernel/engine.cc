@@ -1246,7 +1246,7 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
     list += duckdb::SQLIdentifier::ToString(column.name) + " " + column.type;
   }
   // If the script has a table of the same name, this temporary table shadows the script's table
-  // until forget() runs.
+  // until drop_table() runs.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
   const auto drop_table = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<PlanNode> nodes;

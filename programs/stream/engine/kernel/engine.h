@@ -36,13 +36,12 @@ struct ConnectorTable {
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
   Time retention = 0;      // option `keep`: how long a join retains a row; 0: forever
-  Time future_skew_max =
-      0;  // the option `future_skew_max`: how far a row may be ahead of the clock; 0: not set
+  // The option `ahead`: how far a row may be ahead of the clock; 0: not set.
+  Time future_skew_max = 0;
   uint64_t id = 0;  // catalogue id; needed because other schemas may have a table of the same name
   bool is_companion = false;  // receives the late rows or skipped lines of another table
-  Time rotation_period =
-      0;  // option `rotation_period`: how long a sink writes to one file; 0: no rotation
-  Time state_ttl = 0;  // option `state_ttl`: how long an idle key is retained; 0: forever
+  Time rotation_period = 0;   // option `rotate`: how long a sink writes to one file; 0: no rotation
+  Time state_ttl = 0;         // option `state_ttl`: how long an idle key is retained; 0: forever
 
   std::optional<Time> start_time;  // set if the option `start` is a timestamp
 
@@ -60,10 +59,10 @@ struct ConnectorTable {
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
   std::vector<ComputedColumn> computed_columns;
-  std::vector<std::string>
-      computed_inputs;  // the columns that the expressions in `computed_columns` use
-  std::vector<ColumnSpec>
-      metadata_columns;  // the message metadata that those expressions use, such as _key
+  // The columns that the expressions in `computed_columns` use.
+  std::vector<std::string> computed_inputs;
+  // The message metadata that those expressions use, such as _key.
+  std::vector<ColumnSpec> metadata_columns;
   // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
   // in `computed_columns`. Empty if there is none.
   std::string arrival_column;
@@ -76,7 +75,7 @@ struct ConnectorTable {
 // arrived after their window had closed.
 [[nodiscard]] inline std::string late_table(const std::string& table) { return table + "_late"; }
 // A table T with on_error = 'skip' has a companion table T_skipped, which receives the unparsable
-// input lines. T_skipped has the columns `location`, `line` and `error`.
+// input lines. T_skipped has the columns `place`, `line` and `error`.
 [[nodiscard]] inline std::string skipped_table(const std::string& table) {
   return table + "_skipped";
 }

@@ -162,14 +162,14 @@ struct PlanNode {
 };
 
 struct Plan {
-  std::vector<std::string>
-      nondeterministic_expressions;  // the non-deterministic expressions of the query
-  std::vector<PlanNode> nodes;       // in topological order; the last node produces the result
+  // The non-deterministic expressions of the query.
+  std::vector<std::string> nondeterministic_expressions;
+  std::vector<PlanNode> nodes;  // in topological order; the last node produces the result
   std::vector<ColumnSpec> columns;
   bool is_view = false;  // true for the plan of a materialized view that other queries read
-  std::string
-      not_streamable_reason;  // why the query cannot run incrementally, and how to rewrite it
-  FlinkQuery flink;           // only set after Engine::translate_for_flink()
+  // Why the query cannot run incrementally, and how to rewrite it.
+  std::string not_streamable_reason;
+  FlinkQuery flink;  // only set after Engine::translate_for_flink()
 
   [[nodiscard]] bool is_updating() const {
     return !columns.empty() && columns.back().is_retraction_flag;

@@ -353,8 +353,8 @@ class Planner {
   // subplans have equal signatures, and so are computed only once.
   std::map<std::string, size_t> node_by_signature_;
   std::map<const duckdb::LogicalOperator*, NodeOutput> outputs_;
-  std::vector<duckdb::LogicalOperator*>
-      ancestors_;  // the ancestors of the clause that is being planned
+  // The ancestors of the clause that is being planned.
+  std::vector<duckdb::LogicalOperator*> ancestors_;
   std::vector<NodeOutput*> final_query_inputs_;  // the inputs of the plan's last query node
 };
 

@@ -182,8 +182,8 @@ class GroupByState {
   bool needs_full_snapshot_ = true;  // no snapshot has been taken yet
   size_t snapshotted_rows_ = 0;      // total rows that snapshots have moved out of delta_
   mutable size_t saved_bytes_ = 0;   // last known size of saved_
-  std::shared_ptr<SavedGroups>
-      saved_;         // state up to the last snapshot; shared with pending snapshots
+  // State up to the last snapshot; shared with pending snapshots.
+  std::shared_ptr<SavedGroups> saved_;
   HashTables delta_;  // changes since the last snapshot
 };
 

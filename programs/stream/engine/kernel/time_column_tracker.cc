@@ -144,7 +144,7 @@ void is_finite_time(DataChunk& input, ExpressionState&, Vector& result) {
 
 // hop() divides time into slices as long as the slide (panes), and each pane belongs to several
 // windows. This lists the start times of the windows that contain a given pane. This function runs
-// only for ordinary tables. For streams, Planner::panes() replaces the call.
+// only for ordinary tables. For streams, Planner::plan_panes() replaces the call.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value pane = input.GetValue(0, row);

@@ -26,8 +26,8 @@ struct TimeColumn {
   Time size = 0;  // for kWindowBegin and kWindowEnd, the window's length; 0 for a session
   // Sliding windows overlap, so each row is first assigned to a single pane: a slice of time that
   // several windows share. While `slide` is less than `size`, the column identifies that pane.
-  // Planner::expand() copies each row into all its windows, after which the column identifies the
-  // window.
+  // Planner::expand_panes() copies each row into all its windows, after which the column identifies
+  // the window.
   Time slide = 0;
   // Identifies the window to which this column belongs, and is equal for its start and end columns.
   // A row has columns of several windows if a query applies a window to an already windowed result.
@@ -54,7 +54,7 @@ class TimeColumnTracker {
   // Classifies a column reference or a call of a window function. Throws if the window is not based
   // on a time column.
   [[nodiscard]] std::optional<TimeColumn> find(const duckdb::Expression& expression) const;
-  // Like of(), but returns nullopt unless the expression is a plain column reference.
+  // Like find(), but returns nullopt unless the expression is a plain column reference.
   [[nodiscard]] std::optional<TimeColumn> find_column_ref(
       const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;

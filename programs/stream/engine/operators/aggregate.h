@@ -68,14 +68,14 @@ class AggregateOperator final : public Operator {
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct ClosingWindow {
     Time begin = 0;
-    size_t next_partition =
-        0;  // the next of the GroupByState::kPartitionCount hash partitions to merge
+    // The next of the GroupByState::kPartitionCount hash partitions to merge.
+    size_t next_partition = 0;
     size_t partitions_per_step = kernel::GroupByState::kPartitionCount;
     int64_t max_value = std::numeric_limits<int64_t>::min();
     kernel::RowBuffer results;
     size_t newest_pane_groups = 0;  // size of the newest pane when partitioning began
-    std::future<Status> partitioning_done =
-        {};  // valid while the partitioning thread may use the panes
+    // Valid while the partitioning thread may use the panes.
+    std::future<Status> partitioning_done = {};
   };
 
   // A tumbling window that has closed but is not emitted yet, because a background thread is still

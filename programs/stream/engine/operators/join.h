@@ -88,8 +88,8 @@ class JoinOperator final : public Operator {
   const kernel::PlanNode& node_;
   const std::shared_ptr<kernel::WindowQuery> query_;
   const std::vector<kernel::WindowSpec> windows_;
-  std::vector<kernel::RowBuffer>
-      stored_;  // for each side, the stored rows that future rows may match
+  // For each side, the stored rows that future rows may match.
+  std::vector<kernel::RowBuffer> stored_;
   std::vector<kernel::RowBuffer> pending_;  // by side: rows that have not been joined yet
   std::vector<Time> evicted_until_ = {kernel::kBeginOfTime, kernel::kBeginOfTime};
   Time joined_until_ = kernel::kBeginOfTime;

@@ -68,8 +68,8 @@ class SessionOperator final : public Operator {
   // downstream after each end time.
   const bool is_ordered_;
   std::vector<kernel::RowBuffer> rows_;  // one element: the rows of open sessions
-  std::unordered_map<uint64_t, TimeRange>
-      earliest_sessions_;                     // the earliest open session of each key, by hash
+  // The earliest open session of each key, by hash.
+  std::unordered_map<uint64_t, TimeRange> earliest_sessions_;
   Time closed_until_ = kernel::kBeginOfTime;  // sessions that end before this time are closed
 };
 

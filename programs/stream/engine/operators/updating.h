@@ -47,8 +47,8 @@ class RunningTotalsOperator final : public MiniBatchOperator {
   [[nodiscard]] Status expire();
 
   kernel::GroupByState delta_;  // aggregates the rows that have arrived since the last round
-  std::vector<GroupBucket> groups_ =
-      std::vector<GroupBucket>(kernel::kBatchRowsMax);  // scratch space of merge_partial_states()
+  // Scratch space of merge_partial_states().
+  std::vector<GroupBucket> groups_ = std::vector<GroupBucket>(kernel::kBatchRowsMax);
   RowSampler sampler_;
 };
 

@@ -11,7 +11,7 @@ namespace {
 
 using FlinkRole = FlinkField::Role;
 
-// The table option `retention` says how long a join retains the table's rows. If only one table of
+// The table option `keep` says how long a join retains the table's rows. If only one table of
 // a join sets it, the other table gets this retention of 100 years, which stands for "forever".
 constexpr Time kFlinkInfiniteRetention = Time{36'500} * 86'400 * 1'000'000;
 
@@ -507,7 +507,7 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   context_->query.has_permanent_state = true;
 }
 
-// Converts the table option `retention`, which says how long a join retains the table's rows, into
+// Converts the table option `keep`, which says how long a join retains the table's rows, into
 // the bounds of an interval join. A row with event time t can match rows of the other table up to
 // event time t + keep. Returns nullopt if neither table sets the option.
 std::optional<FlinkRelation::IntervalJoinBounds> FlinkRelation::retention_bounds(

@@ -32,7 +32,7 @@ struct FlinkField {
   // this is the name of that column. Otherwise it is empty.
   std::string rowtime = {};
   Time offset = 0;
-  Time retention = 0;          // for an event time column: its table's option `retention`
+  Time retention = 0;          // for an event time column: its table's option `keep`
   bool is_comparable = false;  // already normalized by flink_comparable()
   // For a struct that was built from other fields: their names at that time.
   std::vector<std::string> members = {};
@@ -87,7 +87,7 @@ class FlinkRelation {
     std::vector<JoinKey> keys = {};
     std::optional<IntervalJoinBounds> interval = {};
     // True for a helper join that the user did not write. Such a join ignores the table option
-    // `retention`, which limits how long a join retains rows.
+    // `keep`, which limits how long a join retains rows.
     bool ignores_retention = false;
     // Returns the SQL for the join conditions besides the keys, given the fields of both sides.
     std::function<std::string(const FlinkFields&)> condition = {};

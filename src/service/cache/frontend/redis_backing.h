@@ -29,7 +29,7 @@ class RedisBacking final : public service::cache::BackingStore {
 
  private:
   // Returns the connection to the region's server. It is null only for an invalid address, which
-  // Regions::configure() does not accept.
+  // RegionCatalog::configure() does not accept.
   [[nodiscard]] RedisLink* connection_for(const service::cache::Region& region);
 
   const RedisLink::Environment environment_;
