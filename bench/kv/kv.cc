@@ -43,7 +43,7 @@ struct SessionLoadOptions {
 struct SessionResult {
   uint32_t per_second = 0;
   Histogram latency;       // latency in nanoseconds, from when the request was due
-  Histogram read_latency;  // like `seconds`, but only of reads
+  Histogram read_latency;  // like `latency`, but only of reads
 };
 
 // An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.

@@ -292,7 +292,7 @@ class Call {
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
   // To match Redis, a write should count the keys that it only reads, and no key should be counted
   // twice.
-  void set_lookups_to_count(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
+  void count_next_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Stores a string under the key, and replaces any existing value of any type. The string must not
   // be longer than limits::kValueBytesMax, or point into a stored value. An expiry time in the past
   // removes the key.

@@ -495,18 +495,18 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
       }
     }
   };
-  uint64_t demand = kIsQuery<V> ? 0 : 1;  // a query takes no items, so it reserves none
-  if constexpr (kHooksOf<V>.demand) {
-    demand = retained->verb->demand();
+  uint64_t items_max = kIsQuery<V> ? 0 : 1;  // a query takes no items, so it reserves none
+  if constexpr (kHooksOf<V>.items_max) {
+    items_max = retained->verb->items_max();
   }
-  bool only_takes = false;
-  if constexpr (kHooksOf<V>.only_takes) {
-    only_takes = retained->verb->only_takes() && retained->options.fence.none();
+  bool is_consume_only = false;
+  if constexpr (kHooksOf<V>.is_consume_only) {
+    is_consume_only = retained->verb->is_consume_only() && retained->options.fence.none();
   }
   return {.group = group,
           .subject = subject_of_wait(*retained->verb),
-          .demand = demand,
-          .only_takes = only_takes,
+          .items_max = items_max,
+          .is_consume_only = is_consume_only,
           .deadline = retained->options.wait_until,
           .attempt =
               [retained, on_attempt_answer, send](uint64_t id) {

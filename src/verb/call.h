@@ -8,10 +8,10 @@
 //   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
 //   on_empty()                Called after an attempt with an empty answer, to remove the parts of
 //                             the command that the next attempt must not repeat.
-//   only_takes()              True if the command has no effect while nothing is ready, so that a
+//   is_consume_only()         True if the command has no effect while nothing is ready, so that a
 //                             wait may begin without an attempt.
 //   is_at_most_once()         True if an attempt with an unknown outcome must end the wait.
-//   demand()                  The maximum number of items that a blocked command takes. Default: 1.
+//   items_max()               The maximum number of items that a blocked command takes. Default: 1.
 //   undo(answer)              Returns the command that gives back what a client did not receive,
 //                             because it had stopped waiting.
 //   subject()                 Names the object to wait on; passed to the machine's ready_count().
@@ -20,7 +20,7 @@
 //   epoch()                   The version of the routing settings that the command expects.
 //
 // To choose the group for a verb, the name of the first object that it acts on is hashed like a
-// key. If the machine has a function home_of(verb), the result of that function is hashed instead.
+// key. If the machine has a function home_of(verb), its result is hashed instead.
 #pragma once
 
 #include "base/caller.h"

@@ -23,9 +23,9 @@ constexpr Hooks defined_hooks() {
   hooks.merge = requires(const V& verb, std::vector<typename V::Answer> all) { verb.merge(all); };
   hooks.is_empty = requires(typename V::Answer answer) { V::is_empty(answer); };
   hooks.subject = requires(const V& verb) { verb.subject(); };
-  hooks.demand = requires(const V& verb) { verb.demand(); };
+  hooks.items_max = requires(const V& verb) { verb.items_max(); };
   hooks.on_empty = requires(V verb) { verb.on_empty(); };
-  hooks.only_takes = requires(const V& verb) { verb.only_takes(); };
+  hooks.is_consume_only = requires(const V& verb) { verb.is_consume_only(); };
   hooks.is_at_most_once = requires(const V& verb) { verb.is_at_most_once(); };
   hooks.undo = requires(const V& verb, typename V::Answer answer) { verb.undo(answer); };
   hooks.epoch = requires(const V& verb) { verb.epoch(); };

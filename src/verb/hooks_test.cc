@@ -8,20 +8,20 @@
 namespace quorate::verb {
 namespace {
 
-struct ListsDemand {
-  static constexpr Verb kVerb = {.name = "take", .text = {}, .hooks = {.demand = true}};
+struct ListsHook {
+  static constexpr Verb kVerb = {.name = "take", .text = {}, .hooks = {.items_max = true}};
 };
-struct CorrectDemand : ListsDemand {
-  uint64_t demand() const { return 2; }
+struct CorrectHook : ListsHook {
+  uint64_t items_max() const { return 2; }
 };
-struct MisspelledDemand : ListsDemand {
-  uint64_t demands() const { return 2; }
+struct MisspelledHook : ListsHook {
+  uint64_t item_max() const { return 2; }
 };
-struct NonConstDemand : ListsDemand {
-  uint64_t demand() { return 2; }
+struct NonConstHook : ListsHook {
+  uint64_t items_max() { return 2; }
 };
-struct UnlistedDemand {
-  uint64_t demand() const { return 2; }
+struct UnlistedHook {
+  uint64_t items_max() const { return 2; }
 };
 
 // Every Api takes a verb as Validated<V>.
@@ -31,10 +31,10 @@ constexpr bool kCanBeCalled = requires {
 };
 
 TEST(Hooks, a_verb_compiles_only_if_it_defines_exactly_the_hooks_that_it_lists) {
-  static_assert(kCanBeCalled<CorrectDemand> && kHooksOf<CorrectDemand>.demand);
-  static_assert(!kCanBeCalled<MisspelledDemand>);
-  static_assert(!kCanBeCalled<NonConstDemand>);
-  static_assert(!kCanBeCalled<UnlistedDemand>);
+  static_assert(kCanBeCalled<CorrectHook> && kHooksOf<CorrectHook>.items_max);
+  static_assert(!kCanBeCalled<MisspelledHook>);
+  static_assert(!kCanBeCalled<NonConstHook>);
+  static_assert(!kCanBeCalled<UnlistedHook>);
 }
 
 }  // namespace

@@ -115,9 +115,9 @@ struct Hooks {
   bool merge = false;
   bool is_empty = false;
   bool subject = false;
-  bool demand = false;
+  bool items_max = false;
   bool on_empty = false;
-  bool only_takes = false;
+  bool is_consume_only = false;
   bool is_at_most_once = false;
   bool undo = false;
   bool epoch = false;

@@ -78,7 +78,7 @@ uint64_t Waiters::add(Wait wait) {
 // An attempt is a replicated write. If this replica lacks the entry that has made an item ready,
 // applying that entry wakes the client. A replica that is far behind would delay it, though.
 bool Waiters::is_attempt_useless(const Wait& wait) const {
-  if (!wait.only_takes || wait.deadline == Instant()) {
+  if (!wait.is_consume_only || wait.deadline == Instant()) {
     return false;
   }
   const LocalReadView view = proposer_.read_local(
@@ -184,7 +184,7 @@ void Waiters::attempt(uint64_t id) {
   ++group.attempts_in_flight;
   WaitQueue& wait_queue = group.queues[blocked->wait.subject];
   wait_queue.idle.erase(id);
-  wait_queue.reserved += blocked->wait.demand;
+  wait_queue.reserved += blocked->wait.items_max;
   blocked->is_attempt_in_flight = true;
   if (blocked->alternatives != nullptr) {
     blocked->alternatives->is_attempt_in_flight = true;
@@ -202,7 +202,7 @@ void Waiters::attempt(uint64_t id) {
 void Waiters::release_reservation(BlockedClient& blocked) {
   Group& group = groups_[blocked.wait.group];
   --group.attempts_in_flight;
-  group.queues[blocked.wait.subject].reserved -= blocked.wait.demand;
+  group.queues[blocked.wait.subject].reserved -= blocked.wait.items_max;
   blocked.is_attempt_in_flight = false;
   if (blocked.alternatives != nullptr) {
     blocked.alternatives->is_attempt_in_flight = false;
@@ -436,7 +436,7 @@ void Waiters::retry_waiters(GroupId group, const std::string& subject, uint64_t 
     // pause: retrying at once would spin, and another log entry may never come.
     if (blocked.last_empty_index < index || !blocked.is_repeat_attempt) {
       chosen.push_back(id);
-      reserved += blocked.wait.demand;
+      reserved += blocked.wait.items_max;
     } else if (!blocked.has_failed) {
       // The immediate retry found no items either. Set has_failed to retry after a pause.
       blocked.has_failed = has_paused = true;

@@ -39,9 +39,9 @@ class Waiters final : public Polled, private AppliedListener {
   struct Wait {
     GroupId group = {};
     std::string subject = {};
-    uint64_t demand = 1;      // the number of ready items that an attempt may take
-    bool only_takes = false;  // an attempt has no effect while nothing is ready
-    Instant deadline = {};    // the deadline; zero means one attempt and no waiting
+    uint64_t items_max = 1;        // the number of ready items that an attempt may take
+    bool is_consume_only = false;  // an attempt has no effect while nothing is ready
+    Instant deadline = {};         // the deadline; zero means one attempt and no waiting
     // Sends the client's command or query once. The handler of the response must call end_attempt()
     // with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
@@ -122,7 +122,7 @@ class Waiters final : public Polled, private AppliedListener {
   // The waits for one subject, such as one queue.
   struct WaitQueue {
     std::set<uint64_t> idle = {};  // waits without an attempt in flight, the oldest first
-    uint64_t reserved = 0;         // the total demand of the attempts in flight
+    uint64_t reserved = 0;         // the sum of items_max over the attempts in flight
   };
   struct Group {
     std::map<std::string, WaitQueue, std::less<>> queues = {};

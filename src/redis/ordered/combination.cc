@@ -92,7 +92,7 @@ SetOperation::SetOperation(Call& call, Kind kind) : call_(call), kind_(kind) {
   for (const std::string_view key :
        call.arguments.subspan(keys_at, static_cast<size_t>(key_count))) {
     call.charge_memory(kBytesPerInput);
-    call.set_lookups_to_count(1);
+    call.count_next_lookups(1);
     const Type type = call.find(key).type == Type::kSet ? Type::kSet : Type::kSortedSet;
     Collection& collection = collections_.emplace_back(call, key, type);
     sources_.push_back({collection.rows(kMemberTag), collection.count});

@@ -560,7 +560,7 @@ void XclaimCommand::write(const std::vector<EntryId>& ids, bool with_fields) con
 }  // namespace
 
 void xread(Call& call) {
-  call.set_lookups_to_count();  // also for XREADGROUP, which is a write
+  call.count_next_lookups();  // also for XREADGROUP, which is a write
   XreadCommand(call).run();
 }
 
@@ -587,7 +587,7 @@ uint8_t xreadgroup_level(Arguments arguments) {
 }
 
 void xack(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   uint64_t count = 0;
@@ -638,7 +638,7 @@ void xpending(Call& call) {
 }
 
 void xclaim(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   XclaimCommand claim{call};
   require_key_and_group(claim.group, call[1], call[2]);
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
@@ -664,7 +664,7 @@ void xclaim(Call& call) {
 }
 
 void xautoclaim(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   constexpr uint64_t kVisitsPerEntry = 10;
   constexpr char kInvalidCountError[] = "ERR COUNT must be > 0";
   const int64_t idle_millis_min =

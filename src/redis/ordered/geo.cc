@@ -323,7 +323,7 @@ void geostore(Call& call) {
 
 template <GeoSearch::Syntax kSyntax>
 void geosearch(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   GeoSearch(call, kSyntax).run();
 }
 

@@ -253,7 +253,7 @@ void select_range(Call& call, RangeOptions options) {
   const size_t key_at = stores_result ? 2 : 1;
   options.read(call, key_at + 3);
   const SortedSetRange range(call, key_at + 1, *options.range_kind, *options.from);
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   const SortedSet set(call, call[key_at]);
   ElementRange span = range.span_in(set);
   if (options.range_kind != RangeKind::kRank) {

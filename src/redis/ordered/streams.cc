@@ -387,7 +387,7 @@ void xdelex(Call& call) {
 }
 
 void xackdel(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   Stream stream(call, call[1]);
   const ConsumerGroup group(stream, call[2]);
   delete_entries(call, stream, read_deletion_arguments(call, 3), &group);

@@ -201,7 +201,7 @@ uint8_t level_of_bitop(Arguments arguments) {
 constexpr auto kAndNot = [](auto kept, auto cleared) { return kept & ~cleared; };
 
 std::string_view source_bits(Call& call, std::string_view key) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   return call.find_string(key).value;
 }
 
@@ -415,7 +415,7 @@ void bitfield(Call& call) {
   }
   Call::require(written_bytes == 0 || call.command.may_change_state(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
-  call.set_lookups_to_count(written_bytes == 0 ? 1 : 0);
+  call.count_next_lookups(written_bytes == 0 ? 1 : 0);
   const KeyEntry key = call.peek_string(call[1]);
   const bool grows = written_bytes > key.value.size();
   Call::require_string_size(written_bytes);

@@ -363,7 +363,7 @@ void pfadd(Call& call) {
 HyperLogLog merge_all(Call& call) {
   HyperLogLog sketch;
   for (const std::string_view name : call.arguments.subspan(1)) {
-    call.set_lookups_to_count(1);
+    call.count_next_lookups(1);
     sketch.merge(call, find_sketch(call, name));
   }
   return sketch;

@@ -119,7 +119,7 @@ void copy_key(Call& call) {
     }
   }
   Call::require(target.db != call.context.db || call[1] != call[2], kSameKeyError);
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   const bool should_copy = call.find(call[1]).found && (replaces || !call.find(target).found);
   if (should_copy) {
     call.copy(call.db_key(call[1]), target);
@@ -166,7 +166,7 @@ std::string_view encoding_of(Call& call, std::string_view name, const KeyEntry& 
 }
 
 void object_encoding(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   const KeyEntry key = call.peek(call.db_key(call[2]), true);
   if (key.found) {
     call.reply.bulk(encoding_of(call, call[2], key));
@@ -218,7 +218,7 @@ void memory_usage(Call& call) {
   for (size_t at = 3; at < call.size(); at += 2) {
     Call::require(call.is_keyword(at, "samples") && call.integer(at + 1) >= 0, kSyntaxError);
   }
-  call.set_lookups_to_count(0);
+  call.count_next_lookups(0);
   const KeyEntry key = call.find(call[2]);
   if (!key.found) {
     return call.reply.null();
@@ -238,7 +238,7 @@ void list_subcommands(Call& call) {
 // the key.
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, DbIndex db, std::string_view first, const VisitKey& visit) {
-  call.set_lookups_to_count(0);
+  call.count_next_lookups(0);
   const StoreView& view = call.context.view;
   if (view.key_count(db) == 0) {
     return true;  // the table may still have millions of flushed keys

@@ -208,13 +208,13 @@ template <Combine kCombine>
 void store_combined(Call& call) {
   Set result(call, call[1], Set::kReplace);
   MemberLoader loader(result);
-  call.set_lookups_to_count();
+  call.count_next_lookups();
   kCombine(call, call.arguments.subspan(2), [&](std::string_view row) {
     loader.add(member_of(row), {});
     return true;
   });
   loader.flush();
-  call.set_lookups_to_count(0);  // an empty result looks up the destination to delete it
+  call.count_next_lookups(0);  // an empty result looks up the destination to delete it
   save_result(call, result, KeyspaceEventClass::kSet, call.command.name);
 }
 
@@ -299,8 +299,7 @@ void spop(Call& call) {
   constexpr uint64_t kFramingBytesMax = 12;
   if (has_count && count == source.count &&
       source.bytes() + count * kFramingBytesMax <= ReplyBudget::kWriteReplyBytesMax) {
-    call.set_lookups_to_count(count > 0 ? 1
-                                        : 0);  // Redis counts a hit only if it pops the whole set
+    call.count_next_lookups(count > 0 ? 1 : 0);  // Redis counts a hit only if it pops the whole set
     write_set(call, intersect, call.arguments.subspan(1, 1));
     source.count = 0;  // removes the key and its rows
   } else if (has_count) {

@@ -99,7 +99,7 @@ class SortCommand {
 
   // Loads the elements in their natural order, and returns the key's type.
   Type load() {
-    call_.set_lookups_to_count(1);
+    call_.count_next_lookups(1);
     const KeyEntry key = call_.find(call_[1]);
     const Type type = key.found ? key.type : Type::kList;
     Call::require(type == Type::kList || type == Type::kSet || type == Type::kSortedSet,
@@ -143,7 +143,7 @@ class SortCommand {
     const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
     std::string name(has_field ? pattern.substr(0, arrow) : pattern);
     name.replace(star, 1, charge_and_return(element));
-    call_.set_lookups_to_count(1);
+    call_.count_next_lookups(1);
     const KeyEntry key = call_.find(call_.db_key(name), true);
     if (!key.found || key.type != (has_field ? Type::kHash : Type::kString)) {
       return std::nullopt;

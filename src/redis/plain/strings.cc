@@ -162,7 +162,7 @@ void set(Call& call) {
   const SetOptions options = parse_set_options(call, SetSyntax::kSet, 3);
   const Stamp expires = options.expiry(call);
   const bool has_value_condition = options.condition != nullptr;
-  call.set_lookups_to_count(options.returns_old_value ? 1 : 0);
+  call.count_next_lookups(options.returns_old_value ? 1 : 0);
   const KeyEntry old =
       call.find(call.db_key(call[1]), options.returns_old_value || has_value_condition);
   Call::require(!options.returns_old_value || old.type == Type::kString, kWrongType);
@@ -210,7 +210,7 @@ void delex(Call& call) {
   if (call.size() != 4) {
     Call::fail(wrong_arity_error(call.command.name));
   }
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   const KeyEntry key = call.peek(call.db_key(call[1]), true);
   if (!key.found) {
     return call.reply.integer(0);
@@ -238,19 +238,19 @@ void setex(Call& call) {
 }
 
 void getset(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   get(call);
   set_string(call, call[1], call[2]);
 }
 
 void getdel(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   get(call);
   delete_key(call, call[1]);
 }
 
 void getex(Call& call) {
-  call.set_lookups_to_count(1);
+  call.count_next_lookups(1);
   const SetOptions options = parse_set_options(call, SetSyntax::kGetex, 2);
   const KeyEntry key = call.find_string(call[1]);
   write_value(call.reply, value_of(key));

@@ -32,7 +32,7 @@ constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
 // A chain has about this many files, so that the removal of one leaves most of its lines.
 constexpr uint64_t kFilesPerChain = 8;
 constexpr uint64_t kAuditFileBytesMax = 64 * 1024 * 1024;
-// Denials get 1/kDenialParts of the size limit.
+// Denials get 1/kDenialShareDivisor of the size limit.
 constexpr uint64_t kDenialShareDivisor = 4;
 constexpr std::string_view kRotatedFileSuffix = ".log";
 

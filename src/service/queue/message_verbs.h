@@ -222,9 +222,9 @@ struct Consume {
       .reply_field = "messages",
       .hooks = {.is_empty = true,
                 .subject = true,
-                .demand = true,
+                .items_max = true,
                 .on_empty = true,
-                .only_takes = true,
+                .is_consume_only = true,
                 .is_at_most_once = true,
                 .undo = true}};
   static constexpr Rule kLimit = {.min = 1,
@@ -251,13 +251,13 @@ struct Consume {
     io("ack", self.ack, kAck);
     io("removes", self.auto_ack, kInternal);
   }
-  [[nodiscard]] uint64_t demand() const { return limit; }
+  [[nodiscard]] uint64_t items_max() const { return limit; }
   [[nodiscard]] std::string subject() const { return consumer_wait_key(queue, 1); }
   [[nodiscard]] static bool is_empty(const ConsumeResult& answer) {
     return answer.messages.empty() && answer.stale_receipts.empty();
   }
   void on_empty() { ack.clear(); }
-  [[nodiscard]] bool only_takes() const { return ack.empty(); }
+  [[nodiscard]] bool is_consume_only() const { return ack.empty(); }
   [[nodiscard]] bool is_at_most_once() const { return auto_ack; }
   [[nodiscard]] inline Nack undo(const ConsumeResult& answer) const;
   bool operator==(const Consume&) const = default;

@@ -178,7 +178,7 @@ struct LeaseTasks {
       .rights = kWorkerRights,
       .http = "POST /v1/workers/{worker...}/take",
       .reply_field = "tasks",
-      .hooks = {.is_empty = true, .subject = true, .demand = true, .undo = true}};
+      .hooks = {.is_empty = true, .subject = true, .items_max = true, .undo = true}};
   static constexpr Rule kRequestNumber = {
       .text =
           "Sequence number, which must increase with each request. A "
@@ -215,7 +215,7 @@ struct LeaseTasks {
   // Blocked LeaseTasks calls are woken per worker, not per pool, because a task that fits one
   // worker may not fit another.
   [[nodiscard]] std::string subject() const { return make_wait_key(kAwaitTasks, pool, worker); }
-  [[nodiscard]] uint64_t demand() const { return limit; }
+  [[nodiscard]] uint64_t items_max() const { return limit; }
   [[nodiscard]] static bool is_empty(const LeaseResult& answer) {
     return answer.tasks.empty() && answer.last_lease_sequence.none();
   }
