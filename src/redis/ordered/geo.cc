@@ -128,7 +128,7 @@ class GeoSearch {
   const size_t key_at_ = syntax_ == kGeosearchOptions && may_store_ ? 2 : 1;
   const SortedSet set_{call_, call_[key_at_]};
   GeoArea area_;
-  // Whether the center was given as coordinates or as a member.
+  // The center is given as coordinates or as a member.
   std::optional<Syntax> center_syntax_;
   bool has_size_ = false;
   bool with_distance_ = false;
