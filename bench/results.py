@@ -24,6 +24,7 @@ BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
+HEADLINE = re.compile(r"(?<=\*\*Fast:\*\* \[).*?(?= times\])")
 VALKEY = f"Valkey {peers.VERSIONS['valkey']} with two replicas"
 # The rows that the README shows, by their names in the benches.
 VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
@@ -199,7 +200,9 @@ def draw_plot(results):
 
 
 def readme_of(results):
-    return TABLE.sub(lambda _: table_of(results), README.read_text())
+    medians = [statistics.median(ratios(row)) for row in results["valkey"]["rows"]]
+    text = HEADLINE.sub(f"{rounded(min(medians))} to {rounded(max(medians))}", README.read_text())
+    return TABLE.sub(lambda _: table_of(results), text)
 
 
 def main():
