@@ -70,6 +70,9 @@ def test_the_debian_package_contains_a_working_server_and_its_units(packages, tm
                  "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
                  "usr/share/bash-completion/completions/quorate"):
         assert (tmp_path / name).stat().st_size > 0, name
+    documents = tmp_path / "usr/share/doc/quorate"
+    linked = re.findall(r"\]\(([\w./-]+\.md)", (documents / "README.md").read_text())
+    assert linked and [page for page in linked if not (documents / page).exists()] == []
 
 
 @pytest.mark.soak
