@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 #include <sys/types.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <boost/asio/io_context.hpp>
@@ -342,7 +343,14 @@ TEST(Probe, the_usage_of_this_process_is_plausible) {
   const ProcessUsage usage = process_usage();
   EXPECT_GT(usage.pid, 0);
   EXPECT_GT(usage.resident_bytes, 1024u * 1024u);
-  EXPECT_GE(usage.descriptors, 3u);
+}
+
+TEST(Probe, each_open_descriptor_is_counted) {
+  const uint64_t before = open_descriptors();
+  const int descriptor = ::dup(STDERR_FILENO);
+  EXPECT_EQ(open_descriptors(), before + 1);
+  ::close(descriptor);
+  EXPECT_EQ(open_descriptors(), before);
 }
 
 TEST(Probe, measured_sync_latency_percentiles_are_positive_and_ordered) {

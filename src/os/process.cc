@@ -157,19 +157,6 @@ uint64_t resident_bytes() {
   return uint64_t{resident} * static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
 }
 
-uint64_t open_descriptors() {
-  DIR* directory = ::opendir("/proc/self/fd");
-  if (directory == nullptr) {
-    return 0;
-  }
-  uint64_t count = 0;
-  while (::readdir(directory) != nullptr) {
-    ++count;
-  }
-  ::closedir(directory);
-  return count - std::min<uint64_t>(count, 3);  // ".", ".." and the directory itself
-}
-
 Duration duration_of(const timeval& time) {
   return Duration::seconds(time.tv_sec) + Duration::micros(time.tv_usec);
 }
@@ -215,11 +202,28 @@ uint64_t descriptor_limit() {
   return ::getrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : RLIM_INFINITY;
 }
 
+uint64_t open_descriptors() {
+  // Since Linux 6.2, the size of this directory is the number of its entries. Before, it is zero.
+  if (struct stat status{}; ::stat("/proc/self/fd", &status) == 0 && status.st_size > 0) {
+    return static_cast<uint64_t>(status.st_size);
+  }
+  DIR* directory = ::opendir("/proc/self/fd");
+  if (directory == nullptr) {
+    return 0;
+  }
+  uint64_t count = 0;
+  while (::readdir(directory) != nullptr) {
+    ++count;
+  }
+  ::closedir(directory);
+  return count - std::min<uint64_t>(count, 3);  // ".", ".." and the directory itself
+}
+
 ProcessUsage process_usage() {
   rusage usage{};
   ::getrusage(RUSAGE_SELF, &usage);
   return ProcessUsage{::getpid(), resident_bytes(), duration_of(usage.ru_utime),
-                      duration_of(usage.ru_stime), open_descriptors()};
+                      duration_of(usage.ru_stime)};
 }
 
 }  // namespace quorate::os

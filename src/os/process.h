@@ -27,6 +27,9 @@ void start_background_purging();
 void raise_descriptor_limit();
 // Returns the soft limit on file descriptors.
 [[nodiscard]] uint64_t descriptor_limit();
+// Returns the number of open file descriptors, or zero if it cannot be read. Do not call this from
+// a timer: before Linux 6.2, it takes several milliseconds for 10,000 descriptors.
+[[nodiscard]] uint64_t open_descriptors();
 
 // A file that is mapped into memory. Stores to it need no system call, and survive the death of the
 // process.
@@ -74,7 +77,6 @@ struct ProcessUsage {
   uint64_t resident_bytes = 0;
   Duration user_time;  // CPU time
   Duration system_time;
-  uint64_t descriptors = 0;
 };
 
 struct DiskSpace {

@@ -809,7 +809,7 @@ void collect_process(Metrics& metrics) {
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
       .set(static_cast<int64_t>(usage.resident_bytes));
   metrics.gauge("quorate_process_descriptors", "Open descriptors.")
-      .set(static_cast<int64_t>(usage.descriptors));
+      .set(static_cast<int64_t>(os::open_descriptors()));
   set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
               static_cast<uint64_t>((usage.user_time + usage.system_time).micros()));
 }
