@@ -7,6 +7,7 @@ and in a pipeline. The run fails if the replies differ, or if a ratio is above i
 import argparse
 import collections
 import math
+import os
 import pathlib
 import re
 import socket
@@ -40,7 +41,8 @@ LISTED = {
 FOLLOWER_RATIO_MAX = 5
 # At most ten commands may exceed FOLLOWER_RATIO_MAX, each for a known cause.
 SLOW_AT_A_FOLLOWER = {
-    **dict.fromkeys(["DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WATCH"],
+    **dict.fromkeys(["CLIENT TRACKING", "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "SCRIPT LOAD",
+                     "WATCH"],
                     "it is not batched, so each one in a pipeline needs its own round trip"),
     **dict.fromkeys(["PUBLISH", "SPUBLISH"], "the channel has no subscriber, so the leader skips "
                                              "the write that a follower always asks for"),
@@ -239,14 +241,24 @@ class Values:
         return statistics.median(times)
 
     def measure_latency(self, case, follower, depth):
-        """Returns the ratio and both times. A ratio above the limit is measured again."""
+        """Returns the ratio and both times. A ratio above the limit is measured again after a
+        pause."""
         for count in ROUNDS, OUTLIER_ROUNDS:
             rounds = [[self.latency_round(case, node, depth) for node in (follower, *self.servers)]
                       for _ in range(count)]
             median = statistics.median_low((one / other, one, other) for one, other in rounds)
             if median[0] <= FOLLOWER_RATIO_MAX:
                 break
+            time.sleep(0.1)
         return median
+
+
+def move_to_one_core(nodes):
+    """Moves this process and the nodes' event loops. Waking another core can take longer than a
+    read, so otherwise a ratio of latencies would depend on where the scheduler has put them."""
+    core = min(os.sched_getaffinity(0))
+    for pid in 0, *(node.process.pid for node in nodes):
+        os.sched_setaffinity(pid, {core})
 
 
 def measure_at_follower(leader, commands):
@@ -391,6 +403,7 @@ def main():
         if options.part != "follower":
             rows = sorted(measure([ours, Server(theirs)], commands), key=lambda row: -row.ratio)
         if options.part != "valkey":
+            move_to_one_core(cluster.running())
             latencies = sorted(measure_at_follower(ours, commands), key=lambda row: -row.ratio)
         if options.part != "valkey" and "SUBSCRIBE" in commands:
             compare_subscribe_with_set(ours)
