@@ -271,8 +271,7 @@ E = {
         Row("exactly once, a consumer like E's", "flink_exactly_once_uncommitted_p{}"),
         Row("exactly once, only committed rows", "flink_exactly_once_committed_p{}")]),
     "e-rate": Table("records", named("{}", "simple", "stateful", "chained"), [
-        Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER,
-            "measured while the Kafka source still paused on a backlog"),
+        Row("a second", "kafka_{}_rate", (45_000, 30_000, 100_000), HIGHER, CORES),
         Row("per processor second", "kafka_{}_per_cpu", (50_000, 50_000, 50_000), HIGHER,
             "Python handles each record, and the time includes the start")]),
     "e-failures": Table("seconds", ONE, [
