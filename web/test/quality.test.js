@@ -46,9 +46,15 @@ const views = {
   '/ui/access': '.card',
 }
 
-async function logIn(page, token) {
+async function submitToken(page, token) {
   await page.getByLabel('Token').last().fill(token)
   await page.getByRole('button', { name: 'Log in' }).click()
+}
+
+async function logIn(page, token) {
+  await submitToken(page, token)
+  // The page stores the token once the node has accepted it. An earlier navigation would lose it.
+  await page.locator('main.login').waitFor({ state: 'detached' })
 }
 
 test('all files together have at most 250 KB, compressed', (context) => {
@@ -107,7 +113,6 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   for (const [way, options] of ways.entries()) {
     const page = await openPage(browser, node.url, options)
     await logIn(page, root)
-    await page.getByRole('button', { name: 'Log in' }).waitFor({ state: 'detached' })
     for (const [view, content] of Object.entries(views).filter((_, at) => isSoak || at % ways.length === way)) {
       await page.goto(node.url + view)
       await page.locator('.sentence').waitFor()
@@ -130,7 +135,7 @@ test('the console shows nothing without a token, and only permitted data with on
   await node.ask('/v1/kv/a', { method: 'PUT', body: '{"b":1}' })
   const { token } = await node.ask('/access/tokens', { json: { name: 'reader', grants: [{ service: 'kv', prefix: 'a', rights: ['read'] }] } })
   const page = await openPage(browser, `${node.url}/ui/keys?key=a`)
-  await logIn(page, 'qt_wrong_token')
+  await submitToken(page, 'qt_wrong_token')
   await page.getByRole('alert').waitFor()
   await logIn(page, token)
   const panel = page.getByRole('region', { name: 'a' })
