@@ -125,14 +125,15 @@ endfunction()
 
 # Sets `out` to HOT, WARM or COLD.
 function(quorate_optimization_of out layer)
-  set(${out} HOT)
-  foreach(level IN ITEMS WARM COLD)
-    get_property(has_level GLOBAL PROPERTY ${layer}:${level})
-    if(has_level)
-      set(${out} ${level})
-    endif()
-  endforeach()
-  return(PROPAGATE ${out})
+  get_property(is_warm GLOBAL PROPERTY ${layer}:WARM)
+  get_property(is_cold GLOBAL PROPERTY ${layer}:COLD)
+  if(is_cold)
+    set(${out} COLD PARENT_SCOPE)
+  elseif(is_warm)
+    set(${out} WARM PARENT_SCOPE)
+  else()
+    set(${out} HOT PARENT_SCOPE)
+  endif()
 endfunction()
 
 # With QUORATE_JOIN, the sources of a folder are compiled as one (a unity build): the compiler then
