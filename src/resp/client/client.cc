@@ -99,6 +99,13 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   login_.refresh_keyspace();
+  // The commands in flight and those of an open transaction were routed for the dropped keyspace.
+  if (login_.is_keyspace_recreated() && !transaction_.is_open()) {
+    if (!may_begin(ConcurrencyClass::kExclusive)) {
+      return AcceptResult::kDeferred;
+    }
+    login_.use_recreated_keyspace();
+  }
   if (transaction_.is_open() && (spec.flags & kNotQueued) == 0) {
     queue_in_transaction(*entry, arguments);
     return AcceptResult::kAccepted;

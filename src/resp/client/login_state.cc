@@ -33,6 +33,7 @@ void LoginState::reset() {
   has_home_keyspace_ = false;
   keyspace_name_.clear();
   keyspace_ = {};
+  recreated_keyspace_.reset();
   db_ = 0;
   is_keyspace_dropped_ = false;
 }
@@ -198,6 +199,7 @@ void LoginState::use_keyspace(const std::string& keyspace, Done done) {
                  done = std::move(done)](const Status& status, kv::KeyspaceId found) mutable {
         if (status.ok()) {
           keyspace_ = kv::parent_keyspace(found);
+          recreated_keyspace_.reset();
           db_ = kv::db_of(found);
           keyspace_name_ = keyspace_.none() ? "" : kv::parent_name(keyspace);
           is_keyspace_dropped_ = false;
@@ -205,6 +207,11 @@ void LoginState::use_keyspace(const std::string& keyspace, Done done) {
         }
         done(status);
       });
+}
+
+void LoginState::use_recreated_keyspace() {
+  ASSERT(connection_.in_flight() == 0);
+  keyspace_ = std::exchange(recreated_keyspace_, std::nullopt).value();
 }
 
 std::string LoginState::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
@@ -226,8 +233,8 @@ void LoginState::maybe_resolve_keyspace() {
                                               connection_ref = connection_.shared_from_this()](
                                                  const Status& status, kv::KeyspaceId found) {
     if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
-      if (status.ok()) {
-        keyspace_ = found;
+      if (status.ok() && found != keyspace_) {
+        recreated_keyspace_ = found;
       }
       is_keyspace_dropped_ = status.code() == Code::kNotFound;
     }

@@ -11,9 +11,11 @@
 //                      the Authenticator has answered
 //
 // The keyspace's id is looked up by name again once a second, because dropping and recreating a
-// keyspace changes its id.
+// keyspace changes its id. The new keyspace may have other partitions, so the id must not change
+// between the routing of a command and its last attempt.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -80,6 +82,10 @@ class LoginState {
       maybe_resolve_keyspace();
     }
   }
+  // True if refresh_keyspace() has found a new id, which use_recreated_keyspace() puts into effect.
+  [[nodiscard]] bool is_keyspace_recreated() const { return recreated_keyspace_.has_value(); }
+  // REQUIRES: the connection has no command in flight.
+  void use_recreated_keyspace();
   void select(redis::DbIndex db) { db_ = db; }
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] redis::DbIndex db() const { return db_; }
@@ -116,6 +122,7 @@ class LoginState {
 
   std::string keyspace_name_;  // empty for the default keyspace
   kv::KeyspaceId keyspace_;
+  std::optional<kv::KeyspaceId> recreated_keyspace_;
   redis::DbIndex db_ = 0;
   bool is_keyspace_dropped_ = false;
   Instant keyspace_resolved_at_;
