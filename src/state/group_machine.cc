@@ -418,6 +418,11 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   return Status::success();
 }
 
+Stamp GroupMachine::take_observed_expiry(ServiceId service) const {
+  const AnyMachine* const machine = this->service(service);
+  return machine == nullptr ? Stamp() : machine->take_observed_expiry();
+}
+
 bool GroupMachine::is_routing_current(const RoutingHeader& routing) const {
   if (routing.none()) {
     return true;

@@ -148,6 +148,7 @@ class GroupMachine {
                              std::vector<std::string>& out) const;
   [[nodiscard]] bool has_lease(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
+  [[nodiscard]] Stamp take_observed_expiry(ServiceId service) const;
 
   // Returns a reader for a snapshot of the current state. Commands may be applied while the
   // snapshot is read. Only one reader may exist at a time. Destroy the reader before you destroy

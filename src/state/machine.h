@@ -175,7 +175,8 @@ class HeartbeatView {
 // execution, such as a running script. The answer is ok, or not_found if nothing is running.
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // The special query that WAIT sends, followed by a log index as a varint. The leader answers with
-// the status ok, and then the number of followers that have persisted that entry as a varint.
+// the status ok, the number of followers that have persisted that entry as a varint, and a boolean
+// that says whether it has persisted the entry itself. Release 0.2.0 omits the boolean.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
@@ -234,6 +235,10 @@ class AnyMachine {
   // Runs a read-only query and appends its encoded answer. `now` is the time against which TTLs are
   // checked: the timestamp of the group's newest entry, or the leader's wall time if that is later.
   virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
+  // Returns the latest expiry time of a key that a lookup has found expired since the last call.
+  // Such a result is final only once the log has reached that time. Until then, an entry with an
+  // earlier timestamp can still extend the TTL, and the key would come back.
+  [[nodiscard]] virtual Stamp take_observed_expiry() const { return {}; }
   // Returns the earliest deadline in the state, such as a TTL, or Stamp::never() if there is none.
   // When the leader's wall clock passes it, the node proposes due_command().
   [[nodiscard]] virtual Stamp next_due() const = 0;

@@ -42,6 +42,7 @@ struct Command {
   uint8_t level = 0;        // the format level that the command needs; see kFormatLevel
   // True if the node needs the command for its own work, so that no client's rights are involved.
   bool is_internal = false;
+  NodeId origin_node = {};  // the peer that has forwarded it; only a node sets this
 };
 
 enum class Consistency : uint8_t {
@@ -87,6 +88,9 @@ struct LocalReadView {
   const AnyMachine* machine = nullptr;  // null: not possible here and now; use query()
   Stamp now;  // read_local() sets it even without `machine`, provided that the node has a replica
   AnswerOrigin origin;
+  // If the read finds a key that has expired after this time, the caller must discard the result
+  // and use query(). See AnyMachine::take_observed_expiry().
+  Stamp expiry_final_until = Stamp::never();
 };
 
 // A listener is notified when a replica on this node has applied an entry, was replaced by a

@@ -61,6 +61,12 @@ concept WakesClients = requires(const M& const_machine) {
   { const_machine.wake_count() } -> std::same_as<uint64_t>;
 };
 
+// A machine whose reads hide expired data; see AnyMachine::take_observed_expiry().
+template <class M>
+concept HidesExpiredKeys = requires(const M& const_machine) {
+  { const_machine.take_observed_expiry() } -> std::same_as<Stamp>;
+};
+
 // A machine that can defragment its memory; see AnyMachine::compact().
 template <class M>
 concept SupportsCompaction = requires(M& machine) {
@@ -252,6 +258,12 @@ class MachineAdapter final : public AnyMachine {
       return machine_.has_lease(subject);
     }
     return false;
+  }
+  [[nodiscard]] Stamp take_observed_expiry() const override {
+    if constexpr (HidesExpiredKeys<M>) {
+      return machine_.take_observed_expiry();
+    }
+    return {};
   }
   [[nodiscard]] uint64_t wake_count() const override {
     if constexpr (WakesClients<M>) {

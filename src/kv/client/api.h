@@ -291,7 +291,11 @@ class Api {
         (!options.routing.none() && !is_routing_current(group, options.routing))) {
       return false;
     }
+    (void)state->take_observed_expiry();
     GetResult found{state->get(query->keyspace, query->key, view.now)};
+    if (state->take_observed_expiry() > view.expiry_final_until) {
+      return false;
+    }
     if (!query->with_value) {
       found.item.value = {};
     }

@@ -138,8 +138,8 @@ void KeyStore::prefetch(KeyspaceId keyspace, std::span<const std::string_view> n
     return {};  // no such key can exist, and TableKey would assert on the length
   }
   const TableKey table_key(keyspace, RecordKind::kKey, key);
-  const KeyRecord record = live_record(table_, table_key, now);
-  if (!record.item.found() || keyspaces_.is_flushed(keyspace, record.item)) {
+  const KeyRecord record = stored_record(table_, table_key);
+  if (!record.item.found() || !is_live(keyspace, record.item, now)) {
     return {};
   }
   rows_.eviction().record_access(table_key.view(), now);

@@ -165,8 +165,17 @@ class KeyStore {
   [[nodiscard]] bool read(KeyHandle& handle, Stamp now) const;
   // True if a key that is in the table has neither expired nor been flushed.
   [[nodiscard]] bool is_live(KeyspaceId keyspace, const Item& item, Stamp now) const {
-    return !has_expired(item, now) && !keyspaces_.is_flushed(keyspace, item);
+    if (has_expired(item, now)) {
+      observe_expiry(item.expires);
+      return false;
+    }
+    return !keyspaces_.is_flushed(keyspace, item);
   }
+  // See AnyMachine::take_observed_expiry().
+  void observe_expiry(Stamp expires) const {
+    observed_expiry_ = std::max(observed_expiry_, expires);
+  }
+  [[nodiscard]] Stamp take_observed_expiry() const { return std::exchange(observed_expiry_, {}); }
   // Like KeyspaceTable::check_quota(), for a write that has called find(). If expired keys may
   // still take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
   // retries.
@@ -251,7 +260,8 @@ class KeyStore {
   uint64_t steps_ = 0;
   uint64_t total_steps_ = 0;
   uint64_t expired_keys_ = 0;
-  std::string value_buffer_;  // the value of the current write, if it is compressed or copied
+  mutable Stamp observed_expiry_;  // not replicated
+  std::string value_buffer_;       // the value of the current write, if it is compressed or copied
   DeadlineQueue expiry_queue_;
   DeadlineQueue field_expiry_queue_;
   redis::CardinalityCache cardinalities_;

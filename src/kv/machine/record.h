@@ -360,14 +360,16 @@ struct KeyRecord {
   return item.expires <= now && !MUTANT(ended_keys_are_found);
 }
 
+// Returns an empty record if the table does not have the key. The key may have expired.
+[[nodiscard]] inline KeyRecord stored_record(const Table& table, const TableKey& key) {
+  const std::optional<std::string_view> bytes = table.find(key.view());
+  return bytes.has_value() ? key_record_of(*bytes) : KeyRecord();
+}
+
 // Returns an empty record if the key does not exist or has expired.
 [[nodiscard]] inline KeyRecord live_record(const Table& table, const TableKey& key, Stamp now) {
-  const std::optional<std::string_view> bytes = table.find(key.view());
-  KeyRecord record = bytes.has_value() ? key_record_of(*bytes) : KeyRecord();
-  if (has_expired(record.item, now)) {
-    record = {};
-  }
-  return record;
+  const KeyRecord record = stored_record(table, key);
+  return has_expired(record.item, now) ? KeyRecord() : record;
 }
 
 // Returns the record's Item, with its value filled in. A compressed value is decompressed into

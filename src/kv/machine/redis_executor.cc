@@ -207,21 +207,28 @@ ExecutionMode RedisExecutor::execution_mode_of(std::string_view command) {
   return may_yield ? ExecutionMode::kLong : ExecutionMode::kShort;
 }
 
-redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
-                                   redis::ReplyWriter& reply, redis::LookupCounters& lookups) {
+redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments words,
+                                   const LocalReadView& at, redis::ReplyWriter& reply,
+                                   redis::LookupCounters& lookups) {
   if (!keys_.keyspaces().is_live(batch.keyspace)) {
     return redis::Outcome::kNeedsSlowPath;  // the caller then sends a query, which gets the error
   }
-  const RedisStore view(*this, batch.keyspace, now);
+  const RedisStore view(*this, batch.keyspace, at.now);
   redis::BatchContext context{.view = view,
                               .access = batch.access,
-                              .now = now,
+                              .now = at.now,
                               .db = batch.db,
                               .level = batch.level,
                               .seed = batch.seed,
                               .steps_max = limits::kRedisReadStepsMax,
                               .defers_large_reply = batch.accepts_large_reply};
+  const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
+  (void)keys_.take_observed_expiry();
   const redis::Outcome outcome = redis::execute(context, words, reply);
+  if (keys_.take_observed_expiry() > at.expiry_final_until) {
+    reply.roll_back_to(savepoint);
+    return redis::Outcome::kNeedsSlowPath;
+  }
   if (outcome == redis::Outcome::kDone) {
     lookups += context.lookups;
   }
@@ -608,6 +615,9 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
   const KeyRecord& record = *handle_;
   redis::KeyEntry key = record.item.as_redis_key();
   key.field_expiry = record.field_expiry;
+  if (record.field_expiry <= now_) {
+    keys_.observe_expiry(now_);  // only the earliest expiry time of the fields is known here
+  }
   if (!record.is_compressed) {
     key.value = record.stored_value;
   } else {
@@ -621,8 +631,8 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
 // or has expired. The lookup does not count as an access for LRU or LFU.
 uint8_t RedisStore::frequency_of(redis::DbKey db_key) const {
   const TableKey key(keyspace_of(parent_, db_key.db), RecordKind::kKey, db_key.key);
-  const Item item = live_record(keys_.table(), key, now_).item;
-  if (!item.found() || keys_.keyspaces().is_flushed(keyspace_of(parent_, db_key.db), item)) {
+  const Item item = stored_record(keys_.table(), key).item;
+  if (!item.found() || !keys_.is_live(keyspace_of(parent_, db_key.db), item, now_)) {
     return UINT8_MAX;
   }
   return std::min<uint8_t>(executor_.rows_.eviction().frequency_of(key.view(), now_),

@@ -32,6 +32,7 @@
 #include "kv/machine/undo_log.h"
 #include "redis/cursors.h"
 #include "redis/interpreter.h"
+#include "state/proposer.h"
 
 namespace quorate::kv {
 
@@ -62,8 +63,9 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   // ---- commands ---------------------------------------------------------------------------------
   // These implement the corresponding methods of State.
   [[nodiscard]] static ExecutionMode execution_mode_of(std::string_view command);
-  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words, Stamp now,
-                                    redis::ReplyWriter& reply, redis::LookupCounters& lookups);
+  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words,
+                                    const LocalReadView& at, redis::ReplyWriter& reply,
+                                    redis::LookupCounters& lookups);
   [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const RedisBatch& query, Stamp now);
   void begin_speculation();

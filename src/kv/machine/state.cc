@@ -134,9 +134,9 @@ Answer State::query(const Query& query, Stamp now) const {
 
 // ---- Redis --------------------------------------------------------------------------------------
 
-redis::Outcome State::read(const RedisBatch& batch, redis::Arguments words, Stamp now,
+redis::Outcome State::read(const RedisBatch& batch, redis::Arguments words, const LocalReadView& at,
                            redis::ReplyWriter& reply, redis::LookupCounters& lookups) const {
-  return redis_->read(batch, words, now, reply, lookups);
+  return redis_->read(batch, words, at, reply, lookups);
 }
 
 std::string_view State::redis_setting(KeyspaceId keyspace, std::string_view name) const {

@@ -39,6 +39,7 @@
 #include "kv/verbs/commands.h"
 #include "kv/verbs/results.h"
 #include "state/machine.h"
+#include "state/proposer.h"
 #include "state/registry.h"
 #include "state/table.h"
 #include "verb/verb_machine_base.h"
@@ -107,9 +108,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   }
   // Runs one Redis command as a read, using the keyspace and rights in `batch`. If the outcome is
   // kDone, the command's keyspace hits and misses are added to `lookups`.
-  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words, Stamp now,
-                                    redis::ReplyWriter& reply,
+  [[nodiscard]] redis::Outcome read(const RedisBatch& batch, redis::Arguments words,
+                                    const LocalReadView& at, redis::ReplyWriter& reply,
                                     redis::LookupCounters& lookups) const;
+  [[nodiscard]] Stamp take_observed_expiry() const { return keys_.take_observed_expiry(); }
 
   [[nodiscard]] Revision revision() const { return sequencer_.revision(); }
   [[nodiscard]] const Table& table() const { return table_; }

@@ -103,11 +103,12 @@ std::vector<WaitingRead> ReadIndexQueue::take_servable(Index applied) {
   return ready;
 }
 
-void ReadIndexQueue::serve_later(WaitingRead read, Index applied) {
-  if (granted_.empty() || granted_.front().index > applied) {
-    granted_.insert(granted_.begin(), ConfirmedReads{applied, {}});
+void ReadIndexQueue::serve_later(WaitingRead read, Index index) {
+  auto granted = std::ranges::lower_bound(granted_, index, {}, &ConfirmedReads::index);
+  if (granted == granted_.end() || granted->index != index) {
+    granted = granted_.insert(granted, ConfirmedReads{index, {}});
   }
-  granted_.front().reads.push_back(std::move(read));
+  granted->reads.push_back(std::move(read));
 }
 
 void ReadIndexQueue::requeue(std::vector<WaitingRead> reads, Index applied) {

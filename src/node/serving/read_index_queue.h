@@ -29,6 +29,9 @@ struct WaitingRead {
   NodeId origin_node = {};   // see ForwardedRequest::origin_node
   uint32_t user = 0;         // see Query::user_hash
   std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
+  bool accepts_stale = false;
+  // The group's time at the first attempt, if the read has waited for the log to reach an expiry.
+  std::optional<Stamp> first_time = {};
 };
 
 // A bound on a replica's staleness. `index` is a read index that was requested at the time
@@ -76,8 +79,8 @@ class ReadIndexQueue {
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }
   // Removes and returns the reads whose read index is applied.
   [[nodiscard]] std::vector<WaitingRead> take_servable(Index applied);
-  // Queues a read that needs no read index, to be returned by the next take_servable().
-  void serve_later(WaitingRead read, Index applied);
+  // Queues a read that needs no read index, to be served once the entry `index` is applied.
+  void serve_later(WaitingRead read, Index index);
   // Puts back reads that take_servable() has returned but that the caller had no time to serve.
   void requeue(std::vector<WaitingRead> reads, Index applied);
   // Removes and returns the reads that began before `cutoff` and still have no read index. A

@@ -25,6 +25,11 @@ constexpr int kReadRoundTrips = 4;
 // timeouts of the read index request (see kReadRoundTimeout).
 constexpr int kReadRoundsMax = 3;
 
+bool accepts_stale(state::ReadMode mode) {
+  return mode.consistency == state::Consistency::kBounded ||
+         mode.consistency == state::Consistency::kEventual || MUTANT(reads_report_expiry_early);
+}
+
 }  // namespace
 
 std::optional<Duration> ReadPath::staleness_for(state::ReadMode mode, Instant now) const {
@@ -67,10 +72,12 @@ state::LocalReadView ReadPath::local_read_view(state::ServiceId service, state::
       reads_.request_refresh(mode.staleness_bound, now)) {
     scheduler_.mark_dirty();
   }
-  return {state_.machine().service(service), state_.time_at(now), state_.origin(*staleness)};
+  return {state_.machine().service(service), state_.time_at(now), state_.origin(*staleness),
+          accepts_stale(mode) ? Stamp::never() : state_.stamp()};
 }
 
 void ReadPath::add(WaitingRead read, state::ReadMode mode) {
+  read.accepts_stale = accepts_stale(mode);
   const bool can_read_locally = local_read_view(read.service, mode).machine != nullptr;
   const bool is_held =
       !read.origin_node.none() && (has_held_reads_ || is_response_window_full(read));
@@ -156,12 +163,13 @@ bool ReadPath::serve_granted() {
     }
     ASSERT(state_.is_between_entries(), "a queued read must not see part of an entry");
     const Instant read_started_at = context_.clock.now();
+    const std::optional<uint32_t> flow = next->flow;
     serve(*next);
     const Instant now = context_.clock.now();
     spent = spent + (now - read_started_at);
-    if (backlog_ != nullptr && next->flow.has_value()) {
-      backlog_->fair_queue.charge({.user = *next->flow}, now - read_started_at);
-      backlog_times_.add(*next->flow, now - read_started_at, now);
+    if (backlog_ != nullptr && flow.has_value()) {
+      backlog_->fair_queue.charge({.user = *flow}, now - read_started_at);
+      backlog_times_.add(*flow, now - read_started_at, now);
     }
   }
   const bool ran_out_of_time = next != ready_reads.end();
@@ -214,17 +222,35 @@ void ReadPath::sort_backlog(std::vector<WaitingRead>& reads) {
 void ReadPath::serve(WaitingRead& read) {
   ASSERT(state_.is_usable(), "a halted or partly restored machine must not be read");
   std::string answer;
-  const Stamp time = state_.time_at(context_.clock.now());
+  // A second attempt must not use a later time, or a scan could find newly expired keys for ever.
+  const Stamp time = read.first_time.has_value() ? std::max(*read.first_time, state_.stamp())
+                                                 : state_.time_at(context_.clock.now());
   if (!read.caching_node.none()) {
     gate_.write_fill_header(read, time, answer);
   }
+  (void)state_.machine().take_observed_expiry(read.service);
   const Status status = state_.machine().query(read.service, read.body, time, answer);
+  if (state_.machine().take_observed_expiry(read.service) > state_.stamp() && !read.accepts_stale) {
+    return wait_for_expiry(std::move(read), time);
+  }
   if (!read.origin_node.none()) {
     const ResponseWindows::LinkProgress link = rerouter_.link_progress(read.origin_node);
     response_windows_.add(read, link, answer.size());
     rerouter_.response_windows().add(read, link, answer.size());
   }
   read.done(status, answer, state_.origin());
+}
+
+// The key is due, so the leader is about to propose an expiry command, unless another entry is in
+// flight. The clock of a follower says nothing about when that will happen.
+void ReadPath::wait_for_expiry(WaitingRead read, Stamp time) {
+  if (!log_.is_leader()) {
+    gate_.forbid_caching(read);
+    return rerouter_.forward_read(state_.origin().group, std::move(read));
+  }
+  read.first_time = time;
+  reads_.serve_later(std::move(read), state_.applied().next());
+  scheduler_.mark_dirty();
 }
 
 std::vector<WaitingRead> ReadPath::take_all_to_forward() {

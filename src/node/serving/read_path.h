@@ -8,6 +8,9 @@
 //   bounded        at once if the last read index is fresh enough, otherwise after a round
 //   eventual       at once, even while a log entry is only partly applied
 //
+// A linearizable read reports that a key has expired only once the log has reached the expiry time.
+// So no write in flight, and no leader with a slower clock, can bring the key back.
+//
 // Reads are served in the order of their arrival. Only a lasting backlog is sorted by fair
 // queueing, so that one user with thousands of slow reads cannot make the others time out.
 //
@@ -91,6 +94,7 @@ class ReadPath {
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   [[nodiscard]] bool is_response_window_full(const WaitingRead& read) const;
   void serve(WaitingRead& read);
+  void wait_for_expiry(WaitingRead read, Stamp time);
 
   Context& context_;
   RequestRerouter& rerouter_;

@@ -537,11 +537,11 @@ bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, Group
   std::string& out = is_first_in_order ? connection_.reply().out() : buffer;
   const size_t begin = out.size();
   ReplyWriter reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
-  const bool is_done = state != nullptr ? state->read(batch, arguments, view.now, reply,
-                                                      context_.lookups) == redis::Outcome::kDone
-                                        : context_.cached_reads.try_read(*entry.command, database(),
-                                                                         arguments.subspan(1),
-                                                                         reply, context_.lookups);
+  const bool is_done =
+      state != nullptr
+          ? state->read(batch, arguments, view, reply, context_.lookups) == redis::Outcome::kDone
+          : context_.cached_reads.try_read(*entry.command, database(), arguments.subspan(1), reply,
+                                           context_.lookups);
   if (std::exchange(context_.last_local_read_at, context_.clock.now()) == Instant()) {
     context_.first_local_read_at = context_.last_local_read_at;
     context_.timer.defer(context_.lifetime.guard(
