@@ -632,6 +632,7 @@ NodeId Node::leader() const { return core_->known_leader(); }
 Index Node::commit() const { return core_->commit; }
 Index Node::applied() const { return core_->applied; }
 Index Node::last_index() const { return core_->log.last(); }
+Index Node::persisted() const { return core_->log.persisted(); }
 Index Node::first_index() const { return core_->log.base().next(); }
 Term Node::term_at(Index index) const { return core_->log.term_at(index); }
 const Entry* Node::entry_at(Index index) const { return core_->log.find(index); }

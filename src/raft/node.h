@@ -152,6 +152,7 @@ class Node {
   [[nodiscard]] Index commit() const;
   [[nodiscard]] Index applied() const;
   [[nodiscard]] Index last_index() const;
+  [[nodiscard]] Index persisted() const;    // the last entry that is on this node's disk
   [[nodiscard]] Index first_index() const;  // the first entry after the snapshot
   [[nodiscard]] Term term_at(Index index) const;
   // Returns the entry if it is still in memory; otherwise returns null, and the caller must read it

@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "coherence/state.h"
+#include "node/serving/upcalls.h"
 
 namespace quorate::node {
 
@@ -286,6 +287,9 @@ void CacheProtocol::on_leadership_changed(GroupId group, Term term, Instant now)
 }
 
 void CacheProtocol::forward_to_leader(HomeCall call) {
+  if (call.is_write && call.caching_node != settings_.self) {
+    return call.done(kDeposedError, {}, {call.group, {}, {}, settings_.self});
+  }
   state::Query query;
   query.group = call.group;
   query.service = coherence::State::kService;

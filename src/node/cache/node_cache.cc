@@ -2,6 +2,7 @@
 #include "node/cache/node_cache.h"
 
 #include <array>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -20,8 +21,10 @@ namespace {
 // propose_lease_duration(). That command may be lost, so it is proposed again after this time.
 constexpr Duration kLeaseProposalTimeout = Duration::seconds(1);
 
-constexpr auto kLogged = coherence::CacheHome::ValueKind::kLogged;
-constexpr auto kUnlogged = coherence::CacheHome::ValueKind::kUnlogged;
+coherence::CacheHome::ValueKind value_kind_of(GroupId id) {
+  using ValueKind = coherence::CacheHome::ValueKind;
+  return state::is_volatile(id) ? ValueKind::kUnlogged : ValueKind::kLogged;
+}
 
 struct GateHost {
   Context& context;
@@ -53,20 +56,97 @@ coherence::FillHeader fill_header_for(const WaitingRead& read, const GroupState&
     return {};
   }
   const GroupId id = state.origin().group;
-  coherence::FillHeader fill = host.protocol.make_fill_header(
-      id, *cacheable, read.caching_node, state::is_volatile(id) ? kUnlogged : kLogged);
+  coherence::FillHeader fill =
+      host.protocol.make_fill_header(id, *cacheable, read.caching_node, value_kind_of(id));
   fill.group_time = time;
   return fill;
+}
+
+// Invalidates the cached values that the entries of one group change, durable or volatile.
+class EntryInvalidator {
+ public:
+  EntryInvalidator(const GateHost& host, GroupId id) : host_(host), id_(id) {}
+
+  // These three are described in WriteGate.
+  [[nodiscard]] bool may_propose(EntrySource source, std::string_view payload, Instant now);
+  void on_proposed(EntrySource source, const Result<Index>& index, Index applied);
+  [[nodiscard]] bool is_tracking() const { return home().is_tracking(id_); }
+  // From now on, the group's writes invalidate caches. Entries that are already in the log will
+  // not. Returns true once they are applied, so that responses may be cached.
+  [[nodiscard]] bool ensure_tracking(Index applied, Index last_index);
+  // Called when the leadership has changed, which ends the tracking.
+  void reset() {
+    tickets_ = {};
+    untracked_through_ = Index();
+  }
+
+ private:
+  [[nodiscard]] coherence::CacheHome& home() const { return host_.protocol.home(); }
+  [[nodiscard]] coherence::TouchedLines lines_touched_by(std::string_view payload) const;
+
+  const GateHost host_;
+  const GroupId id_;
+  // For each EntrySource, the invalidation of the entry that waits to be proposed.
+  std::array<std::optional<coherence::CacheHome::Ticket>, 2> tickets_;
+  Index untracked_through_;  // entries through this index were proposed without invalidations
+};
+
+bool EntryInvalidator::may_propose(EntrySource source, std::string_view payload, Instant now) {
+  if (!is_tracking()) {
+    return true;
+  }
+  std::optional<coherence::CacheHome::Ticket>& ticket = tickets_[static_cast<size_t>(source)];
+  if (!ticket.has_value()) {
+    ticket = home().begin_write(id_, lines_touched_by(payload), now, value_kind_of(id_));
+  }
+  return home().may_propose(id_, *ticket, now);
+}
+
+coherence::TouchedLines EntryInvalidator::lines_touched_by(std::string_view payload) const {
+  coherence::TouchedLines touched;
+  state::BatchReader reader(payload);
+  for (state::BatchCommand command; reader.next(command);) {
+    const std::string_view body =
+        state::without_substitute_prefix(state::without_routing(command.body));
+    host_.context.options.cache.rules.add_touched(command.service, body, touched);
+  }
+  return touched;
+}
+
+void EntryInvalidator::on_proposed(EntrySource source, const Result<Index>& index, Index applied) {
+  const auto ticket = std::exchange(tickets_[static_cast<size_t>(source)], std::nullopt);
+  if (!ticket.has_value()) {
+    return;
+  }
+  if (index.ok()) {
+    home().on_proposed(id_, *ticket, *index);
+  } else {
+    home().cancel_write(id_, *ticket);
+    (void)host_.protocol.send_notifications(id_, applied);
+  }
+}
+
+bool EntryInvalidator::ensure_tracking(Index applied, Index last_index) {
+  if (!is_tracking()) {
+    home().begin_leadership(id_, Instant());
+    untracked_through_ = last_index;
+  }
+  return applied >= untracked_through_;
 }
 
 class GroupCacheGate final : public CacheGate {
  public:
   GroupCacheGate(Context& context, CacheProtocol& protocol, Group& group)
-      : context_(context), protocol_(protocol), group_(group) {}
+      : context_(context),
+        protocol_(protocol),
+        group_(group),
+        invalidator_({context, protocol, group}, group.id()) {}
 
   bool must_check_proposals() const override;
   bool may_propose(EntrySource source, std::string_view payload, Instant now) override;
-  void on_proposed(EntrySource source, const Result<Index>& index) override;
+  void on_proposed(EntrySource source, const Result<Index>& index) override {
+    invalidator_.on_proposed(source, index, group_.applied());
+  }
   void on_applied() override;
   bool take_blocked_flag() override { return std::exchange(term_state_.has_blocked_entry, false); }
   void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
@@ -92,17 +172,10 @@ class GroupCacheGate final : public CacheGate {
   [[nodiscard]] bool is_cacheable(Instant now);
   // The first half of is_cacheable(): true once the log has the length of the cache lease.
   [[nodiscard]] bool ensure_lease_duration_logged(Instant now);
-  [[nodiscard]] coherence::TouchedLines lines_touched_by(std::string_view payload) const;
   // Makes the next take_blocked_flag() return true.
   void mark_blocked() { term_state_.has_blocked_entry = true; }
 
  private:
-  struct PendingInvalidation {
-    // Before an entry is proposed, the cached values that it changes must be invalidated.
-    // `is_invalidating` is true once that invalidation has started, and `ticket` identifies it.
-    bool is_invalidating = false;
-    uint64_t ticket = 0;
-  };
   // The state of one term of leadership.
   struct TermState {
     // True once the expiry of earlier leaders' cache leases is known.
@@ -110,9 +183,6 @@ class GroupCacheGate final : public CacheGate {
     bool has_blocked_entry = false;  // may_propose() has blocked an entry; see take_blocked_flag()
     Instant leader_since;
     Instant lease_proposed_at;  // when the length of the cache lease was last proposed to the log
-    // Entries through this index were proposed without invalidating caches.
-    Index untracked_through;
-    std::array<PendingInvalidation, 2> invalidations;
   };
 
   void propose_lease_duration(Instant now);
@@ -120,6 +190,7 @@ class GroupCacheGate final : public CacheGate {
   Context& context_;
   CacheProtocol& protocol_;
   Group& group_;
+  EntryInvalidator invalidator_;
   TermState term_state_;
   PreTransferFlush transfer_flush_;
 };
@@ -129,6 +200,7 @@ void GroupCacheGate::on_leadership_changed(Instant now) {
   protocol_.on_leadership_changed(group_.id(), group_.is_leader() ? group_.raft().term() : Term(),
                                   now);
   term_state_ = TermState();
+  invalidator_.reset();
   // Record when this node became the leader. An earlier leader may have granted cache leases until
   // the election ended, but not later. So all old cache leases expire within one lease duration
   // from now.
@@ -139,46 +211,15 @@ void GroupCacheGate::on_leadership_changed(Instant now) {
 // checks all entries until it knows whether earlier leaders granted cache leases. Such leases may
 // exist even if caching is off on this node.
 bool GroupCacheGate::must_check_proposals() const {
-  return !term_state_.knows_prior_leases || protocol_.home().is_tracking(group_.id());
+  return !term_state_.knows_prior_leases || invalidator_.is_tracking();
 }
 
 bool GroupCacheGate::may_propose(EntrySource source, std::string_view payload, Instant now) {
-  coherence::CacheHome& home = protocol_.home();
-  bool may_proceed = learn_prior_leases();
-  if (may_proceed && home.is_tracking(group_.id())) {
-    PendingInvalidation& invalidation = term_state_.invalidations[static_cast<size_t>(source)];
-    if (!invalidation.is_invalidating) {
-      invalidation = {true, home.begin_write(group_.id(), lines_touched_by(payload), now, kLogged)};
-    }
-    may_proceed = home.may_propose(group_.id(), invalidation.ticket, now);
+  if (learn_prior_leases() && invalidator_.may_propose(source, payload, now)) {
+    return true;
   }
-  term_state_.has_blocked_entry = term_state_.has_blocked_entry || !may_proceed;
-  return may_proceed;
-}
-
-coherence::TouchedLines GroupCacheGate::lines_touched_by(std::string_view payload) const {
-  coherence::TouchedLines touched;
-  state::BatchReader reader(payload);
-  for (state::BatchCommand command; reader.next(command);) {
-    const std::string_view body =
-        state::without_substitute_prefix(state::without_routing(command.body));
-    context_.options.cache.rules.add_touched(command.service, body, touched);
-  }
-  return touched;
-}
-
-void GroupCacheGate::on_proposed(EntrySource source, const Result<Index>& index) {
-  const PendingInvalidation invalidation =
-      std::exchange(term_state_.invalidations[static_cast<size_t>(source)], {});
-  if (invalidation.is_invalidating) {
-    coherence::CacheHome& home = protocol_.home();
-    if (index.ok()) {
-      home.on_proposed(group_.id(), invalidation.ticket, *index);
-    } else {
-      home.cancel_write(group_.id(), invalidation.ticket);
-      (void)protocol_.send_notifications(group_.id(), group_.applied());
-    }
-  }
+  mark_blocked();
+  return false;
 }
 
 void GroupCacheGate::on_applied() {
@@ -203,7 +244,6 @@ bool GroupCacheGate::learn_prior_leases() {
   const coherence::State* const cache_state = cache_state_of(group_.machine());
   if (cache_state != nullptr && cache_state->lease() > Duration()) {
     protocol_.home().begin_leadership(group_.id(), term_state_.leader_since + cache_state->lease());
-    term_state_.untracked_through = group_.applied();
   }
   return true;
 }
@@ -223,16 +263,8 @@ bool GroupCacheGate::ensure_lease_duration_logged(Instant now) {
 }
 
 bool GroupCacheGate::is_cacheable(Instant now) {
-  if (!ensure_lease_duration_logged(now)) {
-    return false;
-  }
-  if (!protocol_.home().is_tracking(group_.id())) {
-    protocol_.home().begin_leadership(group_.id(), Instant());
-    // Only from now on do the group's writes invalidate caches. Entries that are already in the log
-    // will not, so nothing may be cached until they are applied.
-    term_state_.untracked_through = group_.raft().last_index();
-  }
-  return group_.applied() >= term_state_.untracked_through;
+  return ensure_lease_duration_logged(now) &&
+         invalidator_.ensure_tracking(group_.applied(), group_.raft().last_index());
 }
 
 void GroupCacheGate::propose_lease_duration(Instant now) {
@@ -296,20 +328,26 @@ void GroupCacheGate::tick(Instant now) {
 class VolatileGroupGate final : public VolatileCacheGate {
  public:
   VolatileGroupGate(const GateHost& host, GroupCacheGate& durable_gate, const GroupState& state)
-      : host_(host), durable_gate_(durable_gate), state_(state), id_(state.origin().group) {}
+      : host_(host),
+        durable_gate_(durable_gate),
+        state_(state),
+        id_(state.origin().group),
+        invalidator_(host, id_) {}
 
   bool may_serve(Instant now) override {
     return durable_gate_.learn_prior_leases() && (home().may_serve(host_.group.id(), now) ||
                                                   MUTANT(volatile_leader_ignores_cache_leases));
   }
-  bool may_apply(std::string_view payload, Instant now) override;
+  bool must_check_proposals() const override { return invalidator_.is_tracking(); }
+  bool may_propose(EntrySource source, std::string_view payload, Instant now) override;
+  void on_proposed(EntrySource source, const Result<Index>& index) override;
   void on_applied() override {
-    if (ticket_.has_value()) {
-      home().cancel_write(id_, *std::exchange(ticket_, std::nullopt));
+    if (invalidator_.is_tracking()) {
+      (void)home().on_applied(id_, state_.applied());
     }
   }
   void close(Instant now) override {
-    ticket_.reset();
+    invalidator_.reset();
     home().end_leadership(id_, now);
   }
   void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
@@ -322,33 +360,30 @@ class VolatileGroupGate final : public VolatileCacheGate {
   GroupCacheGate& durable_gate_;
   const GroupState& state_;
   const GroupId id_;
-  std::optional<coherence::CacheHome::Ticket> ticket_;  // of the entry in progress
+  EntryInvalidator invalidator_;
+  Index last_index_;
 };
 
-bool VolatileGroupGate::may_apply(std::string_view payload, Instant now) {
-  if (!home().is_tracking(id_)) {
-    return true;
-  }
-  if (!ticket_.has_value()) {
-    ticket_ = home().begin_write(id_, durable_gate_.lines_touched_by(payload), now);
-  }
-  if (home().may_propose(id_, *ticket_, now)) {
+bool VolatileGroupGate::may_propose(EntrySource source, std::string_view payload, Instant now) {
+  if (invalidator_.may_propose(source, payload, now)) {
     return true;
   }
   durable_gate_.mark_blocked();
   return false;
 }
 
+void VolatileGroupGate::on_proposed(EntrySource source, const Result<Index>& index) {
+  if (index.ok()) {
+    last_index_ = *index;
+  }
+  invalidator_.on_proposed(source, index, state_.applied());
+}
+
 void VolatileGroupGate::write_fill_header(const WaitingRead& read, Stamp time,
                                           std::string& answer) {
   const auto may_cache = [this] {
-    if (!durable_gate_.ensure_lease_duration_logged(host_.context.clock.now())) {
-      return false;
-    }
-    if (!home().is_tracking(id_)) {
-      home().begin_leadership(id_, Instant());
-    }
-    return true;
+    return durable_gate_.ensure_lease_duration_logged(host_.context.clock.now()) &&
+           invalidator_.ensure_tracking(state_.applied(), last_index_);
   };
   coherence::encode(fill_header_for(read, state_, time, host_, may_cache), answer);
 }

@@ -55,8 +55,9 @@ Group::Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
       cache_gate_(dependencies.make_gate(*this)),
       expiry_(state_),
       read_path_(context_, rerouter_, {*this, log_, state_, *cache_gate_}),
-      write_path_(context_, dependencies.peers, rerouter_,
-                  {*this, log_, state_, *cache_gate_, read_path_}),
+      entry_log_(context_, dependencies.peers, *this, log_, state_),
+      write_path_(context_, rerouter_,
+                  {*this, log_, entry_log_, state_, *cache_gate_, expiry_, read_path_}),
       divergence_check_(log_.commit()),
       snapshot_taker_({context_, storage_, *this, log_, state_}, snapshot_sender_),
       snapshot_sender_({context_, storage_, *this, log_, state_}, snapshot_taker_),
@@ -66,7 +67,7 @@ Group::Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
 
 // A long command may be paused halfway. Abort it first, because it holds references to its log
 // entry and to the SpeculativeExecutor, which are destroyed with the group's members.
-Group::~Group() { state_.abort_paused_command(); }
+Group::~Group() { write_path_.abort(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
 
@@ -121,14 +122,11 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
   // A request to stop a running script is handled at once. In the read queue, it would wait for the
   // very script that it is meant to stop.
   if (read.body == state::kStopSpeculationQuery && read.caching_node.none()) {
-    return read.done(Status(), stop_speculation(write_path_.speculation()), state_.origin());
+    return read.done(Status(), write_path_.stop_speculation(), state_.origin());
   }
   if (read.body.starts_with(state::kReplicationQuery) && read.caching_node.none()) {
     Reader reader(std::string_view(read.body).substr(state::kReplicationQuery.size()));
-    std::string answer;
-    state::encode_status(Status(), answer);
-    Writer(answer).varint(count_followers_with_entry(reader.id<Index>()));
-    return read.done(Status(), answer, state_.origin());
+    return read.done(Status(), describe_replication(reader.id<Index>()), state_.origin());
   }
   if (const std::optional<TimedOutRequest> timed_out =
           decode_timeout_query(read.body, context_.now)) {
@@ -143,12 +141,17 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
 }
 
 // A deposed leader may have another entry at this index, but cannot have committed it.
-size_t Group::count_followers_with_entry(Index index) const {
-  if (!is_leader() || log_.commit() < index) {
-    return 0;
-  }
-  return static_cast<size_t>(std::ranges::count_if(
-      raft().peers(), [index](const raft::PeerView& peer) { return peer.match >= index; }));
+std::string Group::describe_replication(Index index) const {
+  const bool is_committed = is_leader() && index <= log_.commit();
+  const auto has_entry = [&](const raft::PeerView& peer) {
+    return is_committed && peer.match >= index;
+  };
+  std::string answer;
+  state::encode_status(Status(), answer);
+  Writer writer(answer);
+  writer.varint(static_cast<uint64_t>(std::ranges::count_if(raft().peers(), has_entry)));
+  writer.boolean(is_committed && index <= raft().persisted());
+  return answer;
 }
 
 // A change of leader explains a failure, and the new leader may well be serving.
@@ -160,16 +163,6 @@ bool Group::timeout_affects_readiness(const TimedOutRequest& request) const {
   return !request.may_be_self_inflicted ||
          (!read_path_.backlog_times().is_heavy(request.user, now) &&
           (!is_leader() || write_path_.is_saturated_by_others(request.user, now)));
-}
-
-void Group::heartbeat(WaitingRead heartbeat) {
-  ASSERT(is_leader());
-  // The heartbeat counts even if it times out behind a long command, because its client is alive.
-  expiry_.record_heartbeat(heartbeat, context_.clock.now());
-  if (expiry_.must_heartbeats_wait()) {
-    return expiry_.queue_heartbeat(std::move(heartbeat));
-  }
-  query(std::move(heartbeat), {});
 }
 
 Status Group::propose_config(const raft::ConfigChange& change) {
@@ -251,21 +244,9 @@ void Group::tick(Instant now) {
   if (read_path_.pending() != 0) {
     read_path_.tick(now);
   }
-  if (write_path_.pending() != 0) {
-    write_path_.fail_expired(now);
-  }
-  if (write_path_.is_throttled()) {
-    mark_dirty();
-  }
+  write_path_.tick(now);
   retry_blocked_writes();  // a cache lease may have expired
   cache_gate_->tick(now);
-  if (!expiry_.heartbeats().empty() && expiry_.heartbeats().front().deadline <= now) {
-    expiry_.refuse_heartbeats();
-  }
-  expiry_.leases().tick(now);
-  if (is_leader() && expiry_.is_due(now)) {
-    mark_dirty();
-  }
   if (volatile_replica_ != nullptr) {
     volatile_replica_->tick(now);
   }
@@ -315,7 +296,7 @@ void Group::process_pending(Instant now) {
   if (log_.has_reads()) {
     log_.serve_reads(now);
   }
-  write_path_.propose_batches(expiry_, now);
+  write_path_.propose_batches(now);
   read_path_.request_read_index(now);
   if (volatile_replica_ != nullptr) {
     process_volatile(now);
@@ -359,11 +340,11 @@ void Group::handle_ready(raft::Ready& ready, Instant now) {
     role_changed_at_ = now;
     expiry_.drop_command();
     cache_gate_->on_leadership_changed(now);
-    write_path_.leave_batching_round();
+    entry_log_.leave_batching_round();
     if (is_leader()) {
       // Followers report in their responses to heartbeats, which are four intervals apart under
       // load. The rest is a margin.
-      write_path_.flow_control() =
+      entry_log_.flow_control() =
           ApplyLagThrottle(context_.options.raft.heartbeat_interval * 6 + raft().round_trip() * 2);
       expiry_.leases().begin(now);
     } else {
@@ -392,27 +373,17 @@ void Group::init_completion_watermark(Instant now) {
 }
 
 bool Group::has_apply_work(Instant now) const {
-  return applied() < log_.commit() || write_path_.is_batching_round_over() ||
+  return applied() < log_.commit() || entry_log_.is_batching_round_over() ||
          read_path_.has_granted() || !expiry_.heartbeats().empty() || raft().has_ready() ||
-         (is_leader() && write_path_.speculation() == nullptr && expiry_.needs_check(now));
+         (is_leader() && write_path_.is_idle() && expiry_.needs_check(now));
 }
 
 bool Group::apply_committed(Instant now) {
   ASSERT(storage_.failure().ok(), "a node must apply nothing after a disk error");
   apply_deferrals_ = 0;
-  const bool has_entries = apply(now);
-  write_path_.end_apply_slice(has_entries, now);
-  const bool has_reads = read_path_.serve_granted();
-  // Process the waiting client heartbeats first, so that the next expiry command does not expire
-  // the leases that they renew.
-  if (!expiry_.heartbeats().empty() && !expiry_.must_heartbeats_wait() && is_leader()) {
-    for (WaitingRead& request : expiry_.take_heartbeats()) {
-      heartbeat(std::move(request));
-    }
-  }
-  write_path_.propose_expiry(expiry_, now);
+  const bool has_more_work = write_path_.end_apply_slice(apply(now), now);
   handle_readys(now);
-  return has_entries || has_reads || write_path_.may_begin_speculation(expiry_);
+  return has_more_work;
 }
 
 bool Group::try_defer_apply() {
@@ -451,8 +422,7 @@ std::optional<PausedCommand> Group::paused_command() const {
   if (!state_.has_paused_command()) {
     return std::nullopt;
   }
-  const SpeculativeExecutor* const speculation = write_path_.speculation();
-  if (speculation != nullptr && !speculation->is_finished()) {
+  if (const SpeculativeExecutor* const speculation = write_path_.paused_speculation()) {
     return PausedCommand{state_.paused_since(), speculation->command()};
   }
   const raft::Entry* const entry = log_.find(applied().next());
@@ -496,9 +466,7 @@ void Group::prefetch(int step) {
 // Applies committed entries for a limited time. Returns true if entries are left that can be
 // applied in the next iteration of the event loop.
 bool Group::apply(Instant now) {
-  const SpeculativeExecutor* const speculation = write_path_.speculation();
-  if (state_.is_rebuilding() || state_.is_halted() ||
-      (speculation != nullptr && !speculation->is_finished())) {
+  if (!state_.is_usable() || write_path_.paused_speculation() != nullptr) {
     return false;
   }
   const Index applied_before = applied();
@@ -542,13 +510,13 @@ bool Group::apply(Instant now) {
   if (applied() != applied_before || !state_.is_between_entries()) {
     const Instant ended_at = context_.clock.now();
     state_.add_replay_time(ended_at - started_at);
-    write_path_.flow_control().on_apply_slice(started_at, ended_at, has_more);
+    entry_log_.flow_control().on_apply_slice(started_at, ended_at, has_more);
   }
   if (applied() != applied_before) {
     on_entries_applied(now);
   }
-  if (write_path_.is_batching_round_over()) {
-    write_path_.leave_batching_round();
+  if (entry_log_.is_batching_round_over()) {
+    entry_log_.leave_batching_round();
   }
   if (applied() == log_.commit()) {
     log_.clear_replay_buffer();
@@ -760,9 +728,8 @@ void Group::record_emptied_partitions() {
 // ---- a snapshot replaces the machine ------------------------------------------------------------
 
 void Group::abort_long_command() {
-  state_.abort_paused_command();
+  write_path_.abort();
   crash_guard_.stop_recording();
-  write_path_.reset_speculation();
   log_.clear_replay_buffer();
 }
 

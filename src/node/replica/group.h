@@ -30,6 +30,7 @@
 #include "node/runtime/crash_loop_guard.h"
 #include "node/runtime/ticker.h"
 #include "node/serving/cache_gate.h"
+#include "node/serving/entry_log.h"
 #include "node/serving/expiry.h"
 #include "node/serving/read_path.h"
 #include "node/serving/upcalls.h"
@@ -176,10 +177,6 @@ class Group final : public Tickable,
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after_persist,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
-  // Clients send heartbeats to keep their leases alive, such as that of a lock owner. This renews
-  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES:
-  // is_leader().
-  void heartbeat(WaitingRead heartbeat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
   // Both functions transfer the leadership. transfer_leadership() first saves the unsaved values of
   // write-back caches, which no other node has; if the backing store does not respond, this node
@@ -262,7 +259,6 @@ class Group final : public Tickable,
   // Returns false if this replica knows that the request must not make its node unready
   // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
   [[nodiscard]] bool timeout_affects_readiness(const TimedOutRequest& request) const;
-  [[nodiscard]] size_t count_followers_with_entry(Index index) const;
   [[nodiscard]] bool is_leader() const { return log_.is_leader(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
@@ -276,6 +272,8 @@ class Group final : public Tickable,
 
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
+  // Returns the encoded answer to state::kReplicationQuery.
+  [[nodiscard]] std::string describe_replication(Index index) const;
   [[nodiscard]] bool wants_compaction() const;
   void handle_readys(Instant now);
   void handle_ready(raft::Ready& ready, Instant now);
@@ -309,6 +307,7 @@ class Group final : public Tickable,
   const std::unique_ptr<CacheGate> cache_gate_;
   ExpiryDriver expiry_;
   ReadPath read_path_;
+  RaftEntryLog entry_log_;
   WritePath write_path_;
   DivergenceCheck divergence_check_;
   // Only on a leader, from its first volatile request.

@@ -1,13 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // VolatileReplica: the only replica of a volatile group (state/volatile_group.h). It belongs to the
-// leader of the Raft group, and is destroyed when that leader's term ends.
-//
-// Commands are batched into entries as in a Raft group, but an entry is applied without being
-// logged. One entry is in progress at a time:
-//
-//   new settings -----------------------------------+
-//   expiry command ---------------------------------+--> cache gate --> apply --> responses
-//   batch --> confirm the leadership --> speculate -+
+// leader of the Raft group, and is destroyed when that leader's term ends. It has the same
+// WritePath and ReadPath as a Group, but its log is a MemoryEntryLog.
 //
 // Invariants:
 //   1. A request is served only if this node was the leader at some time after the request arrived,
@@ -20,23 +14,21 @@
 
 #include <cstdint>
 #include <memory>
-#include <optional>
 
-#include "base/lifetime.h"
 #include "node/runtime/context.h"
 #include "node/serving/cache_gate.h"
+#include "node/serving/entry_log.h"
 #include "node/serving/expiry.h"
-#include "node/serving/proposals.h"
 #include "node/serving/read_path.h"
-#include "node/serving/speculative_executor.h"
 #include "node/serving/upcalls.h"
+#include "node/serving/write_path.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
 #include "state/volatile_group.h"
 
 namespace quorate::node {
 
-class VolatileReplica final : private state::AnswerSink {
+class VolatileReplica {
  public:
   // The components of the Raft group's replica.
   struct Dependencies {
@@ -48,14 +40,15 @@ class VolatileReplica final : private state::AnswerSink {
 
   // REQUIRES: this node leads the group, and Options::volatile_rules is set.
   VolatileReplica(Context& context, RequestRerouter& rerouter, const Dependencies& deps);
-  ~VolatileReplica() override { state_.abort_paused_command(); }
+  ~VolatileReplica() { write_path_.abort(); }
 
-  void propose(state::Command command, state::Done done, Instant deadline);
+  void propose(const state::Command& command, state::Done done, Instant deadline);
   void query(WaitingRead read);
   void heartbeat(WaitingRead heartbeat);
   [[nodiscard]] state::LocalReadView local_read_view(state::ServiceId service);
 
-  // Applies entries and serves reads for one time slice. Returns true if it has applied an entry.
+  // Proposes and applies entries, and serves reads, for one time slice. Returns true if it has
+  // applied an entry.
   [[nodiscard]] bool process_pending(Instant now);
   void on_read_index(const raft::ReadIndexResult& result);
   // Called when the Raft group has applied entries, which may have changed the settings.
@@ -74,22 +67,13 @@ class VolatileReplica final : private state::AnswerSink {
   [[nodiscard]] const GroupState& state() const { return state_; }
 
  private:
-  enum class Confirmation : uint8_t { kNone, kRequested, kGranted };
-
-  void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
-  // Stops serving reads until the settings have been copied, if they have changed.
-  void block_reads_if_settings_stale();
-  // These return false if there is nothing to do now.
-  [[nodiscard]] bool apply_next_entry(Instant now);
-  [[nodiscard]] bool choose_entry(Instant now);
-  [[nodiscard]] bool choose_expiry(Instant now);
-  [[nodiscard]] bool choose_batch();
-  void copy_settings(Instant now);
-  [[nodiscard]] bool confirm_leadership();
-  void reset_confirmation();
-  [[nodiscard]] bool finish_speculation();
-  void set_entry(Buffer payload, Stamp timestamp);
-  void set_batch_entry(Buffer payload, Stamp timestamp);
+  // Applies committed entries for one time slice. Returns true if some are left.
+  [[nodiscard]] bool apply_committed(Instant now);
+  [[nodiscard]] bool has_stale_settings() const;
+  // Blocks reads and new batches until the settings have been copied, if they have changed.
+  void block_if_settings_stale();
+  void copy_settings();
+  [[nodiscard]] bool has_waiting_work() const;
   [[nodiscard]] const state::AnyMachine& durable_machine() const {
     return *durable_state_.machine().service(rules_.service);
   }
@@ -98,25 +82,21 @@ class VolatileReplica final : private state::AnswerSink {
   const state::VolatileRules& rules_;
   RequestRerouter& rerouter_;
   GroupSchedulerHandle& scheduler_;
-  GroupLog& log_;
+  const GroupLog& raft_log_;
   const GroupState& durable_state_;
   const GroupId id_;
   const Term term_;
   const Instant created_at_;
-  GroupState state_;  // it counts as being rebuilt while invariant 2 or 3 forbids reads
+  GroupState state_;  // it counts as being rebuilt while invariant 2 or 3 forbids serving
   const std::unique_ptr<VolatileCacheGate> gate_;
+  MemoryEntryLog log_;
   ExpiryDriver expiry_;
   ReadPath read_path_;
-  Proposals proposals_;
-  std::unique_ptr<SpeculativeExecutor> speculation_;
-  std::optional<raft::Entry> entry_;  // it waits for the gate, or is partly applied
+  WritePath write_path_;
   // The machine from which the settings were last copied, and their version at that time.
   const state::AnyMachine* settings_source_ = nullptr;
   uint64_t settings_version_ = 0;
   bool is_serving_ = false;  // see invariant 2
-  bool last_entry_was_expiry_ = false;
-  Confirmation confirmation_ = Confirmation::kNone;  // of the oldest batch; see invariant 1
-  std::unique_ptr<ObjectLifetime> confirmation_lifetime_;
 };
 
 }  // namespace quorate::node

@@ -9,6 +9,7 @@
 #include "base/codec.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "node/serving/upcalls.h"
 #include "state/routing.h"
 #include "state/sessions.h"
 #include "state/slots.h"
@@ -85,8 +86,15 @@ void mark_in_doubt(ForwardedRequest& request) {
 }  // namespace
 
 state::Command command_of(const ForwardedRequest& request, Instant now) {
-  return {request.group, request.service,        request.session, request.sequence,
-          request.body,  request.deadline - now, request.key,     request.level};
+  return {.group = request.group,
+          .service = request.service,
+          .session = request.session,
+          .sequence = request.sequence,
+          .body = request.body,
+          .timeout = request.deadline - now,
+          .key = request.key,
+          .level = request.level,
+          .origin_node = request.origin_node};
 }
 
 std::unique_ptr<ForwardedRequest> make_forwarded(const state::Command& command, Instant deadline,
@@ -99,6 +107,7 @@ std::unique_ptr<ForwardedRequest> make_forwarded(const state::Command& command, 
   request->key = command.key;
   request->level = command.level;
   request->is_internal = command.is_internal;
+  request->origin_node = command.origin_node;
   request->body = std::string(command.body);
   request->deadline = deadline;
   request->done = std::move(done);
@@ -294,7 +303,10 @@ void Forwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool to_front
 
 Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedRequest>& request) {
   ++request->attempts;
-  if (const Status status = delegate_.check_attempt(*request); !status.ok()) {
+  // The command of a peer has only waited here so that the peer gets its refusals in order.
+  const Status status =
+      request->origin_node.none() ? delegate_.check_attempt(*request) : kDeposedError;
+  if (!status.ok()) {
     request->done(status, {}, {request->group, {}, {}, self_});
     return AttemptResult::kHandledLocally;
   }
@@ -319,8 +331,8 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
   // The request moves into the callback, so that it lives exactly as long as the call.
   delegate_.call(target, std::move(bytes), remaining,
                  lifetime_.guard([this, owned_request = std::move(request), target](
-                                     const Status& status, std::string_view answer) mutable {
-                   on_answer(std::move(owned_request), target, status, answer);
+                                     const Status& outcome, std::string_view answer) mutable {
+                   on_answer(std::move(owned_request), target, outcome, answer);
                  }));
   return AttemptResult::kSent;
 }
@@ -570,8 +582,23 @@ void Forwarder::fail_request(ForwardedRequest& request, const Status& status) {
 
 namespace {
 
+const Status kVolatileInDoubtError(Code::kUnknownOutcome,
+                                   "the leader of a volatile partition has not responded");
 constexpr Duration kRetryCheckInterval = Duration::millis(20);
 constexpr uint32_t kImmediateAttemptsMax = 3;
+
+// The next leader of a volatile group would not recognise a retry. But the old one may still lead,
+// and have the command in its queue. So the retry is a command without an effect that only uses up
+// the slot's generation, after which the original counts as a duplicate.
+void replace_with_cancellation(ForwardedRequest& request) {
+  request.service = state::ServiceId::kNode;
+  request.key = {};
+  request.body = state::encode(state::ExpireSessions{.through = {}, .records_max = 0});
+}
+
+bool is_cancellation(const ForwardedRequest& request) {
+  return request.service == state::ServiceId::kNode && state::is_volatile(request.group);
+}
 
 }  // namespace
 
@@ -678,6 +705,9 @@ void Retrier::on_answer(uint32_t slot_index, const ForwardAnswer& answer) {
       code == Code::kResourceExhausted || code == Code::kPreconditionFailed;
   if (code != Code::kNotLeader && code != Code::kUnavailable && code != Code::kTimeout &&
       !(rejects_only_this_attempt && request.in_doubt)) {
+    if (is_cancellation(request)) {
+      return fail_command(slot_index, kVolatileInDoubtError);
+    }
     return finish(slot_index, answer);
   }
   targets_.record_leader_hint(request.group, slot.target, answer.leader);
@@ -695,8 +725,10 @@ void Retrier::abandon_attempt(uint32_t slot_index, bool is_target_lost) {
   request.in_doubt = true;
   slot.attempt_id = 0;
   if (state::is_volatile(request.group) && !MUTANT(volatile_commands_are_resent)) {
-    return fail_command(slot_index, Status(Code::kUnknownOutcome,
-                                           "the leader of a volatile partition has not responded"));
+    if (MUTANT(volatile_commands_are_not_cancelled)) {
+      return fail_command(slot_index, kVolatileInDoubtError);
+    }
+    return replace_with_cancellation(request);
   }
   if (MUTANT(repeats_are_new_commands)) {
     ++slot.generation;

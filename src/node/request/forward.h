@@ -3,7 +3,8 @@
 //
 // Any node accepts any request. If another node leads the group, the request is forwarded in one
 // hop: a receiver that is not the leader responds with kNotLeader and a leader hint, and the sender
-// retries there. While no leader is known, the request is parked and retried until its deadline.
+// retries there. That also holds if the receiver is deposed after it has accepted a command
+// (kDeposedError). While no leader is known, the request is parked and retried until its deadline.
 //
 // Retries preserve the order of a group's commands. A command that must be retried waits in the
 // group's queue (RetryQueue), and later commands queue up behind it. The first command is sent
@@ -262,7 +263,8 @@ class Forwarder {
 // Only the response to the latest attempt counts. A node that receives a command from a Retrier
 // never forwards that command further. The commands need not stay in order, so Retrier, unlike
 // Forwarder, has no queue. A command fails with kUnknownOutcome
-//   - if it is in doubt at its deadline, or as soon as it is in doubt in a volatile group;
+//   - if it is in doubt at its deadline;
+//   - if it is in doubt in a volatile group, once the leader has promised not to apply it later;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
 //   - if two leaders died while executing it before replication, as they do with a Lua script.
 //     The command may have caused the crashes.

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/mutant.h"
 #include "base/prng.h"
 #include "meta/types.h"
 #include "node/replica/replicas.h"
@@ -144,7 +145,7 @@ void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
     ++context_.counters.forwarded;
   }
   watch_for_timeout(*command);
-  if (command->session == state::kOwnSession) {
+  if (command->session == state::kOwnSession && command->origin_node.none()) {
     retrier_.start(std::move(command));
   } else {
     forwarder_.start(std::move(command));
@@ -221,32 +222,26 @@ void RequestDispatcher::recheck_rights_on_completion(const state::Query& query,
   };
 }
 
-void RequestDispatcher::reroute_command(GroupId id, const state::BatchCommand& command,
-                                        state::Done done, RerouteOptions options) {
-  const bool is_own_session = command.session == state::kOwnSession;
-  // This node accepted the command but is no longer the leader. A session deduplicates the retries
-  // of the node that sent the command, and only that node may retry (Retrier in forward.h). So a
-  // command with a session id is rejected instead of forwarded.
-  if (!is_own_session && !command.session.none()) {
-    done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
-         {id, {}, {}, context_.options.id});
-    return;
+void RequestDispatcher::reroute_command(const state::Command& command, state::Done done,
+                                        RerouteOptions options) {
+  if (MUTANT(peer_commands_are_forwarded) && !command.origin_node.none()) {
+    return reroute_command({command.group, command.service, {}, 0, command.body}, std::move(done),
+                           options);
   }
-  ++context_.counters.forwarded;
-  auto request = make_forwarded({id,
-                                 command.service,
-                                 command.session,
-                                 command.sequence,
-                                 command.body,
-                                 {},
-                                 command.key,
-                                 command.level},
-                                options.deadline, std::move(done));
-  if (is_own_session) {
-    retrier_.start(std::move(request));
-  } else {
-    forwarder_.requeue(std::move(request), options.to_front);
+  const bool is_local = command.origin_node.none();
+  if (is_local && command.session == state::kOwnSession) {
+    ++context_.counters.forwarded;
+    return retrier_.start(make_forwarded(command, options.deadline, std::move(done)));
   }
+  // A session deduplicates the retries of the Retrier that sent the command, on this node or
+  // another. Only that Retrier may send the command again.
+  if (!command.session.none()) {
+    return done(kDeposedError, {}, {command.group, {}, {}, context_.options.id});
+  }
+  if (is_local) {
+    ++context_.counters.forwarded;
+  }
+  forwarder_.requeue(make_forwarded(command, options.deadline, std::move(done)), options.to_front);
 }
 
 // The read counts as internal, because the callback of a client's read already includes
@@ -347,7 +342,7 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
   }
   WaitingRead read = take_as_waiting_read(request);
   if (is_heartbeat) {
-    group->heartbeat(std::move(read));
+    group->write_path().heartbeat(std::move(read));
   } else {
     group->query(std::move(read), request.mode);
   }
@@ -524,24 +519,20 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
   peers_.mark_active(from);
   ForwardedRequest& request = *decoded;
   request.origin_node = from;
-  // Either request.done or the kNotLeader response below uses `reply`, never both.
-  auto reply = std::make_shared<rpc::RpcEndpoint::ResponseHandle>(std::move(answer));
-  const GroupId id = request.group;
-  request.done = [reply](const Status& status, std::string_view response_bytes,
-                         const state::AnswerOrigin& origin) {
-    (*reply)(encode_answer({status, {}, origin, response_bytes}));
+  // A forwarded command is never forwarded again. If this node cannot serve it, the response names
+  // the leader, and the sender retries there.
+  request.done = [this, id = request.group, answer = std::move(answer)](
+                     const Status& status, std::string_view response_bytes,
+                     const state::AnswerOrigin& origin) mutable {
+    const NodeId leader = status.code() == Code::kNotLeader ? leader_of(id) : NodeId();
+    answer(encode_answer({status, leader, origin, response_bytes}));
   };
   if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
     return;
   }
-  // A forwarded request is never forwarded again. If this node cannot serve it, the response names
-  // the leader, and the sender retries there.
   if (!try_serve_locally(request)) {
-    const state::AnswerOrigin origin{id, {}, {}, context_.options.id};
-    (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
-                            leader_of(id),
-                            origin,
-                            {}}));
+    request.done(Status(Code::kNotLeader, "this node does not lead the group"), {},
+                 {request.group, {}, {}, context_.options.id});
   }
 }
 

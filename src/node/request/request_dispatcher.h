@@ -135,7 +135,7 @@ class RequestDispatcher final : public RequestRerouter,
   void report_timeout(GroupId id, const TimedOutRequest& request);
 
   // ---- from its groups; see RequestRerouter -----------------------------------------------------
-  void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
+  void reroute_command(const state::Command& command, state::Done done,
                        RerouteOptions options) override;
   void forward_read(GroupId id, WaitingRead waiting) override;
   void on_proposals_resolved(GroupId id) override { forwarder_.resume(id); }

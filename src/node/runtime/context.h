@@ -66,8 +66,8 @@ struct Counters {
   // How often a replica's state stopped matching the leader's, according to their digests.
   uint64_t checksum_mismatches = 0;
   uint64_t flush_failures = 0;
-  uint64_t slow_disk_transfers = 0;        // leaderships given to a node with a faster disk
-  uint64_t volatile_replicas_created = 0;  // created since the start
+  uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
+  uint64_t read_context_ranges = 0;  // given to volatile replicas since the start
   // Partitions of volatile groups that lost their values, because this node became their leader.
   uint64_t volatile_partitions_emptied = 0;
   uint64_t stalls = 0;  // ticks skipped because the process had stalled

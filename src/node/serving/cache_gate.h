@@ -26,7 +26,7 @@ struct HomeCall {
   std::string body;
   bool is_write = false;  // false for a read, whose response starts with a coherence::FillHeader
   Instant deadline;
-  NodeId caching_node;  // for a read: the node that may cache the response
+  NodeId caching_node;  // the node that has sent it, and may cache the response to a read
   state::Done done;
 };
 
@@ -46,27 +46,13 @@ class CacheFillGate {
   virtual void forbid_caching(WaitingRead& read) = 0;
 };
 
-// The gate of a volatile group (state/volatile_group.h), for one term.
-class VolatileCacheGate : public CacheFillGate {
- public:
-  // Returns true once the leader has applied all entries of earlier terms, and the cache leases of
-  // earlier leaders have expired.
-  [[nodiscard]] virtual bool may_serve(Instant now) = 0;
-  // Like CacheGate::may_propose(). REQUIRES: repeated calls use the same payload, until
-  // on_applied() is called.
-  [[nodiscard]] virtual bool may_apply(std::string_view payload, Instant now) = 0;
-  virtual void on_applied() = 0;
-  // Makes other nodes drop their copies, because the values are about to be destroyed.
-  virtual void close(Instant now) = 0;
-};
+// The origin of a log entry: a batch of client commands (kBatch), or a command that removes expired
+// data (kExpiryCommand). A gate can hold back one entry of each kind at a time.
+enum class EntrySource : uint8_t { kBatch, kExpiryCommand };
 
-class CacheGate : public CacheFillGate {
+// Decides whether an entry may be proposed.
+class WriteGate : public CacheFillGate {
  public:
-  // The origin of a log entry: a batch of client commands (kBatch), or a command that removes
-  // expired data (kExpiryCommand). The gate can hold back one entry of each kind at a time.
-  enum class EntrySource : uint8_t { kBatch, kExpiryCommand };
-
-  // ---- writes -----------------------------------------------------------------------------------
   // Returns true if the caller must ask may_propose() before it proposes an entry. It is false for
   // most groups, because none of their values are cached.
   [[nodiscard]] virtual bool must_check_proposals() const = 0;
@@ -75,10 +61,24 @@ class CacheGate : public CacheFillGate {
   // calls for one `source` use the same payload, until on_proposed() is called for that source.
   [[nodiscard]] virtual bool may_propose(EntrySource source, std::string_view payload,
                                          Instant now) = 0;
-  // Tells the gate what happened to the entry that may_propose() was asked about: `index` is its
-  // log index, or an error if it will not be proposed.
+  // Must be called for every entry: `index` is its log index, or an error if the entry that
+  // may_propose() was asked about will not be proposed.
   virtual void on_proposed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
+  // The replica is about to be destroyed.
+  virtual void close(Instant now) = 0;
+};
+
+// The gate of a volatile group (state/volatile_group.h), for one term.
+class VolatileCacheGate : public WriteGate {
+ public:
+  // Returns true once the leader has applied all entries of earlier terms, and the cache leases of
+  // earlier leaders have expired.
+  [[nodiscard]] virtual bool may_serve(Instant now) = 0;
+};
+
+class CacheGate : public WriteGate {
+ public:
   // Returns true if may_propose() has blocked an entry since the last take_blocked_flag(). The
   // group should then try again to propose that entry.
   [[nodiscard]] virtual bool take_blocked_flag() = 0;
@@ -94,8 +94,6 @@ class CacheGate : public CacheFillGate {
   // ---- leadership -------------------------------------------------------------------------------
   // Called when the replica has gained or lost the leadership.
   virtual void on_leadership_changed(Instant now) = 0;
-  // The replica is about to be destroyed.
-  virtual void close(Instant now) = 0;
   // Returns true if the leadership may be transferred now. Returns false while a write-back cache
   // has unsaved values, because no other node has them. In that case, tick() starts the transfer
   // once the values are saved. Returns an error if a recent attempt to save the values has failed.

@@ -40,6 +40,13 @@ class ExpiryDriver {
   // that were about to expire, it creates no command and only schedules the next check. `level` is
   // the newest data format that the cluster has enabled (see state::kFormatLevel).
   void make_command(Stamp time, Instant now, uint8_t level);
+  // Makes another command of the leader's own take the place of the next expiry command.
+  // REQUIRES: no expiry command is waiting or in flight.
+  void set_command(Buffer command) {
+    ASSERT(inflight_command_index_.none() && command_.empty());
+    command_ = std::move(command);
+    next_check_at_ = Instant();
+  }
   // Returns the expiry command that waits to be proposed, or an empty buffer.
   [[nodiscard]] const Buffer& command() const { return command_; }
   [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }

@@ -6,7 +6,6 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "state/slots.h"
 
 namespace quorate::node {
 namespace {
@@ -46,9 +45,7 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
   append({command.service, is_own_session ? SessionId() : command.session, command.sequence,
           command.key, command.body, command.level},
          is_speculative);
-  open_commands_.emplace_back(std::move(done), deadline,
-                              is_speculative ? Duration() : command.timeout, sender,
-                              is_own_session);
+  open_commands_.emplace_back(command, std::move(done), deadline, sender);
   ++pending_;
 }
 
@@ -304,13 +301,24 @@ void Proposals::reroute(Batch batch, Reroute& on_reroute) {
   }
 }
 
-void Proposals::reroute(state::BatchCommand command, PendingCommand& pending, Reroute& reroute) {
+void Proposals::reroute(const state::BatchCommand& command, PendingCommand& pending,
+                        Reroute& reroute) {
   ASSERT(pending_ > 0);
   --pending_;
-  if (pending.is_own_session) {
-    command.session = state::kOwnSession;
-  }
-  reroute(command, std::move(pending.done), pending.deadline);
+  reroute({.group = group_,
+           .service = command.service,
+           .session = pending.is_own_session ? state::kOwnSession : command.session,
+           .sequence = command.sequence,
+           .body = command.body,
+           .key = command.key,
+           .level = command.level,
+           .origin_node = pending.origin_node},
+          std::move(pending.done), pending.deadline);
+}
+
+void Proposals::displace_all() {
+  ASSERT(displaced_.empty());
+  displaced_.swap(inflight_);
 }
 
 void Proposals::reroute_displaced(Reroute on_reroute) {

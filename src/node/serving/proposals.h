@@ -38,6 +38,7 @@
 #include "node/serving/fair_queue.h"
 #include "state/batch.h"
 #include "state/proposer.h"
+#include "state/slots.h"
 
 namespace quorate::node {
 
@@ -106,7 +107,7 @@ class Proposals {
   void on_refused(const Status& status);
   // Passes all unproposed commands to `reroute`. They were never logged, so they may safely be
   // sent to another leader. The string views in a command are valid only during the call.
-  using Reroute = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
+  using Reroute = UniqueFunction<void(const state::Command&, state::Done, Instant deadline)>;
   void reroute(Reroute reroute);
   // Like reroute(), but only for the oldest batch. REQUIRES: next_batch() was called.
   void reroute_next_batch(Reroute reroute);
@@ -119,6 +120,8 @@ class Proposals {
   // of this replica. If has_displaced() is true afterwards, call reroute_displaced().
   [[nodiscard]] bool begin_apply(Index index, Term term);
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
+  // Treats all entries in flight as overwritten. REQUIRES: no node will apply them.
+  void displace_all();
   // Passes the commands of overwritten entries to `reroute` for a retry. They come in reverse
   // order, so that the receiver can push each to the front of its queue.
   void reroute_displaced(Reroute reroute);
@@ -149,13 +152,14 @@ class Proposals {
 
  private:
   struct PendingCommand {
-    PendingCommand(state::Done&& done_in, Instant deadline_in, Duration timeout_in,
-                   std::optional<FairnessKey> sender_in, bool is_own_session_in)
+    PendingCommand(const state::Command& command, state::Done&& done_in, Instant deadline_in,
+                   std::optional<FairnessKey> sender_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
-          timeout(timeout_in),
+          timeout(sender_in.has_value() ? Duration() : command.timeout),
           sender(sender_in),
-          is_own_session(is_own_session_in) {}
+          origin_node(command.origin_node),
+          is_own_session(command.session == state::kOwnSession) {}
     [[nodiscard]] bool is_speculative() const { return sender.has_value(); }
 
     state::Done done;
@@ -164,6 +168,7 @@ class Proposals {
     // frontend knows whether its timeout counts (see LastTimedOutRequest).
     Duration timeout;
     std::optional<FairnessKey> sender;
+    NodeId origin_node;
     bool is_own_session;  // submitted with kOwnSession, so it may be retried out of order
   };
   // A batch that was proposed as the entry (index, term) and has no outcome yet.
@@ -205,7 +210,7 @@ class Proposals {
   [[nodiscard]] static Batch extract_commands_if(Batch& batch, const ShouldExtract& should_extract);
   void reroute(Batch batch, Reroute& reroute);
   void reroute(InflightBatch& batch, Reroute& reroute);
-  void reroute(state::BatchCommand command, PendingCommand& pending, Reroute& reroute);
+  void reroute(const state::BatchCommand& command, PendingCommand& pending, Reroute& reroute);
   [[nodiscard]] Duration fail_expired_unproposed(Instant now, bool is_speculating);
   [[nodiscard]] Duration fail_expired(InflightBatch& batch, Instant now, const Status& status);
 

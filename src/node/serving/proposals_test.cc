@@ -47,7 +47,7 @@ class ProposalsTest : public ::testing::Test {
   // Returns the displaced commands in the order in which they are handed back, newest first.
   std::string take_back() {
     std::string back;
-    proposals.reroute_displaced([&](const state::BatchCommand& command, state::Done done,
+    proposals.reroute_displaced([&](const state::Command& command, state::Done done,
                                     Instant deadline) {
       back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
       done(Status::success(), "elsewhere", {});
@@ -139,7 +139,7 @@ TEST_F(ProposalsTest, commands_in_every_unproposed_batch_can_be_withdrawn_or_tim
   add("b" + great);
   add("c");
   std::string back;
-  proposals.reroute([&](const state::BatchCommand& command, state::Done done, Instant) {
+  proposals.reroute([&](const state::Command& command, state::Done done, Instant) {
     back += command.body[0];
     done(Status::success(), "", {});
   });
@@ -168,7 +168,7 @@ TEST_F(ProposalsTest, unproposed_commands_are_withdrawn_with_their_original_dead
   add("b", 100);
   add("c", 200);
   std::string back;
-  proposals.reroute([&](const state::BatchCommand& command, state::Done done, Instant deadline) {
+  proposals.reroute([&](const state::Command& command, state::Done done, Instant deadline) {
     back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
     done(Status::success(), "elsewhere", {});
   });

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "base/mutant.h"
 #include "node/serving/fair_queue.h"
 
 namespace quorate::node {
@@ -77,14 +78,19 @@ bool SpeculativeExecutor::run_speculative(state::BatchCommand command, size_t or
     return false;
   }
   command_deadline_ = now + Duration::millis(limits::kSpeculationMillisMax);
+  (void)machine_.take_observed_expiry(command.service);
   state::SpeculationResult result = speculate(command);
+  // A read that has found a key expired is logged too, which makes that expiry final.
+  const bool must_log =
+      result.has_changes || (machine_.take_observed_expiry(command.service) > input_.log_time &&
+                             !MUTANT(scripts_report_expiry_early));
   command_deadline_ = Instant::never();
   command_times_.resize(ordinal);
   command_times_.push_back(clock_.now() - now);
   if (std::exchange(must_abort_command_, false)) {
     ++counters_.speculations_stopped;
   }
-  if (writer_.empty() && !result.has_changes) {
+  if (writer_.empty() && !must_log) {
     answer_bytes_ += result.answer.size();
     answers_.push_back(std::move(result.answer));
     return true;
@@ -118,15 +124,6 @@ bool SpeculativeExecutor::stop_command() {
   const bool is_running = command_deadline_ != Instant::never() && !is_cancelled_;
   must_abort_command_ = must_abort_command_ || is_running;
   return is_running;
-}
-
-std::string stop_speculation(SpeculativeExecutor* speculation) {
-  const bool was_running = speculation != nullptr && speculation->stop_command();
-  std::string answer;
-  state::encode_status(
-      was_running ? Status() : Status(Code::kNotFound, "no speculative command is running"),
-      answer);
-  return answer;
 }
 
 bool SpeculativeExecutor::maybe_yield() {

@@ -43,6 +43,7 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
     Buffer batch;
     state::ApplyContext apply_context;
     Term term;
+    Stamp log_time;  // the timestamp of the last entry
   };
 
   // The references must outlive the SpeculativeExecutor.
@@ -61,11 +62,10 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   [[nodiscard]] const state::ApplyContext& apply_context() const { return input_.apply_context; }
   [[nodiscard]] Term term() const { return input_.term; }
   [[nodiscard]] bool is_cancelled() const { return is_cancelled_; }
-  [[nodiscard]] bool is_finished() const { return is_finished_; }
   // The command that is running, or that ran last.
   [[nodiscard]] const state::BatchCommand& command() const { return command_; }
 
-  // These results are valid once is_finished(). Commands at the start of the batch that changed
+  // These results are valid after run(). Commands at the start of the batch that changed
   // nothing are not logged; take_answers() returns their answers. The commands after them form one
   // log entry: entry() is its payload, which may be empty, and entry_command_count() is their
   // number.
@@ -115,8 +115,5 @@ class SpeculativeExecutor final : public state::LongCommand, private state::Yiel
   Buffer entry_;
   size_t entry_command_count_ = 0;
 };
-
-// Handles state::kStopSpeculationQuery, and returns its encoded answer. `speculation` may be null.
-[[nodiscard]] std::string stop_speculation(SpeculativeExecutor* speculation);
 
 }  // namespace quorate::node

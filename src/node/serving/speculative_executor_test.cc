@@ -132,6 +132,16 @@ constexpr sim::ServiceDefinition kTallyService[] = {
      .register_machine =
          [](const sim::SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(kTally, [] { return std::make_unique<Tally>(); });
+         },
+     .add_node_rules =
+         [](Options& options) {
+           options.volatile_rules = {
+               .service = kTally,
+               .make_machine = [](uint64_t) { return std::make_unique<Tally>(); },
+               .count_partitions = [](const state::AnyMachine&) { return size_t{0}; },
+               .settings_version = [](const state::AnyMachine&) { return uint64_t{0}; },
+               .copy_settings = [](const state::AnyMachine&, const state::AnyMachine&,
+                                   state::BatchWriter&) {}};
          }}};
 
 class SpeculationTest : public ::testing::Test {
@@ -139,8 +149,8 @@ class SpeculationTest : public ::testing::Test {
   // The answer or the name of the error. Empty while the request is pending.
   using Heard = const std::string&;
 
-  explicit SpeculationTest(const std::string& settings = "")
-      : plan_(sim::parse_plan("test", "nodes 3\ngroups 1\n" + settings).value()) {
+  explicit SpeculationTest(const std::string& settings = "", GroupId target = kTallyGroup)
+      : target_(target), plan_(sim::parse_plan("test", "nodes 3\ngroups 1\n" + settings).value()) {
     tally_control = {};
     for (const NodeId id : all_.ids()) {
       all_.start(id);
@@ -156,7 +166,16 @@ class SpeculationTest : public ::testing::Test {
   NodeId follower() { return NodeId(leader().value() % 3 + 1); }
   Node& node(NodeId id) { return *all_.node(id); }
   Group& group(NodeId id) { return *node(id).group(kTallyGroup); }
-  Index last_index() { return group(leader()).raft().last_index(); }
+  const GroupState& leader_state() {
+    return target_ == kTallyGroup ? group(leader()).state() : *group(leader()).volatile_state();
+  }
+  // A volatile group applies its entries at once, so only a paused one is not counted as applied.
+  Index last_index() {
+    if (target_ == kTallyGroup) {
+      return group(leader()).raft().last_index();
+    }
+    return leader_state().applied() + (leader_state().is_between_entries() ? 0 : 1);
+  }
 
   state::Done record_heartbeat() {
     return [&heard = heard_.emplace_back()](const Status& status, std::string_view answer,
@@ -169,12 +188,11 @@ class SpeculationTest : public ::testing::Test {
   }
   Heard propose(NodeId at, std::string_view body, state::IdempotencyKey key = {},
                 Duration timeout = Duration::seconds(20)) {
-    node(at).propose({kTallyGroup, kTally, state::kOwnSession, 0, body, timeout, key},
-                     record_heartbeat());
+    node(at).propose({target_, kTally, session_, 0, body, timeout, key}, record_heartbeat());
     return heard_.back();
   }
   Heard query(NodeId at, std::string_view body = "?", state::Consistency consistency = {}) {
-    node(at).query({kTallyGroup, kTally, {consistency, {}}, body}, record_heartbeat());
+    node(at).query({target_, kTally, {consistency, {}}, body}, record_heartbeat());
     return heard_.back();
   }
   void isolate(NodeId id) {
@@ -199,14 +217,33 @@ class SpeculationTest : public ::testing::Test {
   Heard hold(NodeId at, std::string_view body) {
     tally_control.is_held = true;
     Heard heard = propose(at, body);
-    run_until([&] { return group(leader()).state().has_paused_command(); });
+    run_until([&] { return leader_state().has_paused_command(); });
     return heard;
   }
 
+  const GroupId target_;
+  SessionId session_ = state::kOwnSession;
   const sim::SimulationPlan plan_;
   sim::World world_{5};
   sim::Cluster all_{world_, plan_, kTallyService};
   std::deque<std::string> heard_;
+};
+
+// The parameter is the group: the durable one, or its volatile group.
+class SchedulerTest : public SpeculationTest, public ::testing::WithParamInterface<GroupId> {
+ protected:
+  SchedulerTest() : SpeculationTest("", GetParam()) {}
+};
+
+INSTANTIATE_TEST_SUITE_P(group, SchedulerTest,
+                         ::testing::Values(kTallyGroup, state::volatile_group_of(kTallyGroup)),
+                         [](const auto& each) {
+                           return state::is_volatile(each.param) ? "volatile" : "durable";
+                         });
+
+class VolatileSpeculationTest : public SpeculationTest {
+ protected:
+  VolatileSpeculationTest() : SpeculationTest("", state::volatile_group_of(kTallyGroup)) {}
 };
 
 class NoLeaseSpeculationTest : public SpeculationTest {
@@ -284,7 +321,7 @@ TEST_F(SpeculationTest, a_long_command_blocks_reads_but_causes_no_election) {
   EXPECT_EQ(leader(), first);
 }
 
-TEST_F(SpeculationTest, commands_that_wait_for_a_long_command_share_one_entry) {
+TEST_P(SchedulerTest, commands_that_wait_for_a_long_command_share_one_entry) {
   const Index before = last_index();
   (void)hold(leader(), "long");
   for (int count = 0; count < 5; ++count) {
@@ -396,7 +433,7 @@ TEST_F(ShortLogSpeculationTest, a_snapshot_ends_the_long_command_of_the_replica_
 
 // ---- speculative execution ----------------------------------------------------------------------
 
-TEST_F(SpeculationTest, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_leader) {
+TEST_P(SchedulerTest, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_leader) {
   const Index before = last_index();
   for (const char* body : {"add", "double", "peek", "add", "double", "add"}) {
     (void)propose(leader(), body);
@@ -408,7 +445,7 @@ TEST_F(SpeculationTest, a_speculative_command_sees_earlier_writes_and_runs_only_
   EXPECT_EQ(tally_control.tries, 3);
 }
 
-TEST_F(SpeculationTest, steady_plain_commands_do_not_starve_a_speculative_one) {
+TEST_P(SchedulerTest, steady_plain_commands_do_not_starve_a_speculative_one) {
   Heard peek = propose(follower(), "peek");
   for (int count = 0; count < 1'000 && peek.empty(); ++count) {
     (void)propose(leader(), "add");
@@ -417,7 +454,7 @@ TEST_F(SpeculationTest, steady_plain_commands_do_not_starve_a_speculative_one) {
   EXPECT_NE(peek, "");
 }
 
-TEST_F(SpeculationTest, steady_long_commands_do_not_starve_a_speculative_one) {
+TEST_P(SchedulerTest, steady_long_commands_do_not_starve_a_speculative_one) {
   (void)hold(leader(), "long");
   run_for(Duration::millis(20));
   Heard peek = propose(leader(), "peek");
@@ -429,7 +466,7 @@ TEST_F(SpeculationTest, steady_long_commands_do_not_starve_a_speculative_one) {
   EXPECT_EQ(await(peek), "2") << "a later command has overtaken it";
 }
 
-TEST_F(SpeculationTest, a_speculative_command_runs_first_when_a_long_command_finishes) {
+TEST_P(SchedulerTest, a_speculative_command_runs_first_when_a_long_command_finishes) {
   (void)hold(leader(), "long");
   run_for(SpeculativeExecutor::kBatchTimeBudget * 2);
   Heard next = propose(leader(), "long");
@@ -439,7 +476,7 @@ TEST_F(SpeculationTest, a_speculative_command_runs_first_when_a_long_command_fin
   EXPECT_EQ(await(next), "3");
 }
 
-TEST_F(SpeculationTest, a_speculative_command_that_changes_nothing_writes_no_log_entry) {
+TEST_P(SchedulerTest, a_speculative_command_that_changes_nothing_writes_no_log_entry) {
   const Index before = last_index();
   EXPECT_EQ(await(propose(leader(), "peek")), "1");
   EXPECT_EQ(await(propose(follower(), "peek")), "1");
@@ -459,7 +496,7 @@ TEST_F(NoLeaseSpeculationTest, a_partitioned_leader_does_not_return_a_speculativ
   EXPECT_EQ(await(peek), "2");
 }
 
-TEST_F(SpeculationTest, a_client_kills_the_running_speculative_command_and_not_the_next_one) {
+TEST_P(SchedulerTest, a_client_kills_the_running_speculative_command_and_not_the_next_one) {
   EXPECT_EQ(await(query(follower(), state::kStopSpeculationQuery)), "not_found");
   Heard endless = hold(leader(), "double");
   Heard next = propose(leader(), "double");
@@ -470,7 +507,7 @@ TEST_F(SpeculationTest, a_client_kills_the_running_speculative_command_and_not_t
   EXPECT_EQ(node(leader()).counters().speculations_stopped, 1u);
 }
 
-TEST_F(SpeculationTest, waiting_reads_are_served_between_two_slow_speculative_commands) {
+TEST_P(SchedulerTest, waiting_reads_are_served_between_two_slow_speculative_commands) {
   tally_control.is_held = true;
   Heard first = propose(leader(), "double");
   Heard second = propose(leader(), "double");
@@ -484,7 +521,7 @@ TEST_F(SpeculationTest, waiting_reads_are_served_between_two_slow_speculative_co
   EXPECT_EQ(await(second), "2");
 }
 
-TEST_F(SpeculationTest, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
+TEST_P(SchedulerTest, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
   tally_control.is_held = true;
   for (int count = 0; count < 3; ++count) {
     (void)propose(follower(), "peek", {}, Duration::seconds(6));
@@ -498,14 +535,14 @@ TEST_F(SpeculationTest, a_write_waits_for_only_one_of_many_slow_speculative_comm
   EXPECT_FALSE(node(follower()).last_timed_out_request().has_value());
 }
 
-TEST_F(SpeculationTest, large_speculative_effects_get_their_own_log_entries) {
+TEST_P(SchedulerTest, large_speculative_effects_get_their_own_log_entries) {
   const Index before = last_index();
   (void)propose(leader(), "huge");
   EXPECT_EQ(await(propose(leader(), "huge")), "4");
   EXPECT_EQ(last_index(), before.next().next());
 }
 
-TEST_F(SpeculationTest, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
+TEST_P(SchedulerTest, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
   const auto key = state::IdempotencyKey::of("once");
   EXPECT_EQ(await(propose(leader(), "double", key)), "2");
   EXPECT_EQ(await(propose(follower(), "double", key)), "2");
@@ -579,6 +616,64 @@ TEST_F(SpeculationTest, a_speculative_command_is_abandoned_after_a_second_leader
   EXPECT_EQ(fatal, "");
   all_.kill_process(leader(), sim::Cluster::CrashKind::kKill);
   EXPECT_EQ(await(fatal), "unknown_outcome");
+}
+
+// ---- writes that their node has given up --------------------------------------------------------
+
+TEST_P(SchedulerTest, a_deposed_leader_does_not_forward_the_write_of_another_node) {
+  session_ = SessionId();  // nothing deduplicates such a write, as with HTTP
+  const NodeId old = leader();
+  const NodeId entry_node = follower();
+  (void)hold(old, "peek");
+  Heard abandoned = propose(entry_node, "add");
+  run_for(Duration::millis(10));
+  isolate(old);
+  all_.network().flap(entry_node, old);
+  EXPECT_EQ(await(abandoned), "unknown_outcome");
+  run_until([&] { return !leader().none() && leader() != old; });
+  const std::string before = await(query(entry_node));
+  tally_control.is_held = false;
+  all_.network().heal_all();
+  run_for(Duration::seconds(3));
+  EXPECT_EQ(await(query(entry_node)), before);
+}
+
+TEST_F(VolatileSpeculationTest, a_write_is_cancelled_before_its_outcome_is_reported_as_unknown) {
+  (void)hold(leader(), "peek");
+  Heard abandoned = propose(follower(), "double");
+  run_for(Duration::millis(20));
+  all_.network().flap(follower(), leader());
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(abandoned, "") << "the leader could still run it after the client's next write";
+  tally_control.is_held = false;
+  EXPECT_EQ(await(abandoned), "unknown_outcome");
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(await(query(leader())), "1");
+}
+
+TEST_F(VolatileSpeculationTest, a_write_that_a_deposed_leader_has_not_applied_goes_to_the_next) {
+  const NodeId old = leader();
+  isolate(old);
+  run_until([&] { return !group(old).raft().lease_read_index(node(old).clock().now()); });
+  Heard write = propose(old, "add");
+  run_until([&] { return !group(old).is_leader(); });
+  EXPECT_EQ(write, "");
+  all_.network().heal_all();
+  EXPECT_EQ(await(write), "1") << "the next leader begins with an empty machine";
+}
+
+// ---- WAIT and WAITAOF ---------------------------------------------------------------------------
+
+TEST_F(SpeculationTest, a_leader_reports_that_a_committed_entry_is_not_on_its_own_disk) {
+  sim::DiskParameters stalled = plan_.disk;
+  stalled.sync_min = stalled.sync_max = Duration::seconds(1);
+  all_.disk(leader()).set_parameters(stalled);
+  EXPECT_EQ(await(propose(leader(), "add")), "2");
+  std::string body(state::kReplicationQuery);
+  Writer(body).id(last_index());
+  EXPECT_EQ(await(query(follower(), body)), std::string("\2\0", 2));
+  run_for(Duration::seconds(2));
+  EXPECT_EQ(await(query(follower(), body)), "\2\1");
 }
 
 }  // namespace

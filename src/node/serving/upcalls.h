@@ -9,7 +9,6 @@
 #include "node/serving/batching_policy.h"
 #include "node/serving/read_index_queue.h"
 #include "node/serving/response_windows.h"
-#include "state/batch.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -28,6 +27,11 @@ class GroupSchedulerHandle {
   ~GroupSchedulerHandle() = default;
 };
 
+// The response to a write that a peer has forwarded, if this node has lost the leadership without
+// executing it. Only its sender may send a write again. That node may have given up on the write,
+// which would then overwrite the later writes of its client.
+inline const Status kDeposedError(Code::kNotLeader, "this node does not lead the group any more");
+
 // Takes over the requests that a replica has accepted but cannot finish, and knows the links on
 // which responses leave the node. RequestDispatcher implements it.
 class RequestRerouter {
@@ -39,7 +43,7 @@ class RequestRerouter {
 
   // Reroutes a command that this node accepted as the leader but could not commit: the command was
   // never logged, or its log entry was overwritten.
-  virtual void reroute_command(GroupId id, const state::BatchCommand& command, state::Done done,
+  virtual void reroute_command(const state::Command& command, state::Done done,
                                RerouteOptions options) = 0;
   // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.

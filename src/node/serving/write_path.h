@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// WritePath: turns the commands of one group into entries on its leader, and returns the results to
-// their callers (proposals.h).
+// WritePath: the write scheduler of one group, durable or volatile. On the leader, it turns
+// commands into the entries of an EntryLog, and returns the results to their callers (proposals.h).
 //
-//   batch --> speculative? --> wait until the log is applied --> speculate --> cache gate --> Raft
+//   batch --> speculative? --> wait until the log is applied --> speculate --> cache gate --> log
 //                  \-- no -----------------------------------------------------^  ^
 //   expiry command ---------------------------------------------------------------/
 //
@@ -21,11 +21,11 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <variant>
 
-#include "base/assert.h"
 #include "node/runtime/write_stalls.h"
-#include "node/serving/apply_lag_throttle.h"
 #include "node/serving/cache_gate.h"
+#include "node/serving/entry_log.h"
 #include "node/serving/expiry.h"
 #include "node/serving/proposals.h"
 #include "node/serving/read_path.h"
@@ -37,44 +37,46 @@
 
 namespace quorate::node {
 
-class Peers;
-
 class WritePath final : private state::AnswerSink {
  public:
-  // The other components of the same Group.
+  // The other components of the same replica.
   struct Dependencies {
     GroupSchedulerHandle& scheduler;
-    GroupLog& log;
+    const GroupLog& raft_log;  // decides the leadership, also that of a volatile group
+    EntryLog& log;
     GroupState& state;
-    CacheGate& gate;
+    WriteGate& gate;
+    ExpiryDriver& expiry;
     ReadPath& read_path;
   };
 
-  WritePath(Context& context, const Peers& peers, RequestRerouter& rerouter,
-            const Dependencies& deps)
+  WritePath(Context& context, RequestRerouter& rerouter, const Dependencies& deps)
       : context_(context),
-        peers_(peers),
         rerouter_(rerouter),
         scheduler_(deps.scheduler),
+        raft_log_(deps.raft_log),
         log_(deps.log),
         state_(deps.state),
         gate_(deps.gate),
+        expiry_(deps.expiry),
         read_path_(deps.read_path),
-        proposals_(deps.log.id(), context.options.id) {}
+        proposals_(deps.state.origin().group, context.options.id) {}
 
-  // ---- proposing --------------------------------------------------------------------------------
+  // ---- requests ---------------------------------------------------------------------------------
   // Adds the command to the batch that is being collected. Each batch becomes one log entry.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
+  // Clients send heartbeats to keep their leases alive, such as that of a lock owner. This renews
+  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES: this node
+  // is the leader.
+  void heartbeat(WaitingRead heartbeat);
+  // Handles state::kStopSpeculationQuery, and returns its encoded answer.
+  [[nodiscard]] std::string stop_speculation();
+
+  // ---- proposing --------------------------------------------------------------------------------
   // Proposes the queued batches in order, until one has to wait.
-  void propose_batches(const ExpiryDriver& expiry, Instant now);
-  // Proposes an expiry command if anything has expired.
-  void propose_expiry(ExpiryDriver& expiry, Instant now);
-  // True if the next batch is delayed because a replica cannot write snapshots as fast as its log
-  // grows (SnapshotWriteThrottle), or because a follower is behind with applying
-  // (ApplyLagThrottle).
-  [[nodiscard]] bool is_throttled() const { return is_throttled_; }
-  // Fails the commands whose deadline has passed.
-  void fail_expired(Instant now);
+  void propose_batches(Instant now);
+  // Fails the requests whose deadline has passed, and schedules the work that has waited for time.
+  void tick(Instant now);
 
   // ---- applying ---------------------------------------------------------------------------------
   // Must be called before each call of GroupState::apply(), even if one long entry needs several
@@ -83,98 +85,107 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
   // Must be called after each time slice of applying. `has_more` tells whether the slice has ended
-  // before all committed entries were applied.
-  void end_apply_slice(bool has_more, Instant now);
+  // before all committed entries were applied. It serves the reads and heartbeats that have waited
+  // for the entries, and proposes an expiry command if anything has expired. Returns true if the
+  // group has work for the next iteration of the event loop.
+  [[nodiscard]] bool end_apply_slice(bool has_more, Instant now);
+
+  // ---- the end of the state or the replica ------------------------------------------------------
+  // Aborts a paused command or script, and discards a speculative execution. The machine is
+  // unusable afterwards if a logged command was paused.
+  void abort();
+  // Sends every command that has had no effect to the next leader, and fails the others.
+  // REQUIRES: no entry will be applied any more, on any node.
+  void reroute_all();
+
+  // ---- views ------------------------------------------------------------------------------------
+  // False while the next index of the log is reserved for a batch with scripts.
+  [[nodiscard]] bool is_idle() const { return std::holds_alternative<Idle>(phase_); }
+  // Returns the speculative execution that has paused, or null. No entry may be applied meanwhile.
+  [[nodiscard]] SpeculativeExecutor* paused_speculation() const {
+    const Speculating* const speculating = std::get_if<Speculating>(&phase_);
+    return speculating == nullptr ? nullptr : speculating->executor.get();
+  }
   // True if this replica has spent much of the last seconds on applying long commands, or on the
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
-  // The groups of a node propose together, in rounds, to share syncs and frames (BatchingPolicy in
-  // batching_policy.h). Returns true once this group has applied the entry that it proposed in its
-  // round. The caller must call leave_batching_round() then, and whenever the replica's role
-  // changes.
-  [[nodiscard]] bool is_batching_round_over() const {
-    return batching_round_ != 0 && state_.applied() >= batching_round_end_index_;
-  }
-  void leave_batching_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
-  [[nodiscard]] ApplyLagThrottle& flow_control() { return flow_control_; }
   [[nodiscard]] size_t pending() const { return proposals_.pending(); }
   // True if this replica has lost the leadership and does not yet know whether its last proposals
   // were committed.
   [[nodiscard]] bool has_unresolved_proposals() const {
-    return !log_.is_leader() && proposals_.has_unresolved();
-  }
-
-  // ---- speculation ------------------------------------------------------------------------------
-  [[nodiscard]] bool may_begin_speculation(const ExpiryDriver& expiry) const;
-  // The leader runs a batch with a script before proposing it (speculative_executor.h). Returns
-  // that execution, or null if none has started. It exists until it is proposed or discarded.
-  [[nodiscard]] SpeculativeExecutor* speculation() const { return speculation_.get(); }
-  // Discards speculation(). If it is paused in the middle of a command, call
-  // GroupState::abort_paused_command() first to abort that command.
-  void reset_speculation() {
-    ASSERT(!state_.has_paused_command());
-    speculation_.reset();
+    return !raft_log_.is_leader() && proposals_.has_unresolved();
   }
 
  private:
+  // The oldest batch passes through these phases if it is speculative. Only the phase Idle allows
+  // another entry, because the effects of a script are only valid for the state on which it ran.
+  //
+  //   Idle --> Speculating --> Speculated --> Idle, when the effects are proposed
+  //                 \--> Idle, if there are no effects, or the execution was cancelled
+  struct Idle {};
+  struct Speculating {  // the execution has paused at the end of a time slice
+    std::unique_ptr<SpeculativeExecutor> executor;
+  };
+  struct Speculated {  // its effects wait for group commit or for the cache gate
+    std::unique_ptr<SpeculativeExecutor> executor;
+  };
+
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   [[nodiscard]] bool is_removing_itself() const;
   // Gets the oldest batch ready to be proposed. Returns why it must wait, or kNone. `is_first` is
   // false if a batch has just been proposed, whose flush this one can share.
-  [[nodiscard]] WriteStallReason prepare_batch(const ExpiryDriver& expiry, bool is_first,
-                                               Instant now);
-  // Proposes the prepared batch. Returns false if Raft has refused it.
+  [[nodiscard]] WriteStallReason prepare_batch(bool is_first, Instant now);
+  // Proposes the prepared batch. Returns false if the log has refused it.
   [[nodiscard]] bool propose_batch(Instant now, size_t& proposed_bytes);
+  void propose_expiry(Instant now);
+  void fail_expired(Instant now);
+  void reroute_unproposed();
+  void reroute_displaced();
   void record_stall(WriteStallReason reason, Instant now);
+  void record_apply_slice(bool has_more, Instant now);
   [[nodiscard]] std::string_view next_payload();
   // Returns true if the order is final and a batch is left.
   [[nodiscard]] bool reorder_batches();
-  [[nodiscard]] bool must_wait_for_follower(Instant now);
-  void check_followers(Instant now);
-  void charge_throttle(size_t bytes, Instant now);
-  // Runs the first time slice. Returns false if the execution has already been discarded.
-  [[nodiscard]] bool begin_speculation(Instant now);
-  // Continues to execute the next batch ahead of its proposal (see speculation()), for one time
-  // slice. The execution is discarded if it was cancelled, or has finished with nothing to log.
+  [[nodiscard]] bool may_begin_speculation() const;
+  void begin_speculation(Instant now);
+  // Runs the execution for one time slice, and enters the next phase if it has ended.
+  // REQUIRES: the phase is Speculating.
   void advance_speculation();
-  void answer_speculative();
-  void answer_after_read_index(const state::BatchCommand& command, std::string answer,
-                               state::Done done, Instant deadline);
-  void drop_speculation();
+  [[nodiscard]] bool is_outdated(const SpeculativeExecutor& executor) const;
+  void answer_speculative(SpeculativeExecutor& executor);
+  void answer_after_read_index(const state::Command& command, std::string answer, state::Done done,
+                               Instant deadline);
+  // Undoes the preparation of the oldest batch. REQUIRES: the phase is not Speculating.
+  void reset_batch();
 
   Context& context_;
-  const Peers& peers_;
   RequestRerouter& rerouter_;
   GroupSchedulerHandle& scheduler_;
-  GroupLog& log_;
+  const GroupLog& raft_log_;
+  EntryLog& log_;
   GroupState& state_;
-  CacheGate& gate_;
+  WriteGate& gate_;
+  ExpiryDriver& expiry_;
   ReadPath& read_path_;
   Proposals proposals_;
   WriteStalls::Stopwatch stall_stopwatch_{context_.write_stalls};
-  std::unique_ptr<SpeculativeExecutor> speculation_;
+  std::variant<Idle, Speculating, Speculated> phase_;
   // An expiry command was proposed since the last speculation.
   bool expiry_since_speculation_ = false;
+  // The next batch waits for a slow follower, or for snapshots to catch up with the log.
   bool is_throttled_ = false;
   bool must_reorder_ = false;  // set after a slow script or a long write
   // kWrites if a slow script ran last.
   Proposals::CommandQueueKind preferred_queue_ = Proposals::CommandQueueKind::kScripts;
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
   Instant prioritize_reads_until_;
-  // The state of the write rate limiter. Each proposed batch advances this time by its size divided
-  // by the rate, and batches wait while it is too far in the future.
-  Instant rate_limit_time_;
-  ApplyLagThrottle flow_control_;
   // Since when every time slice has left committed entries unapplied; never() if the last did not.
   Instant apply_backlog_since_ = Instant::never();
   // The end of the last time slice, if it has left a long command paused; otherwise never().
   Instant paused_at_ = Instant::never();
   Instant saturated_until_;  // see is_saturated_by_others()
   TimePerUser script_times_;
-  // The replication round that this group has joined (see BatchingPolicy), or zero.
-  uint64_t batching_round_ = 0;
-  Index batching_round_end_index_;  // the group leaves the round when this index is applied
 };
 
 }  // namespace quorate::node
