@@ -99,7 +99,8 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   bool holds = false;       // requests wait for release()
   bool leaderless = false;  // view() shows no leader for the second group
   bool short_of_memory = false;
-  size_t full_entries = 0;  // this many commands find the budget of their entry used up
+  bool is_leader_disk_stalled = false;  // both followers have every entry
+  size_t full_entries = 0;              // this many commands find the budget of their entry used up
   size_t proposals = 0;
   size_t queries = 0;
 
@@ -119,7 +120,12 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   void serve(HeldRequest& held) {
     state::Machines::ApplyResult response{failure, {}};
     const GroupId group = held.query ? held.query->group : held.command.group;
-    if (failure.ok() && held.query) {
+    if (failure.ok() && held.query && held.body.starts_with(state::kReplicationQuery)) {
+      state::encode_status(Status(), response.answer);
+      Writer writer(response.answer);
+      writer.varint(2);
+      writer.boolean(!is_leader_disk_stalled);
+    } else if (failure.ok() && held.query) {
       held.query->body = held.body;
       response = machines_.query(*held.query, clock_.wall());
     } else if (failure.ok()) {

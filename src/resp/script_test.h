@@ -12,7 +12,7 @@
 //   hold, flow, held          holds requests to the groups; stops holding new ones; counts them
 //   release N, release_back N serves the N oldest or newest held requests
 //   failure unavailable | unknown | none      sets the result of all requests
-//   led no, leaderless yes    see TwoGroups
+//   led no, leaderless yes, stalled yes       see TwoGroups
 //   keyspace NAME [partitions], drop NAME, cleanup
 //   guarded, forget           turns access control on; deletes the user ann
 //   gate waits | goes_on      defers credential checks; does them at once
@@ -82,6 +82,8 @@ class ScriptOf final : public testing::TranscriptInterpreter {
       rig_.peer(line.arg(0)).hang_up();
     } else if (line.verb == "led") {
       groups.led = line.arg(0) == "yes";
+    } else if (line.verb == "stalled") {
+      groups.is_leader_disk_stalled = line.arg(0) == "yes";
     } else if (line.verb == "leaderless") {
       groups.leaderless = line.arg(0) == "yes";
     } else if (line.verb == "failure") {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// WAIT and WAITAOF. Every acknowledged write is already on the disks of a majority, so these
-// commands wait only if the client asks for more followers than that.
+// WAIT and WAITAOF. Every acknowledged write is already on the disks of a majority, so
+// WAIT waits only if the client asks for more followers than that. That majority need not include
+// the leader, whose disk is the local one of WAITAOF. So WAITAOF always asks the leader.
 #include <algorithm>
 
 #include "base/codec.h"
@@ -16,8 +17,15 @@ constexpr Duration kFollowerPollPauseMax = Duration::millis(100);
 // A longer timeout counts as none, because the deadline could overflow.
 constexpr int64_t kWaitMillisMax = int64_t{365} * 24 * 3'600 * 1'000;
 
+// The replicas that have a write on their disks.
+struct SyncedReplicas {
+  bool leader = false;
+  int64_t followers = 0;
+};
+
 struct WaitRequest {
   bool is_aof = false;  // WAITAOF
+  bool needs_leader = false;
   int64_t followers = 0;
   int64_t timeout_millis = 0;  // zero: no timeout
 };
@@ -30,6 +38,7 @@ std::string_view parse_wait(Client& client, Arguments arguments, WaitRequest& re
     return kNotAnInteger;
   }
   request.followers = first_argument;
+  request.needs_leader = request.is_aof && first_argument == 1;
   if (request.is_aof && (first_argument < 0 || first_argument > 1)) {
     return "ERR value is out of range, value must between 0 and 1";
   }
@@ -52,12 +61,12 @@ std::string_view parse_wait(Client& client, Arguments arguments, WaitRequest& re
   return "";
 }
 
-void write_wait_reply(const WaitRequest& request, int64_t followers, ReplyWriter& reply) {
+void write_wait_reply(const WaitRequest& request, SyncedReplicas synced, ReplyWriter& reply) {
   if (request.is_aof) {
     reply.array(2);
-    reply.integer(1);
+    reply.integer(synced.leader ? 1 : 0);
   }
-  reply.integer(followers);
+  reply.integer(synced.followers);
 }
 
 // Returns the number of followers of the smallest Raft group.
@@ -97,7 +106,7 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
                                context_.lifetime.guard(finish_wait));
     }
     for (const GroupId group : context_.kv.groups_of(target_.client().keyspace(), {})) {
-      groups_.push_back({.id = group, .followers = guaranteed_followers});
+      groups_.push_back({.id = group, .synced = {.followers = guaranteed_followers}});
     }
     for (GroupProgress& group : groups_) {
       poll(group);
@@ -108,7 +117,8 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
   struct GroupProgress {
     GroupId id;
     std::optional<Index> index = {};
-    int64_t followers = 0;
+    SyncedReplicas synced;
+    bool is_done = false;
     Duration pause = kFollowerPollPauseMin;
   };
 
@@ -139,25 +149,31 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
         context_.lifetime.guard([self = shared_from_this(), &group](const Status& status,
                                                                     std::string_view answer,
                                                                     const state::AnswerOrigin&) {
-          self->on_count(group, status.ok() ? decode_follower_count(answer) : 0);
+          self->on_count(group, status.ok() ? decode_synced(answer) : SyncedReplicas());
         }));
   }
 
-  // A leader of an older release does not know the query, and answers with an error.
-  static int64_t decode_follower_count(std::string_view answer) {
+  // A leader of 0.1.0 does not know the query, and one of 0.2.0 does not report its own disk. As
+  // in those releases, their disk counts as synced.
+  static SyncedReplicas decode_synced(std::string_view answer) {
     std::string ok;
     state::encode_status(Status(), ok);
     if (!answer.starts_with(ok)) {
-      return 0;
+      return {.leader = true};
     }
-    return static_cast<int64_t>(Reader(answer.substr(ok.size())).varint());
+    Reader reader(answer.substr(ok.size()));
+    const auto followers = static_cast<int64_t>(reader.varint());
+    return {reader.done() || reader.boolean(), followers};
   }
 
-  void on_count(GroupProgress& group, int64_t followers) {
-    group.followers = std::max(group.followers, followers);
-    if (group.followers < request_.followers) {
+  void on_count(GroupProgress& group, SyncedReplicas synced) {
+    group.synced = {group.synced.leader || synced.leader,
+                    std::max(group.synced.followers, synced.followers)};
+    group.is_done = group.synced.followers >= request_.followers &&
+                    (group.synced.leader || !request_.needs_leader);
+    if (!group.is_done) {
       poll_later(group);
-    } else if (fewest_followers() >= request_.followers) {
+    } else if (std::ranges::all_of(groups_, &GroupProgress::is_done)) {
       finish();
     }
   }
@@ -167,8 +183,12 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
     group.pause = std::min(group.pause * 2, kFollowerPollPauseMax);
   }
 
-  [[nodiscard]] int64_t fewest_followers() const {
-    return std::ranges::min(groups_, {}, &GroupProgress::followers).followers;
+  [[nodiscard]] SyncedReplicas synced_in_all_groups() const {
+    SyncedReplicas all = groups_.front().synced;
+    for (const GroupProgress& group : groups_) {
+      all = {all.leader && group.synced.leader, std::min(all.followers, group.synced.followers)};
+    }
+    return all;
   }
 
   void finish() {
@@ -178,7 +198,7 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
     context_.timer.cancel(timer_);
     target_.end_wait();
     target_.finish(
-        [this](ReplyWriter& reply) { write_wait_reply(request_, fewest_followers(), reply); });
+        [this](ReplyWriter& reply) { write_wait_reply(request_, synced_in_all_groups(), reply); });
   }
 
   const ReplyTarget target_;
@@ -195,7 +215,7 @@ void run_wait(Client& client, Arguments arguments, ReplyWriter& reply) {
   if (const std::string_view error = parse_wait(client, arguments, request); !error.empty()) {
     return reply.error(error);
   }
-  write_wait_reply(request, followers_in_majority(client), reply);
+  write_wait_reply(request, {.followers = followers_in_majority(client)}, reply);
 }
 
 void start_wait(Client& client, Arguments arguments, ReplyTicket ticket) {
@@ -204,7 +224,8 @@ void start_wait(Client& client, Arguments arguments, ReplyTicket ticket) {
   WaitRequest request;
   const bool is_valid = parse_wait(client, arguments, request).empty();
   request.followers = std::min(request.followers, follower_count(client));
-  if (!is_valid || request.followers <= guaranteed_followers || client.is_disconnected()) {
+  const bool must_ask = request.is_aof || request.followers > guaranteed_followers;
+  if (!is_valid || !must_ask || client.is_disconnected()) {
     return target.finish([&](ReplyWriter& reply) { run_wait(client, arguments, reply); });
   }
   std::make_shared<FollowerWait>(target, request)->start(guaranteed_followers);
