@@ -13,6 +13,7 @@
 #include "programs/sim/workloads/pubsub_workload.h"
 #include "programs/sim/workloads/queue_admin_workload.h"
 #include "programs/sim/workloads/queue_workload.h"
+#include "programs/sim/workloads/redis_cache_workload.h"
 #include "programs/sim/workloads/redis_workload.h"
 #include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
@@ -50,9 +51,12 @@ class Simulation {
         kv_workload_(cluster_),
         unlogged_workload_(cluster_),
         write_back_workload_(cluster_),
-        redis_workload_(cluster_),
-        blocking_pop_workload_(cluster_),
-        pubsub_workload_(cluster_),
+        redis_keyspace_(cluster_, "main", 0),
+        redis_cache_keyspace_(cluster_, "cache", RedisCacheWorkload::kBytesMax),
+        redis_workload_(cluster_, redis_keyspace_),
+        blocking_pop_workload_(cluster_, redis_keyspace_),
+        pubsub_workload_(cluster_, redis_keyspace_),
+        redis_cache_workload_(cluster_, redis_cache_keyspace_),
         queue_admin_workload_(cluster_),
         volatile_workload_(cluster_) {
     world_.set_after_event([this](IncarnationId incarnation) { after_event(incarnation); });
@@ -223,12 +227,15 @@ class Simulation {
   KvWorkload kv_workload_;
   UnloggedCacheWorkload unlogged_workload_;
   WriteBackWorkload write_back_workload_;
+  RedisKeyspace redis_keyspace_;
+  RedisKeyspace redis_cache_keyspace_;
   RedisWorkload redis_workload_;
   BlockingPopWorkload blocking_pop_workload_;
   PubSubWorkload pubsub_workload_;
+  RedisCacheWorkload redis_cache_workload_;
   QueueAdminWorkload queue_admin_workload_;
   VolatileWorkload volatile_workload_;
-  const ActiveWorkload workloads_[14] = {
+  const ActiveWorkload workloads_[17] = {
       {register_workload_, "does not answer"},
       {lock_workload_, "does not release its locks"},
       {queue_workload_, "does not empty its queues"},
@@ -238,9 +245,12 @@ class Simulation {
       {kv_workload_, "does not respond to its key-value clients"},
       {unlogged_workload_, "leaves cached values unwritten"},
       {write_back_workload_, "leaves cached values unsaved"},
+      {redis_keyspace_, ""},
+      {redis_cache_keyspace_, ""},
       {redis_workload_, "does not respond to its Redis clients"},
       {blocking_pop_workload_, "does not deliver every pushed job to a blocking pop"},
       {pubsub_workload_, "does not notify its Redis clients"},
+      {redis_cache_workload_, "does not respond to the clients of its cache"},
       {queue_admin_workload_, "does not respond to the administrator"},
       {volatile_workload_, "does not serve its volatile keyspaces"}};
   std::string failure_;

@@ -28,6 +28,13 @@ void BlockingPopWorkload::start() {
   schedule_push();
 }
 
+bool BlockingPopWorkload::idle() {
+  std::erase_if(undelivered_, [this](const auto& job) {
+    return job.second.epoch != keyspace_.epoch_of(job.second.queue);
+  });
+  return undelivered_.empty();
+}
+
 std::string BlockingPopWorkload::queue_name(bool is_list) const {
   const SimulationPlan& plan = cluster_.plan();
   if (is_list) {
@@ -45,7 +52,7 @@ void BlockingPopWorkload::push() {
     return;
   }
   if (producer_ == nullptr || !producer_->is_open()) {
-    producer_ = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_, {});
+    producer_ = keyspace_.connect(prng_, {});
   }
   if (producer_ == nullptr) {
     return schedule_push();
@@ -55,12 +62,14 @@ void BlockingPopWorkload::push() {
   if (prng_.bernoulli(1, 2)) {
     command = {"ZADD", queue_name(false), job, job};
   }
-  producer_->send(command, [this, job = job_count_](const RedisReply* reply) {
-    if (status_of(reply).ok() && !delivered_.contains(job)) {
-      undelivered_.insert(job);
-    }
-    schedule_push();
-  });
+  producer_->send(
+      command, [this, job = job_count_,
+                push = Push{command[1], keyspace_.epoch_of(command[1])}](const RedisReply* reply) {
+        if (status_of(reply).ok() && !delivered_.contains(job)) {
+          undelivered_.emplace(job, push);
+        }
+        schedule_push();
+      });
 }
 
 void BlockingPopWorkload::schedule_pop(Worker& worker) {
@@ -71,8 +80,7 @@ void BlockingPopWorkload::schedule_pop(Worker& worker) {
 // timeout. If the server then fails to wake a worker, a job stays undelivered and the run fails.
 void BlockingPopWorkload::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
-    worker.connection = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
-                                              {.is_resp3 = prng_.bernoulli(1, 2)});
+    worker.connection = keyspace_.connect(prng_, {.is_resp3 = prng_.bernoulli(1, 2)});
     worker.last_delivery = {};
   }
   if (worker.connection == nullptr) {

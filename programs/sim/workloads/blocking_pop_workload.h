@@ -4,7 +4,8 @@
 // that stop reading, and broken connections.
 //
 // The checks:
-//   - Each job whose push was acknowledged reaches a worker at least once.
+//   - Each job whose push was acknowledged reaches a worker at least once, unless its volatile
+//     partition is lost.
 //   - A job is not delivered again after its worker has acknowledged it by popping the next one.
 #pragma once
 
@@ -15,26 +16,30 @@
 #include <string>
 #include <vector>
 
-#include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/workloads/redis_keyspace.h"
 #include "programs/sim/world/workload.h"
 
 namespace quorate::sim {
 
 class BlockingPopWorkload final : public Workload {
  public:
-  explicit BlockingPopWorkload(Cluster& cluster)
-      : Workload(cluster, cluster.plan().redis_clients) {}
+  BlockingPopWorkload(Cluster& cluster, RedisKeyspace& keyspace)
+      : Workload(cluster, cluster.plan().redis_clients), keyspace_(keyspace) {}
 
   void start() override;
-  [[nodiscard]] bool idle() override { return undelivered_.empty(); }
+  [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string describe_unfinished() override {
-    return "job " + std::to_string(*undelivered_.begin()) + " was never delivered";
+    return "job " + std::to_string(undelivered_.begin()->first) + " was never delivered";
   }
 
  private:
   struct Delivery {
     int64_t job = 0;  // zero: no job
     Instant sent_at;  // when the pop was sent
+  };
+  struct Push {
+    std::string queue;
+    size_t epoch = 0;  // of the queue, when the push was sent
   };
   struct Worker {
     bool uses_list = false;
@@ -49,10 +54,11 @@ class BlockingPopWorkload final : public Workload {
   void on_job(const Delivery& delivery, const Delivery& previous);
   [[nodiscard]] std::string queue_name(bool is_list) const;
 
+  RedisKeyspace& keyspace_;
   std::shared_ptr<RedisConnection> producer_;
   std::vector<Worker> workers_;
   int64_t job_count_ = 0;
-  std::set<int64_t> undelivered_;  // jobs that were pushed successfully and not yet delivered
+  std::map<int64_t, Push> undelivered_;  // jobs that were pushed successfully and not yet delivered
   std::set<int64_t> delivered_;
   // When each job was acknowledged, which a worker does by popping its next job. An acknowledged
   // job must not be delivered again.

@@ -58,8 +58,8 @@ std::string PubSubWorkload::describe_unfinished() {
       }
     }
     for (const TrackingClient& tracker : trackers_) {
-      if (is_connected(tracker.connection) &&
-          tracker.cached[at].value_or(channel.counter) < channel.counter) {
+      if (is_connected(tracker.connection) && tracker.cached[at].has_value() &&
+          is_stale(*tracker.cached[at], channel)) {
         return "a client with CLIENT TRACKING still caches a stale value of " + channel.name;
       }
     }
@@ -78,8 +78,7 @@ void PubSubWorkload::publish(Channel& channel) {
     return;
   }
   if (!is_connected(channel.publisher)) {
-    channel.publisher =
-        RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_, {});
+    channel.publisher = keyspace_.connect(prng_, {});
   }
   if (channel.publisher == nullptr) {
     return schedule_publish(channel);
@@ -90,12 +89,14 @@ void PubSubWorkload::publish(Channel& channel) {
                           [&channel, number](const RedisReply* reply) {
                             channel.is_acknowledged[number] = status_of(reply).ok();
                           });
-  channel.publisher->send({"INCR", channel.name}, [this, &channel](const RedisReply* reply) {
-    if (status_of(reply).ok()) {
-      channel.counter = reply->number;
-    }
-    schedule_publish(channel);
-  });
+  channel.publisher->send(
+      {"INCR", channel.name},
+      [this, &channel, epoch = keyspace_.epoch_of(channel.name)](const RedisReply* reply) {
+        if (status_of(reply).ok()) {
+          channel.counter = {epoch, reply->number};
+        }
+        schedule_publish(channel);
+      });
 }
 
 // ---- subscribers --------------------------------------------------------------------------------
@@ -106,10 +107,8 @@ void PubSubWorkload::run_subscriber(Subscriber& subscriber) {
   }
   world_.schedule_after(think_time() * 4, [this, &subscriber] { run_subscriber(subscriber); });
   if (!is_connected(subscriber.connection)) {
-    subscriber = {RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
-                                        {.is_resp3 = prng_.bernoulli(1, 2)}),
-                  prng_.bernoulli(1, 3),
-                  {}};
+    subscriber = {
+        keyspace_.connect(prng_, {.is_resp3 = prng_.bernoulli(1, 2)}), prng_.bernoulli(1, 3), {}};
     if (subscriber.connection != nullptr) {
       subscriber.connection->on_push(
           [this, &subscriber](const RedisReply& push) { on_push(subscriber, push); });
@@ -218,9 +217,7 @@ void PubSubWorkload::schedule_tracked_read(TrackingClient& tracker) {
 // value would stay cached, and the workload's final check would report it.
 void PubSubWorkload::tracked_read(TrackingClient& tracker) {
   if (!is_connected(tracker.connection)) {
-    tracker = {RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
-                                     {.is_resp3 = true}),
-               {}};
+    tracker = {keyspace_.connect(prng_, {.is_resp3 = true}), {}};
     if (tracker.connection == nullptr) {
       return schedule_tracked_read(tracker);
     }
@@ -241,10 +238,18 @@ void PubSubWorkload::tracked_read(TrackingClient& tracker) {
   tracker.connection->send(
       {"GET", channels_[index].name}, [this, &tracker, index](const RedisReply* reply) {
         if (status_of(reply).ok()) {
-          tracker.cached[index] = reply->kind == '_' ? 0 : leading_number(reply->text);
+          tracker.cached[index] = {keyspace_.epoch_of(channels_[index].name),
+                                   reply->kind == '_' ? 0 : leading_number(reply->text)};
         }
         schedule_tracked_read(tracker);
       });
+}
+
+// A counter begins again when its volatile partition is lost.
+bool PubSubWorkload::is_stale(const Count& cached, const Channel& channel) {
+  const size_t epoch = keyspace_.epoch_of(channel.name);
+  return (cached.epoch != epoch && cached.value != 0) ||
+         (channel.counter.epoch == epoch && cached.value < channel.counter.value);
 }
 
 void PubSubWorkload::on_invalidation(TrackingClient& tracker, const RedisReply& push) {

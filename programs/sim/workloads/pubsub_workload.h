@@ -21,14 +21,15 @@
 #include <string>
 #include <vector>
 
-#include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/workloads/redis_keyspace.h"
 #include "programs/sim/world/workload.h"
 
 namespace quorate::sim {
 
 class PubSubWorkload final : public Workload {
  public:
-  explicit PubSubWorkload(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
+  PubSubWorkload(Cluster& cluster, RedisKeyspace& keyspace)
+      : Workload(cluster, cluster.plan().redis_clients), keyspace_(keyspace) {}
 
   void start() override;
   [[nodiscard]] bool idle() override { return describe_unfinished().empty(); }
@@ -37,11 +38,16 @@ class PubSubWorkload final : public Workload {
  private:
   static constexpr size_t kChannels = 2;
 
+  // The value of a counter, and the epoch of its key (RedisKeyspace::epoch_of()).
+  struct Count {
+    size_t epoch = 0;
+    int64_t value = 0;
+  };
   struct Channel {
     std::string name;  // the channel's name, and also the key of its counter
     std::shared_ptr<RedisConnection> publisher;
     std::vector<bool> is_acknowledged;  // whether PUBLISH succeeded, by message number
-    int64_t counter = 0;                // the highest value that the publisher has seen
+    Count counter;                      // the latest value that the publisher has seen
   };
   struct Subscription {
     enum class State : uint8_t { kNone, kJoining, kActive, kLeaving };
@@ -57,7 +63,7 @@ class PubSubWorkload final : public Workload {
   };
   struct TrackingClient {
     std::shared_ptr<RedisConnection> connection;
-    std::array<std::optional<int64_t>, kChannels> cached;
+    std::array<std::optional<Count>, kChannels> cached;
   };
 
   void schedule_publish(Channel& channel);
@@ -74,10 +80,12 @@ class PubSubWorkload final : public Workload {
   void schedule_tracked_read(TrackingClient& tracker);
   void tracked_read(TrackingClient& tracker);
   void on_invalidation(TrackingClient& tracker, const RedisReply& push);
+  [[nodiscard]] bool is_stale(const Count& cached, const Channel& channel);
 
   // Returns kChannels if there is no such channel.
   [[nodiscard]] size_t index_of(std::string_view name) const;
 
+  RedisKeyspace& keyspace_;
   std::array<Channel, kChannels> channels_;
   std::vector<Subscriber> subscribers_;
   std::vector<TrackingClient> trackers_;

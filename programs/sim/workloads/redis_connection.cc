@@ -12,6 +12,7 @@
 #include "redis/wire/reply_element.h"
 #include "resp/commands/families.h"
 #include "resp/frontend.h"
+#include "service/cache/caching_proposer.h"
 
 namespace quorate::sim {
 namespace {
@@ -34,6 +35,7 @@ class RedisFrontend final : public Frontend,
  public:
   explicit RedisFrontend(const Dependencies& deps)
       : node_(deps.node),
+        caching_proposer_(node_),
         kv_(node_),
         keyspaces_(kv_, node_),
         frontend_({.loop = listener::EventLoop(deps.timer),
@@ -51,9 +53,12 @@ class RedisFrontend final : public Frontend,
       groups.emplace_back(number);
     }
     kv_.set_partitions({}, groups);
+    caching_proposer_.set_front(node_.cache());
+    kv_.set_caching_proposer(caching_proposer_);
   }
 
   void close_connections() override { frontend_.close_connections(); }
+  [[nodiscard]] kv::Keyspaces& keyspaces() { return keyspaces_; }
   [[nodiscard]] resp::Server& server() { return frontend_.server(); }
 
  private:
@@ -92,6 +97,7 @@ class RedisFrontend final : public Frontend,
   void audit(std::string_view, std::string_view, std::string_view, std::string_view) override {}
 
   node::Node& node_;
+  service::cache::CachingProposer caching_proposer_;
   kv::Api kv_;
   kv::Keyspaces keyspaces_;
   resp::Frontend frontend_;
@@ -101,6 +107,10 @@ class RedisFrontend final : public Frontend,
 
 std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps) {
   return std::make_unique<RedisFrontend>(deps);
+}
+
+kv::Keyspaces& keyspaces_of_redis_frontend(Cluster& cluster, NodeId node) {
+  return cluster.frontend<RedisFrontend>(node)->keyspaces();
 }
 
 // ---- replies and keys ---------------------------------------------------------------------------
@@ -278,6 +288,15 @@ std::shared_ptr<RedisConnection> RedisConnection::open(Cluster& cluster, NodeId 
                                                         kRedisPort);
   if (has_access_control(cluster.plan())) {
     connection->send({"AUTH", std::string(login.user), "secret"}, [](const RedisReply*) {});
+  }
+  if (!login.keyspace.empty()) {
+    // After an error, the later commands run in the default keyspace, so their replies are dropped.
+    connection->send({"KV.USE", std::string(login.keyspace)},
+                     [self = connection.get()](const RedisReply* reply) {
+                       if (reply != nullptr && reply->kind == '-') {
+                         self->reset();
+                       }
+                     });
   }
   if (login.is_resp3) {
     connection->send({"HELLO", "3"}, [](const RedisReply*) {});

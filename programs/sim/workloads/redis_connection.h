@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/function.h"
+#include "kv/client/keyspaces.h"
 #include "programs/sim/world/cluster.h"
 
 namespace quorate::sim {
@@ -36,7 +37,8 @@ struct RedisReply {
 // Returns the number at the beginning of a text such as "17:padding", or -1.
 [[nodiscard]] int64_t leading_number(std::string_view text);
 
-// Prefixes the name with a hash tag that places the key in this group.
+// Prefixes the name with a hash tag that places the key in this group of the default keyspace. In
+// another keyspace, keys of different groups are also in different partitions.
 [[nodiscard]] std::string key_in_group(const SimulationPlan& plan, GroupId group,
                                        std::string_view name);
 
@@ -46,6 +48,8 @@ inline constexpr std::string_view kGuest = "guest";
 
 // Creates the Redis protocol server (resp::Frontend) of one simulated process.
 [[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps);
+// REQUIRES: the node is running.
+[[nodiscard]] kv::Keyspaces& keyspaces_of_redis_frontend(Cluster& cluster, NodeId node);
 
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:
@@ -57,6 +61,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   struct Login {
     std::string_view user = "admin";
     bool is_resp3 = false;
+    std::string_view keyspace = {};  // empty: the default keyspace
   };
 
   // Returns null if the node is not running.
@@ -82,6 +87,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
 
   [[nodiscard]] bool is_open() const { return state_ != State::kClosed; }
   [[nodiscard]] NodeId node() const { return node_; }
+  [[nodiscard]] IncarnationId incarnation() const { return incarnation_; }
 
  private:
   class ServerEnd;

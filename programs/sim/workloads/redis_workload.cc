@@ -6,6 +6,7 @@
 
 #include "kv/client/api.h"
 #include "redis/command.h"
+#include "state/volatile_group.h"
 
 namespace quorate::sim {
 namespace {
@@ -64,13 +65,13 @@ ExpectedReply next_in_pipeline(Prng& prng, const std::string& key, int64_t& valu
 
 }  // namespace
 
-RedisWorkload::RedisWorkload(Cluster& cluster)
+RedisWorkload::RedisWorkload(Cluster& cluster, RedisKeyspace& keyspace)
     : Workload(cluster, cluster.plan().redis_clients),
+      keyspace_(keyspace),
       clients_(cluster.plan().redis_clients),
       histories_(kKeyCount) {
   for (uint32_t key = 0; key < kKeyCount; ++key) {
-    key_names_.push_back(
-        key_in_group(cluster.plan(), group_of(key), "number" + std::to_string(key)));
+    key_names_.push_back(name_in_group(key, "number" + std::to_string(key)));
   }
 }
 
@@ -120,13 +121,22 @@ bool RedisWorkload::connect(Client& client, std::string_view user) {
   if (client.connection != nullptr) {
     client.connection->close_when_idle();
   }
-  client.connection = RedisConnection::open(cluster_, cluster_.random_entry_node(prng_), prng_,
-                                            {.user = user, .is_resp3 = client.number % 2 == 0});
+  client.connection = keyspace_.connect(prng_, {.user = user, .is_resp3 = client.number % 2 == 0});
   return client.connection != nullptr;
 }
 
-GroupId RedisWorkload::group_of(uint32_t key) const {
-  return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
+const node::GroupState* RedisWorkload::state_of(NodeId id, uint32_t key) {
+  const GroupId partition = keyspace_.group_of(key_names_[key]);
+  const node::Group* const group = cluster_.node(id)->group(state::raft_group_of(partition));
+  if (group == nullptr) {
+    return nullptr;
+  }
+  return state::is_volatile(partition) ? group->volatile_state() : &group->state();
+}
+
+std::string RedisWorkload::name_in_group(uint32_t key, std::string_view name) const {
+  const GroupId group(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
+  return key_in_group(cluster_.plan(), group, name);
 }
 
 // ---- operations on one key ----------------------------------------------------------------------
@@ -203,7 +213,12 @@ void RedisWorkload::repeat_idempotent(Client& client, const Args& command,
   if (!connect(client)) {
     return schedule_next(client);
   }
-  client.connection->send(command, [this, &client, first_reply](const RedisReply* second_reply) {
+  // Without its age, a new leader of a volatile partition would take the command for a new one.
+  Args retry = command;
+  if (cluster_.plan().redis_volatile != 0) {
+    retry.insert(retry.begin() + 2, {"AGE", "60000"});
+  }
+  client.connection->send(retry, [this, &client, first_reply](const RedisReply* second_reply) {
     if (second_reply != nullptr &&
         info_of(status_of(second_reply).code()).retry == RetrySafety::kNo) {
       world_.count("redis_repeated_by_key");
@@ -260,13 +275,12 @@ int64_t RedisWorkload::value_from_reply(uint32_t key, const RedisReply& reply) {
 // command's partial changes are not visible. Such a pause lasts only microseconds, so random reads
 // would rarely fall into it.
 void RedisWorkload::after_event(NodeId id) {
-  if (clients_.empty()) {
+  if (clients_.empty() || !keyspace_.exists()) {
     return;
   }
   const auto key = static_cast<uint32_t>(prng_.below(kKeyCount));
-  node::Node& node = *cluster_.node(id);
-  const node::Group* const group = node.group(group_of(key));
-  if (group == nullptr || !group->state().has_paused_command() || cluster_.is_paused(id)) {
+  const node::GroupState* const replica = state_of(id, key);
+  if (replica == nullptr || !replica->has_paused_command() || cluster_.is_paused(id)) {
     return;
   }
   world_.count("redis_read_in_pause");
@@ -274,9 +288,9 @@ void RedisWorkload::after_event(NodeId id) {
   std::string command;
   redis::append_command(std::vector<std::string_view>(args.begin(), args.end()), command);
   std::string body;
-  kv::encode(kv::Query(kv::RedisBatch{.commands = command}), body);
-  node.query(
-      {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
+  kv::encode(kv::Query(kv::RedisBatch{.keyspace = keyspace_.id(), .commands = command}), body);
+  cluster_.node(id)->query(
+      {replica->origin().group, state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
       [this, key](const Status& status, std::string_view response, const state::AnswerOrigin&) {
         const Result<kv::RedisBatchResult> result =
             kv::result_of<kv::RedisBatchResult>(status, response);
@@ -293,7 +307,11 @@ void RedisWorkload::after_event(NodeId id) {
 void RedisWorkload::check_machine_invariants() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {
-      cluster_.node(leader)->group(GroupId(number))->machine().check_invariants();
+      const node::Group& group = *cluster_.node(leader)->group(GroupId(number));
+      group.machine().check_invariants();
+      if (group.volatile_state() != nullptr) {
+        group.volatile_state()->machine().check_invariants();
+      }
     }
   }
   if (!stopped_) {
@@ -303,6 +321,10 @@ void RedisWorkload::check_machine_invariants() {
 
 std::string RedisWorkload::check() {
   for (uint32_t key = 0; key < kKeyCount; ++key) {
+    for (const Instant at : keyspace_.emptied_at(key_names_[key])) {
+      histories_[key].push_back(
+          {.kind = OpKind::kWrite, .argument = kAbsent, .start = at, .end = at});
+    }
     const LinearizabilityResult verdict = check_linearizable(histories_[key]);
     if (verdict.kind != LinearizabilityResult::Kind::kLinearizable) {
       return key_names_[key] + ": " + verdict.explanation;
@@ -316,24 +338,25 @@ std::string RedisWorkload::check() {
 // No other client uses the keys of a pipeline, so each reply is known in advance.
 void RedisWorkload::send_pipeline(Client& client) {
   const std::string name = "pipeline" + std::to_string(++unique_counter_);
-  const std::string keys[] = {key_in_group(cluster_.plan(), group_of(0), name + "a"),
-                              key_in_group(cluster_.plan(), group_of(1), name + "b")};
+  const std::string keys[] = {name_in_group(0, name + "a"), name_in_group(1, name + "b")};
   int64_t values[] = {0, 0};
   RedisConnection& connection = *client.connection;
   for (int64_t left = prng_.between(2, kPipelineCommandsMax); left > 0; --left) {
     const uint64_t key_index = prng_.below(std::size(keys));
     const ExpectedReply next = next_in_pipeline(prng_, keys[key_index], values[key_index]);
-    connection.send(next.command, [this, &connection, next](const RedisReply* reply) {
-      if (reply == nullptr || reply->text == next.reply) {
-        return;
-      }
-      if (next.command[0] == "KV.MPUT" &&
-          info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
-        return connection.reset();  // the later replies cannot be predicted
-      }
-      report_violation("in a pipeline, " + next.command[0] + " replied '" + reply->text +
-                       "' instead of '" + next.reply + "'");
-    });
+    connection.send(
+        next.command, [this, &connection, next, key = keys[key_index],
+                       epoch = keyspace_.epoch_of(keys[key_index])](const RedisReply* reply) {
+          if (reply == nullptr || reply->text == next.reply || keyspace_.epoch_of(key) != epoch) {
+            return;
+          }
+          if (next.command[0] == "KV.MPUT" &&
+              info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
+            return connection.reset();  // the later replies cannot be predicted
+          }
+          report_violation("in a pipeline, " + next.command[0] + " replied '" + reply->text +
+                           "' instead of '" + next.reply + "'");
+        });
   }
   connection.send_all({{"DEL", keys[0]}, {"DEL", keys[1]}},
                       [this, &client](const RedisReply* reply) {

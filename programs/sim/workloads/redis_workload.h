@@ -10,7 +10,8 @@
 //   set     the prefix of all its members   a transaction that builds and renames it, SMEMBERS
 //
 // The checks:
-//   - The history of each key is linearizable, so no retry counts twice.
+//   - The history of each key is linearizable, so no retry counts twice. The loss of a volatile
+//     partition counts as a deletion.
 //   - No read sees a command that is half done, or a script that has run but is not yet logged.
 //   - A script that is repeated with ONCE has the same reply, and no script exceeds its rights.
 //   - The commands of a pipeline take effect once and in their order, in all groups.
@@ -22,7 +23,7 @@
 #include <string>
 #include <vector>
 
-#include "programs/sim/workloads/redis_connection.h"
+#include "programs/sim/workloads/redis_keyspace.h"
 #include "programs/sim/world/linearizable.h"
 #include "programs/sim/world/workload.h"
 
@@ -30,7 +31,7 @@ namespace quorate::sim {
 
 class RedisWorkload final : public Workload {
  public:
-  explicit RedisWorkload(Cluster& cluster);
+  RedisWorkload(Cluster& cluster, RedisKeyspace& keyspace);
 
   void start() override;
   void after_event(NodeId id) override;
@@ -60,8 +61,11 @@ class RedisWorkload final : public Workload {
   void attempt_forbidden_access(Client& client);
   void check_machine_invariants();
 
-  [[nodiscard]] GroupId group_of(uint32_t key) const;
+  // Returns null unless the node has a replica of the key's partition.
+  [[nodiscard]] const node::GroupState* state_of(NodeId id, uint32_t key);
+  [[nodiscard]] std::string name_in_group(uint32_t key, std::string_view name) const;
 
+  RedisKeyspace& keyspace_;
   std::vector<Client> clients_;
   size_t idle_clients_ = 0;
   std::vector<std::string> key_names_;                    // by key

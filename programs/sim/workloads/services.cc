@@ -47,7 +47,7 @@ std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& deps) {
 constexpr ServiceDefinition kSimulatedServices[] = {
     {.is_used =
          [](const SimulationPlan& plan) {
-           return plan.cached_percent + plan.write_back_clients != 0;
+           return plan.cached_percent + plan.write_back_clients + plan.redis_local_reads != 0;
          },
      .register_machine =
          [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
@@ -79,17 +79,25 @@ constexpr ServiceDefinition kSimulatedServices[] = {
     {.is_used = [](const SimulationPlan& plan) { return plan.kv_clients != 0; },
      .open_frontend = open_frontend<KvFrontend>},
     {.is_used = [](const SimulationPlan& plan) { return plan.volatile_clients != 0; },
-     .open_frontend = open_frontend<VolatileFrontend>,
+     .open_frontend = open_frontend<VolatileFrontend>},
+    {.is_used =
+         [](const SimulationPlan& plan) {
+           return plan.volatile_clients + plan.redis_volatile != 0;
+         },
      .add_node_rules =
          [](node::Options& options) {
            options.volatile_rules = kv::volatile_rules({.make_interpreter = redis::make_lua});
          }},
-    {.is_used = [](const SimulationPlan& plan) { return plan.write_back_clients != 0; },
+    {.is_used =
+         [](const SimulationPlan& plan) {
+           return plan.write_back_clients + plan.redis_cache_clients != 0;
+         },
      .register_machine =
          [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(state::ServiceId::kMeta,
                         [] { return state::make_machine_adapter<meta::State>(); });
-         },
+         }},
+    {.is_used = [](const SimulationPlan& plan) { return plan.write_back_clients != 0; },
      .open_frontend = open_frontend<VerbFrontend<service::cache::Verbs>>},
 };
 

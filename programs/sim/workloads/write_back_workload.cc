@@ -5,7 +5,6 @@
 #include <cstdlib>
 
 #include "coherence/home_store.h"
-#include "meta/api.h"
 
 namespace quorate::sim {
 namespace {
@@ -46,17 +45,7 @@ void WriteBackWorkload::configure() {
     return;
   }
   world_.schedule_after(cluster_.incarnation(id), Duration(), [this, id] {
-    // The settings of a cache (region) are stored in the meta group, which must be bootstrapped
-    // first. Repeating the bootstrap is harmless.
-    meta::Bootstrap bootstrap;
-    bootstrap.settings.cluster_id = 1;
-    bootstrap.groups = static_cast<uint32_t>(cluster_.plan().groups);
-    for (const NodeId member : cluster_.ids()) {
-      meta::NodeSpec& node = bootstrap.nodes.emplace_back();
-      node.id = member;
-      node.addresses.raft = Network::address_of(member);
-    }
-    meta::Api(*cluster_.node(id)).apply(bootstrap, [](const auto&, const auto&) {});
+    bootstrap_meta_group(id);  // it stores the settings of a region
     cluster_.frontend<CacheFrontend>(id)->api().call(
         kWriteBackSettings, {},
         [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {

@@ -72,6 +72,10 @@ struct SimulationPlan {
   uint64_t task_workers = 0;
   uint64_t kv_clients = 0;
   uint64_t redis_clients = 0;  // also enables the workloads BlockingPopWorkload and PubSubWorkload
+  // These clients also give all Redis workloads named keyspaces, of the kind that is set below.
+  uint64_t redis_cache_clients = 0;
+  uint64_t redis_volatile = 0;
+  uint64_t redis_local_reads = 0;
   uint64_t cleanup_batch_size = 1'000;                // keys per step that builds or drops an index
   Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node
   Duration write_p99_max;  // if not zero, the limit on the 99th percentile of the writes' latency

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/sim/world/workload.h"
 
+#include "meta/api.h"
+
 namespace quorate::sim {
 
 Workload::Workload(Cluster& cluster, uint64_t clients)
@@ -18,6 +20,18 @@ void Workload::report_violation(const std::string& text) {
 
 Duration Workload::think_time() {
   return Duration::nanos(prng_.between(0, 2 * cluster_.plan().think_time.nanos()));
+}
+
+void Workload::bootstrap_meta_group(NodeId id) {
+  meta::Bootstrap bootstrap;
+  bootstrap.settings.cluster_id = 1;
+  bootstrap.groups = static_cast<uint32_t>(cluster_.plan().groups);
+  for (const NodeId member : cluster_.ids()) {
+    meta::NodeSpec& node = bootstrap.nodes.emplace_back();
+    node.id = member;
+    node.addresses.raft = Network::address_of(member);
+  }
+  meta::Api(*cluster_.node(id)).apply(bootstrap, [](const auto&, const auto&) {});
 }
 
 state::LocalReadView Workload::newest_replica_view(GroupId group, state::ServiceId service) {

@@ -46,6 +46,9 @@ class Workload {
     }
     return cluster_.frontend<D>(node);
   }
+  // Gives the meta group its first state through this node, so that it can hold a catalogue.
+  // Repeating that is harmless. REQUIRES: the caller runs in an event of the node's process.
+  void bootstrap_meta_group(NodeId id);
   // Returns the service's state machine on the replica with the highest applied index. `machine` is
   // null if no running node has a replica of the group.
   [[nodiscard]] state::LocalReadView newest_replica_view(GroupId group, state::ServiceId service);
