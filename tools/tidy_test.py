@@ -16,8 +16,7 @@ TABLE = """# Architecture
 | `base`, `raft`, `service/*` | | | | pure |
 | `env`, `testing`, `clients/include/quorate` | | | | |
 | `node` | env, raft, service/* | | | |
-| `node/storage` | | | | part |
-| `node/request` | node/storage | | | part |
+| `node/` `storage` < `storage/cache` < `request` | | | | part |
 | `service/*/frontend` | .., env | node | boost | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
@@ -36,6 +35,7 @@ CLEAN = {
     "src/node/node.cc": LICENCE + "#include \"raft/log.h\"\n#include \"service/kv/state.h\"\n",
     "src/node/placement.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/node/request/pacer.h": HEADER + '#include "node/storage/log.h"\n#include "raft/log.h"\n',
+    "src/node/storage/cache/page.h": HEADER + '#include "node/storage/log.h"\n#include "env/a.h"\n',
     "src/node/storage/log_test.cc": LICENCE + '#include "node/node.h"\n',
     "src/service/kv/frontend/http_test.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/service/kv/state.h": HEADER + "#include \"base/ids.h\"\n",

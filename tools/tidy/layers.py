@@ -2,7 +2,7 @@
 """Checks each #include against the layer table of ARCHITECTURE.md.
 
 A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
-A row of the kind "part" orders the subfolders within one layer.
+A row of the kind "part" lists subfolders of one layer, lowest first.
 declarations.py compares the table with the CMake files.
 
 python3 -m tidy.layers FOLDER <ARCHITECTURE.md prints the layer with which a folder is compiled.
@@ -59,7 +59,11 @@ class Table:
         if folders[1:2] == ["+"]:
             self.annexes[folders[2]] = folders[0]
             folders = folders[:1]
-        for folder in folders:
+        prefix = folders.pop(0) if folders[0].endswith("/") else ""
+        folders = [prefix + folder for folder in folders if folder != "<"]
+        for number, folder in enumerate(folders):
+            if row.is_part:
+                row = dataclasses.replace(row, may_include=folders[:number])
             if self.rows.setdefault(folder, row) is not row:
                 self.findings.append(
                     Finding(TABLE_FILE, row.line, "layers", f"{folder} has a row already"))
@@ -90,9 +94,9 @@ class Table:
         return self._whole_of(self.find(folder)[0]) or folder
 
     def _whole_of(self, layer):
-        """Returns the parent of a part, and any other layer unchanged."""
+        """Returns the layer to which a part belongs, and any other layer unchanged."""
         _, row = self.find(layer)
-        return layer.rpartition("/")[0] if row and row.is_part else layer
+        return self._whole_of(layer.rpartition("/")[0]) if row and row.is_part else layer
 
 
 def pattern_of(folder):
