@@ -3,14 +3,14 @@
 # ---- quorate-stream, which is built only if DuckDB is available ---------------------------------
 
 quorate_layer(programs/stream THROWS
-  SUBFOLDERS connectors connectors/cluster connectors/kafka engine engine/operators engine/python
-             flink worker
-  DEPENDS programs/stream/engine/kernel programs/system clients/include/quorate clients/cpp
-          clients/http os verb service/stream
+  SUBFOLDERS metrics operators connectors connectors/kafka connectors/cluster python checkpoint
+             plan flink job worker
+  DEPENDS programs/stream/kernel programs/system clients/include/quorate clients/cpp clients/http
+          os verb service/stream
   LIBRARIES rdkafka zstd)
-quorate_layer(programs/stream/engine/kernel THROWS SUBFOLDERS ../../flink/planner LIBRARIES duckdb)
+quorate_layer(programs/stream/kernel THROWS SUBFOLDERS flink LIBRARIES duckdb)
 if(TARGET duckdb)
-  add_subdirectory(stream/engine/python)
+  add_subdirectory(stream/python)
   quorate_program(quorate-stream stream/stream_main.cc programs/stream)
   # The package has DuckDB in ../lib/quorate (tools/package).
   set_target_properties(quorate-stream PROPERTIES BUILD_RPATH_USE_ORIGIN ON

@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "programs/stream/engine/checkpoint_storage.h"
-#include "programs/stream/engine/job.h"
+#include "programs/stream/checkpoint/checkpoint_storage.h"
+#include "programs/stream/job/job.h"
 
 namespace quorate::stream {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "programs/stream/engine/operators/keyed_record_store.h"
+#include "programs/stream/operators/keyed_record_store.h"
 
 #include <gtest/gtest.h>
 

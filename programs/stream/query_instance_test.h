@@ -14,7 +14,7 @@
 
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/sink.h"
-#include "programs/stream/engine/operators/graph.h"
+#include "programs/stream/operators/graph.h"
 
 namespace quorate::stream {
 

@@ -4,7 +4,7 @@
 
 #include <algorithm>
 
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 #include "programs/stream/query_instance_test.h"
 
 namespace quorate::stream {

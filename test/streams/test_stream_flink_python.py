@@ -99,7 +99,7 @@ def test_a_value_of_python_that_flink_cannot_handle_is_refused(result, query, sa
 
 
 def test_a_function_reads_and_writes_encoded_values():
-    program = runpy.run_path(ROOT / "programs/stream/engine/python/quorate_function.py")
+    program = runpy.run_path(ROOT / "programs/stream/python/quorate_function.py")
     skipped, texts = [], ["LIST", ["VARCHAR"]]
     call = program["FlinkFunction"](
         {"name": "f", "label": "f", "signature": [texts, texts], "script": "job.sql", "line": 1,

@@ -21,7 +21,7 @@ FIXED = """CREATE TABLE fixed AS
 WINDOW = "FROM tumble(e, t, INTERVAL 1 MINUTE) GROUP BY window_end"
 SLIDING = "OVER (PARTITION BY id % 3 ORDER BY t RANGE INTERVAL 20 SECOND PRECEDING)"
 
-# The functions of the table in flink/planner/expression.cc, with arguments at their limits.
+# The functions of the table in kernel/flink/expression.cc, with arguments at their limits.
 MAPPED = [
     "upper(s), lower(s), trim(s), length(s), md5(s), concat(s, '-', s), s || '-'",
     "substr(s, 1, 3), substr(s, id % 9 - 4), substring(s, id % 17 - 8, id % 7 - 3)",

@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "programs/stream/connectors/json.h"
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

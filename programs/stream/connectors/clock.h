@@ -4,7 +4,7 @@
 
 #include <chrono>
 
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 

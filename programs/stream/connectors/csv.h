@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

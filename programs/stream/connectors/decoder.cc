@@ -12,7 +12,7 @@
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
-#include "programs/stream/engine/operators/operator.h"
+#include "programs/stream/operators/operator.h"
 
 namespace quorate::stream {
 namespace {

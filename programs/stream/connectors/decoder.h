@@ -18,8 +18,8 @@
 
 #include "programs/stream/connectors/changelog_decoder.h"
 #include "programs/stream/connectors/json.h"
-#include "programs/stream/engine/kernel/batch.h"
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/batch.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

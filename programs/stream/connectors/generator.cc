@@ -16,7 +16,7 @@
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 

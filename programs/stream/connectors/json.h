@@ -14,8 +14,8 @@
 
 #include "base/status.h"
 #include "programs/stream/connectors/names.h"
-#include "programs/stream/engine/kernel/batch.h"
-#include "programs/stream/engine/kernel/plan.h"
+#include "programs/stream/kernel/batch.h"
+#include "programs/stream/kernel/plan.h"
 
 namespace quorate::stream {
 

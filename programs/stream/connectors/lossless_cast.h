@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 

@@ -5,7 +5,7 @@
 #include <string>
 #include <string_view>
 
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/engine/kernel/engine.h"
-#include "programs/stream/engine/operators/operator.h"
+#include "programs/stream/kernel/engine.h"
+#include "programs/stream/operators/operator.h"
 
 namespace quorate::stream {
 

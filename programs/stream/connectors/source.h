@@ -13,7 +13,7 @@
 #include "base/assert.h"
 #include "base/histogram.h"
 #include "programs/stream/connectors/decoder.h"
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

@@ -9,7 +9,7 @@
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream {
 

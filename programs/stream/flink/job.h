@@ -6,7 +6,7 @@
 // A run starts from that path, and only after the end of the previous run is recorded.
 #pragma once
 
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 
 namespace quorate::stream {
 

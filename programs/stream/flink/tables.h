@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream::flink {
 
@@ -17,7 +17,7 @@ namespace quorate::stream::flink {
 
 // The functions below get the engine that has read the job's scripts. `job` is as for translate().
 
-// Returns the statements that define a view with the name of the table (flink/planner/text.h).
+// Returns the statements that define a view with the name of the table (kernel/flink/text.h).
 // `combined_query` has the properties of all queries together.
 [[nodiscard]] Result<std::vector<std::string>> define_source(
     kernel::Engine& engine, const kernel::ConnectorTable& table, const std::string& job,

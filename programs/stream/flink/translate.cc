@@ -6,8 +6,8 @@
 #include "base/crc.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
-#include "programs/stream/engine/python/process.h"
 #include "programs/stream/flink/tables.h"
+#include "programs/stream/python/process.h"
 
 namespace quorate::stream::flink {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Translates a job to Apache Flink SQL statements. The queries are translated by
-// flink/planner/plan.h, and the tables by tables.h. This file adds the functions and the settings.
+// kernel/flink/plan.h, and the tables by tables.h. This file adds the functions and the settings.
 #pragma once
 
 #include <functional>
@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/engine/job.h"
+#include "programs/stream/job/job.h"
 
 namespace quorate::stream::flink {
 

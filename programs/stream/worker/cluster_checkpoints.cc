@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "programs/stream/engine/checkpoint_storage.h"
+#include "programs/stream/checkpoint/checkpoint_storage.h"
 
 namespace quorate::stream {
 

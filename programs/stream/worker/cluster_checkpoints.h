@@ -9,8 +9,8 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/stream/engine/checkpoint_storage.h"
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/checkpoint/checkpoint_storage.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/worker/s3_bucket.h"
 
 namespace quorate::stream {

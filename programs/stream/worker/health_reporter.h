@@ -8,8 +8,8 @@
 #include <string>
 #include <thread>
 
-#include "programs/stream/engine/job.h"
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
+#include "programs/stream/job/job.h"
 
 namespace quorate::stream {
 

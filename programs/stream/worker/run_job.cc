@@ -17,10 +17,10 @@
 #include <utility>
 
 #include "base/text.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
-#include "programs/stream/engine/job.h"
 #include "programs/stream/flink/job.h"
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/job/job.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/health_reporter.h"
 #include "programs/system/stop_signal.h"

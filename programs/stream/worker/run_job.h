@@ -5,7 +5,7 @@
 
 #include <string>
 
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 
 namespace quorate::stream {
 

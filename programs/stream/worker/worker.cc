@@ -19,7 +19,7 @@
 #include "base/parse.h"
 #include "base/text.h"
 #include "os/process.h"
-#include "programs/stream/engine/checkpoint_storage.h"
+#include "programs/stream/checkpoint/checkpoint_storage.h"
 #include "programs/system/files.h"
 
 namespace quorate::stream {

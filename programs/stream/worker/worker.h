@@ -22,7 +22,7 @@
 #include <string>
 #include <string_view>
 
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/system/stop_signal.h"
 #include "programs/system/subprocess.h"

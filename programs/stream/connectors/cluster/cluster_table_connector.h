@@ -9,9 +9,9 @@
 #include <optional>
 #include <vector>
 
+#include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/connectors/cluster/table_version_guard.h"
 #include "programs/stream/connectors/cluster_connector.h"
-#include "programs/stream/worker/assignment.h"
 #include "quorate/client.h"
 
 namespace quorate::stream {

@@ -13,7 +13,7 @@
 #include <chrono>
 #include <string>
 
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
 
 namespace quorate::stream {
 

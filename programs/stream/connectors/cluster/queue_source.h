@@ -17,8 +17,8 @@
 #include <functional>
 #include <memory>
 
+#include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/connectors/source.h"
-#include "programs/stream/worker/assignment.h"
 #include "quorate/queue.h"
 
 namespace quorate::stream {

@@ -24,8 +24,8 @@
 #include <string>
 #include <vector>
 
-#include "programs/stream/engine/kernel/engine.h"
-#include "programs/stream/worker/assignment.h"
+#include "programs/stream/connectors/cluster/assignment.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
 

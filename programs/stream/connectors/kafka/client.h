@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/engine/kernel/engine.h"
+#include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream::kafka {
 

@@ -6,7 +6,7 @@
 #include "programs/stream/connectors/kafka/mock_brokers.h"
 #include "programs/stream/connectors/kafka/sink.h"
 #include "programs/stream/connectors/kafka/source.h"
-#include "programs/stream/engine/kernel/batch.h"
+#include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream::kafka {
 namespace {

@@ -16,7 +16,7 @@ import org.duckdb.DuckDBDriver;
 /**
  * A connection to the DuckDB inside this task manager, for use by one thread at a time.
  *
- * <p>It runs the queries of flink/planner/fallback.h. The result for a row on which a query fails
+ * <p>It runs the queries of kernel/flink/fallback.h. The result for a row on which a query fails
  * is the error, marked with FAILURE. Flink computes such a call also for rows that a CASE or a
  * filter then rejects, so the job must fail only when the result is used.
  */

@@ -25,7 +25,7 @@ import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.core.JsonParser;
 
 /**
  * The frequent functions of DuckDB that Flink lacks or defines differently, and those that the
- * planner needs itself. The table in flink/planner/expression.cc has their argument types.
+ * planner needs itself. The table in kernel/flink/expression.cc has their argument types.
  */
 final class Functions {
   /** Flink supports the years 1 to 9999. */

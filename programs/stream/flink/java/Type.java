@@ -16,7 +16,7 @@ import org.apache.flink.table.api.DataTypes;
 import org.apache.flink.table.types.DataType;
 
 /**
- * A type of DuckDB. The file flink/planner/types.h says how it is described, and how Flink holds
+ * A type of DuckDB. The file kernel/flink/types.h says how it is described, and how Flink holds
  * its values. In Java, a value has the default class of its Flink type, such as LocalDateTime.
  */
 final class Type {

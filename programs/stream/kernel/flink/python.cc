@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/flink/python.h"
+
+#include "programs/stream/kernel/flink/expression.h"
+#include "programs/stream/kernel/function_statement.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+// This table index is larger than any that DuckDB assigns.
+constexpr duckdb::idx_t kPythonResultsTable = 4'000'000;
+
+bool is_python_call(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
+    return false;
+  }
+  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
+  return is_external_call(call) && call.Function().GetName().GetIdentifierName() != "get_key";
+}
+
+class PythonCallExtractor {
+ public:
+  using ExpressionPtr = duckdb::unique_ptr<duckdb::Expression>;
+
+  PythonCallExtractor(FlinkRelation& rows, bool is_scalar) : rows_(rows), is_scalar_(is_scalar) {}
+
+  // `guard` is the SQL condition under which the expression is evaluated. A function must not see
+  // the rows that a CASE, AND, OR or coalesce() keeps from it, because it may fail on them.
+  void extract(ExpressionPtr& expression, std::string guard) {
+    if (!expression->IsVolatile()) {
+      return;
+    }
+    if (expression->GetExpressionClass() == duckdb::ExpressionClass::BOUND_CASE) {
+      return extract_from_case(expression->Cast<duckdb::BoundCaseExpression>(), guard);
+    }
+    static const std::map<duckdb::ExpressionType, std::string> kShortCircuitGuards = {
+        {duckdb::ExpressionType::CONJUNCTION_AND, " IS NOT FALSE"},
+        {duckdb::ExpressionType::CONJUNCTION_OR, " IS NOT TRUE"},
+        {duckdb::ExpressionType::OPERATOR_COALESCE, " IS NULL"}};
+    const auto test = kShortCircuitGuards.find(expression->GetExpressionType());
+    duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](ExpressionPtr& child) {
+      extract(child, guard);
+      if (test != kShortCircuitGuards.end()) {
+        guard += " AND " + rows_.translate(*child) + test->second;
+      }
+    });
+    if (is_python_call(*expression)) {
+      expression = add_call(expression->Cast<duckdb::BoundFunctionExpression>(), guard);
+    }
+  }
+
+ private:
+  void extract_from_case(duckdb::BoundCaseExpression& case_expression, std::string guard) {
+    for (duckdb::BoundCaseCheck& check : case_expression.CaseChecksMutable()) {
+      extract(check.when_expr, guard);
+      guard += " AND " + rows_.translate(*check.when_expr);
+      extract(check.then_expr, guard);
+      guard += " IS NOT TRUE";
+    }
+    extract(case_expression.ElseMutable(), guard);
+  }
+
+  ExpressionPtr add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
+    const std::string name = call.Function().GetName().GetIdentifierName();
+    FlinkRow arguments;
+    for (const ExpressionPtr& argument : call.GetChildren()) {
+      arguments.add(rows_.translate(*argument), argument->GetReturnType());
+    }
+    const std::string result = rows_.call_python(
+        name, "CASE WHEN " + guard + " THEN " + arguments.encoded() + " END", is_scalar_);
+    (void)rows_.add(flink_member(result, 0, call.GetReturnType()),
+                    flink_type_of(call.GetReturnType()));
+    rows_.flush();
+    const duckdb::ColumnBinding column(duckdb::TableIndex(kPythonResultsTable),
+                                       duckdb::ProjectionIndex(rows_.fields.size()));
+    rows_.fields.back().binding = column;
+    return duckdb::make_uniq<duckdb::BoundColumnRefExpression>(call.GetReturnType(), column);
+  }
+
+  FlinkRelation& rows_;
+  const bool is_scalar_;
+};
+
+}  // namespace
+
+void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
+  using enum duckdb::LogicalOperatorType;
+  bool is_volatile = false;
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      op, [&](PythonCallExtractor::ExpressionPtr* operand) {
+        is_volatile |= (*operand)->IsVolatile();
+      });
+  if (!is_volatile) {
+    return;
+  }
+  PythonCallExtractor extractor(input, op.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
+  std::string guard = "TRUE";
+  duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+      op, [&](PythonCallExtractor::ExpressionPtr* expression) {
+        extractor.extract(*expression, guard);
+        if (op.type == LOGICAL_FILTER) {
+          guard += " AND " + input.translate(**expression);
+        }
+      });
+}
+
+bool is_python_result(const FlinkField& field) {
+  return field.binding.table_index == duckdb::TableIndex(kPythonResultsTable);
+}
+
+}  // namespace quorate::stream::kernel

@@ -1,0 +1,857 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs one function of a script for the stream engine, with the standard library only.
+
+process.h describes the messages, and kernel/functions.h the columns in them. Apache Flink
+loads this program too, and uses FlinkFunction.
+"""
+import array
+import collections
+import collections.abc
+import datetime
+import decimal
+import heapq
+import itertools
+import json
+import linecache
+import os
+import pickle
+import signal
+import socket
+import struct
+import sys
+import textwrap
+import threading
+import time
+import traceback
+import types
+import urllib.parse
+
+# The error text in the status of a job is limited to 4 KiB.
+TRACEBACK_CHARACTERS = 3000
+ROW_CHARACTERS = 300
+GENERATOR_FLAG = 0x20
+BATCH_ROWS = 2048
+PROGRESS_SECONDS = 0.25
+END_OF_TIME = 2 ** 63 - 1
+
+NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
+           "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
+CONTAINERS = (dict, list, tuple, bytearray)
+EPOCH = datetime.datetime(1970, 1, 1)
+ZONED_EPOCH = EPOCH.replace(tzinfo=datetime.timezone.utc)
+MICROSECOND = datetime.timedelta(microseconds=1)
+EXACT = decimal.Context(prec=100, rounding=decimal.ROUND_HALF_UP)
+
+
+class Bytes:
+    """Reads a message sequentially."""
+
+    def __init__(self, message):
+        self.view, self.at = memoryview(message), 0
+
+    def take(self, size):
+        self.at += size
+        return self.view[self.at - size:self.at]
+
+    def numbers(self, code, count):
+        return self.take(count * struct.calcsize(code)).cast(code).tolist()
+
+
+def pieces(whole, lengths):
+    ends = list(itertools.accumulate(lengths))
+    return [whole[begin:end] for begin, end in zip([0] + ends, ends)]
+
+
+def require(values, *kinds):
+    for kind in set(map(type, values)):
+        if not issubclass(kind, kinds):
+            raise TypeError(f"expected {kinds[0].__name__}, not {kind.__name__}")
+
+
+def detached(value):
+    """Returns a copy that shares no mutable object with the value."""
+    if isinstance(value, dict):
+        return {name: detached(one) if isinstance(one, CONTAINERS) else one
+                for name, one in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [detached(one) if isinstance(one, CONTAINERS) else one for one in value]
+    return bytes(value) if isinstance(value, bytearray) else value
+
+
+def detached_flat(value):
+    return value.copy() if type(value) is dict else detached(value)
+
+
+class Column:
+    """Encodes and decodes a column. Subclasses handle the non-NULL values of one type."""
+
+    # Copies a result as soon as it is returned: results are encoded per batch, and the function
+    # may modify an object before then. None if the values are immutable.
+    detach = None
+
+    def read(self, source, count):
+        if source.take(1)[0] == 0:
+            return self.read_values(source, count)
+        marks = bytes(source.take(count))
+        values = iter(self.read_values(source, sum(marks)))
+        return [next(values) if mark else None for mark in marks]
+
+    def write(self, values):
+        valid = [value for value in values if value is not None]
+        if len(valid) == len(values):
+            return b"\0" + self.write_values(valid)
+        return b"\1" + bytes([value is not None for value in values]) + self.write_values(valid)
+
+
+class Numbers(Column):
+    def __init__(self, code):
+        self.code = code
+
+    def read_values(self, source, count):
+        return source.numbers(self.code, count)
+
+    def write_values(self, values):
+        return array.array(self.code, values).tobytes()
+
+
+class Times(Numbers):
+    """Nearly every stream has such a column, so it avoids a function call for each value."""
+
+    def __init__(self, epoch):
+        super().__init__("q")
+        self.epoch = epoch
+
+    def read_values(self, source, count):
+        epoch = self.epoch
+        return [epoch + MICROSECOND * micros for micros in super().read_values(source, count)]
+
+    def write_values(self, values):
+        require(values, datetime.datetime)
+        spans = [one - (EPOCH if one.utcoffset() is None else ZONED_EPOCH) for one in values]
+        return super().write_values([span // MICROSECOND for span in spans])
+
+
+class WideNumbers(Column):
+    def __init__(self, size):
+        self.size = size
+
+    def read_values(self, source, count):
+        return [int.from_bytes(source.take(self.size), "little", signed=True) for _ in range(count)]
+
+    def write_values(self, values):
+        return b"".join([int.to_bytes(one, self.size, "little", signed=True) for one in values])
+
+
+class Texts(Column):
+    def __init__(self, is_binary):
+        self.is_binary = is_binary
+        self.detach = detached if is_binary else None
+
+    def read_values(self, source, count):
+        lengths = source.numbers("I", count)
+        whole = bytes(source.take(sum(lengths)))
+        if self.is_binary:
+            return pieces(whole, lengths)
+        if whole.isascii():
+            return pieces(whole.decode(), lengths)
+        return [piece.decode() for piece in pieces(whole, lengths)]
+
+    def write_values(self, values):
+        require(values, *((bytes, bytearray) if self.is_binary else (str,)))
+        if not self.is_binary and (whole := "".join(values)).isascii():
+            return array.array("I", map(len, values)).tobytes() + whole.encode()
+        encoded = values if self.is_binary else list(map(str.encode, values))
+        return array.array("I", map(len, encoded)).tobytes() + b"".join(encoded)
+
+
+class Lists(Column):
+    def __init__(self, element):
+        self.element, self.detach = element, detached
+
+    def read_values(self, source, count):
+        lengths = source.numbers("I", count)
+        return pieces(self.element.read(source, sum(lengths)), lengths)
+
+    def write_values(self, values):
+        require(values, list, tuple)
+        elements = list(itertools.chain.from_iterable(values))
+        return array.array("I", map(len, values)).tobytes() + self.element.write(elements)
+
+
+class Structs(Column):
+    def __init__(self, fields):
+        self.fields = fields
+        self.detach = detached if any(one.detach for one in fields.values()) else detached_flat
+        # A dict literal is three times as fast as dict(zip()).
+        names = [f"v{i}" for i in range(len(fields))]
+        items = ", ".join(f"{field!r}: {name}" for field, name in zip(fields, names))
+        self.make = eval(f"lambda {', '.join(names)}: {{{items}}}")
+
+    def read_values(self, source, count):
+        return list(map(self.make, *[field.read(source, count) for field in self.fields.values()]))
+
+    def write_values(self, values):
+        require(values, dict)
+        unknown = set().union(*values).difference(self.fields)
+        if unknown:
+            raise TypeError(f"the type has no field {unknown.pop()!r}, only {list(self.fields)}")
+        return b"".join([field.write(list(map(dict.get, values, itertools.repeat(name))))
+                         for name, field in self.fields.items()])
+
+
+class Converted(Column):
+    """A type that is encoded as another type, with conversions in both directions."""
+
+    def __init__(self, kept, load, store, detach=None):
+        self.kept, self.load, self.store, self.detach = kept, load, store, detach
+
+    def read_values(self, source, count):
+        return list(map(self.load, self.kept.read_values(source, count)))
+
+    def write_values(self, values):
+        return self.kept.write_values(list(map(self.store, values)))
+
+
+def store_boolean(value):
+    if value not in (True, False):
+        raise TypeError(f"expected bool, not {type(value).__name__}")
+    return int(value)
+
+
+def store_map(value):
+    if None in dict.keys(value):
+        raise TypeError("a key of a MAP must not be None")
+    return [{"key": key, "value": one} for key, one in value.items()]
+
+
+def decimals(size, width, scale):
+    def store(value):
+        scaled = EXACT.scaleb(decimal.Decimal(str(value)), scale)
+        number = int(scaled)
+        if number != scaled or abs(number) >= 10 ** width:
+            raise OverflowError(f"{value} does not fit into DECIMAL({width}, {scale})")
+        return number
+    return Converted(WideNumbers(size), lambda number: EXACT.scaleb(number, -scale), store)
+
+
+def uuids():
+    import uuid  # slow, and seldom needed
+    return Converted(WideNumbers(16), lambda number: uuid.UUID(int=number + 2 ** 127),
+                     lambda value: uuid.UUID(str(value)).int - 2 ** 127)
+
+
+COLUMNS = {
+    "BOOLEAN": lambda: Converted(Numbers("B"), bool, store_boolean),
+    "HUGEINT": lambda: WideNumbers(16),
+    "DECIMAL": decimals,
+    "UUID": uuids,
+    "VARCHAR": lambda: Texts(False),
+    "BLOB": lambda: Texts(True),
+    "JSON": lambda: Converted(Texts(False), json.loads,
+                              json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode,
+                              detached),
+    "DATE": lambda: Converted(Numbers("i"), lambda days: EPOCH.date() + datetime.timedelta(days),
+                              lambda day: datetime.date.toordinal(day) - EPOCH.toordinal()),
+    "TIMESTAMP": lambda: Times(EPOCH),
+    "TIMESTAMPTZ": lambda: Times(ZONED_EPOCH),
+    "LIST": lambda element: Lists(column_of(element)),
+    "STRUCT": lambda fields: Structs({urllib.parse.unquote(name): column_of(kind)
+                                      for name, kind in fields.items()}),
+    "MAP": lambda key, value: Converted(
+        Lists(Structs({"key": column_of(key), "value": column_of(value)})),
+        lambda pairs: {pair["key"]: pair["value"] for pair in pairs}, store_map, detached),
+}
+
+
+def column_of(kind):
+    return Numbers(NUMBERS[kind[0]]) if kind[0] in NUMBERS else COLUMNS[kind[0]](*kind[1:])
+
+
+def shown(error):
+    """Returns the traceback, without the frames of this program and of the job builder."""
+    report = traceback.TracebackException.from_exception(error)
+    report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"
+                       and not frame.name.startswith("_step_")]
+    return "".join(report.format()).rstrip()[-TRACEBACK_CHARACTERS:]
+
+
+class Failed(Exception):
+    """An error whose text is sent to the engine unchanged."""
+
+
+def text_of(error):
+    return str(error) if isinstance(error, Failed) else shown(error)
+
+
+def hashable(key):
+    """Returns a value that is equal for equal SQL values, and can be the key of a dict."""
+    if isinstance(key, dict):
+        return tuple(sorted([(repr(name), hashable(one)) for name, one in key.items()]))
+    if isinstance(key, list):
+        return tuple(map(hashable, key))
+    return key if key == key else (float, "NaN")
+
+
+class Function:
+    def __init__(self, description):
+        self.result, *self.parameters = map(column_of, description["signature"])
+        self.on_error = description["on_error"] or "fail"
+        self.takes_lists = description["takes_lists"]
+        self.is_step, self.key = description["is_step"], description["key"]
+        self.failures, self.first_failure, self.errors = 0, "", {}
+        # These change whenever a call returns. Appending to a list is cheaper than counting.
+        self.calls, self.values = 0, []
+        self.threads = None
+        if description["concurrency"] > 1:
+            import concurrent.futures
+            self.threads = concurrent.futures.ThreadPoolExecutor(description["concurrency"])
+        if self.on_error == "return":
+            self.result = self.result.fields["value"]
+        self.module = self.load(description)
+        self.call = function = self.module[description["name"]]
+        self.detach = self.result.detach
+        if getattr(getattr(function, "__code__", None), "co_flags", 0) & GENERATOR_FLAG:
+            is_list = isinstance(self.result, Lists) and not self.takes_lists
+            given = self.result.element if is_list else self.result
+            detach, self.detach = given.detach or (lambda value: value), None
+            self.call = lambda *arguments: list(map(detach, function(*arguments)))
+
+    @staticmethod
+    def load(description):
+        """Runs the source so that tracebacks show the line numbers of the script, and returns its
+        global variables."""
+        name, script = description["name"], description["script"]
+        source = "\n" * (description["line"] - 1) + textwrap.dedent(description["source"])
+        linecache.cache[script] = (len(source), None, source.splitlines(True), script)
+        module = sys.modules["quorate_function"] = types.ModuleType("quorate_function")
+        exec(compile(source, script, "exec"), vars(module))
+        if not callable(vars(module).get(name)):
+            raise Failed(f"its source must define the function: def {name}(...)")
+        return vars(module)
+
+    def progress(self):
+        return self.calls, len(self.values)
+
+    def respond(self, request):
+        self.failures, self.first_failure = 0, ""
+        result = self.execute(Bytes(request))
+        first = self.first_failure.encode(errors="replace")
+        return struct.pack("=BII", 0, self.failures, len(first)) + first + result
+
+    def read_arguments(self, source):
+        count = source.numbers("I", 1)[0]
+        return [parameter.read(source, count) for parameter in self.parameters], count
+
+    def execute(self, source):
+        return self.evaluate(*self.read_arguments(source))
+
+    def evaluate(self, columns, count):
+        """Returns the encoded results."""
+        self.failures, self.first_failure, self.errors = 0, "", {}
+        values = self.call_lists(columns, count) if self.takes_lists else None
+        if values is None:
+            values = (self.call_concurrently if self.threads else self.call_rows)(columns, count)
+        encoded = self.encode(self.result, values, lambda row: [one[row] for one in columns])
+        if self.on_error != "return":
+            return encoded
+        return b"\0" + encoded + Texts(False).write(list(map(self.errors.get, range(count))))
+
+    def call_lists(self, columns, count):
+        """Calls the function with whole columns. Unless errors end the job, a failure returns None,
+        and the caller retries row by row. The function then gets copies, which it may modify."""
+        retries = self.on_error != "fail"
+        try:
+            return self.call_with(list(map(detached if retries else list, columns)), count)
+        except Exception:
+            if retries:
+                return None
+            raise
+
+    def call_with(self, columns, count):
+        values = self.call(*columns)
+        values = values.tolist() if hasattr(values, "tolist") else values
+        values = list(map(self.detach, values) if self.detach else values)
+        if len(values) != count:
+            raise ValueError(f"the function got {count} rows, and returned {len(values)} values")
+        return values
+
+    def call_rows(self, columns, count):
+        def call_one(*row):
+            return self.call_with([[value] for value in row], 1)[0]
+
+        call = call_one if self.takes_lists else self.call
+        calls = map(call, *columns) if columns else itertools.starmap(call, [()] * count)
+        calls = map(self.detach, calls) if self.detach else calls
+        values = self.values = []
+        while len(values) < count:
+            try:
+                values.extend(calls)  # keeps the values before an exception
+                if len(values) < count:
+                    raise RuntimeError("the function raised StopIteration")
+            except Exception as error:
+                self.fail(error, [column[len(values)] for column in columns], len(values))
+                values.append(None)
+        return values
+
+    def call_concurrently(self, columns, count):
+        """One thread makes all calls for a key, in the order of their rows."""
+        arguments = list(zip(*columns)) if columns else [()] * count
+        rows_by_key, values, errors = {}, [None] * count, {}
+        for row, given in enumerate(arguments):
+            key = row if self.key is None else hashable(given[self.key])
+            rows_by_key.setdefault(key, []).append(row)
+
+        def call_in_order(rows):
+            for row in rows:
+                if errors and self.on_error == "fail":
+                    return
+                try:
+                    value = self.call(*arguments[row])
+                    values[row] = self.detach(value) if self.detach else value
+                except Exception as error:
+                    errors[row] = error
+                self.calls += 1
+
+        list(self.threads.map(call_in_order, rows_by_key.values()))
+        for row in sorted(errors):
+            self.fail(errors[row], arguments[row], row)
+        return values
+
+    def encode(self, column, values, arguments_of):
+        try:
+            return column.write(values)
+        except Exception:
+            pass
+        for row, value in enumerate(values):
+            try:
+                column.write([value])
+            except Exception as error:
+                wanted = "columns of the step" if self.is_step else "type after RETURNS"
+                self.fail(Failed(f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
+                                 f"{wanted}: {error}"), arguments_of(row), row)
+                values[row] = None
+        return column.write(values)
+
+    def fail(self, error, arguments, row=None):
+        """Handles a failed call as the option on_error says."""
+        if self.on_error == "return":
+            text = str(error) if isinstance(error, Failed) else f"{type(error).__name__}: {error}"
+            self.errors[row] = text.encode(errors="replace").decode()
+            return
+        self.failures += 1
+        if self.failures == 1:
+            listed = ", ".join(map(repr, arguments))[:ROW_CHARACTERS]
+            self.first_failure = f"{text_of(error)}\nThe arguments were: {listed}"
+        if self.on_error == "fail":
+            raise Failed(self.first_failure + (
+                '\nTo drop such rows, create the job with on_error="skip"' if self.is_step else
+                "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
+
+
+class Entry:
+    """The unit in which the state of a keyed function is checkpointed: a value, a timer, or the
+    time of a key's last call. Entries are numbered in the order of their creation."""
+    __slots__ = ("number", "key", "kind", "name", "value")
+    VALUE, TIMER, LAST_CALL, DELETED = range(4)
+
+    def __init__(self, number, key, kind, name, value):
+        self.number, self.key, self.kind, self.name, self.value = number, key, kind, name, value
+
+    def encode(self):
+        try:
+            fields = b"" if self.kind == Entry.DELETED else pickle.dumps(
+                (self.number, self.key, self.kind, self.name, self.value), 4)
+        except Exception as error:
+            raise Failed(f"state[{self.name!r}] cannot be pickled: {error}") from None
+        # The odd factor keeps the ids unique, and spreads them over the engine's hash table.
+        return struct.pack("=QI", self.number * 0x9E3779B97F4A7C15 % 2 ** 64, len(fields)) + fields
+
+
+class KeyState(collections.abc.MutableMapping):
+    """The state of one key, which the function sees as a dict. A checkpoint needs only the entries
+    that were used, so the cost of a call does not depend on how many there are."""
+    __slots__ = ("store", "key", "entries", "timers", "last_call")
+    IMMUTABLE = frozenset((int, float, str, bytes, bool, type(None), datetime.datetime))
+
+    def __init__(self, store, key):
+        self.store, self.key, self.entries, self.timers, self.last_call = store, key, {}, {}, None
+
+    def __getitem__(self, name):
+        entry = self.entries[name]
+        if type(entry.value) not in self.IMMUTABLE:  # the function may modify it in place
+            self.store.changed[entry.number] = entry
+        return entry.value
+
+    def __setitem__(self, name, value):
+        entry = self.entries.get(name)
+        if entry is None:
+            entry = self.entries[name] = self.store.create(self.key, Entry.VALUE, name)
+        entry.value = value
+        self.store.changed[entry.number] = entry
+
+    def __delitem__(self, name):
+        self.store.delete(self.entries.pop(name))
+
+    def __contains__(self, name):
+        return name in self.entries
+
+    def __iter__(self):
+        return iter(self.entries)
+
+    def __len__(self):
+        return len(self.entries)
+
+    def __repr__(self):
+        return repr({name: entry.value for name, entry in self.entries.items()})
+
+    def clear(self):
+        while self.entries:
+            self.store.delete(self.entries.popitem()[1])
+
+
+class StateStore:
+    """The state and the timers of all keys. Times are microseconds since 1970."""
+
+    def __init__(self):
+        self.states = {}  # by hashable(key)
+        self.expiring = collections.OrderedDict()  # the keys without timers, by their last call
+        self.timers = []  # a heap of (time, number, entry), in which entries may be deleted
+        self.timer_count = 0  # those that are not deleted
+        self.changed = {}  # the entries for the next response, by number
+        self.next_number = 0
+
+    def create(self, key, kind, name):
+        entry = self.changed[self.next_number] = Entry(self.next_number, key, kind, name, None)
+        self.next_number += 1
+        return entry
+
+    def delete(self, entry):
+        entry.kind = Entry.DELETED
+        self.changed[entry.number] = entry
+
+    def state_of(self, key):
+        name = hashable(key)
+        if name not in self.states:
+            self.states[name] = KeyState(self, key)
+        return name, self.states[name]
+
+    def restore(self, entries):
+        for entry in sorted(entries, key=lambda one: one.number):
+            _, state = self.state_of(entry.key)
+            self.next_number = entry.number + 1
+            if entry.kind == Entry.VALUE:
+                state.entries[entry.name] = entry
+            elif entry.kind == Entry.TIMER:
+                self.add_timer(state, entry)
+            else:
+                state.last_call = entry
+        for name, state in sorted(self.states.items(), key=lambda one: one[1].last_call.value):
+            if not state.timers:
+                self.expiring[name] = state
+
+    def end_call(self, name, state, now):
+        self.expiring.pop(name, None)
+        if not state.entries and not state.timers:
+            return self.drop(name)
+        entry = state.last_call = state.last_call or self.create(state.key, Entry.LAST_CALL, None)
+        entry.value = now
+        self.changed[entry.number] = entry
+        if not state.timers:
+            self.expiring[name] = state
+
+    def drop(self, name):
+        state = self.states.pop(name)
+        state.clear()
+        if state.last_call:
+            self.delete(state.last_call)
+
+    def oldest_call(self):
+        return next(iter(self.expiring.values())).last_call.value if self.expiring else END_OF_TIME
+
+    def expire(self, before):
+        while self.oldest_call() < before:
+            self.drop(self.expiring.popitem(last=False)[0])
+
+    def add_timer(self, state, entry):
+        state.timers[entry.name] = entry
+        heapq.heappush(self.timers, (entry.name, entry.number, entry))
+        self.timer_count += 1
+
+    def delete_timer(self, state, due):
+        self.delete(state.timers.pop(due))
+        self.timer_count -= 1
+        if len(self.timers) > 2 * self.timer_count + 100:
+            self.timers = sorted(one for one in self.timers if one[2].kind == Entry.TIMER)
+
+    def next_timer(self):
+        """Returns the time of the first timer, which is then at the top of the heap."""
+        while self.timers and self.timers[0][2].kind == Entry.DELETED:
+            heapq.heappop(self.timers)
+        return self.timers[0][0] if self.timers else END_OF_TIME
+
+
+class Context:
+    """The last argument of a keyed function: `key`, `state`, `time`, and the timers of the key."""
+    __slots__ = ("key", "state", "_now", "_function")
+
+    def __init__(self, function):
+        self._function = function
+
+    def __repr__(self):
+        return f"<key {self.key!r} at {self.time}>"
+
+    @property
+    def time(self):
+        return EPOCH + MICROSECOND * self._now
+
+    def set_timer(self, when):
+        function, due = self._function, self._micros(when)
+        if function.on_timer is None:
+            raise Failed("set_timer() needs a function on_timer")
+        if due not in self.state.timers and not function.has_ended:
+            entry = function.store.create(self.state.key, Entry.TIMER, due)
+            function.store.add_timer(self.state, entry)
+
+    def cancel_timer(self, when):
+        if (due := self._micros(when)) in self.state.timers:
+            self._function.store.delete_timer(self.state, due)
+
+    @staticmethod
+    def _micros(when):
+        require([when], datetime.datetime)
+        return (when - (EPOCH if when.utcoffset() is None else ZONED_EPOCH)) // MICROSECOND
+
+
+class KeyedFunction(Function):
+    """A function with state and timers for each key (operators/keyed_function.h)."""
+
+    def __init__(self, description):
+        super().__init__(description)
+        self.parameters[0] = Numbers("q")  # the event time
+        self.on_row, self.on_timer = self.module[description["name"]], self.module.get("on_timer")
+        self.store, self.context = StateStore(), Context(self)
+        self.now, self.ttl = -END_OF_TIME, 0
+        self.has_ended = False  # no row will follow, so timers must not set new ones for ever
+        self.results = []  # of the current request: (time, value, arguments)
+
+    def execute(self, source):
+        store, self.results = self.store, []
+        if source.take(1)[0] == 0:
+            store.restore(self.read_entries(source))
+        else:
+            self.process(source)
+        due = min(store.next_timer(), store.oldest_call() + self.ttl if self.ttl else END_OF_TIME)
+        parts = [struct.pack("=qI", due, len(store.changed))]
+        parts += map(Entry.encode, store.changed.values())
+        store.changed.clear()
+        for begin in range(0, len(self.results), BATCH_ROWS):
+            times, values, arguments = zip(*self.results[begin:begin + BATCH_ROWS])
+            parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
+                      self.encode(self.result.element, list(values), arguments.__getitem__)]
+        return b"".join(parts)
+
+    def read_entries(self, source):
+        while source.at < len(source.view):
+            _, size = struct.unpack("=QI", source.take(12))
+            self.calls += 1
+            yield Entry(*pickle.loads(source.take(size)))
+
+    def process(self, source):
+        until, self.ttl = struct.unpack("=qq", source.take(16))
+        columns = self.read_arguments(source)[0] if source.at < len(source.view) else []
+        for now, key, *arguments in zip(*columns):
+            self.fire_timers(now)
+            self.invoke(self.on_row, now, key, arguments)
+        self.has_ended = until == END_OF_TIME
+        self.fire_timers(until)
+        if self.ttl:
+            self.store.expire(until - self.ttl)
+
+    def fire_timers(self, before):
+        store = self.store
+        while (due := store.next_timer()) < before:
+            if self.on_timer is None:
+                raise Failed("its state has timers, so it needs a function on_timer")
+            key = store.timers[0][2].key
+            store.delete_timer(store.state_of(key)[1], due)
+            # A timer that was set for the past fires at the time of the call that set it.
+            self.invoke(self.on_timer, max(due, self.now), key, ())
+
+    def invoke(self, function, now, key, arguments):
+        store, context, detach = self.store, self.context, self.result.element.detach
+        if self.ttl:
+            store.expire(now - self.ttl)
+        name, state = store.state_of(key)
+        context.key, context.state, context._now, self.now = detached(key), state, now, now
+        try:
+            self.results += [(now, detach(one) if detach else one, arguments)
+                             for one in function(*arguments, context) or ()]
+        except Exception as error:
+            self.fail(error, (*arguments, context))
+        store.end_call(name, state, now)
+        self.calls += 1
+
+
+def read_uuid(text):
+    import uuid
+    return uuid.UUID(text)
+
+
+def write_blob(value):
+    return "".join([chr(byte) if 32 <= byte <= 126 and byte not in b"\"'\\" else f"\\x{byte:02X}"
+                    for byte in value])
+
+
+TEXT_CODECS = {
+    **dict.fromkeys([*NUMBERS, "HUGEINT"], (int, str)),
+    **dict.fromkeys(["FLOAT", "DOUBLE"], (float, repr)),
+    "BOOLEAN": (lambda text: text == "true", json.dumps),
+    "DECIMAL": (decimal.Decimal, "{:f}".format),
+    "VARCHAR": (str, str),
+    "BLOB": (lambda text: text.encode().decode("unicode_escape").encode("latin-1"), write_blob),
+    "UUID": (read_uuid, str),
+    "JSON": (json.loads, json.JSONEncoder(separators=(",", ":")).encode),
+    "DATE": (datetime.date.fromisoformat, str),
+    "TIMESTAMP": (datetime.datetime.fromisoformat, str),
+    "TIMESTAMPTZ": (lambda text: datetime.datetime.fromisoformat(text + "+00:00"), str),
+}
+
+
+def convert(kind, direction):
+    """Returns a function that reads (direction 0) or writes (1) the encoding of a value in Flink,
+    as JSON that is parsed already (kernel/flink/types.h)."""
+    if kind[0] == "LIST":
+        element = convert(kind[1], direction)
+        def function(values):
+            return [element(one) for one in values]
+    elif kind[0] == "STRUCT":
+        fields = {urllib.parse.unquote(name): convert(one, direction)
+                  for name, one in kind[1].items()}
+        def function(row):
+            return {name: field(one) for (name, field), one in zip(fields.items(), row.values())}
+    elif kind[0] == "MAP":
+        key, value = (convert(one, direction) for one in kind[1:])
+        def function(pairs):
+            return {key(name): value(one) for name, one in pairs.items()}
+    else:
+        function = TEXT_CODECS[kind[0]][direction]
+    return lambda one: None if one is None else function(one)
+
+
+class FlinkFunction:
+    """Calls a function for one row. The result passes through the engine's encoding, so that it is
+    checked and converted by the same rules."""
+
+    def __init__(self, description, count_skipped):
+        self.label, self.count_skipped = description["label"], count_skipped
+        self.has_skipped = False
+        result, *parameters = description["signature"]
+        self.write, self.readers = convert(result, 1), [convert(one, 0) for one in parameters]
+        self.function = self.reporting(Function, description)
+
+    def __call__(self, arguments):
+        """`arguments` is None for a row that must not reach the function."""
+        return None if arguments is None else self.reporting(self.call, arguments)
+
+    def call(self, arguments):
+        function = self.function
+        values = zip(self.readers, json.loads(arguments).values())
+        encoded = function.evaluate([[read(one)] for read, one in values], 1)
+        if function.failures:
+            self.count_skipped()
+            if not self.has_skipped:
+                print(f"{self.label} has skipped a row:\n{function.first_failure}", file=sys.stderr)
+            self.has_skipped = True
+        value, = function.result.read(Bytes(encoded), 1)
+        return json.dumps([self.write(value)])
+
+    def reporting(self, call, argument):
+        try:
+            return call(argument)
+        except BaseException as error:  # also sys.exit()
+            text = text_of(error)
+        raise Failed(f"{self.label} has failed:\n{text}")
+
+
+def confine():
+    """Makes this process die with the engine, and denies it the memory of other processes.
+
+    A process in a Landlock domain cannot trace or inspect processes outside, even as root. Since
+    version 6 it cannot signal them either. A domain needs a rule for files; ours allows all.
+    """
+    try:
+        import ctypes
+    except ImportError:
+        return
+    libc = ctypes.CDLL(None)
+
+    def call(function, *arguments):
+        return function(*[ctypes.c_long(one) if type(one) is int else one for one in arguments])
+
+    set_death_signal, no_new_privileges = 1, 38
+    create_ruleset, add_rule, restrict_self = 444, 445, 446
+    ask_version, path_beneath, move_files, scope_signal = 1, 1, 1 << 13, 1 << 1
+    call(libc.prctl, set_death_signal, int(signal.SIGKILL), 0, 0, 0)
+    call(libc.prctl, no_new_privileges, 1, 0, 0, 0)
+    version = call(libc.syscall, create_ruleset, None, 0, ask_version)
+    rules = struct.pack("QQQ", move_files, 0, scope_signal if version >= 6 else 0)
+    ruleset = call(libc.syscall, create_ruleset, rules, len(rules), 0)
+    if ruleset >= 0:
+        root = os.open("/", os.O_PATH)
+        call(libc.syscall, add_rule, ruleset, path_beneath, struct.pack("=Qi", move_files, root), 0)
+        call(libc.syscall, restrict_self, ruleset, 0)
+        os.close(root)
+        os.close(ruleset)
+
+
+class Connection:
+    """The socket to the engine (process.h)."""
+
+    def __init__(self):
+        os.set_inheritable(3, False)
+        self.socket = socket.socket(fileno=3)
+        self.requests = self.socket.makefile("rb")
+        self.lock = threading.Lock()
+        self.is_awaited = False  # the engine waits for a response
+
+    def receive(self):
+        head = self.requests.read(8)
+        self.is_awaited = True
+        return head and self.requests.read(struct.unpack("Q", head)[0])
+
+    def respond(self, response):
+        with self.lock:
+            self.is_awaited = False
+            self.socket.sendall(struct.pack("Q", len(response)) + response)
+
+    def report_progress(self, function):
+        """Runs on a thread of its own."""
+        last = None
+        while True:
+            time.sleep(PROGRESS_SECONDS)
+            with self.lock:
+                if self.is_awaited and function.progress() != last:
+                    self.socket.sendall(bytes(8))
+                last = function.progress()
+
+
+def main():
+    confine()
+    engine, function = Connection(), None
+    while request := engine.receive():
+        try:
+            if function is None:
+                description = json.loads(request)
+                function = (KeyedFunction if description["is_keyed"] else Function)(description)
+                threading.Thread(target=engine.report_progress, args=[function],
+                                 daemon=True).start()
+                response = bytes(9)
+            else:
+                response = function.respond(request)
+        except BaseException as error:  # also sys.exit()
+            response = b"\1" + text_of(error).encode(errors="replace")
+        engine.respond(response)
+
+
+if __name__ == "__main__":
+    main()
