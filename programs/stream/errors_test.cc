@@ -91,9 +91,9 @@ TEST_F(JobErrors, invalid_connector_options_are_refused_before_the_job_runs) {
       {"'kafka', brokers = 'b', value = 'n +'", "the option value: "}};
   for (const auto& [options, text] : rows) {
     const auto job = Job::make(
-        {{"job.sql",
-          "\nCREATE TABLE t (n BIGINT, seen TIMESTAMP) WITH (connector = " + options + ");"}},
-        Job::OutputMode::kReject);
+        {{{"job.sql",
+           "\nCREATE TABLE t (n BIGINT, seen TIMESTAMP) WITH (connector = " + options + ");"}},
+         OutputMode::kReject});
     EXPECT_TRUE(job.status().message().starts_with("job.sql:2:1: table t: " + text))
         << options << "\n"
         << job.status().message();

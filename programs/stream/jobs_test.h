@@ -51,7 +51,7 @@ class Jobs : public testing::Test {
 
   [[nodiscard]] Status run(const std::string& script, bool with_checkpoints = false,
                            size_t threads = 1) {
-    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
+    const auto job = Job::make({{{"job.sql", script}}, OutputMode::kLines});
     RETURN_IF_ERROR(job);
     (*job)->set_reader_count(threads);
     if (with_checkpoints) {
@@ -60,7 +60,7 @@ class Jobs : public testing::Test {
       (*job)->enable_checkpoints(std::move(*checkpoints), std::chrono::milliseconds(1));
     }
     Status status = (*job)->run();
-    notes_ = (*job)->final_warnings();
+    notes_ = (*job)->dataflow().final_warnings();
     return status;
   }
 

@@ -28,6 +28,7 @@
 namespace {
 
 using quorate::stream::Job;
+using quorate::stream::OutputMode;
 
 constexpr int kExitFailed = 1;
 constexpr int kExitUsage = 2;
@@ -88,13 +89,13 @@ int fail(const quorate::Status& status) {
 }
 
 void warn_of_no_output(const Job& job) {
-  for (const std::string& warning : job.no_output_warnings()) {
+  for (const std::string& warning : job.plan().no_output_warnings()) {
     std::cerr << "quorate stream: " << warning << "\n";
   }
 }
 
 void warn_of_cross_products(const Job& job) {
-  for (const auto& statement : job.statements()) {
+  for (const auto& statement : job.plan().statements()) {
     if (std::ranges::any_of(statement.plan.nodes,
                             &quorate::stream::kernel::PlanNode::is_nested_loop)) {
       std::cerr << statement.location
@@ -106,7 +107,7 @@ void warn_of_cross_products(const Job& job) {
 
 int run(Job& job) {
   const quorate::Status status = job.run();
-  for (const std::string& note : job.final_warnings()) {
+  for (const std::string& note : job.dataflow().final_warnings()) {
     std::cerr << "quorate stream: " << note << "\n";
   }
   if (!status.ok()) {
@@ -116,12 +117,12 @@ int run(Job& job) {
 }
 
 int explain(Job& job) {
-  std::cout << job.explain();
+  std::cout << job.plan().explain();
   return 0;
 }
 
 int validate(Job& job) {
-  const auto problems = quorate::stream::streaming_problems(job.statements());
+  const auto problems = quorate::stream::streaming_problems(job.plan().statements());
   for (const std::string& problem : problems) {
     std::cerr << problem << "\n";
   }
@@ -136,14 +137,14 @@ int bench(Job& job) {
   }
   const std::chrono::duration<double> wall = std::chrono::steady_clock::now() - begin;
   const double cpu = static_cast<double>(std::clock() - cpu_begin) / CLOCKS_PER_SEC;
-  const auto rows = static_cast<double>(job.rows_read());
-  std::cout << job.rows_read() << " rows in " << wall.count() << " s, " << cpu
+  const auto rows = static_cast<double>(job.dataflow().rows_read());
+  std::cout << job.dataflow().rows_read() << " rows in " << wall.count() << " s, " << cpu
             << " s of processor time: " << static_cast<uint64_t>(rows / cpu)
             << " rows per processor second\n";
   const auto millis = [](std::chrono::nanoseconds time) {
     return static_cast<double>(time.count()) / 1e6;
   };
-  const quorate::stream::GeneratorStats generator_stats = job.generator_stats();
+  const quorate::stream::GeneratorStats generator_stats = job.dataflow().generator_stats();
   if (const double generator_seconds = millis(generator_stats.cpu_time) / 1e3;
       generator_seconds > 0) {
     std::cout << "generators took " << generator_seconds << " s of it; without them "
@@ -347,15 +348,15 @@ int run_command(const SubcommandEntry& command, const Options& options) {
   const quorate::stream::ResourceLimits resources{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
-  Job::OutputMode output = Job::OutputMode::kLines;
+  OutputMode output = OutputMode::kLines;
   if (command.name == "bench") {
-    output = Job::OutputMode::kDiscard;
+    output = OutputMode::kDiscard;
   } else if (command.name == "validate") {
-    output = Job::OutputMode::kValidateOnly;
+    output = OutputMode::kValidateOnly;
   } else if (is_terminal) {
-    output = Job::OutputMode::kTable;
+    output = OutputMode::kTable;
   }
-  const auto job = Job::make(scripts, output, table_connector.get(), nullptr, resources);
+  const auto job = Job::make({scripts, output, table_connector.get(), resources});
   if (!job.ok()) {
     return fail(job.status());
   }
@@ -408,7 +409,7 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     return kExitUsage;
   }
   (*engine)->enable_validation_mode();
-  const auto job = Job::make(scripts, Job::OutputMode::kReject, nullptr, std::move(*engine));
+  const auto job = Job::make({scripts, OutputMode::kReject}, std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }

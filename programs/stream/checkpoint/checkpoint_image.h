@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // CheckpointImage: a parsed checkpoint. Its fields are views into the checkpoint's bytes.
 //
-// Job::save() writes this format:
+// JobCheckpoints::save() writes this format:
 //
 //   version u8, engine
-//   number of sources, for each: table, its shape, SourceDispatcher::save()
-//   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
+//   number of sources, for each: table, its signature, SourceDispatcher::save()
+//   number of queries, for each: target, the kind of its sink, the query's signature, Sink::seal()
 //   the state of each query (from OperatorGraph::save()), as encoded by CheckpointChain::add()
 //
-// The "shape" of a table or query is a text that describes the parts of its definition on which the
-// saved state depends. An edited script can resume from the checkpoint only if the shapes of the
-// remaining tables and queries are unchanged.
+// An edited script can resume from the checkpoint only if the signatures of the remaining tables
+// and queries are unchanged (plan/signature.h).
 #pragma once
 
 #include <cstdint>

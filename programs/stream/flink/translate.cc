@@ -219,14 +219,14 @@ Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std
   kernel::Engine& validator = **engine;
   validator.enable_validation_mode();
   validator.translate_for_flink();
-  const auto created_job =
-      Job::make(scripts, Job::OutputMode::kReject, nullptr, std::move(*engine));
-  RETURN_IF_ERROR(created_job);
+  Activity activity;
+  JobPlan plan({scripts, OutputMode::kReject}, activity);
+  RETURN_IF_ERROR(plan.load(std::move(*engine)));
   if (validator.has_stopped_checking()) {
     return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
   FlinkTranslation translation(validator, job);
-  for (const kernel::Statement& statement : (*created_job)->statements()) {
+  for (const kernel::Statement& statement : plan.statements()) {
     const Status status = translation.add(statement);
     if (statement.location.empty()) {
       RETURN_IF_ERROR(status);
@@ -235,7 +235,7 @@ Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std
     }
   }
   if (inspect) {
-    RETURN_IF_ERROR(inspect((*created_job)->statements()));
+    RETURN_IF_ERROR(inspect(plan.statements()));
   }
   return translation.finish();
 }

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/job/job.h"
+#include "programs/stream/plan/job_plan.h"
 
 namespace quorate::stream::flink {
 

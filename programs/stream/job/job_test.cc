@@ -255,7 +255,7 @@ TEST_F(Jobs, the_checkpoint_files_of_a_large_state_are_merged_while_the_job_runs
   int joined = 0;
   Status status;
   for (int attempt = 0; attempt < 100; ++attempt) {
-    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
+    const auto job = Job::make({{{"job.sql", script}}, OutputMode::kLines});
     ASSERT_TRUE(job.ok()) << job.status().message();
     auto store = open_checkpoints(path("state"));
     ASSERT_TRUE(store.ok()) << store.status().message();
@@ -296,7 +296,7 @@ TEST_F(Jobs, large_windows_give_the_same_results_after_a_restart_with_more_threa
   }
   int joined = 0;
   const auto run_until_killed = [&](int checkpoints, size_t threads) {
-    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
+    const auto job = Job::make({{{"job.sql", script}}, OutputMode::kLines});
     RETURN_IF_ERROR(job);
     auto store = open_checkpoints(path("state"));
     RETURN_IF_ERROR(store);
@@ -413,12 +413,12 @@ TEST_F(Jobs, an_empty_kafka_topic_does_not_block_a_union_with_another_topic) {
                       "rows = 5); INSERT INTO \"full\" SELECT n FROM numbers;");
   ASSERT_TRUE(status.ok()) << status.message();
   const auto job =
-      Job::make({{"job.sql", "CREATE TABLE \"empty\" (n BIGINT) " + options +
-                                 "); CREATE TABLE \"full\" (n BIGINT) " + options +
-                                 "); CREATE TABLE \"out\" (n BIGINT) " + options +
-                                 "); INSERT INTO \"out\" SELECT n FROM \"empty\" UNION ALL "
-                                 "SELECT n FROM \"full\";"}},
-                Job::OutputMode::kLines);
+      Job::make({{{"job.sql", "CREATE TABLE \"empty\" (n BIGINT) " + options +
+                                  "); CREATE TABLE \"full\" (n BIGINT) " + options +
+                                  "); CREATE TABLE \"out\" (n BIGINT) " + options +
+                                  "); INSERT INTO \"out\" SELECT n FROM \"empty\" UNION ALL "
+                                  "SELECT n FROM \"full\";"}},
+                 OutputMode::kLines});
   ASSERT_TRUE(job.ok()) << job.status().message();
   (*job)->enable_checkpoints(std::make_unique<Enough>(5), std::chrono::milliseconds(10));
   status = (*job)->run();
@@ -507,8 +507,9 @@ class Releasing final : public ClusterConnector {
 TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
   Releasing cluster;
   const auto job = Job::make(
-      {{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},
-      Job::OutputMode::kDiscard, &cluster);
+      {{{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},
+       OutputMode::kDiscard,
+       &cluster});
   ASSERT_TRUE(job.ok()) << job.status().message();
   (*job)->set_reader_count(2);
   const Status status = (*job)->run();
@@ -524,7 +525,7 @@ TEST_F(Jobs, a_query_without_a_source_runs_once) {
       "'); INSERT INTO \"out\" VALUES (4711);";
   StoredCheckpoint checkpoint;
   for (const bool is_first : {true, false}) {
-    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
+    const auto job = Job::make({{{"job.sql", script}}, OutputMode::kLines});
     ASSERT_TRUE(job.ok()) << job.status().message();
     (*job)->enable_checkpoints(std::make_unique<Kept>(checkpoint), std::chrono::milliseconds(10));
     const Status status = (*job)->run();

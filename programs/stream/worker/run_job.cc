@@ -75,8 +75,9 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   // does not count: checkpoints, buffers and Python functions.
   const ResourceLimits resources{.python = assignment.worker.python,
                                  .memory_bytes = assignment.worker.memory_bytes / 2};
-  const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kReject,
-                             &table_connector, std::move(engine), resources);
+  const auto job = Job::make(
+      {{{assignment.job, assignment.script}}, OutputMode::kReject, &table_connector, resources},
+      std::move(engine));
   RETURN_IF_ERROR(job);
   (*job)->set_reader_count(assignment.parallelism);
   (*job)->enable_checkpoints(cluster_checkpoints(client, assignment),
@@ -170,7 +171,7 @@ Status export_job(const WorkerOptions& worker, const ExportOptions& options) {
                   "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
   }
   ClusterTableConnector table_connector(**client, worker);
-  const auto job = Job::make({{options.job, script}}, Job::OutputMode::kDiscard, &table_connector);
+  const auto job = Job::make({{{options.job, script}}, OutputMode::kDiscard, &table_connector});
   RETURN_IF_ERROR(job);
   return (*job)->export_state(*checkpoint, options.directory);
 }
