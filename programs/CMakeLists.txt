@@ -3,8 +3,8 @@
 # ---- quorate-stream, which is built only if DuckDB is available ---------------------------------
 
 quorate_layer(programs/stream THROWS
-  SUBFOLDERS metrics operators connectors connectors/kafka connectors/cluster python checkpoint
-             plan flink job worker
+  PARTS metrics operators connectors connectors/kafka connectors/cluster python checkpoint plan
+        flink job worker
   DEPENDS programs/stream/kernel programs/system clients/include/quorate clients/cpp clients/http
           os verb service/stream
   LIBRARIES rdkafka zstd)

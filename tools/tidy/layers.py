@@ -41,7 +41,6 @@ class Table:
 
     def __init__(self, text):
         self.rows = {}
-        self.annexes = {}  # "`a` + `b`" in the table adds the folder b to the layer a
         self.findings = []
         inside = False
         for number, line in enumerate(text.splitlines(), 1):
@@ -56,9 +55,6 @@ class Table:
             self.findings.append(Finding(TABLE_FILE, 1, "layers", "the layer table is missing"))
 
     def _add(self, folders, row):
-        if folders[1:2] == ["+"]:
-            self.annexes[folders[2]] = folders[0]
-            folders = folders[:1]
         prefix = folders.pop(0) if folders[0].endswith("/") else ""
         folders = [prefix + folder for folder in folders if folder != "<"]
         for number, folder in enumerate(folders):
@@ -71,7 +67,6 @@ class Table:
     def find(self, folder):
         """Returns the layer of a folder and its row, or (None, None)."""
         while folder:
-            folder = self.annexes.get(folder, folder)
             for name in (folder, pattern_of(folder)):
                 if name in self.rows:
                     return folder, self.rows[name]
