@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Sends a load of system C or D to running servers, which may be Quorate or the original. Each
-client has one connection to one of the URLs, and repeats one operation without a pause. A wrong
-response ends the run. The result is JSON; the latencies are those of an operation's first request.
+"""Sends a load of the synchronization system with the Locust test, or of the test coordinator, to
+running servers, which may be Quorate or the original. Each client has one connection to one of the
+URLs, and repeats one operation without a pause. A wrong response ends the run. The result is JSON;
+the latencies are those of an operation's first request.
 """
 import argparse
 import itertools
@@ -15,7 +16,7 @@ import urllib.parse
 import uuid
 
 RUN = uuid.uuid4().hex[:8]  # a prefix for names, so that a run does not meet an earlier one's data
-KEYS, WORKERS = 100, 1_000  # the size of C's cache, and the number of workers in D's benchmark
+KEYS, WORKERS = 100, 1_000  # as in the originals' cache and benchmark
 TIMEOUT_SECONDS = 60
 LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.I)
 

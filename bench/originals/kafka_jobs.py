@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""System E's loads: the jobs of examples/e_jobs.py, from one Kafka topic to another."""
+"""The stream platform's loads: the jobs of examples/benchmark_jobs.py, between Kafka topics."""
 import datetime
 import itertools
 import json
@@ -8,17 +8,17 @@ import os
 import sys
 import time
 
-import e_jobs
+import benchmark_jobs
 import flink
 import measure as stream_bench
 import pipeline
 from cluster import Cluster
-from e_loads import fill_backlog, submit, sum_of
+from job_loads import fill_backlog, submit, sum_of
 from kafka_broker import Broker
 from test_stream_cluster import Workers, status
 
 RATE = pipeline.EVENTS_PER_SECOND
-KEYS, WINDOW_SECONDS = 100, 10  # as in e_jobs.stateful
+KEYS, WINDOW_SECONDS = 100, 10  # as in benchmark_jobs.stateful
 TIMEOUT_SECONDS = 120
 # Flink's four Java processes and their Python processes share the machine with the load.
 FLINK_RATE, FLINK_WARM_UP_SECONDS = 1_000, 30
@@ -39,8 +39,8 @@ def measure_rates(broker, pool, directory, count):
                               ("stateful", windows * KEYS, sum(range(count))),
                               ("chained", count * 9 // 10, 4 * kept)):
         broker.create(name)
-        source, sink = e_jobs.tables_of(broker.address, "backlog", name)
-        job = e_jobs.job_of(name, {**source, "stop": "latest"}, sink)
+        source, sink = benchmark_jobs.tables_of(broker.address, "backlog", name)
+        job = benchmark_jobs.job_of(name, {**source, "stop": "latest"}, sink)
         begin, cpu = time.monotonic(), sum(os.times()[2:4])
         job.run(checkpoints=directory / name)
         figures[f"{name}_rate"] = count / (time.monotonic() - begin)

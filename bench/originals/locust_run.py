@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""System C's load: 50 Locust users send their requests to one node."""
+"""The load of the Locust test: 50 Locust users send their requests to one node."""
 import csv
 import os
 import pathlib
@@ -24,7 +24,7 @@ def run_locust(node, seconds, pause=1):
     """Returns figures such as "POST /lock mean". A failed request ends the bench."""
     client = node.client()
     before = client.get("/v1/locks:stats").json()["grants"]
-    subprocess.run([LOCUST, "-f", ROOT / "examples/bc_locustfile.py", "--headless", "--users", "50",
+    subprocess.run([LOCUST, "-f", ROOT / "examples/locustfile.py", "--headless", "--users", "50",
                     "--spawn-rate", "10" if pause else "50", "--run-time", f"{seconds}s",
                     "--host", f"http://127.0.0.1:{node.http}", "--only-summary",
                     "--stop-timeout", "10",  # a user that is stopped must release its lock

@@ -43,25 +43,25 @@ def bench(*words):
 
 # Each step gets a directory and the flag --quick, and returns its figures by name.
 STEPS = {
-    "A-reads": bench("embedded", "--only", "reads"),
-    "A-synced": bench("embedded", "--only", "bare,synced"),
-    "A-unsynced": bench("embedded", "--only", "unsynced"),
-    "A-tail": bench("embedded", "--only", "tail"),
-    "B-services": bench("services", "--only", "nodes1_stage,nodes1_saturated,nodes3_stage,"
-                        "nodes3_saturated,nodes3_hits"),
-    "B-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),
-    "B-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
-    "C-locust": locust_run.measure,
-    "D-operations": bench("redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1", "--only",
-                          "operations"),
-    "D-coordinators": bench(
+    "concord-reads": bench("embedded", "--only", "reads"),
+    "concord-synced": bench("embedded", "--only", "bare,synced"),
+    "concord-unsynced": bench("embedded", "--only", "unsynced"),
+    "concord-tail": bench("embedded", "--only", "tail"),
+    "mesi-services": bench("services", "--only", "nodes1_stage,nodes1_saturated,nodes3_stage,"
+                           "nodes3_saturated,nodes3_hits"),
+    "mesi-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),
+    "mesi-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
+    "locust": locust_run.measure,
+    "coordinator-operations": bench("redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1",
+                                    "--only", "operations"),
+    "coordinator-usage": bench(
         "redundancy", "--cluster-sizes", "1,3,5,7", "--only", "memory,usage,"
         "pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5"),
-    "D-compaction": bench("redundancy", "--only", "compaction"),
-    "D-regions": bench("regions", "--only", "r2_,r30_,r70_"),
-    "E-kafka": kafka_jobs.measure,
-    "E-flink": kafka_jobs.measure_flink,
-    "E-checkpoints": kafka_jobs.measure_checkpoints,
+    "coordinator-compaction": bench("redundancy", "--only", "compaction"),
+    "coordinator-regions": bench("regions", "--only", "r2_,r30_,r70_"),
+    "streams-kafka": kafka_jobs.measure,
+    "streams-flink": kafka_jobs.measure_flink,
+    "streams-checkpoints": kafka_jobs.measure_checkpoints,
 }
 
 
@@ -125,8 +125,9 @@ def main():
     parser.add_argument("--quick", action="store_true", help="use short loads")
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N",
                         help="publish the median of N runs (default: 3)")
-    parser.add_argument("--only", nargs="+", choices=[*"ABCDE", *STEPS], default=[*"ABCDE"],
-                        metavar="NAME", help="these systems or steps: %(choices)s")
+    parser.add_argument("--only", nargs="+", choices=sorted({*page.HEADLINES, *STEPS}),
+                        default=[*page.HEADLINES], metavar="NAME",
+                        help="these systems or steps: %(choices)s")
     parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
     parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
     parser.add_argument("--dir", type=lambda path: pathlib.Path(path).resolve(),
@@ -137,7 +138,7 @@ def main():
     failed = [] if options.redraw else measure(results, names, options)
     page.PAGE.write_text(page.text_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
-    for system in sorted({name[0] for name in names}):
+    for system in dict.fromkeys(name.partition("-")[0] for name in names):
         print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
     print(f"All tables are in {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its "
           "overview and of README.md still hold.")

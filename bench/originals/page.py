@@ -67,7 +67,7 @@ def headlines_of(system, figures):
 def runs_of(results):
     lines = []
     for system in HEADLINES:
-        steps = [step for name, step in results.items() if name[0] == system]
+        steps = [step for name, step in results.items() if name.startswith(system)]
         if not steps:
             lines.append([system, "not measured", *[""] * 5])
             continue

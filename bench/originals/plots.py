@@ -9,12 +9,12 @@ from results import save_plot
 TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
-    "a": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1), "nodes")],
-    "b": [("b-rate", (row,), "nodes") for row in range(3)],
-    "c": [("c-percentiles", (0,), "percentile"), ("c-time", (0,), "seconds since the start")],
-    "d": [("d-latency", (1, 3), "nodes"), ("d-rate", (1, 3), "nodes"),
+    "concord": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1), "nodes")],
+    "mesi": [("b-rate", (row,), "nodes") for row in range(3)],
+    "locust": [("c-percentiles", (0,), "percentile"), ("c-time", (0,), "seconds since the start")],
+    "coordinator": [("d-latency", (1, 3), "nodes"), ("d-rate", (1, 3), "nodes"),
           ("d-failover", (0, 1), "nodes")],
-    "e": [("e-latency", (0, 1, 2), "percentile")],
+    "streams": [("e-latency", (0, 1, 2), "percentile")],
 }
 
 
@@ -73,7 +73,7 @@ def draw_all(figures, folder):
         for axes, panel in zip(image.subplots(1, len(panels), squeeze=False)[0], panels):
             draw_curves(axes, figures, *panel)
         save_plot(image, folder / f"originals-{name}.svg")
-    for name, draw in (("b-hits", draw_hit_rates), ("c-routes", draw_routes)):
+    for name, draw in (("mesi-hits", draw_hit_rates), ("locust-routes", draw_routes)):
         image = Figure((10, 4.2), layout="constrained")
         draw(image.subplots(), figures)
         save_plot(image, folder / f"originals-{name}.svg")

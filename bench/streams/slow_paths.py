@@ -10,8 +10,8 @@ import sys
 import tempfile
 import time
 
-import e_jobs
-import e_loads
+import benchmark_jobs
+import job_loads
 import pipeline
 from cluster import Cluster
 from quorate import streams
@@ -80,15 +80,15 @@ def measure_concurrency(report, directory, count):
 
 
 def chained_script(brokers, topic):
-    source, sink = e_jobs.tables_of(brokers, "backlog", topic)
-    return e_jobs.job_of("chained", {**source, "stop": "latest"}, sink).sql()
+    source, sink = benchmark_jobs.tables_of(brokers, "backlog", topic)
+    return benchmark_jobs.job_of("chained", {**source, "stop": "latest"}, sink).sql()
 
 
 def measure_backlog(report, directory, broker, count, old):
     """`old` is another build of the engine, or None."""
-    e_loads.fill_backlog(broker, count)
+    job_loads.fill_backlog(broker, count)
     total = 4 * sum(number for number in range(count) if number % 10)
-    for name, bar, what in (("chained", 1.5, "system E's chained job"),
+    for name, bar, what in (("chained", 1.5, "the example's chained job"),
                             ("sql", 3, "the same in SQL")):
         if not report.wants(f"backlog_{name}_old"):
             continue
@@ -98,7 +98,7 @@ def measure_backlog(report, directory, broker, count, old):
             script = (chained_script(broker.address, topic) if name == "chained"
                       else CHAINED_SQL.format(brokers=broker.address, topic=topic))
             seconds[engine].append(seconds_of(directory, script, engine))
-            right += e_loads.sum_of(broker.address, topic, count * 9 // 10) == total
+            right += job_loads.sum_of(broker.address, topic, count * 9 // 10) == total
         ours, proof = statistics.median(seconds[ENGINE]), ("right sums", right, 3 * len(seconds))
         report.add(f"backlog_{name}", count / ours, ("rows/s", None), f"a backlog in Kafka: {what}",
                    proof)
@@ -108,14 +108,14 @@ def measure_backlog(report, directory, broker, count, old):
 
 
 def measure_eager_delivery(report, directory, broker, seconds):
-    """The consumer reads uncommitted rows, as that of system E does."""
+    """The consumer reads uncommitted rows, as that of the stream platform does."""
     delays = {"at_least_once": [], "exactly_once_eager": []}
     count = (pipeline.WARM_UP_SECONDS + seconds) * pipeline.EVENTS_PER_SECOND
     with multiprocessing.get_context("spawn").Pool(2) as pool, \
             Cluster(directory / "eager") as cluster, Workers(cluster.start(), directory) as workers:
         workers.start("--python", sys.executable)
         for run, delivery in enumerate([*delays] * 5):
-            with e_loads.submit(cluster, broker, f"eager{run}", delivery) as job:
+            with job_loads.submit(cluster, broker, f"eager{run}", delivery) as job:
                 receiving = pool.apply_async(pipeline.receive, (broker.address, f"{job.name}_out",
                                                                 count, "read_uncommitted"))
                 pool.apply(pipeline.send, (broker.address, f"{job.name}_in", count))

@@ -64,7 +64,7 @@ void bind_compat(const http::ServiceDependencies& dependencies, kv::Api& kv, htt
                         admin,
                         dependencies.clock};
   for (const LegacySystem* const legacy_system :
-       {&kSharedRoutes, &kSystemA, &kSystemB, &kSystemC, &kSystemD, &kSystemE}) {
+       {&kSharedRoutes, &kConcord, &kSyncMesi, &kSyncLocust, &kCoordinator, &kStreamPlatform}) {
     for (const Route& route : legacy_system->routes) {
       http::RouteDoc doc = route.doc;
       doc.group = legacy_system->doc_heading;

@@ -33,7 +33,7 @@ using http::ParameterDoc;
 using http::ParameterLocation;
 using state::AnswerOrigin;
 
-// Neither B's clients nor C's renew a lock, so it gets the longest lease that there is.
+// The clients of the synchronization systems never renew a lock, so it gets the longest lease.
 inline constexpr Duration kLockLease = Duration::seconds(86'400);
 inline constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
 inline constexpr ParameterDoc kReadParameters[] = {http::kTimeoutParameter};
@@ -160,14 +160,14 @@ struct LegacySystem {
   // Adds the fields that the system's clients expect to Quorate's usual error. May be null.
   void (*write_error)(std::string_view message, JsonWriter& json) = nullptr;
 };
-extern const LegacySystem kSystemA;
-extern const LegacySystem kSystemB;
-extern const LegacySystem kSystemC;
-extern const LegacySystem kSystemD;
-extern const LegacySystem kSystemE;
+extern const LegacySystem kConcord;
+extern const LegacySystem kSyncMesi;
+extern const LegacySystem kSyncLocust;
+extern const LegacySystem kCoordinator;
+extern const LegacySystem kStreamPlatform;
 extern const LegacySystem kSharedRoutes;
 
-// Adds E's fields to the response of GET /cluster/metrics, which Quorate has too.
+// Adds the stream platform's fields to the response of GET /cluster/metrics, which Quorate has too.
 void add_job_totals(const Call& call, MergedObject& object);
 
 }  // namespace quorate::compat

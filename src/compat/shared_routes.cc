@@ -7,7 +7,7 @@
 namespace quorate::compat {
 namespace {
 
-// B, C and E.
+// Both synchronization systems and the stream platform have this route.
 Status get_health(const Call& call) {
   const RaftStatus status = raft_status(call.backend.admin);
   call.send([&](JsonWriter& json) {
@@ -39,7 +39,7 @@ void write_raft_status(const RaftStatus& status, JsonWriter& json) {
   json.end_object();
 }
 
-// B and D.
+// The synchronization system with the MESI cache and the coordinator have this route.
 Status get_node_status(const Call& call) {
   const auto object = std::make_shared<MergedObject>();
   JsonWriter& object_json = object->json();

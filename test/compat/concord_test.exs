@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Uses examples/a_concord.exs for sessions, feature flags, a rate limit, a batch and a health check.
+# Uses examples/concord.exs for sessions, feature flags, a rate limit, a batch and a health check.
 ExUnit.start()
 
 defmodule ConcordTest do

@@ -123,9 +123,9 @@ def test_every_route_checks_the_rights_of_a_token_or_api_key(directory, tmp_path
         assert set(ok(nobody.get("/status"))) == {"status", "version", "uptime"}
 
 
-# ---- A ------------------------------------------------------------------------------------------
+# ---- Concord -------------------------------------------------------------------------------------
 
-def test_a_stores_values_with_ttls(nodes):
+def test_concord_stores_values_with_ttls(nodes):
     one, two, three = nodes
     assert ok(one.put("/api/v1/kv/a:1", json={"value": {"n": 1}, "ttl": 3000})) == {"status": "ok"}
     assert ok(two.get("/api/v1/kv/a:1")) == {"status": "ok", "data": {"value": {"n": 1}}}
@@ -144,7 +144,7 @@ def test_a_stores_values_with_ttls(nodes):
     assert status["storage"]["size"] == ok(three.get("/v1/kv:stats"))["keys"]
 
 
-def test_a_has_batches_and_a_list(shared, nodes):
+def test_concord_has_batches_and_a_list(shared, nodes):
     one, two, three = nodes
     operations = [{"key": "!1", "value": True, "ttl": 6000}, {"key": "!2", "value": 42}]
     assert post(one, "/api/v1/kv/bulk", operations=operations)["data"] == {"!1": "ok", "!2": "ok"}
@@ -165,17 +165,17 @@ def test_a_has_batches_and_a_list(shared, nodes):
 
 
 @pytest.mark.soak
-def test_the_elixir_example_defines_the_functions_of_a(shared):
+def test_the_elixir_example_defines_the_functions_of_concord(shared):
     ports = [1, shared.followers()[0].resp]  # nothing listens at the first
     variables = {"CONCORD_NODES": ",".join(f"127.0.0.1:{port}" for port in ports),
                  "EXPECTED_LEADER": f"127.0.0.1:{shared.wait_settled().leader().resp}"}
-    subprocess.run(["elixir", "-r", "examples/a_concord.exs", "test/compat/concord_test.exs"],
+    subprocess.run(["elixir", "-r", "examples/concord.exs", "test/compat/concord_test.exs"],
                    cwd=ROOT, env={**os.environ, **variables}, timeout=300, check=True)
 
 
-# ---- B ------------------------------------------------------------------------------------------
+# ---- the synchronization system with the MESI cache ----------------------------------------------
 
-def test_b_waits_for_a_conflicting_lock(nodes):
+def test_the_mesi_system_waits_for_a_conflicting_lock(nodes):
     def acquire(node, client, kind, timeout):
         return post(node, "/api/lock/acquire", resource_id="b", client_id=client, lock_type=kind,
                     timeout=timeout)["success"]
@@ -200,7 +200,7 @@ def test_b_waits_for_a_conflicting_lock(nodes):
     assert release("eve") and not release("eve")
 
 
-def test_b_acknowledges_a_message_by_its_id_alone(nodes):
+def test_the_mesi_system_acknowledges_a_message_by_its_id_alone(nodes):
     name = "b:jobs/é"
 
     def dequeue():
@@ -217,7 +217,7 @@ def test_b_acknowledges_a_message_by_its_id_alone(nodes):
     assert ok(nodes[0].get(f"/v1/queues/{name}"))["acknowledged"] == 1
 
 
-def test_b_invalidates_a_cached_value_on_all_nodes(nodes):
+def test_the_mesi_system_invalidates_a_cached_value_on_all_nodes(nodes):
     post(nodes[0], "/api/cache/put", key="b", value="old")
     before = ok(nodes[1].get("/api/cache/stats"))
     wait_until(lambda: ok(nodes[1].get("/api/cache/get/b"))["state"] == "S")
@@ -230,9 +230,9 @@ def test_b_invalidates_a_cached_value_on_all_nodes(nodes):
     assert [node.get("/api/cache/get/b").status_code for node in nodes] == [404] * 3
 
 
-# ---- C ------------------------------------------------------------------------------------------
+# ---- the synchronization system with the Locust test ---------------------------------------------
 
-def test_c_denies_a_conflicting_lock_at_once(nodes):
+def test_the_locust_system_denies_a_conflicting_lock_at_once(nodes):
     def lock(owner, mode):
         return post(nodes[1], "/lock", resource="c", owner=owner, mode=mode)["data"]
 
@@ -257,7 +257,7 @@ def test_c_denies_a_conflicting_lock_at_once(nodes):
     assert (refused.status_code, refused.json()["success"]) == (400, False)
 
 
-def test_c_delivers_a_message_once(nodes):
+def test_the_locust_system_delivers_a_message_once(nodes):
     post(nodes[0], "/queue/produce", queue_name="c", message={"n": 1})
     ok(nodes[1].post("/queue/produce/c", content="plain text"))
     assert nodes[0].head("/queue/consume/c").status_code == 405
@@ -271,7 +271,7 @@ def test_c_delivers_a_message_once(nodes):
     assert ok(nodes[0].get("/v1/queues/c"))["in_flight"] == 0
 
 
-def test_c_says_whether_a_value_came_from_the_cache(shared, nodes):
+def test_the_locust_system_says_whether_a_value_came_from_the_cache(shared, nodes):
     assert post(nodes[0], "/cache", key="c", value=1) == {"success": True, "key": "c", "value": 1}
     assert ok(nodes[1].get("/cache/c")) == {"key": "c", "value": 1, "source": "redis",
                                             "node_id": f"node-{shared.followers()[0].number}"}
@@ -283,7 +283,7 @@ def test_c_says_whether_a_value_came_from_the_cache(shared, nodes):
     assert missing.status_code == 404 and missing.json()["message"]
 
 
-# ---- D ------------------------------------------------------------------------------------------
+# ---- the test coordinator ------------------------------------------------------------------------
 
 class Coordinator:
     def __init__(self, cluster):
@@ -306,7 +306,7 @@ class Coordinator:
         return None
 
 
-def test_d_runs_tasks_by_priority_and_never_a_cancelled_one(steady):
+def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady):
     d = Coordinator(steady)
     low, normal, high, cancelled = [d.submit(**fields) for fields in (
         {"priority": 0}, {}, {"priority": 9}, {"priority": 10})]
@@ -332,7 +332,7 @@ def test_d_runs_tasks_by_priority_and_never_a_cancelled_one(steady):
     assert d.listed("status=pending") == [ok(retried[0])["task_id"]] == [ok(retried[1])["task_id"]]
 
 
-def test_d_matches_numeric_requirements_with_what_a_worker_has_registered(steady):
+def test_the_coordinator_matches_numeric_requirements_with_registered_capabilities(steady):
     d = Coordinator(steady)
     workers = {"bare": ["cuda"], "small": {"hardware": ["cuda"], "memory_gb": 7.9},
                "old": {"hardware": ["cuda"], "memory_gb": 64, "cuda_compute": 8.5},
@@ -358,9 +358,9 @@ def test_d_matches_numeric_requirements_with_what_a_worker_has_registered(steady
         "capabilities_summary": {"hardware": ["cuda"], "memory_gb": pytest.approx(7.9)}}
 
 
-# ---- E ------------------------------------------------------------------------------------------
+# ---- the stream platform -------------------------------------------------------------------------
 
-def test_e_refuses_a_file_that_is_not_sql_text(nodes):
+def test_the_stream_platform_refuses_a_file_that_is_not_sql_text(nodes):
     job = datetime.date.today()
     pickles = [pickle.dumps(each, protocol) for each in ({}, job) for protocol in range(6)]
     for content in (*pickles, b"SELECT 1\0", "SELECT 1".encode("utf-16")):
@@ -370,7 +370,7 @@ def test_e_refuses_a_file_that_is_not_sql_text(nodes):
     assert unknown.status_code == 400 and ok(nodes[2].get("/jobs")) == []
 
 
-def test_e_follows_a_job_from_its_upload_to_its_cancellation(steady):
+def test_the_stream_platform_follows_a_job_from_its_upload_to_its_cancellation(steady):
     """The test plays the stream worker, so that it knows each figure."""
     one, two = (connect(node) for node in steady.followers())
     upload = {"job_file": ("job.sql", b"SELECT 1")}

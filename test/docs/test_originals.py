@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the programs of examples/. The one in C++ is the ctest test examples.a_embedded."""
+"""Runs the programs of examples/. The one in C++ is the ctest test examples.embedded_shop."""
 import json
 import os
 import pathlib
@@ -33,7 +33,7 @@ def output_of(*command, stdin="", **environment):
 
 def test_the_mesi_example_prints_the_expected_cache_states(shared):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in shared.nodes.values())
-    lines = output_of(sys.executable, "b_mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
+    lines = output_of(sys.executable, "mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
     assert ["".join(sorted(line.split()[-3:])) for line in lines] == [
         "EII", "ISS", "IIM", "EII", "ISS", "SSS"]
 
@@ -41,14 +41,14 @@ def test_the_mesi_example_prints_the_expected_cache_states(shared):
 @pytest.mark.skipif(not LOCUST.exists(), reason="./dev pytest installs Locust")
 def test_the_locust_load_test_has_no_failed_requests(shared):
     routes = json.loads(output_of(
-        LOCUST, "-f", "bc_locustfile.py", "--host", f"http://127.0.0.1:{shared.nodes[1].http}",
+        LOCUST, "-f", "locustfile.py", "--host", f"http://127.0.0.1:{shared.nodes[1].http}",
         "--headless", "--users", "20", "--spawn-rate", "20", "--run-time", "2s", "--stop-timeout",
         "60", "--json", PAUSE="0.1"))
     assert routes and not any(route["num_failures"] for route in routes)
 
 
 def test_the_example_test_run_passes_although_its_coordinator_is_killed(directory):
-    said = output_of("./d_test_run.sh", TMPDIR=directory)
+    said = output_of("./coordinator_failover.sh", TMPDIR=directory)
     assert "killing their coordinator" in said and "20 passed" in said
 
 
@@ -60,5 +60,5 @@ def test_the_example_test_run_passes_although_its_coordinator_is_killed(director
 def test_the_three_example_stream_jobs_give_the_expected_results(job, column, expected):
     records = "".join(json.dumps({"id": n, "value": n, "timestamp": n * 50}) + "\n"
                       for n in (0, 1, 101, 201))
-    lines = output_of(sys.executable, "e_jobs.py", job, stdin=records).splitlines()
+    lines = output_of(sys.executable, "benchmark_jobs.py", job, stdin=records).splitlines()
     assert sorted(json.loads(line)[column] for line in lines) == expected

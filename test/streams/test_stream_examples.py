@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares the counterparts of system E's examples with plain Python, with a real broker."""
+"""Compares examples/kafka_examples.py with plain Python, with a real broker."""
 import collections
 import datetime
 import json
@@ -16,7 +16,7 @@ from test_stream_kafka import broker, pytestmark
 
 sys.path[:0] = [str(ROOT / "clients/python"), str(ROOT / "examples")]
 
-import e_examples  # noqa: E402  pylint: disable=wrong-import-position
+import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 
 assert broker and pytestmark  # a fixture, and the skip if the stream engine is not built
 
@@ -42,7 +42,7 @@ def results(broker, directory, name, inputs, output):
             producer.send(topic, **message)
     producer.flush()
     broker.create(output)
-    job = e_examples.job_of(name, broker.address, stop="latest")
+    job = kafka_examples.job_of(name, broker.address, stop="latest")
     job.run(checkpoints=directory / name, program=BINARY)
     return broker.read(output)
 
@@ -55,9 +55,9 @@ def rows_of(messages):
     return sorted(tuple(json.loads(value).values()) for _, value in messages)
 
 
-@pytest.mark.parametrize("name", e_examples.EXAMPLES)
+@pytest.mark.parametrize("name", kafka_examples.EXAMPLES)
 def test_each_example_can_be_submitted(name):
-    script = e_examples.job_of(name, "127.0.0.1:1").sql().encode()
+    script = kafka_examples.job_of(name, "127.0.0.1:1").sql().encode()
     subprocess.run([ENGINE, "check-scripts", name, str(len(script))], input=script, check=True)
 
 
@@ -107,7 +107,7 @@ def test_the_deduplication_remembers_the_last_ids_of_each_user(tmp_path, broker)
         if event["event_id"] not in (ids := recent[event["user_id"]]):
             expected.append(event)
             ids[event["event_id"]] = True
-            if len(ids) > e_examples.REMEMBERED_IDS:
+            if len(ids) > kafka_examples.REMEMBERED_IDS:
                 del ids[next(iter(ids))]
     found = results(broker, tmp_path, "stateful_deduplication",
                     {"user-events": as_messages(events)}, "unique-events")

@@ -20,7 +20,7 @@ from test_stream_jobs import submit
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
-import e_jobs  # noqa: E402  pylint: disable=wrong-import-position
+import benchmark_jobs  # noqa: E402  pylint: disable=wrong-import-position
 import stream_jobs  # noqa: E402  pylint: disable=wrong-import-position
 from quorate import streams  # noqa: E402  pylint: disable=wrong-import-position
 
@@ -84,8 +84,8 @@ def test_random_jobs_of_the_builder_are_accepted(count):
 
 
 @pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
-def test_the_jobs_of_system_e_are_accepted(name):
-    assert not refusal_of(e_jobs.job_of(name, KAFKA, KAFKA).sql())
+def test_the_example_benchmark_jobs_are_accepted(name):
+    assert not refusal_of(benchmark_jobs.job_of(name, KAFKA, KAFKA).sql())
 
 
 @pytest.mark.parametrize("result, query, said", [
@@ -277,7 +277,7 @@ def test_a_step_runs_once_for_all_of_its_readers(site):
 
 
 def expected_of(name, records):
-    """Computes a job of system E in plain Python."""
+    """Computes a job of examples/benchmark_jobs.py in plain Python."""
     def shown(millis):
         return str(builder_model.time_of(millis))
     if name != "stateful":
@@ -293,14 +293,14 @@ def expected_of(name, records):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
-def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name):
+def test_a_benchmark_job_is_exact_although_a_task_manager_is_killed(site, name):
     records = [{"id": i, "value": i % 97 - 9, "timestamp": BEGIN + i // 150 * 1000}
                for i in range(6000)]
     expected = expected_of(name, records)
     source, local, sink = ({**site.kafka, "topic": f"t{time.time_ns()}_{i}"} for i in range(3))
     for table in (source, local, sink):
         site.broker.create(table["topic"], 4)
-    e_jobs.job_of(name, {**source, "idle": 3600}, sink).submit(
+    benchmark_jobs.job_of(name, {**source, "idle": 3600}, sink).submit(
         site.node, runner=site.runner, parallel=4, interval=3, program=BINARY).close()
     job = site.job_of(name)
     site.checkpoints(name, job, 1)  # Python has started
@@ -318,7 +318,7 @@ def test_a_job_of_system_e_is_exact_although_a_task_manager_is_killed(site, name
     wait_until(lambda: len(site.broker.read(sink["topic"], "read_uncommitted")) > written, WITHIN)
     site.flink.replace_manager()
     site.send(source["topic"], records[4000:], 4)
-    e_jobs.job_of(name, {**source, "stop": "latest"}, local).run(program=BINARY)
+    benchmark_jobs.job_of(name, {**source, "stop": "latest"}, local).run(program=BINARY)
     site.send(source["topic"], [{"id": 0, "value": 0, "timestamp": BEGIN + 99_000}] * 4, 4)
     found = site.result(name, job, lambda: site.rows(sink["topic"]), expected)
     assert site.wait(name, lambda: site.counts(job)["restored"])

@@ -205,7 +205,7 @@ def test_an_invalid_request_is_refused_and_changes_nothing(shared):
     client.close()
 
 
-def test_the_routes_of_system_d_store_workers_and_refuse_invalid_requests(shared):
+def test_the_coordinator_routes_store_workers_and_refuse_invalid_requests(shared):
     client = shared.running()[0].client(30)
     worker = {"worker_id": "worker-1", "host": "h", "port": 9001, "capabilities": ["cuda"],
               "status": "idle"}
@@ -237,7 +237,7 @@ def test_the_routes_of_system_d_store_workers_and_refuse_invalid_requests(shared
     client.close()
 
 
-def test_the_routes_of_system_d_survive_closed_runs_and_a_crash(directory):
+def test_the_coordinator_routes_survive_closed_runs_and_a_crash(directory):
     def submit(name):
         assert client.post("/api/tasks/submit", {"task_id": name}).ok
 

@@ -2,7 +2,7 @@
 set(examples embedded sessions feature_flags rate_limits box_office remote ledger locks
              remote_locks barrier worker)
 if(TARGET quorate-archive)
-  foreach(source IN LISTS examples ITEMS ${CMAKE_SOURCE_DIR}/examples/a_embedded)
+  foreach(source IN LISTS examples ITEMS ${CMAKE_SOURCE_DIR}/examples/embedded_shop)
     get_filename_component(example ${source} NAME)
     add_executable(example-${example} ${source}.cc)
     target_link_libraries(example-${example} PRIVATE quorate-archive)

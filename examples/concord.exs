@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-# The functions of system A, Concord, over the Redis protocol. It needs no other library.
+# The functions of Concord over the Redis protocol. It needs no other library.
 #
-#     elixir -r examples/a_concord.exs -e 'Concord.put("a", {1, :b}); IO.inspect(Concord.get("a"))'
+#     elixir -r examples/concord.exs -e 'Concord.put("a", {1, :b}); IO.inspect(Concord.get("a"))'
 #
 # Copy this file into your application. CONCORD_NODES lists the Redis ports of the nodes, and
 # QUORATE_TOKEN is the token of a cluster with access control.

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The three benchmark jobs of system E, over records like {"id": 7, "value": 7, "timestamp": 1000}.
+"""The three benchmark jobs of the stream processing platform.
 
     export PYTHONPATH=clients/python
-    echo '{"id": 7, "value": 7, "timestamp": 1000}' | python3 examples/e_jobs.py stateful
-    python3 examples/e_jobs.py simple|stateful|chained BROKERS NODES [DELIVERY [RUNNER]]
+    echo '{"id": 7, "value": 7, "timestamp": 1000}' | python3 examples/benchmark_jobs.py stateful
+    python3 examples/benchmark_jobs.py simple|stateful|chained BROKERS NODES [DELIVERY [RUNNER]]
 
 The second form submits the job to a cluster, which needs a `quorate stream worker --python`. The
 job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output. DELIVERY is at_least_once

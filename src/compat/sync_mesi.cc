@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of system B's specification: locks that wait, queues with acknowledgements, and a
-// cache.
+// The routes that the Distributed Synchronization System with the MESI cache specifies: locks that
+// wait, queues with acknowledgements, and a cache.
 #include "base/text.h"
 #include "compat/route.h"
 
 namespace quorate::compat {
-namespace b {
+namespace sync_mesi {
 namespace {
 
 constexpr Duration kWaitDefault = Duration::seconds(30);
 
 // Returns a callback that responds with {"success": ...}. An error with one of the codes is an
-// ordinary outcome in B, so it is sent with 200.
+// ordinary outcome in the original, so it is sent with 200.
 template <Code... kExpectedErrors>
 auto respond_success(const Call& call) {
   return [call](const auto& result, const AnswerOrigin& origin) {
@@ -266,8 +266,9 @@ void write_error(std::string_view message, JsonWriter& json) {
 }
 
 }  // namespace
-}  // namespace b
+}  // namespace sync_mesi
 
-const LegacySystem kSystemB{"Compatibility: system B", b::kRoutes, b::write_error};
+const LegacySystem kSyncMesi{"Compatibility: Distributed Synchronization System (MESI cache)",
+                             sync_mesi::kRoutes, sync_mesi::write_error};
 
 }  // namespace quorate::compat

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of system C: locks that never wait, queues without acknowledgements, and a cache.
+// The routes of the Distributed Synchronization System with the Locust test: locks that never wait,
+// queues without acknowledgements, and a cache.
 #include "compat/route.h"
 
 namespace quorate::compat {
-namespace c {
+namespace sync_locust {
 namespace {
 
 // ---- locks --------------------------------------------------------------------------------------
@@ -35,7 +36,7 @@ void send_lock_status(const Call& call, const LockRequest& request, std::string_
   });
 }
 
-// C also reports the other holders, which takes a second request.
+// The original also reports the other holders, which takes a second request.
 void send_acquire_result(const Call& call, const LockRequest& request, bool is_granted) {
   if (is_granted && !request.is_shared) {
     return send_lock_status(call, request, "granted");
@@ -330,8 +331,9 @@ void write_error(std::string_view message, JsonWriter& json) {
 }
 
 }  // namespace
-}  // namespace c
+}  // namespace sync_locust
 
-const LegacySystem kSystemC{"Compatibility: system C", c::kRoutes, c::write_error};
+const LegacySystem kSyncLocust{"Compatibility: Distributed Synchronization System (Locust test)",
+                               sync_locust::kRoutes, sync_locust::write_error};
 
 }  // namespace quorate::compat

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Counterparts of the five examples of system E, with the same Kafka topics and consumer groups.
+"""Counterparts of the stream processing platform's five examples, with the same Kafka topics and
+consumer groups.
 
     export PYTHONPATH=clients/python
-    python3 examples/e_examples.py NAME BROKERS [NODES]
+    python3 examples/kafka_examples.py NAME BROKERS [NODES]
 
 NAME is simple_pipeline, word_count, windowed_aggregation, stateful_deduplication or stream_join.
 With NODES, the job is submitted to that cluster, which needs a `quorate stream worker --python`.

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Locks, queues and the cache under Locust, with six routes of system C.
+"""The Locust test of the Distributed Synchronization System: locks, queues and the cache.
 
-    locust -f examples/bc_locustfile.py --host http://127.0.0.1:8001 \\
+    locust -f examples/locustfile.py --host http://127.0.0.1:8001 \\
         --headless --users 50 --spawn-rate 10 --run-time 30s
 
-The weights are the request counts that C has published. With PAUSE=0, the users never pause.
+The weights are the request counts of that system's report. With PAUSE=0, the users never pause.
 """
 import os
 import random

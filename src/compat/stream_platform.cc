@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of system E, a stream platform. Its jobs are those of the default pool, and its task
-// managers are that pool's stream workers.
+// The routes of the stream processing platform. Its jobs are those of the default pool, and its
+// task managers are that pool's stream workers.
 #include <algorithm>
 #include <cstdio>
 
@@ -10,7 +10,7 @@
 #include "compat/route.h"
 
 namespace quorate::compat {
-namespace e {
+namespace stream_platform {
 namespace {
 
 std::string_view status_of(stream::JobState state, uint64_t failures = 0) {
@@ -314,15 +314,16 @@ constexpr Route kRoutes[] = {
 void write_error(std::string_view message, JsonWriter& json) { json.field("detail", message); }
 
 }  // namespace
-}  // namespace e
+}  // namespace stream_platform
 
-const LegacySystem kSystemE{"Compatibility: system E", e::kRoutes, e::write_error};
+const LegacySystem kStreamPlatform{"Compatibility: stream processing platform",
+                                   stream_platform::kRoutes, stream_platform::write_error};
 
 void add_job_totals(const Call& call, MergedObject& object) {
   call.backend.jobs.call(stream::ListWorkers{verb::kDefaultPool}, call.local_read_options(),
-                         object.add(e::write_worker_totals));
+                         object.add(stream_platform::write_worker_totals));
   call.backend.jobs.call(stream::List{}, call.local_read_options(),
-                         object.add(e::write_job_totals));
+                         object.add(stream_platform::write_job_totals));
 }
 
 }  // namespace quorate::compat

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prepares topics for the jobs of examples/e_jobs.py, submits the jobs, and sums their results."""
+"""Prepares topics for examples/benchmark_jobs.py, submits its jobs, and sums their results."""
 import itertools
 import json
 
-import e_jobs
+import benchmark_jobs
 import pipeline
 from quorate import streams
 from test_stream_cluster import status, wait_until
@@ -30,13 +30,13 @@ def submit(cluster, broker, name, delivery="at_least_once", runner=None):
     """The records of the stateless jobs are those of pipeline.py, with their due time."""
     broker.create(f"{name}_in")
     broker.create(f"{name}_out")
-    source, sink = e_jobs.tables_of(broker.address, f"{name}_in", f"{name}_out", delivery)
+    source, sink = benchmark_jobs.tables_of(broker.address, f"{name}_in", f"{name}_out", delivery)
     if name == "stateful":
-        job = e_jobs.job_of(name, source, sink)
+        job = benchmark_jobs.job_of(name, source, sink)
     else:
         job = streams.Job(name)
         rows = job.source("records", {"id": int, "value": int, "due": int}, **source)
-        e_jobs.simple(rows).sink("result", **sink)
-    submitted = e_jobs.submit(job, f"127.0.0.1:{cluster.nodes[1].http}", runner)
+        benchmark_jobs.simple(rows).sink("result", **sink)
+    submitted = benchmark_jobs.submit(job, f"127.0.0.1:{cluster.nodes[1].http}", runner)
     wait_until(lambda: status(cluster, name).get("checkpoint", 0) > bool(runner), 600)
     return submitted

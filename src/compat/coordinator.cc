@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of system D, a test coordinator. Its tasks go into task::kRollingRun of the default
-// pool, with the whole request as their payload. A worker keeps unknown fields as attributes.
+// The routes of the Distributed Testing Framework's coordinator. Its tasks go into
+// task::kRollingRun of the default pool, with the whole request as their payload. A worker keeps
+// unknown fields as attributes.
 #include <algorithm>
 #include <charconv>
 #include <cmath>
@@ -12,7 +13,7 @@
 #include "compat/route.h"
 
 namespace quorate::compat {
-namespace d {
+namespace coordinator {
 namespace {
 
 namespace json = boost::json;
@@ -51,7 +52,7 @@ struct Resources {
   http::DecodedBytesArena slot_name_storage;
 };
 
-// D's workers send some numbers as strings.
+// The framework's workers send some numbers as strings.
 std::optional<double> number_of(const json::value* value) {
   double number = 0;
   if (value != nullptr && value->is_number()) {
@@ -180,7 +181,7 @@ void write_worker(const task::WorkerView& worker, JsonWriter& json) {
 
 constexpr task::ListWorkers kAllWorkers{.pool = verb::kDefaultPool, .limit = limits::kScanItemsMax};
 
-// D's server returns a field for each worker, but its monitor reads the list.
+// The original returns a field for each worker, but its monitor reads the list.
 Status list_workers(const Call& call) {
   const auto write = [](const task::WorkerPage& page, JsonWriter& json) {
     json.key("workers").begin_array();
@@ -251,7 +252,8 @@ Status submit_task(const Call& call) {
   const std::string id = body.fields().contains("task_id")
                              ? std::string(errors(body.nonempty_string("task_id")))
                              : new_task_id(call.request());
-  // D's tools default to 1. Until an upgrade from 0.1.0 is finalized, tasks run in their order.
+  // The framework's tools default to 1. Until an upgrade from 0.1.0 is finalized, tasks run in
+  // their order.
   uint64_t priority = errors(http::number_field(body.fields(), "priority")).value_or(1);
   if (call.backend.kv.proposer().active_level() < task::kTaskPriorityLevel) {
     priority = 0;
@@ -536,8 +538,9 @@ constexpr Route kRoutes[] = {
 };
 
 }  // namespace
-}  // namespace d
+}  // namespace coordinator
 
-const LegacySystem kSystemD{"Compatibility: system D", d::kRoutes};
+const LegacySystem kCoordinator{"Compatibility: Distributed Testing Framework",
+                                coordinator::kRoutes};
 
 }  // namespace quorate::compat

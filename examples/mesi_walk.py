@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Walks one key through the MESI states on three nodes, and prints the state on each.
 
-    PYTHONPATH=clients/python python3 examples/b_mesi_walk.py [SECONDS_BETWEEN_STEPS]
+    PYTHONPATH=clients/python python3 examples/mesi_walk.py [SECONDS_BETWEEN_STEPS]
 
 The console shows the same at http://127.0.0.1:8001/ui/cache/mesi-walk.
 """

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// The REST API of system A, Concord: JSON values with TTLs, in the default keyspace.
+// The REST API of Concord: JSON values with TTLs, in the default keyspace.
 #include <algorithm>
 #include <deque>
 
 #include "compat/route.h"
 
 namespace quorate::compat {
-namespace a {
+namespace concord {
 namespace {
 
-constexpr size_t kBatchItemsMax = 500;  // as in A
+constexpr size_t kBatchItemsMax = 500;  // as in Concord
 
 kv::WriteOptions write_options(const Call& call) {
   kv::WriteOptions options;
@@ -253,7 +253,7 @@ void write_page(const Call& call, const kv::ScanPage& page, bool with_ttl, JsonW
   }
 }
 
-// A has no cursor, so a result that needs several pages is refused.
+// Concord has no cursor, so a result that needs several pages is refused.
 Status list(const Call& call) {
   http::FirstErrorCollector errors;
   const bool with_ttl = errors(http::read_flag(call.request(), "with_ttl"));
@@ -386,8 +386,8 @@ constexpr Route kRoutes[] = {
 void write_error(std::string_view, JsonWriter& json) { json.field("status", "error"); }
 
 }  // namespace
-}  // namespace a
+}  // namespace concord
 
-const LegacySystem kSystemA{"Compatibility: system A", a::kRoutes, a::write_error};
+const LegacySystem kConcord{"Compatibility: Concord", concord::kRoutes, concord::write_error};
 
 }  // namespace quorate::compat
