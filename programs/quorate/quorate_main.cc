@@ -283,7 +283,9 @@ const std::vector<TopLevelCommand>& top_level_commands() {
 
 std::string help() {
   std::string text =
-      "Quorate: keys, locks, queues, a cache, tasks and streams for many machines.\n\n"
+      "Quorate is a Redis-compatible server that loses no acknowledged write when a machine "
+      "fails.\n"
+      "It also has locks, queues, a cache, tasks and streams.\n\n"
       "Usage: quorate COMMAND [ARGUMENTS]\n";
   for (const TopLevelCommand& command : top_level_commands()) {
     text.append(command.heading.empty() ? "" : "\n").append(command.heading);

@@ -58,6 +58,10 @@ def test_help_goes_to_stdout_and_exits_with_0(words):
     assert max(len(line) for line in done.stdout.splitlines()) < 200
 
 
+def test_the_help_first_says_that_quorate_is_compatible_with_redis():
+    assert run("help").stdout.startswith(b"Quorate is a Redis-compatible server")
+
+
 def test_help_names_every_command():
     text = run("--help").stdout.decode()
     for command in ["dev", "server", "kv", "cluster", "version"]:
