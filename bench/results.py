@@ -161,10 +161,12 @@ def table_of(results):
                      f"{ours} µs | {theirs} µs |")
     machines = " and ".join(sorted({part["machine"] for part in results.values()}))
     builds = " and the ".join(sorted({part["build"] for part in results.values()}))
+    commits = " and ".join(sorted({part["commit"] for part in results.values()}))
     lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
               f"These are the medians of [{len(speed_rows(results)[0]['runs'])} runs]"
               f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
-              f"They measure the {builds} [build](docs/operations/performance.md#two-builds).", ""]
+              f"They measure the {builds} [build](docs/operations/performance.md#two-builds) of "
+              f"commit {commits}.", ""]
     if "memory" in results:
         peer = f"Redis {peers.VERSIONS['redis']}"
         lines += [f"| memory per item, in bytes | one Quorate node | {peer} | ratio |",

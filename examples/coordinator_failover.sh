@@ -35,6 +35,7 @@ run=$!
 until [ -e "$work/started" ]; do kill -0 $run; sleep 0.1; done
 leader="$(get -w '%header{Quorate-Node}' "$host:8101/v1/workers")"
 echo "the tests are running; killing their coordinator, node $leader"
+disown "${pids[leader]}"  # otherwise bash would print its whole command line
 kill -9 "${pids[leader]}"
 touch "$work/killed"
 wait $run
