@@ -4,11 +4,14 @@
 Usage: python3 -m tidy.declarations BUILD/layers.txt
 
 CMake writes that file (cmake/layers.cmake). It has one line for each layer: its name, and KEY=LIST
-for each option of quorate_layer(), separated by tabs.
+for each option of quorate_layer(), separated by tabs. In a release, the compiler's commands must
+also have the optimization level that each layer declares.
 """
 import fnmatch
+import json
 import pathlib
 import posixpath
+import re
 import sys
 
 from tidy import layers, tree
@@ -72,12 +75,44 @@ def _expand(names, layer, declared):
             + [other for other in declared if layers.pattern_of(other) in names])
 
 
+def wrong_levels(declared, commands, settings):
+    """Yields a message for each target that is compiled with another level than it declares.
+    `settings` is the text of CMakeCache.txt."""
+    if not re.search(r"^CMAKE_BUILD_TYPE:\w+=(Release)?$", settings, re.M):
+        return
+    has_profile = re.search(r"^QUORATE_PROFILE:\w+=.", settings, re.M)
+    hot = level_of(re.search(r"^CMAKE_CXX_FLAGS_RELEASE:\w+=(.*)", settings, re.M)[1])
+    expected = {}
+    for layer, options in declared.items():
+        target = layer.replace("/", "_")
+        expected[target] = hot
+        if options["COLD"] == ["TRUE"]:
+            expected[target] = "-Og"
+        elif options["WARM"] == ["TRUE"] and not has_profile:
+            expected[target] = "-O1"
+        expected[f"{target}_cases"] = "-Og"
+    found = {(re.search(r" -o \S*CMakeFiles/([^/]+)\.dir/", command)[1], level_of(command))
+             for command in commands}
+    for target, level in sorted(found):
+        if level != expected.get(target, level):
+            yield f"{target} is compiled with {level} instead of {expected[target]}"
+
+
+def level_of(flags):
+    """The compiler obeys the last -O."""
+    return re.findall(r" (-O\w*)", f" -O0 {flags}")[-1]
+
+
 def main():
-    declared = parse(pathlib.Path(sys.argv[1]).read_text())
+    path = pathlib.Path(sys.argv[1])
+    declared = parse(path.read_text())
     table = layers.Table((ROOT / layers.TABLE_FILE).read_text())
     folders = {file.folder for file in tree.all_files(ROOT) if layers.is_layered(file)}
-    return "\n".join(f"{layers.TABLE_FILE}: {text}"
-                     for text in differences(declared, table, folders)) or None
+    commands = [entry["command"]
+                for entry in json.loads(path.with_name("compile_commands.json").read_text())]
+    findings = [*differences(declared, table, folders),
+                *wrong_levels(declared, commands, path.with_name("CMakeCache.txt").read_text())]
+    return "\n".join(f"{layers.TABLE_FILE}: {text}" for text in findings) or None
 
 
 if __name__ == "__main__":
