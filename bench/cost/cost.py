@@ -97,6 +97,12 @@ class Requests:
         (message,) = self.call("POST", "/v1/queues/jobs/consume", {})["messages"]
         assert self.call("POST", "/v1/queues/jobs/ack", {"receipts": [message["receipt"]]})["done"]
 
+    def cache_put(self, number):
+        assert self.call("PUT", f"/v1/caches/default/line:{number % 100}", VALUE)["version"]
+
+    def cache_get(self, number):
+        assert self.redis.execute_command("CACHE.GET", "default", f"line:{number % 100}")
+
     def task(self, number):
         if number == 0:
             self.call("PUT", "/v1/workers/one", {"cpu": 1, "lease": "10m"})
@@ -119,6 +125,8 @@ ROWS = {
     "bulk_put": Row(f"a key in a put of {BULK_KEYS}", 5, BULK_KEYS),
     "lock": Row("a lock: acquire, release", 150),
     "message": Row("a message: produce, consume, ack", 100),
+    "cache_put": Row("a put into the cache, over HTTP"),
+    "cache_get": Row("CACHE.GET"),
     "task": Row("a task: submit, take, report", 100),
 }
 
