@@ -1,121 +1,235 @@
 # SPDX-License-Identifier: Apache-2.0
-# The functions of Concord over the Redis protocol. It needs no other library.
+# All functions of Concord's public module, over the Redis protocol. It needs no other library.
 #
 #     elixir -r examples/concord.exs -e 'Concord.put("a", {1, :b}); IO.inspect(Concord.get("a"))'
 #
-# Copy this file into your application. CONCORD_NODES lists the Redis ports of the nodes, and
-# QUORATE_TOKEN is the token of a cluster with access control.
+# Copy this file into your application. CONCORD_NODES lists the Redis ports of the nodes. The
+# options are :timeout in milliseconds, and :token for a cluster with access control, whose default
+# is QUORATE_TOKEN. A TTL is in seconds. No function emits telemetry.
 #
-# Each process has its own connection. After {:error, :unknown_outcome}, a write may or may not have
-# been applied; the next call connects to a node that is up.
+# Each process has its own connection. After {:error, :timeout}, a write may or may not have been
+# applied; the next call connects to a node that is up. An error that Concord does not have is the
+# server's message, as a string.
 defmodule Concord do
   @nodes "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
-  @timeout_ms 15_000
+  @timeout_ms 5_000
+  @key_bytes_max 1024
+  @batch_size_max 500
 
-  @doc "Stores any term. The option :ttl is in seconds."
+  defguardp is_ttl(ttl) when is_integer(ttl) and ttl > 0
+
+  @doc "Stores any term. It has the option :ttl."
   def put(key, value, options \\ []) do
-    with {:ok, _} <- call(set(key, value, Keyword.validate!(options, [:ttl])[:ttl])), do: :ok
+    with {:ok, command} <- set({key, value, options[:ttl]}),
+         {:ok, _} <- call(command, options),
+         do: :ok
   end
+
+  def put_with_ttl(key, value, ttl, options \\ []) when is_ttl(ttl),
+    do: put(key, value, Keyword.put(options, :ttl, ttl))
 
   @doc "Returns {:ok, value} or {:error, :not_found}. It is current unless consistency: :eventual."
   def get(key, options \\ []) do
     prefix =
-      case Keyword.validate!(options, consistency: :strong)[:consistency] do
+      case Keyword.get(options, :consistency, :strong) do
         :strong -> []
         :eventual -> ["READ", "EVENTUAL"]
       end
 
-    case call(prefix ++ ["GET", key]) do
-      {:ok, nil} -> {:error, :not_found}
-      {:ok, bytes} -> {:ok, :erlang.binary_to_term(bytes)}
-      error -> error
-    end
+    with {:ok, command} <- command("GET", key),
+         {:ok, bytes} <- call(prefix ++ command, options),
+         do: decode(bytes)
   end
 
-  def delete(key), do: with({:ok, _} <- call(["DEL", key]), do: :ok)
+  def get_with_ttl(key, options \\ []) do
+    with {:ok, _} <- command("GET", key), {:ok, [found]} <- with_ttls([key], options), do: found
+  end
+
+  @doc "Returns {:ok, nil} if the key does not expire."
+  def ttl(key, options \\ []) do
+    with {:ok, command} <- command("TTL", key),
+         {:ok, ttl} <- call(command, options),
+         do: decode_ttl(ttl)
+  end
+
+  def delete(key, options \\ []) do
+    with {:ok, command} <- command("DEL", key), {:ok, _} <- call(command, options), do: :ok
+  end
 
   @doc "Lets the key expire in so many seconds from now."
-  def touch(key, ttl) when is_integer(ttl) and ttl > 0 do
-    case call(["EXPIRE", key, ttl]) do
-      {:ok, 1} -> :ok
-      {:ok, 0} -> {:error, :not_found}
-      error -> error
+  def touch(key, ttl, options \\ []) when is_ttl(ttl) do
+    with {:ok, command} <- expire({key, ttl}),
+         {:ok, count} <- call(command, options),
+         do: touched(count)
+  end
+
+  @doc "Stores a list of {key, value} or {key, value, ttl}. Each batch is one transaction."
+  def put_many(operations, options \\ []) when is_list(operations),
+    do: batch(operations, &set/1, fn _ -> :ok end, options)
+
+  def put_many_with_ttl(operations, ttl, options \\ []) when is_list(operations) and is_ttl(ttl),
+    do: put_many(Enum.map(operations, fn {key, value} -> {key, value, ttl} end), options)
+
+  def get_many(keys, options \\ []) when is_list(keys),
+    do: batch(keys, &command("GET", &1), &decode/1, options)
+
+  def delete_many(keys, options \\ []) when is_list(keys),
+    do: batch(keys, &command("DEL", &1), fn _ -> :ok end, options)
+
+  def touch_many(operations, options \\ []) when is_list(operations),
+    do: batch(operations, &expire/1, &touched/1, options)
+
+  def get_all(options \\ []) do
+    with {:ok, all} <- get_all_with_ttl(options),
+         do: {:ok, Map.new(all, fn {key, entry} -> {key, entry.value} end)}
+  end
+
+  @doc "Reads page by page, so it is no snapshot. It skips the values of other clients."
+  def get_all_with_ttl(options \\ []), do: scan("0", %{}, options)
+
+  @doc "In :cluster, it returns the leader's address and the node's lag in milliseconds."
+  def status(options \\ []) do
+    with {:ok, size} <- call(["DBSIZE"], options),
+         {:ok, info} <- call(["INFO", "memory"], options),
+         {:ok, [[_, _, leader | _] | _]} <- call(["KV.SLOTS"], options),
+         {:ok, [_, _, lag]} <- call(~w(READ EVENTUAL KV.SCAN COUNT 1 NOVALUE), options) do
+      [_, bytes] = Regex.run(~r/^used_memory:(\d+)/m, info)
+      words = div(String.to_integer(bytes), :erlang.system_info(:wordsize))
+      cluster = %{healthy: true, leader: address(leader), replication_lag: if(lag >= 0, do: lag)}
+      {:ok, %{cluster: cluster, storage: %{size: size, memory: words}, node: node()}}
     end
   end
 
-  @doc "Stores a list of {key, value} or {key, value, ttl} in one transaction."
-  def put_many(operations) do
-    commands =
-      Enum.map(operations, fn
-        {key, value} -> set(key, value, nil)
-        {key, value, ttl} -> set(key, value, ttl)
-      end)
-
-    with {:ok, _} <- pipeline([["MULTI"] | commands] ++ [["EXEC"]]) do
-      {:ok, Map.new(operations, &{elem(&1, 0), :ok})}
+  @doc "Returns {:concord_cluster, address} for each node that has a replica of the keys."
+  def members do
+    with {:ok, ranges} <- call(["KV.SLOTS"], []) do
+      addresses = for [_, _ | nodes] <- ranges, node <- nodes, uniq: true, do: address(node)
+      {:ok, for(address <- Enum.sort(addresses), do: {:concord_cluster, String.to_atom(address)})}
     end
   end
 
-  @doc "Returns whether the node has a quorum, the leader's address, and the node's lag in ms."
-  def status do
-    with {:ok, info} <- call(["INFO", "replication"]),
-         true <- info =~ "role:master",
-         {:ok, [[_, _, [host, port | _] | _] | _]} <- call(["KV.SLOTS"]),
-         {:ok, [_, _, lag]} <- call(~w(READ EVENTUAL KV.SCAN COUNT 1 NOVALUE)) do
-      %{healthy: true, leader: "#{host}:#{port}", replication_lag: if(lag >= 0, do: lag)}
-    else
-      _ -> %{healthy: false, leader: nil, replication_lag: nil}
+  defp address([host, port | _]), do: "#{host}:#{port}"
+
+  defp command(name, key, arguments \\ []) do
+    if is_binary(key) and byte_size(key) in 1..@key_bytes_max,
+      do: {:ok, [name, key | arguments]},
+      else: {:error, :invalid_key}
+  end
+
+  defp set({key, value}), do: command("SET", key, [:erlang.term_to_binary(value)])
+  defp set({key, value, ttl}) when ttl in [nil, :infinity], do: set({key, value})
+
+  defp set({key, value, ttl}) do
+    with {:ok, command} <- set({key, value}),
+         do: if(is_ttl(ttl), do: {:ok, command ++ ["EX", ttl]}, else: {:error, :invalid_ttl})
+  end
+
+  defp set(_), do: {:error, :invalid_operation_format}
+
+  defp expire({key, ttl}) when is_ttl(ttl), do: command("EXPIRE", key, [ttl])
+  defp expire(_), do: {:error, :invalid_touch_operation}
+
+  defp touched(1), do: :ok
+  defp touched(0), do: {:error, :not_found}
+
+  defp decode(nil), do: {:error, :not_found}
+
+  defp decode(bytes) do
+    {:ok, :erlang.binary_to_term(bytes)}
+  rescue
+    ArgumentError -> {:error, :invalid_stored_format}
+  end
+
+  defp decode_ttl(-2), do: {:error, :not_found}
+  defp decode_ttl(-1), do: {:ok, nil}
+  defp decode_ttl(seconds), do: {:ok, seconds}
+
+  # Returns a result for each key. It sends nothing unless all items are valid.
+  defp batch(items, _, _, _) when length(items) > @batch_size_max, do: {:error, :batch_too_large}
+
+  defp batch(items, to_command, to_result, options) do
+    checked = Enum.map(items, to_command)
+    commands = for {:ok, command} <- checked, do: command
+
+    with nil <- List.keyfind(checked, :error, 0),
+         {:ok, replies} <- transaction(commands, options) do
+      {:ok,
+       Map.new(Enum.zip(commands, replies), fn
+         {[_, key | _], {:error, _} = error} -> {key, error}
+         {[_, key | _], reply} -> {key, to_result.(reply)}
+       end)}
     end
   end
 
-  defp set(key, value, nil), do: ["SET", key, :erlang.term_to_binary(value)]
-  defp set(key, value, ttl) when is_integer(ttl) and ttl > 0, do: set(key, value, nil) ++ ["EX", ttl]
-
-  defp call(command), do: pipeline([command])
-
-  # Returns the reply to the last command.
-  defp pipeline(commands) do
-    with {:ok, socket} <- connection(), do: exchange(socket, commands)
+  defp with_ttls(keys, options) do
+    with {:ok, replies} <- transaction(Enum.flat_map(keys, &[["GET", &1], ["TTL", &1]]), options) do
+      {:ok,
+       for [bytes, ttl] <- Enum.chunk_every(replies, 2) do
+         with {:ok, value} <- decode(bytes), {:ok, ttl} <- decode_ttl(ttl), do: {:ok, {value, ttl}}
+       end}
+    end
   end
 
-  defp exchange(socket, commands) do
-    expect(:gen_tcp.send(socket, Enum.map(commands, &encode/1)))
+  defp scan(cursor, all, options) do
+    with {:ok, [next, keys]} <- call(["SCAN", cursor, "COUNT", 100, "TYPE", "string"], options),
+         {:ok, found} <- with_ttls(keys, options) do
+      all =
+        for {key, {:ok, {value, ttl}}} <- Enum.zip(keys, found),
+            into: all,
+            do: {key, %{value: value, ttl: ttl}}
 
-    case commands |> Enum.map(fn _ -> read(socket) end) |> List.last() do
-      {:error, message} -> {:error, message}
-      reply -> {:ok, reply}
+      if next == "0", do: {:ok, all}, else: scan(next, all, options)
     end
-  catch
-    :disconnected ->
+  end
+
+  defp call(command, options), do: pipeline([command], options)
+  defp transaction(commands, options), do: pipeline([["MULTI"] | commands] ++ [["EXEC"]], options)
+
+  defp pipeline(commands, options) do
+    token = options[:token] || System.get_env("QUORATE_TOKEN")
+    timeout = Keyword.get(options, :timeout, @timeout_ms)
+
+    with {:ok, socket} <- connection(token, timeout),
+         {:error, :timeout} <- exchange(socket, commands, timeout) do
       :gen_tcp.close(socket)
-      Process.delete(__MODULE__)
-      {:error, :unknown_outcome}
+      Process.delete({__MODULE__, token})
+      {:error, :timeout}
+    end
   end
 
-  defp connection do
+  # Returns the first error, or else the reply to the last command.
+  defp exchange(socket, commands, timeout) do
+    expect(:gen_tcp.send(socket, Enum.map(commands, &encode/1)))
+    replies = Enum.map(commands, fn _ -> read(socket, timeout) end)
+    List.keyfind(replies, :error, 0) || {:ok, List.last(replies)}
+  catch
+    :disconnected -> {:error, :timeout}
+  end
+
+  defp connection(token, timeout) do
     nodes = String.split(System.get_env("CONCORD_NODES", @nodes), ",")
 
-    case Process.get(__MODULE__) do
-      nil -> Enum.find_value(nodes, {:error, :cluster_not_ready}, &connect/1)
+    case Process.get({__MODULE__, token}) do
+      nil -> Enum.find_value(nodes, {:error, :cluster_not_ready}, &connect(&1, token, timeout))
       socket -> {:ok, socket}
     end
   end
 
-  defp connect(node) do
+  # Returns nil if the next node should be tried.
+  defp connect(node, token, timeout) do
     [host, port] = String.split(node, ":")
     options = [:binary, active: false, nodelay: true]
-    login = if token = System.get_env("QUORATE_TOKEN"), do: ["AUTH", token], else: ["PING"]
 
     case :gen_tcp.connect(to_charlist(host), String.to_integer(port), options, 1_000) do
       {:ok, socket} ->
-        case exchange(socket, [login]) do
+        case exchange(socket, [if(token, do: ["AUTH", token], else: ["PING"])], timeout) do
           {:ok, _} ->
-            Process.put(__MODULE__, socket)
+            Process.put({__MODULE__, token}, socket)
             {:ok, socket}
 
           {:error, reason} ->
             :gen_tcp.close(socket)
-            if is_binary(reason), do: {:error, reason}
+            if reason not in [:timeout, :cluster_not_ready], do: {:error, reason}
         end
 
       {:error, _} ->
@@ -128,25 +242,32 @@ defmodule Concord do
     ["*#{length(words)}\r\n" | strings]
   end
 
-  defp read(socket) do
-    <<type, line::binary>> = receive_bytes(socket, :line, 0)
+  defp read(socket, timeout) do
+    <<type, line::binary>> = receive_bytes(socket, :line, 0, timeout)
     text = String.trim_trailing(line, "\r\n")
 
     case type do
       ?+ -> text
-      ?- -> {:error, text}
+      ?- -> {:error, reason(hd(String.split(text, " ")), text)}
       ?: -> String.to_integer(text)
       _ when text == "-1" -> nil
-      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(socket)
-      ?$ -> read_bulk(socket, String.to_integer(text))
+      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(socket, timeout)
+      ?$ -> read_bulk(socket, String.to_integer(text), timeout)
     end
   end
 
-  defp read_bulk(socket, size), do: binary_part(receive_bytes(socket, :raw, size + 2), 0, size)
+  defp reason(code, _) when code in ~w(NOAUTH WRONGPASS NOPERM), do: :unauthorized
+  defp reason(code, _) when code in ~w(TIMEOUT UNKNOWN), do: :timeout
+  defp reason("CLUSTERDOWN", _), do: :cluster_not_ready
+  defp reason("WRONGTYPE", _), do: :invalid_stored_format
+  defp reason(_, message), do: message
 
-  defp receive_bytes(socket, packet, size) do
+  defp read_bulk(socket, size, timeout),
+    do: binary_part(receive_bytes(socket, :raw, size + 2, timeout), 0, size)
+
+  defp receive_bytes(socket, packet, size, timeout) do
     expect(:inet.setopts(socket, packet: packet))
-    expect(:gen_tcp.recv(socket, size, @timeout_ms))
+    expect(:gen_tcp.recv(socket, size, timeout))
   end
 
   defp expect(:ok), do: :ok

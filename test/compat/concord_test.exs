@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Uses examples/concord.exs for sessions, feature flags, a rate limit, a batch and a health check.
+# Uses each function of examples/concord.exs. The caller has stored bytes that are no term under the
+# key "foreign".
 ExUnit.start()
 
 defmodule ConcordTest do
@@ -9,6 +10,8 @@ defmodule ConcordTest do
     session = %{user: {"ada", 7}, roles: [:admin], score: 1.5, raw: <<0, 255, ?\r, ?\n>>}
     assert Concord.put("session:7", session, ttl: 1800) == :ok
     assert Concord.get("session:7") == {:ok, session}
+    assert {:ok, {^session, ttl}} = Concord.get_with_ttl("session:7")
+    assert ttl in 1000..1800
     assert Concord.touch("session:7", 1) == :ok
     Process.sleep(2_000)
     assert Concord.get("session:7") == {:error, :not_found}
@@ -41,12 +44,46 @@ defmodule ConcordTest do
              {:ok, %{"item:1" => :ok, "item:2" => :ok}}
 
     assert Concord.get("item:2") == {:ok, [2]}
-    assert {:error, _} = Concord.put_many([{"item:3", 3}, {String.duplicate("k", 5000), 4}])
+    assert Concord.put_many([{"item:3", 3}, {String.duplicate("k", 1025), 4}]) ==
+             {:error, :invalid_key}
+
     assert Concord.get("item:3") == {:error, :not_found}
   end
 
+  test "a batch has a result for each key" do
+    assert {:ok, _} = Concord.put_many_with_ttl([{"a", 1}, {"b", 2}], 900)
+    assert Concord.delete_many(["b", "none"]) == {:ok, %{"b" => :ok, "none" => :ok}}
+    missing = {:error, :not_found}
+    assert Concord.get_many(["a", "b"]) == {:ok, %{"a" => {:ok, 1}, "b" => missing}}
+    assert Concord.touch_many([{"a", 9000}, {"b", 1}]) == {:ok, %{"a" => :ok, "b" => missing}}
+    assert {:ok, ttl} = Concord.ttl("a")
+    assert ttl > 900 and Concord.ttl("b") == missing
+    assert Concord.get_many([]) == {:ok, %{}}
+  end
+
+  test "all keys are listed, except those of other clients" do
+    pairs = for number <- 1..250, do: {"all:#{number}", number}
+    assert {:ok, _} = Concord.put_many(pairs)
+    assert Concord.put_with_ttl("all:expiring", :soon, 900) == :ok
+    assert {:ok, all} = Concord.get_all()
+    assert pairs -- Map.to_list(all) == [] and not Map.has_key?(all, "foreign")
+    assert {:ok, %{"all:1" => %{value: 1, ttl: nil}} = all} = Concord.get_all_with_ttl()
+    assert all["all:expiring"].ttl in 1..900
+    assert Concord.get("foreign") == {:error, :invalid_stored_format}
+  end
+
+  test "invalid arguments get the errors of Concord" do
+    assert Concord.get(:atom) == {:error, :invalid_key}
+    assert Concord.put("key", 1, ttl: 0) == {:error, :invalid_ttl}
+    assert Concord.put_many([:key]) == {:error, :invalid_operation_format}
+    assert Concord.touch_many([{"key", 0}]) == {:error, :invalid_touch_operation}
+    assert Concord.delete_many(List.duplicate("key", 501)) == {:error, :batch_too_large}
+  end
+
   test "the status names the leader" do
-    status = Concord.status()
-    assert status[:healthy] and status[:leader] == System.fetch_env!("EXPECTED_LEADER")
+    assert {:ok, %{cluster: cluster, storage: storage}} = Concord.status()
+    assert cluster.leader == System.fetch_env!("EXPECTED_LEADER") and storage.size > 0
+    assert {:ok, [_, _, _] = members} = Concord.members()
+    assert {:concord_cluster, String.to_atom(cluster.leader)} in members
   end
 end
