@@ -2,20 +2,24 @@
 """The three benchmark jobs of the stream processing platform.
 
     export PYTHONPATH=clients/python
-    echo '{"id": 7, "value": 7, "timestamp": 1000}' | python3 examples/benchmark_jobs.py stateful
+    python3 examples/benchmark_jobs.py simple <<< '{"id": 7, "value": 7, "timestamp": 1000}'
+    python3 examples/benchmark_jobs.py stateful <<< '{"key": "a", "value": 7, "timestamp": 1000}'
     python3 examples/benchmark_jobs.py simple|stateful|chained BROKERS NODES [DELIVERY [RUNNER]]
 
-The second form submits the job to a cluster, which needs a `quorate stream worker --python`. The
-job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output. DELIVERY is at_least_once
-(the default) or exactly_once. With a RUNNER such as flink=http://127.0.0.1:8083, the job runs in
-Apache Flink with a parallelism of 4. Its windows then need at least 4 partitions, all with records.
+The last form submits the job to a cluster, which needs a `quorate stream worker --python python3`.
+The job reads the Kafka topic bench-NAME-input, and writes bench-NAME-output; for the chained job,
+NAME is throughput. DELIVERY is at_least_once (the default), exactly_once or exactly_once_eager.
+With a RUNNER such as flink=http://127.0.0.1:8083, the job runs in Apache Flink with a parallelism
+of 4. Its windows then need at least 4 partitions, all with records.
 """
 import datetime
 import sys
 
 from quorate import streams
 
-COLUMNS = {"id": int, "value": int, "timestamp": datetime.datetime}
+# The timestamp stays a number of milliseconds, from which a consumer can compute the latency.
+COLUMNS = {"id": int, "value": int, "timestamp": float}
+KEYED_COLUMNS = {"key": str, "value": int, "timestamp": datetime.datetime}
 
 
 def double(row):
@@ -27,7 +31,7 @@ def simple(rows):
 
 
 def stateful(rows):
-    keyed = rows.key_by(lambda row: row["id"] % 100, kind=int)
+    keyed = rows.key_by(lambda row: row["key"])
     return keyed.window(streams.tumble(10)).aggregate(total=streams.sum("value"))
 
 
@@ -38,7 +42,10 @@ def chained(rows):
 
 def job_of(name, source, sink):
     job = streams.Job(name)
-    rows = job.source("records", COLUMNS, time="timestamp", timestamps="ms", **source)
+    if name == "stateful":
+        rows = job.source("records", KEYED_COLUMNS, time="timestamp", timestamps="ms", **source)
+    else:
+        rows = job.source("records", COLUMNS, **source)
     {"simple": simple, "stateful": stateful, "chained": chained}[name](rows).sink("result", **sink)
     return job
 
@@ -60,7 +67,8 @@ def main(name, brokers=None, nodes=None, delivery="at_least_once", runner=None):
     if brokers is None:
         job_of(name, {"connector": "stdin"}, {"connector": "stdout"}).run()
         return
-    tables = tables_of(brokers, f"bench-{name}-input", f"bench-{name}-output", delivery)
+    topic = "bench-throughput" if name == "chained" else f"bench-{name}"
+    tables = tables_of(brokers, f"{topic}-input", f"{topic}-output", delivery)
     submit(job_of(name, *tables), nodes, runner).close()
 
 

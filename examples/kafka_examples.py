@@ -6,8 +6,10 @@ consumer groups.
     python3 examples/kafka_examples.py NAME BROKERS [NODES]
 
 NAME is simple_pipeline, word_count, windowed_aggregation, stateful_deduplication or stream_join.
-With NODES, the job is submitted to that cluster, which needs a `quorate stream worker --python`.
-Otherwise it runs on this machine, with checkpoints in the folder NAME.
+With NODES, the job is submitted to that cluster, which needs a
+`quorate stream worker --python python3`. Otherwise it runs on this machine, with checkpoints in the
+folder NAME. The jobs deliver at least once, because the platform's Kafka client would pass the
+markers of transactions on as messages.
 """
 import datetime
 import sys
@@ -30,7 +32,7 @@ class Topics:
                                **self.options, **options)
 
     def write(self, topic, rows, **options):
-        rows.sink(topic, **self.kafka, **options)
+        rows.sink(topic, delivery="at_least_once", **self.kafka, **options)
 
 
 def simple_pipeline(topics):

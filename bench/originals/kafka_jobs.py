@@ -13,12 +13,12 @@ import flink
 import measure as stream_bench
 import pipeline
 from cluster import Cluster
-from job_loads import fill_backlog, submit, sum_of
+from job_loads import KEYS, fill_backlog, submit, sum_of
 from kafka_broker import Broker
 from test_stream_cluster import Workers, status
 
 RATE = pipeline.EVENTS_PER_SECOND
-KEYS, WINDOW_SECONDS = 100, 10  # as in benchmark_jobs.stateful
+WINDOW_SECONDS = 10  # as in benchmark_jobs.stateful
 TIMEOUT_SECONDS = 120
 # Flink's four Java processes and their Python processes share the machine with the load.
 FLINK_RATE, FLINK_WARM_UP_SECONDS = 1_000, 30
@@ -73,8 +73,9 @@ def send_windows(brokers, begin, windows):
             time.sleep(early)
         if number % 100 == 0:
             producer.poll(0)
-        producer.produce("stateful_in", json.dumps(
-            {"id": number, "value": 1, "timestamp": (WINDOW_SECONDS - 2) * 1000 + millis}))
+        producer.produce("stateful_in", json.dumps({
+            "key": f"k{number % KEYS}", "value": 1,
+            "timestamp": (WINDOW_SECONDS - 2) * 1000 + millis}))
     producer.flush()
 
 

@@ -8,13 +8,15 @@ import pipeline
 from quorate import streams
 from test_stream_cluster import status, wait_until
 
+KEYS = 100
+
 
 def fill_backlog(broker, count):
     broker.create("backlog")
     producer = pipeline.producer_of(broker.address)
     for number in range(count):
         millis = number * 1000 // pipeline.EVENTS_PER_SECOND
-        record = {"id": number, "value": number, "timestamp": millis}
+        record = {"id": number, "key": f"k{number % KEYS}", "value": number, "timestamp": millis}
         producer.produce("backlog", json.dumps(record))
         if number % 50_000 == 0:
             producer.flush()

@@ -52,13 +52,28 @@ def test_the_example_test_run_passes_although_its_coordinator_is_killed(director
     assert "killing their coordinator" in said and "20 passed" in said
 
 
-@pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
-                    reason="run ./dev build stream")
-@pytest.mark.parametrize("job, column, expected", [
-    ("simple", "value", [2, 202, 402]), ("stateful", "total", [0, 102, 201]),
-    ("chained", "value", [4, 404, 804])])
-def test_the_three_example_stream_jobs_give_the_expected_results(job, column, expected):
-    records = "".join(json.dumps({"id": n, "value": n, "timestamp": n * 50}) + "\n"
-                      for n in (0, 1, 101, 201))
-    lines = output_of(sys.executable, "benchmark_jobs.py", job, stdin=records).splitlines()
-    assert sorted(json.loads(line)[column] for line in lines) == expected
+needs_streams = pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
+                                   reason="run ./dev build stream")
+
+
+def results_of(job, records):
+    text = "".join(json.dumps(record) + "\n" for record in records)
+    lines = output_of(sys.executable, "benchmark_jobs.py", job, stdin=text).splitlines()
+    return [json.loads(line) for line in lines]
+
+
+@needs_streams
+@pytest.mark.parametrize("job, factor", [("simple", 2), ("chained", 4)])
+def test_a_stateless_benchmark_job_keeps_the_timestamp_as_a_number(job, factor):
+    records = [{"id": n, "value": n, "timestamp": millis}
+               for n, millis in enumerate([0, 1_767_225_600_123, 1_767_225_600_123.25])]
+    assert results_of(job, records) == [{**record, "value": factor * record["value"]}
+                                        for record in records[1:]]
+
+
+@needs_streams
+def test_the_stateful_benchmark_job_sums_by_key_and_window():
+    records = [{"key": key, "value": n, "timestamp": n * 50}
+               for key, n in (("a", 1), ("b", 2), ("a", 101), ("a", 201))]
+    assert sorted((row["key"], row["total"]) for row in results_of("stateful", records)) == [
+        ("a", 102), ("a", 201), ("b", 2)]

@@ -282,20 +282,20 @@ def expected_of(name, records):
         return str(builder_model.time_of(millis))
     if name != "stateful":
         return {(one["id"], one["value"] * (2 if name == "simple" else 4),
-                 shown(one["timestamp"])): 1 for one in records
+                 one["timestamp"]): 1 for one in records
                 if one["id"] % 10 and (name == "simple" or one["value"] >= 0)}
     totals = collections.Counter()
     for one in records:
         begin = one["timestamp"] // 10_000 * 10_000
-        totals[one["id"] % 100, shown(begin), shown(begin + 10_000)] += one["value"]
+        totals[one["key"], shown(begin), shown(begin + 10_000)] += one["value"]
     return {(*key, total): 1 for key, total in totals.items()}
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", ["simple", "stateful", "chained"])
 def test_a_benchmark_job_is_exact_although_a_task_manager_is_killed(site, name):
-    records = [{"id": i, "value": i % 97 - 9, "timestamp": BEGIN + i // 150 * 1000}
-               for i in range(6000)]
+    records = [{"id": i, "key": f"k{i % 100}", "value": i % 97 - 9,
+                "timestamp": BEGIN + i // 150 * 1000} for i in range(6000)]
     expected = expected_of(name, records)
     source, local, sink = ({**site.kafka, "topic": f"t{time.time_ns()}_{i}"} for i in range(3))
     for table in (source, local, sink):
@@ -319,7 +319,7 @@ def test_a_benchmark_job_is_exact_although_a_task_manager_is_killed(site, name):
     site.flink.replace_manager()
     site.send(source["topic"], records[4000:], 4)
     benchmark_jobs.job_of(name, {**source, "stop": "latest"}, local).run(program=BINARY)
-    site.send(source["topic"], [{"id": 0, "value": 0, "timestamp": BEGIN + 99_000}] * 4, 4)
+    site.send(source["topic"], [{**records[0], "timestamp": BEGIN + 99_000}] * 4, 4)
     found = site.result(name, job, lambda: site.rows(sink["topic"]), expected)
     assert site.wait(name, lambda: site.counts(job)["restored"])
     assert site.flink.ask(job + "/exceptions")["exceptionHistory"]["entries"]
