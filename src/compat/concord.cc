@@ -19,8 +19,9 @@ kv::WriteOptions write_options(const Call& call) {
   return options;
 }
 
-kv::ReadOptions read_options(const Call& call) {
-  return {.timeout = call.options().timeout, .caller = call.options().caller};
+// By default, a node without a quorum serves the read if `consensus.minority_reads` is enabled.
+kv::ReadOptions read_options(const Call& call, state::ReadMode mode = state::kUnspecifiedRead) {
+  return {.mode = mode, .timeout = call.options().timeout, .caller = call.options().caller};
 }
 
 auto respond_ok(const Call& call) {
@@ -303,7 +304,7 @@ Status get_status(const Call& call) {
     json.end_array().end_object().key("storage").begin_object();
     json.field("size", usage.keys).field("memory", usage.bytes).end_object();
   };
-  call.backend.kv.stats({}, read_options(call), respond_with_data(call, write));
+  call.backend.kv.stats({}, read_options(call, {}), respond_with_data(call, write));
   return Status::success();
 }
 

@@ -154,10 +154,17 @@ void write_labels(std::string_view field, const task::WorkerView& worker, JsonWr
   json.end_array();
 }
 
-void write_worker(const task::WorkerView& worker, JsonWriter& json) {
+std::string_view status_of(const task::WorkerView& worker) {
+  if (worker.draining) {
+    return "draining";
+  }
   const std::string_view activity = worker.running > 0 ? "running" : "idle";
+  return worker.status.empty() ? activity : worker.status;
+}
+
+void write_worker(const task::WorkerView& worker, JsonWriter& json) {
   json.begin_object().field("worker_id", json_name(worker.name));
-  json.field("status", json_name(worker.status.empty() ? activity : worker.status));
+  json.field("status", json_name(status_of(worker)));
   const auto has_attribute = [&](std::string_view name) {
     return std::ranges::count(worker.attributes, name, &task::WorkerAttribute::name) > 0;
   };
@@ -199,6 +206,14 @@ Status list_workers(const Call& call) {
     }
   };
   call.backend.tasks.call(kAllWorkers, call.options(), call.respond_with(write));
+  return Status::success();
+}
+
+Status drain_worker(const Call& call) {
+  call.backend.tasks.call(task::Drain{.worker = call.path_parameter("id")}, call.options(),
+                          call.respond_with([](const task::DrainResult& drained, JsonWriter& json) {
+                            json.field("status", "ok").field("running", drained.running);
+                          }));
   return Status::success();
 }
 
@@ -287,13 +302,19 @@ std::string_view status_of(const task::TaskView& task) {
   return is_success(task.result.verdict) ? "completed" : "failed";
 }
 
-// Writes the state of a task, and then the fields with which it was submitted.
-void write_task(const task::TaskView& task, JsonWriter& json) {
-  constexpr std::string_view kReservedFields[] = {"task_id", "status", "worker_id", "started",
-                                                  "result",  "error",  "why"};
+// Writes the state of a task, and then copies the fields with which it was submitted. A list reuses
+// the memory of `members`.
+void write_task(const task::TaskView& task, std::vector<JsonMember>& members, JsonWriter& json) {
+  constexpr std::string_view kReservedFields[] = {
+      "task_id", "status", "worker_id", "started", "execution_time_seconds",
+      "result",  "error",  "why"};
   json.field("task_id", json_name(task.name)).field("status", status_of(task));
   if (!task.worker.empty()) {
     json.field("worker_id", json_name(task.worker)).field("started", iso_time(task.started_at));
+  }
+  if (task.result.duration > Duration()) {
+    write_double("execution_time_seconds", static_cast<double>(task.result.duration.nanos()) / 1e9,
+                 json);
   }
   if (!task.result.value.empty()) {
     write_value("result", task.result.value, json);
@@ -304,17 +325,16 @@ void write_task(const task::TaskView& task, JsonWriter& json) {
       http::write_bytes(name, text, json);
     }
   }
-  if (const Result<JsonBody> body = JsonBody::parse(task.payload); body.ok()) {
-    for (const auto& field : body->fields()) {
-      if (std::ranges::count(kReservedFields, std::string_view(field.key())) == 0) {
-        json.key(field.key()).raw(*body->raw(field.key()));
-      }
+  split_object(task.payload, members);
+  for (const JsonMember& member : members) {
+    if (!member.has_name_in(kReservedFields)) {
+      json.raw(member.text);
     }
   }
 }
 
-// One GET /api/tasks. It reads pages until it has enough tasks, because a page of a large run may
-// have no match.
+// One request for a list of tasks. It reads pages until it has enough tasks, because a page of a
+// large run may have no match.
 struct TaskListing {
   void read_page(const std::shared_ptr<TaskListing>& self) {
     call.backend.tasks.call(query, options, [self](const auto& page, const AnswerOrigin& origin) {
@@ -337,8 +357,8 @@ struct TaskListing {
         break;
       }
       query.after = task.task.value();
-      if (status == "all" || status == status_of(task)) {
-        write_task(task, json.begin_object());
+      if (statuses.empty() || std::ranges::count(statuses, status_of(task)) > 0) {
+        write_task(task, members, json.begin_object());
         json.end_object();
         --tasks_left;
       }
@@ -356,10 +376,11 @@ struct TaskListing {
 
   Call call;
   verb::CallOptions options;
-  std::string status;
+  std::vector<std::string_view> statuses;  // empty for all tasks
   task::ListResults query;
   uint64_t tasks_left;
   int pages_left = 100;  // a local replica answers at once, so this also limits the recursion
+  std::vector<JsonMember> members = {};
   std::string body = {};
   JsonWriter json{body};
 };
@@ -372,33 +393,49 @@ Result<verb::CallOptions> read_query_options(const Call& call) {
   return options;
 }
 
+// Responds with those tasks of `query` that have one of the statuses, as the list `field`.
+Status send_tasks(const Call& call, std::string_view field, task::ListResults query,
+                  std::vector<std::string_view> statuses) {
+  http::FirstErrorCollector errors;
+  const auto query_number = [&](std::string_view name) {
+    return errors(http::parse_number(call.request().query_value(name).value_or("0"), name));
+  };
+  query.run = task::kRollingRun;
+  query.after = query_number("after");
+  query.limit = task::page_size_for(query_number("limit"));
+  query.payloads = true;
+  const verb::CallOptions options = errors(read_query_options(call));
+  RETURN_IF_ERROR(errors.status());
+  const auto listing =
+      std::make_shared<TaskListing>(call, options, std::move(statuses), query, query.limit);
+  listing->json.begin_object().key(field).begin_array();
+  listing->read_page(listing);
+  return Status::success();
+}
+
+using Filter = task::ListResults::StateFilter;
+
 Status list_tasks(const Call& call) {
-  using Filter = task::ListResults::StateFilter;
-  constexpr std::pair<std::string_view, Filter> kFilters[] = {
-      {"all", Filter::kAll},         {"pending", Filter::kWaiting}, {"running", Filter::kRunning},
-      {"completed", Filter::kEnded}, {"failed", Filter::kFailed},   {"cancelled", Filter::kEnded}};
+  constexpr std::pair<std::string_view, Filter> kFilters[] = {{"pending", Filter::kWaiting},
+                                                              {"running", Filter::kRunning},
+                                                              {"completed", Filter::kEnded},
+                                                              {"failed", Filter::kFailed},
+                                                              {"cancelled", Filter::kEnded}};
   const std::string_view status = call.request().query_value("status").value_or("all");
+  if (status == "all") {
+    return send_tasks(call, "tasks", {}, {});
+  }
   const auto* const filter = std::ranges::find(kFilters, status, [](auto& it) { return it.first; });
   if (filter == std::end(kFilters)) {
     return http::invalid_argument_error(
         "'status' must be all, pending, running, completed, failed or cancelled");
   }
-  http::FirstErrorCollector errors;
-  const auto query_number = [&](std::string_view name) {
-    return errors(http::parse_number(call.request().query_value(name).value_or("0"), name));
-  };
-  const task::ListResults query{.run = task::kRollingRun,
-                                .state_filter = filter->second,
-                                .after = query_number("after"),
-                                .limit = task::page_size_for(query_number("limit")),
-                                .payloads = true};
-  const verb::CallOptions options = errors(read_query_options(call));
-  RETURN_IF_ERROR(errors.status());
-  const auto listing =
-      std::make_shared<TaskListing>(call, options, std::string(status), query, query.limit);
-  listing->json.begin_object().key("tasks").begin_array();
-  listing->read_page(listing);
-  return Status::success();
+  return send_tasks(call, "tasks", {.state_filter = filter->second}, {filter->first});
+}
+
+Status list_results(const Call& call) {
+  return send_tasks(call, "results", {.state_filter = Filter::kEnded, .details = true},
+                    {"completed", "failed"});
 }
 
 Status get_task(const Call& call) {
@@ -413,7 +450,8 @@ Status get_task(const Call& call) {
                                             .name = call.path_parameter("id")},
                           *options,
                           call.respond_with([](const task::TaskPage& page, JsonWriter& json) {
-                            write_task(page.tasks.front(), json);
+                            std::vector<JsonMember> members;
+                            write_task(page.tasks.front(), members, json);
                           }));
   return Status::success();
 }
@@ -446,14 +484,72 @@ void write_worker_totals(const Result<task::WorkerPage>& page, JsonWriter& json)
   }
 }
 
+// The counts of a run by the statuses of status_of().
+struct TaskTotals {
+  explicit TaskTotals(const task::TaskCounts& counts)
+      : all(counts.unfinished() + counts.ended()),
+        pending(counts.blocked + counts.waiting),
+        completed(counts.passed + counts.skipped),
+        failed(counts.failed + counts.lost + counts.not_run) {}
+
+  uint64_t all;
+  uint64_t pending;
+  uint64_t completed;
+  uint64_t failed;
+};
+
 void write_task_totals(const Result<task::RunView>& run, JsonWriter& json) {
   if (run.ok() || run.status().code() == Code::kNotFound) {
     const task::TaskCounts counts = run.ok() ? run->counts : task::TaskCounts();
-    json.key("tasks").begin_object().field("total", counts.unfinished() + counts.ended());
-    json.field("pending", counts.blocked + counts.waiting).field("running", counts.running);
-    json.field("completed", counts.passed + counts.skipped).field("cancelled", counts.cancelled);
-    json.field("failed", counts.failed + counts.lost + counts.not_run).end_object();
+    const TaskTotals totals(counts);
+    json.key("tasks").begin_object().field("total", totals.all);
+    json.field("pending", totals.pending).field("running", counts.running);
+    json.field("completed", totals.completed).field("cancelled", counts.cancelled);
+    json.field("failed", totals.failed).end_object();
   }
+}
+
+// The original counts only idle workers as active.
+void write_statistics(const TaskTotals& tasks, const task::WorkerPage& page, JsonWriter& json) {
+  json.field("tasks_pending", tasks.pending).field("tasks_completed", tasks.completed);
+  json.field("tasks_failed", tasks.failed).field("tasks_created", tasks.all);
+  if (!page.more) {
+    json.field("workers_active", std::ranges::count_if(page.workers, [](const auto& worker) {
+                 return status_of(worker) == "idle";
+               }));
+  }
+}
+
+void write_system_metrics(const TaskTotals& tasks, const task::WorkerPage& page, JsonWriter& json) {
+  json.key("workers").begin_array();
+  for (const task::WorkerView& worker : page.workers) {
+    json.begin_object().field("id", json_name(worker.name));
+    for (const auto& [name, value] : worker.attributes) {
+      if (name == "hardware_metrics") {
+        write_value(name, value, json);
+      }
+    }
+    json.end_object();
+  }
+  json.end_array().field("more", page.more).key("coordinator").begin_object();
+  json.field("queue_length", tasks.pending).end_object();
+}
+
+// Unlike /status, these routes fail without a quorum: their clients take a missing count for zero.
+template <auto kWrite>
+Status get_totals(const Call& call) {
+  const auto on_run = [call](const Result<task::RunView>& run, const AnswerOrigin& origin) {
+    if (!run.ok() && run.status().code() != Code::kNotFound) {
+      return call.fail(run.status(), origin);
+    }
+    const TaskTotals tasks(run.ok() ? run->counts : task::TaskCounts());
+    call.backend.tasks.call(kAllWorkers, call.options(),
+                            call.respond_with([tasks](const auto& page, JsonWriter& json) {
+                              kWrite(tasks, page, json);
+                            }));
+  };
+  call.backend.tasks.call(task::Info{task::kRollingRun}, call.options(), on_run);
+  return Status::success();
 }
 
 Status get_status(const Call& call) {
@@ -478,6 +574,10 @@ constexpr ParameterDoc kListTasksParameters[] = {
     http::kConsistencyParameter,
     http::kStalenessBoundParameter,
     http::kTimeoutParameter};
+constexpr ParameterDoc kDrainParameters[] = {
+    {"id", ParameterLocation::kPath, "string", "The worker_id of the worker."},
+    http::kIdempotencyKeyParameter,
+    http::kTimeoutParameter};
 constexpr ParameterDoc kReadTaskParameters[] = {kIdParameter, http::kConsistencyParameter,
                                                 http::kStalenessBoundParameter,
                                                 http::kTimeoutParameter};
@@ -485,6 +585,8 @@ constexpr ParameterDoc kWriteTaskParameters[] = {kIdParameter, http::kIdempotenc
                                                  http::kTimeoutParameter};
 constexpr std::string_view kWorkerResponseExample =
     R"({"success":true,"worker_id":"gpu-1","id":"gpu-1"})";
+constexpr std::string_view kWorkersExample =
+    R"({"workers":[{"worker_id":"gpu-1","status":"idle"}]})";
 constexpr std::string_view kTaskResponseExample =
     R"({"success":true,"task_id":"task-1","id":"task-1"})";
 
@@ -502,9 +604,15 @@ constexpr Route kRoutes[] = {
      update_worker},
     {{Method::kGet, "/api/workers", "",
       "List up to 10,000 workers of the default pool, in `workers` and in a field for each id.",
-      kReadParameters, BodyKind::kNone, "",
-      R"({"workers":[{"worker_id":"gpu-1","status":"idle"}]})"},
+      kReadParameters, BodyKind::kNone, "", kWorkersExample},
      list_workers},
+    {{Method::kGet, "/workers", "", "Like GET /api/workers.", kReadParameters, BodyKind::kNone, "",
+      kWorkersExample},
+     list_workers},
+    {{Method::kPost, "/workers/{id...}/drain", "",
+      "Give a worker no new tasks. `running` counts those that it still has.", kDrainParameters,
+      BodyKind::kRaw, "{}", R"({"status":"ok","running":0})"},
+     drain_worker},
     {{Method::kPost, "/api/tasks", "",
       "Add a task to the run 'tasks'. A larger `priority` runs first (default: 1). Without a "
       "`task_id`, the task gets a new one.",
@@ -525,6 +633,20 @@ constexpr Route kRoutes[] = {
     {{Method::kPost, "/api/tasks/{id...}/cancel", "", "Cancel a task that has not ended.",
       kWriteTaskParameters, BodyKind::kRaw, "{}", kTaskResponseExample},
      cancel_task},
+    {{Method::kGet, "/task_results", "", "List the completed and failed tasks, with their results.",
+      std::span(kListTasksParameters).subspan(1), BodyKind::kNone, "",
+      R"({"results":[{"task_id":"task-1","status":"completed"}],"more":false,"next":1})"},
+     list_results},
+    {{Method::kGet, "/statistics", "", "Count the tasks, and the idle workers as `workers_active`.",
+      kReadParameters, BodyKind::kNone, "",
+      R"({"tasks_pending":1,"tasks_completed":2,"tasks_failed":0,"tasks_created":3,)"
+      R"("workers_active":1})"},
+     get_totals<write_statistics>},
+    {{Method::kGet, "/system_metrics", "",
+      "Show the `hardware_metrics` that each worker has last sent, and count the pending tasks.",
+      kReadParameters, BodyKind::kNone, "",
+      R"({"workers":[{"id":"gpu-1"}],"more":false,"coordinator":{"queue_length":1}})"},
+     get_totals<write_system_metrics>},
     {{Method::kGet,
       "/status",
       "",

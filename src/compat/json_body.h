@@ -6,6 +6,7 @@
 #include <boost/json/object.hpp>
 
 #include <initializer_list>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -39,6 +40,18 @@ class JsonBody {
   boost::json::object fields_;
   std::vector<std::string_view> raw_values_;  // in the order of fields_
 };
+
+// One member of an object, as JSON text.
+struct JsonMember {
+  std::string_view name;  // with its quotes
+  std::string_view value;
+  std::string_view text;  // the name, the colon and the value
+
+  [[nodiscard]] bool has_name_in(std::span<const std::string_view> names) const;
+};
+// Sets `members` to those of the object in `bytes`, without decoding them. Other interfaces can
+// store any bytes, which have no members.
+void split_object(std::string_view bytes, std::vector<JsonMember>& members);
 
 // Returns the strings of a list. They point into `list`, and `field` names it in an error.
 [[nodiscard]] Result<std::vector<std::string_view>> strings_of(const boost::json::value* list,

@@ -3,6 +3,9 @@
 
 #include <gtest/gtest.h>
 
+#include "base/limits.h"
+#include "http/arguments.h"
+
 namespace quorate::compat {
 namespace {
 
@@ -21,6 +24,31 @@ TEST(json_body, fields_and_items_keep_their_exact_text) {
     }
   }
   EXPECT_TRUE(JsonBody::parse(R"({"a":[ ]})")->raw_items("a")->empty());
+}
+
+// Changes or removes each byte of an object, and compares the verdict with that of the parser.
+TEST(json_body, an_object_has_members_only_if_it_is_valid_json) {
+  const std::string valid = R"({"a" :[-0.5e+1,true,null,{"b":false}], "\u0063\n":"x\\"})";
+  std::vector<JsonMember> members;
+  for (size_t at = 0; at < valid.size(); ++at) {
+    for (const std::string_view other : {"", " ", "0", "1", "-", ".", "e", ",", ":", "\"", "\\",
+                                         "[", "]", "{", "}", "\t", "\xff"}) {
+      const std::string text = std::string(valid).replace(at, 1, other);
+      split_object(text, members);
+      EXPECT_EQ(!members.empty(), http::parse_object(text).ok()) << text;
+    }
+    split_object(valid.substr(0, at), members);
+    EXPECT_TRUE(members.empty());
+  }
+}
+
+TEST(json_body, the_deepest_object_of_a_request_has_members) {
+  std::vector<JsonMember> members;
+  for (size_t depth = 1; depth < 2 * limits::kJsonDepthMax; ++depth) {
+    const std::string text = R"({"a":)" + std::string(depth, '[') + std::string(depth, ']') + "}";
+    split_object(text, members);
+    EXPECT_EQ(!members.empty(), JsonBody::parse(text).ok()) << depth;
+  }
 }
 
 TEST(json_body, stored_bytes_that_are_not_one_json_value_become_a_string) {

@@ -34,6 +34,14 @@ class FieldAppendingExchange final : public http::Exchange {
 
 }  // namespace
 
+void Call::send_with_origin(http::Response response, const AnswerOrigin& origin) const {
+  response.body += '\n';
+  if (origin.staleness > Duration()) {
+    http::add_origin_headers(origin, response);
+  }
+  responder.send(std::move(response));
+}
+
 void send_json(const http::Responder& responder, std::string_view text) {
   responder.send({.body = std::string(text) + '\n'});
 }

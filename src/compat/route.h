@@ -62,6 +62,8 @@ struct Call {
   void send(Write write) const {
     http::send_object(responder, write);
   }
+  // Adds the headers that mark a response as stale, if it may be.
+  void send_with_origin(http::Response response, const AnswerOrigin& origin) const;
   void fail(const Status& status, const AnswerOrigin& origin = {}) const {
     http::fail_with_origin(responder, status, origin);
   }
@@ -73,7 +75,11 @@ struct Call {
       if (!result.ok()) {
         return call.fail(result.status(), origin);
       }
-      call.send([&](JsonWriter& json) { write(*result, json); });
+      http::Response response;
+      JsonWriter json(response.body);
+      write(*result, json.begin_object());
+      json.end_object();
+      call.send_with_origin(std::move(response), origin);
     };
   }
 

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The routes of the Distributed Synchronization System with the Locust test: locks that never wait,
 // queues without acknowledgements, and a cache.
+#include <algorithm>
+#include <cmath>
+
 #include "compat/route.h"
 
 namespace quorate::compat {
@@ -238,6 +241,21 @@ Status delete_value(const Call& call) {
   return Status::success();
 }
 
+Status get_cache_metrics(const Call& call) {
+  const auto write = [call](const cache::RegionInfo& region, JsonWriter& json) {
+    const cache::RegionUsageStats usage = call.backend.caches.local_usage({});
+    const uint64_t reads = usage.hits + usage.misses;
+    const double share =
+        static_cast<double>(usage.hits) / std::max(static_cast<double>(reads), 1.0);
+    json.field("node_id", call.node_name()).key("metrics").begin_object();
+    json.field("hits", usage.hits).field("misses", usage.misses).field("total_requests", reads);
+    write_double("hit_rate", std::round(share * 1e4) / 1e2, json);
+    json.field("current_size", usage.entries).field("capacity", region.entries_max).end_object();
+  };
+  call.backend.caches.call(cache::Info{kDefaultRegion}, call.options(), call.respond_with(write));
+  return Status::success();
+}
+
 constexpr ParameterDoc kQueuePathParameter = {"queue", ParameterLocation::kPath, "string",
                                               "Name of the queue."};
 constexpr ParameterDoc kKeyPathParameter = {"key", ParameterLocation::kPath, "string",
@@ -321,6 +339,12 @@ constexpr Route kRoutes[] = {
       .response_example = R"({"key":"user-7","value":"ada","source":"cache","node_id":"node-1"})",
       .response_extra_fields = kResponseExtraFields},
      get_value},
+    {{Method::kGet, "/cache/metrics", "",
+      "Show this node's cache of the default region. `hit_rate` is in per cent.", kReadParameters,
+      BodyKind::kNone, "",
+      R"({"node_id":"node-1","metrics":{"hits":2,"misses":1,"total_requests":3,"hit_rate":66.67,)"
+      R"("current_size":1,"capacity":100000}})"},
+     get_cache_metrics},
     {{Method::kDelete, "/cache/{key...}", "", "Delete a value. A missing value is not an error.",
       kWriteKeyParameters, BodyKind::kNone, "", R"({"success":true,"key":"user-7"})"},
      delete_value},

@@ -31,7 +31,8 @@ WITHOUT_SCENE = {
     "operators use the command line": ["* /access/*", "* /cluster/*", "POST /v1/*reset_fence"],
     "for the clients of other services": [
         "* /api/*", "* /cache*", "* /jobs*", "* /lock", "GET /locks", "POST /unlock", "* /queue/*",
-        "GET /health", "GET /status", "GET /taskmanagers"],
+        "GET /health", "GET /status", "GET /taskmanagers", "GET /task_results", "GET /statistics",
+        "GET /system_metrics", "* /workers*"],
     "for backups and imports": [
         "POST /v1/kv:commands",
         "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],

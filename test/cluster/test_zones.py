@@ -151,6 +151,8 @@ def test_a_minority_serves_reads_only_if_configured_and_marks_them_stale(directo
             marked = answer.body == b"1" and answer.headers["Quorate-Possibly-Old"] == "true"
             return "" if marked else f"node 1 responds {answer} {answer.headers}"
         cluster.wait(look)
+        concord = cluster.nodes[1].client(30).get("/api/v1/kv/a")
+        assert concord.json()["data"] == {"value": 1} and concord.headers["Quorate-Possibly-Old"]
         with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=30) as client:
             assert client.get("a") == b"1"
         with socket.create_connection(("127.0.0.1", cluster.nodes[1].resp), timeout=0.5) as link:

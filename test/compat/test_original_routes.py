@@ -166,6 +166,7 @@ def test_concord_has_batches_and_a_list(shared, nodes):
 
 @pytest.mark.soak
 def test_the_elixir_example_defines_the_functions_of_concord(shared):
+    redis.Redis(port=shared.nodes[1].resp).set("foreign", "not a term")
     ports = [1, shared.followers()[0].resp]  # nothing listens at the first
     variables = {"CONCORD_NODES": ",".join(f"127.0.0.1:{port}" for port in ports),
                  "EXPECTED_LEADER": f"127.0.0.1:{shared.wait_settled().leader().resp}"}
@@ -283,6 +284,16 @@ def test_the_locust_system_says_whether_a_value_came_from_the_cache(shared, node
     assert missing.status_code == 404 and missing.json()["message"]
 
 
+def test_the_locust_system_shows_its_hit_rate_in_per_cent(nodes):
+    post(nodes[0], "/cache", key="counted", value=1)
+    wait_until(lambda: ok(nodes[1].get("/cache/counted"))["source"] == "cache")
+    metrics = ok(nodes[1].get("/cache/metrics"))["metrics"]
+    assert metrics["total_requests"] == metrics["hits"] + metrics["misses"]
+    assert metrics["hits"] > 0 and metrics["current_size"] <= metrics["capacity"]
+    assert metrics["hit_rate"] == pytest.approx(100 * metrics["hits"] / metrics["total_requests"],
+                                                abs=0.01)
+
+
 # ---- the test coordinator ------------------------------------------------------------------------
 
 class Coordinator:
@@ -300,7 +311,8 @@ class Coordinator:
         """Lets the worker run one task, and returns the id of that task, or None."""
         self.takes += 1
         for task in post(self.client, f"/v1/workers/{worker}/take", number=self.takes)["tasks"]:
-            result = {"attempt": task["attempt"], "verdict": verdict, "value": '{"ms": 12}'}
+            result = {"attempt": task["attempt"], "verdict": verdict, "value": '{"ms": 12}',
+                      "duration": "1500ms"}
             post(self.client, "/v1/attempts/report", results=[result])
             return task["name"]
         return None
@@ -324,12 +336,50 @@ def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady
     task = ok(d.client.get(f"/api/tasks/{high}"))
     assert abs(datetime.datetime.fromisoformat(task.pop("started")).timestamp() - time.time()) < 600
     assert task == {"task_id": high, "status": "completed", "worker_id": "w", "type": "test",
-                    "priority": 9, "result": {"ms": 12}}
+                    "priority": 9, "result": {"ms": 12}, "execution_time_seconds": 1.5}
+    results = ok(d.client.get("/task_results"))["results"]
+    assert [(each["task_id"], each["status"], each["result"]) for each in results] == [
+        (low, "completed", {"ms": 12}), (normal, "failed", {"ms": 12}),
+        (high, "completed", {"ms": 12})]
+    assert ok(d.client.get("/statistics")) == {
+        "tasks_pending": 0, "tasks_completed": 2, "tasks_failed": 1, "tasks_created": 4,
+        "workers_active": 1}
     wait_until(lambda: ok(d.client.get("/status"))["tasks"] == {
         "total": 4, "pending": 0, "running": 0, "completed": 2, "failed": 1, "cancelled": 1})
     retried = [d.client.post("/api/tasks", json={"type": "a"}, headers={"Idempotency-Key": "k"})
                for _ in range(2)]
     assert d.listed("status=pending") == [ok(retried[0])["task_id"]] == [ok(retried[1])["task_id"]]
+
+
+def test_the_coordinator_gives_a_drained_worker_no_task(steady):
+    d = Coordinator(steady)
+    assert ok(d.client.get("/statistics"))["tasks_created"] == 0
+    for name in ("old", "new"):
+        post(d.client, "/api/workers/register", worker_id=name)
+    post(d.client, "/api/workers/status", worker_id="new", hardware_metrics={"cpu_percent": 7})
+    assert ok(d.client.post("/workers/old/drain")) == {"status": "ok", "running": 0}
+    assert d.client.post("/workers/unknown/drain").status_code == 404
+    task = d.submit()
+    assert ok(d.client.get("/system_metrics")) == {
+        "workers": [{"id": "new", "hardware_metrics": {"cpu_percent": 7}}, {"id": "old"}],
+        "more": False, "coordinator": {"queue_length": 1}}
+    assert [each["status"] for each in ok(d.client.get("/workers"))["workers"]] == [
+        "idle", "draining"]
+    assert [d.run_next("old"), d.run_next("new")] == [None, task]
+
+
+def test_the_coordinator_copies_only_valid_fields_of_a_payload(steady):
+    """Quorate's own API can add a task with any payload to the same run."""
+    d = Coordinator(steady)
+    d.submit(task_id="first", status="invented", sizes=[1, {"a": "}"}])
+    payloads = [r'{"st\u0061tus": "invented", "kept": 1.50}', '{"a": 1},{"b": 2}', '{"a": x}', "{"]
+    post(d.client, "/v1/runs/tasks/tasks",
+         tasks=[{"name": str(at), "payload": each} for at, each in enumerate(payloads)])
+    tasks = ok(d.client.get("/api/tasks"))["tasks"]
+    assert {task.pop("status") for task in tasks} == {"pending"}
+    assert [{name: task[name] for name in task if name != "why"} for task in tasks] == [
+        {"task_id": "first", "type": "test", "sizes": [1, {"a": "}"}]},
+        {"task_id": "0", "kept": 1.5}, {"task_id": "1"}, {"task_id": "2"}, {"task_id": "3"}]
 
 
 def test_the_coordinator_matches_numeric_requirements_with_registered_capabilities(steady):
