@@ -20,7 +20,7 @@ RUN = uuid.uuid4().hex[:8]
 
 
 class Client(FastHttpUser):
-    wait_time = between(PAUSE_MAX / 10, PAUSE_MAX)
+    wait_time = between(PAUSE_MAX / 2, PAUSE_MAX)
 
     def on_start(self):
         self.owner = uuid.uuid4().hex

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench services: measures locks, queues and the cache over HTTP, on 1 to 9 nodes. The workloads
-// are those published for another system, called "B" in docs/originals.md. Clients connect to any
-// node, as they would behind a load balancer.
+// are those published for the synchronization system with the MESI cache (docs/originals.md).
+// Clients connect to any node, as they would behind a load balancer.
 //
 // Each service is saturated to measure its maximum throughput. Its latency is measured at the rate
-// that B has published, because the latency of a saturated closed loop only reflects the number of
-// clients.
+// that the original has published, because the latency of a saturated closed loop only reflects the
+// number of clients.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -104,8 +104,8 @@ class ServicesBench {
   [[nodiscard]] bool wants(const char* name) const { return arguments_.wants(id_prefix_ + name); }
 
   void measure_services(const OfferedRates& rates) {
-    measure_service("locks", "100 clients, 50 locks, 60 % shared", rates.locks,
-                    &ServicesBench::run_locks);
+    measure_service("locks", "acquires plus releases: 100 clients, 50 locks, 60 % shared",
+                    rates.locks, &ServicesBench::run_locks);
     measure_service("cache", "200 clients, 10,000 keys, 80 % reads", rates.cache,
                     &ServicesBench::run_cache);
     measure_service("queue", "50 producers, 100 consumers, 10 queues, 1 KB", rates.queue,
@@ -277,8 +277,8 @@ class ServicesBench {
         measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
       }
     }
-    // B does not name its key distribution. Its hit rate needs popular reads, and with only one
-    // invalidation for 20 writes, its writes cannot have gone to the same keys.
+    // The original does not name its key distribution. Its hit rate needs popular reads, and with
+    // only one invalidation for 20 writes, its writes cannot have gone to the same keys.
     cache_load_.set_skews(1.25, 0);
     measure_hit_rate("hits_implied_125", kReadsPercent);
     cache_load_.on_request = nullptr;

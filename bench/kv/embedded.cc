@@ -160,16 +160,24 @@ class EmbeddedBench {
     add_put_rate("bulk", arguments_.by_mode(16, 16, 2), 500);
   }
 
-  // The writer overwrites the keys that are being read, one after the other without a pause.
   void measure_reads() {
     store_keys(key_count_);
     add_reads("idle");
-    const std::jthread writer([this, &node = leader()](const std::stop_token& stop) {
-      for (size_t number = 0; !stop.stop_requested(); ++number) {
-        unwrap_or_exit(node.put(numbered_key(number % key_count_), kEmbeddedValue));
-      }
-    });
+    const std::jthread writer = start_writer();
     add_reads("writing");
+  }
+
+  // A plain get at a follower, in a keyspace with local reads.
+  void measure_local_reads() {
+    unwrap_or_exit(leader().change_keyspace("default", {.local_reads = true}));
+    store_keys(key_count_);
+    const BlockingCall get = [&](Key key) { return has_stored_value(follower().get(key)); };
+    for (size_t number = 0; number < key_count_; ++number) {
+      require(get(numbered_key(number)), "a follower has read a wrong value");
+    }
+    add_latency("follower_idle_get", get, load_time_ / 5);
+    const std::jthread writer = start_writer();
+    add_latency("follower_writing_get", get, load_time_ / 5);
   }
 
  private:
@@ -203,6 +211,15 @@ class EmbeddedBench {
     for (const auto& node : nodes_) {
       unwrap_or_exit(node->get("leader", {.level = ReadLevel::kFollower}));
     }
+  }
+
+  // The writer overwrites the keys that are being read, one after the other without a pause.
+  std::jthread start_writer() {
+    return std::jthread([this, &node = leader()](const std::stop_token& stop) {
+      for (size_t number = 0; !stop.stop_requested(); ++number) {
+        unwrap_or_exit(node.put(numbered_key(number % key_count_), kEmbeddedValue));
+      }
+    });
   }
 
   void add_reads(const std::string& load) {
@@ -345,8 +362,8 @@ class EmbeddedBench {
   size_t leader_ = 0;
 };
 
-// `mode` is "reads", "synced" or "unsynced"; the last two may have the prefix "tail_". Reads get a
-// cluster of their own, because writes are slower once other nodes cache their keys.
+// `mode` is "reads", "local", "synced" or "unsynced"; the last two may have the prefix "tail_".
+// Reads get a cluster of their own, because writes are slower once other nodes cache their keys.
 void measure_embedded_cluster(Report& report, const Arguments& arguments,
                               const std::string& directory, const std::string& mode,
                               uint32_t nodes) {
@@ -364,6 +381,9 @@ void measure_embedded_cluster(Report& report, const Arguments& arguments,
   EmbeddedBench bench(report, arguments, mode + "_" + std::to_string(nodes), options, nodes);
   if (mode == "reads") {
     return bench.measure_reads();
+  }
+  if (mode == "local") {
+    return bench.measure_local_reads();
   }
   if (mode.starts_with("tail_")) {
     return bench.measure_tail();
@@ -389,10 +409,11 @@ void measure_embedded(Report& report, const Arguments& arguments, const std::str
     report.add_values("tail_bare", "a write and fdatasync of 4 KiB", {{"p999", p999_us, "us"}},
                       {"measurements without an error", p999_us > 0 ? 1U : 0U, 1});
   }
-  for (const std::string mode : {"reads", "synced", "unsynced", "tail_synced", "tail_unsynced"}) {
-    const bool is_tail = mode.starts_with("tail_");
-    const uint32_t nodes_max = mode == "reads" || is_tail || arguments.smoke_test ? 3 : 7;
-    for (uint32_t nodes = is_tail ? 3 : 1; nodes <= nodes_max; nodes += 2) {
+  for (const std::string mode :
+       {"reads", "local", "synced", "unsynced", "tail_synced", "tail_unsynced"}) {
+    const bool has_three_nodes = mode == "local" || mode.starts_with("tail_");
+    const uint32_t nodes_max = mode == "reads" || has_three_nodes || arguments.smoke_test ? 3 : 7;
+    for (uint32_t nodes = has_three_nodes ? 3 : 1; nodes <= nodes_max; nodes += 2) {
       if (arguments.wants(mode + "_" + std::to_string(nodes))) {
         measure_embedded_cluster(report, arguments, directory + "/cluster", mode, nodes);
         std::filesystem::remove_all(directory + "/cluster");

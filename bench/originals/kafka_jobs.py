@@ -133,9 +133,10 @@ def measure_latencies(broker, pool, directory, quick):
         with submit(cluster, broker, "simple") as job:
             figures |= percentiles("simple", delays_of(broker, pool, "simple", 8 if quick else 60))
             job.cancel()
-        with submit(cluster, broker, "exact", "exactly_once") as job:
-            figures |= delays_by_isolation(broker, pool, "exact", 8 if quick else 60)
-            job.cancel()
+        for name, delivery in (("exact", "exactly_once"), ("eager", "exactly_once_eager")):
+            with submit(cluster, broker, name, delivery) as job:
+                figures |= delays_by_isolation(broker, pool, name, 8 if quick else 60)
+                job.cancel()
         with submit(cluster, broker, "killed"):
             workers.start("--python", sys.executable)
             delays = delays_of(broker, pool, "killed", 2, workers.running[0].kill)

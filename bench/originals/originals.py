@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures Quorate under the loads of the five systems that it replaces. It saves the figures in
-bench/originals/results.json after each step, and then writes the tables and plots of
-docs/originals-details.md from that file. The machine should be idle.
+"""Measures Quorate under the loads of the five systems that it replaces, and prints the main
+figures beside the published ones. It saves all figures after each step, and then writes all tables,
+both into the folder of --dir. The machine should be idle.
 """
 import argparse
 import contextlib
@@ -43,7 +43,7 @@ def bench(*words):
 
 # Each step gets a directory and the flag --quick, and returns its figures by name.
 STEPS = {
-    "concord-reads": bench("embedded", "--only", "reads"),
+    "concord-reads": bench("embedded", "--only", "reads,local"),
     "concord-synced": bench("embedded", "--only", "bare,synced"),
     "concord-unsynced": bench("embedded", "--only", "unsynced"),
     "concord-tail": bench("embedded", "--only", "tail"),
@@ -94,16 +94,21 @@ def measure_step(name, options):
             "runs": options.runs, "figures": medians_of(runs)}
 
 
+def save(results, path):
+    path.write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
+
+
 def measure(results, names, options):
     """Runs the steps. Returns those that failed, which a file also lists for --resume."""
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans count as our own load
     os.environ["PATH"] = f"{pathlib.Path(BINARY).parent}{os.pathsep}{os.environ['PATH']}"
-    options.dir.mkdir(parents=True, exist_ok=True)
-    pending = options.dir / "originals-pending.json"
+    pending, saved = options.dir / "originals-pending.json", options.dir / "originals.json"
     if options.resume:
         if not pending.exists():
             sys.exit("bench originals: there is no interrupted run to resume")
         names, options.quick, options.runs = json.loads(pending.read_text())
+        results |= json.loads(saved.read_text())
+    save(results, saved)
     begin, left = time.monotonic(), list(names)
     pending.write_text(json.dumps([left, options.quick, options.runs]))
     for done, name in enumerate(names):
@@ -114,34 +119,51 @@ def measure(results, names, options):
         except Exception:  # pylint: disable=broad-except  # the other steps can still run
             traceback.print_exc()
             continue
-        page.RESULTS.write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
+        save(results, saved)
         left.remove(name)
         pending.write_text(json.dumps([left, options.quick, options.runs]))
     return left
+
+
+def publish(measured):
+    """Writes the tracked files. The steps that were not measured keep their figures."""
+    results = json.loads(page.RESULTS.read_text()) | measured
+    save(results, page.RESULTS)
+    page.PAGE.write_text(page.text_of(results))
+    plots.draw_all(page.figures_of(results), ROOT / "docs/images")
+    print(f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
+          "docs/originals.md and of README.md still hold.")
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench originals", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="use short loads")
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N",
-                        help="publish the median of N runs (default: 3)")
+                        help="take the median of N runs (default: 3)")
     parser.add_argument("--only", nargs="+", choices=sorted({*page.HEADLINES, *STEPS}),
                         default=[*page.HEADLINES], metavar="NAME",
                         help="these systems or steps: %(choices)s")
     parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
-    parser.add_argument("--redraw", action="store_true", help="use the file, and measure nothing")
+    parser.add_argument("--write", action="store_true",
+                        help="also store the figures in bench/originals/results.json, and redraw")
+    parser.add_argument("--redraw", action="store_true",
+                        help="only write docs/originals-details.md and its plots from that file")
     parser.add_argument("--dir", type=lambda path: pathlib.Path(path).resolve(),
                         default=ROOT / "build/bench-data", help="where the servers keep their data")
     options = parser.parse_args()
-    results = json.loads(page.RESULTS.read_text())
-    names = [name for name in STEPS if name.startswith(tuple(options.only))]
-    failed = [] if options.redraw else measure(results, names, options)
-    page.PAGE.write_text(page.text_of(results))
-    plots.draw_all(page.figures_of(results), ROOT / "docs/images")
-    for system in dict.fromkeys(name.partition("-")[0] for name in names):
+    if options.redraw:
+        publish({})
+        return
+    options.dir.mkdir(parents=True, exist_ok=True)
+    results = {}
+    failed = measure(results, [name for name in STEPS if name.startswith(tuple(options.only))],
+                     options)
+    for system in dict.fromkeys(name.partition("-")[0] for name in results):
         print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
-    print(f"All tables are in {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its "
-          "overview and of README.md still hold.")
+    (options.dir / "originals.md").write_text(page.tables_of(results))
+    print(f"All tables are in {options.dir / 'originals.md'}.")
+    if options.write:
+        publish(results)
     if failed:
         sys.exit(f"bench originals: FAILED: {', '.join(failed)}; --resume repeats these steps")
 

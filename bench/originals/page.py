@@ -56,6 +56,8 @@ def headline_of(table, start, column, figures):
     row = next(row for row in table.rows if row.what.startswith(start))
     cells = {each: cell_of(ours, theirs) for each, ours, theirs in table.cells(row, figures)}
     is_met = verdicts_of(table, row, figures).get(column, True)
+    if row.value(figures, column) is None:
+        return "not measured"
     return cells[column] + ("" if is_met else ": worse")
 
 
@@ -74,22 +76,32 @@ def runs_of(results):
         others = max(step["other_load_percent"] for step in steps)
         lines.append([system,
                       *(", ".join(sorted({str(step[fact]) for step in steps}))
-                        for fact in ("machine", "size", "runs", "date")),
+                        for fact in ("machine", "size", "runs", "commit")),
                       f"{sum(step['seconds'] for step in steps)} s",
                       f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "machine", "mode", "runs", "date", "took",
+    return markdown(["system", "machine", "mode", "runs", "commit", "took",
                      "other load, in the worst step"], lines)
 
 
-def text_of(results):
-    """Returns the page with these results in its tables."""
+def blocks_of(results):
+    """Returns all tables, by name."""
     figures = figures_of(results)
     busy = figures_of({name: step for name, step in results.items()
                        if step["other_load_percent"] > BUSY_PERCENT})
     blocks = {name: markdown([table.title, *table.columns.values(), "beaten"],
                              [line_of(table, row, figures, busy) for row in table.rows])
               for name, table in TABLES.items()} | {"runs": runs_of(results)}
-    blocks |= {system: headlines_of(system, figures) for system in HEADLINES}
+    return blocks | {system: headlines_of(system, figures) for system in HEADLINES}
+
+
+def tables_of(results):
+    """Returns the tables that have any of these results, without the text of the page."""
+    return "\n".join(table for table in blocks_of(results).values() if re.search(r"\*\*\d", table))
+
+
+def text_of(results):
+    """Returns the page with these results in its tables."""
+    blocks = blocks_of(results)
     text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
                      PAGE.read_text())
     assert not blocks, f"{PAGE.name} has no place for {list(blocks)}"

@@ -78,6 +78,9 @@ A = {
           for name, what, published in A_READS),
         *(Row(f"get, linearizable, beside a writer: {part}", f"reads_{{}}_writing_get_{part}")
           for part in ("mean", "p99"))]),
+    "a-local": Table("at a follower of 3, µs", named("{}", "p50", "mean", "p99"), [
+        Row("get with local reads, never stale", "local_3_follower_idle_get_{}"),
+        Row("the same, beside a writer", "local_3_follower_writing_get_{}")]),
     "a-rate": Table("keys written a second", nodes(1, 3, 5, 7), [
         *(Row(f"{what}, {mode}", f"{mode}_{{}}_{load}_rate", better=HIGHER)
           for load, what in (("bulk", "500 keys in a call"), ("single", "one key in a call"))
@@ -105,14 +108,20 @@ A = {
 B_RATES = {"locks": (2500, 1200, 1800, 2100, 2300), "queue": (4000, 6500, 10_200, 13_800, 16_500),
            "cache": (15_000, 8000, 12_500, 16_200, 18_900)}
 B = {
-    "b-rate": Table("operations a second", nodes(1, 3, 5, 7, 9), [
-        *(Row(service, f"nodes{{}}_saturated_{service}_rate", published, HIGHER, CORES)
+    "b-rate": Table("operations a second; up to 3 replicas", nodes(1, 3, 5, 7, 9), [
+        *(Row(service + " plus unlocks" * (service == "locks"),
+              f"nodes{{}}_saturated_{service}_rate", published, HIGHER, CORES)
           for service, published in B_RATES.items()),
         *(Row(f"{service}: processor time of the busiest node, µs",
               f"nodes{{}}_saturated_{service}_busiest") for service in B_RATES),
         *(Row(f"{service}, with a core for each node",
               (rate_of_core, f"nodes{{}}_saturated_{service}_busiest"), published, None)
           for service, published in B_RATES.items())]),
+    "b-saturated": Table("latency at these rates, ms; up to 3 replicas", nodes(1, 3, 5, 7, 9), [
+        *(Row(f"acquire a lock, {part}", f"nodes{{}}_saturated_locks_{part}")
+          for part in ("p50", "p90", "p99")),
+        Row("enqueue, mean", "nodes{}_saturated_queue_mean"),
+        Row("cache read, mean", "nodes{}_saturated_cache_read")]),
     "b-latency": Table("latency below saturation, ms", nodes(1, 3), [
         *(Row(f"{service}: at this rate a second", f"nodes{{}}_paced_{service}_rate", published[:2],
               None) for service, published in B_RATES.items()),
@@ -202,8 +211,8 @@ D_OPERATIONS = (("register", "register a worker", (5.2, 12.8, 18.4), (5120, 4280
                 ("submit", "submit a task", (8.7, 17.5, 26.2), (3960, 3320, 2980)),
                 ("update", "update a status", (4.1, 9.8, 14.7), (6250, 5240, 4720)),
                 ("lookup", "query one task", *D_QUERIES),
-                ("list", "list 1,000 tasks, as D's benchmark does", *D_QUERIES))
-D_CAUSES = {"list": "each response has 1,000 tasks"}
+                ("full_list", "list 1,000 tasks, as D's benchmark does", *D_QUERIES))
+D_CAUSES = {"full_list": "each response has 1,000 tasks"}
 D_LOADS = ((0, (2, 3, 4), (None, 5, 8, 11)), (100, (15, 18, 20), (None, 120, 180, 240)),
            (1000, (30, 35, 40), (None, 450, 720, 980)),
            (3000, (70, 75, 80), (None, 1800, 2900, 3800)))
@@ -265,7 +274,10 @@ E = {
     "e-exact": Table("map and filter, exactly once, ms", named("p{}", 50, 95, 99), [
         Row("a consumer that does not wait for commits, like E's", "kafka_exact_uncommitted_p{}",
             (12, 28, 45), cause="by default, a row is sent only after its checkpoint"),
-        Row("a consumer that reads only committed rows", "kafka_exact_committed_p{}")]),
+        Row("the same with the eager sink", "kafka_eager_uncommitted_p{}", (12, 28, 45),
+            cause=CORES),
+        Row("a consumer that reads only committed rows", "kafka_exact_committed_p{}"),
+        Row("the same with the eager sink", "kafka_eager_committed_p{}")]),
     "e-flink": Table("map and filter in Flink, ms", named("p{}", 50, 95, 99), [
         Row("at least once", "flink_at_least_once_uncommitted_p{}"),
         Row("exactly once, a consumer like E's", "flink_exactly_once_uncommitted_p{}"),
@@ -288,8 +300,9 @@ HEADLINES = {
           "eventual get at a follower, µs": ("a-reads", "get, eventual", "3_follower"),
           "the same, linearizable": ("a-reads", "get, linearizable", "3_follower"),
           "the same, cached": ("a-reads", "get through the cache", "3_follower"),
+          "the same, with local reads": ("a-local", "get with local reads", "p50"),
           "p99.9, µs": ("a-uses", "p99.9 at", "synced")},
-    "mesi": {"locks a second": ("b-rate", "locks", 3),
+    "mesi": {"locks plus unlocks a second": ("b-rate", "locks", 3),
           "messages a second": ("b-rate", "queue", 3),
           "enqueue at B's rate, ms": ("b-latency", "enqueue", 3),
           "cache operations a second": ("b-rate", "cache", 3),
@@ -310,5 +323,6 @@ HEADLINES = {
           "the same with windows": ("e-rate", "a second", "stateful"),
           "p99, at least once, ms": ("e-latency", "map and filter", 99),
           "p99, exactly once, ms": ("e-exact", "a consumer that does not wait", 99),
+          "the same, eager": ("e-exact", "the same with the eager sink", 99),
           "recovery, s": ("e-failures", "a worker is killed", "")},
 }

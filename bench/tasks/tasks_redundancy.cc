@@ -28,6 +28,11 @@ constexpr const char* kWorkerPool = "default";
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
 constexpr uint64_t kTasksPerRun = 250'000;
+// The six fields that follow the id in a task of the original's benchmark.
+constexpr const char* kTaskFields =
+    R"(", "type": "benchmark", "model": "bert-base-uncased", "hardware": "cuda", )"
+    R"("batch_sizes": [1, 2, 4, 8], "priority": 1, )"
+    R"("worker_requirements": {"capabilities": ["cuda"]}})";
 
 std::string task_json(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
@@ -199,19 +204,19 @@ class RedundancyBench {
     uint64_t& tasks = tasks_by_run_["tasks"];
     const auto submit = [&tasks](size_t) {
       return http_request("POST", "/api/tasks/submit",
-                          R"({"task_id":")" + std::to_string(tasks++) + R"(","type":"benchmark"})");
+                          R"({"task_id": "task-)" + std::to_string(tasks++) + kTaskFields);
     };
     add("submit", "50 clients submit tasks", measure_operation({leader()}, submit));
     const auto query = [&](size_t) {
       return http_request(
-          "GET", "/api/tasks/" + std::to_string(++number % tasks) + "?consistency=follower");
+          "GET", "/api/tasks/task-" + std::to_string(++number % tasks) + "?consistency=follower");
     };
     add("lookup", "50 clients at all nodes query one task each",
         measure_operation(store_->http_ports(), query));
     const auto list = [](size_t) {
       return http_request("GET", "/api/tasks?limit=1000&consistency=follower");
     };
-    add("list", "50 clients at all nodes list 1,000 tasks",
+    add("full_list", "50 clients at all nodes list 1,000 tasks of seven fields",
         measure_operation(store_->http_ports(), list, kPacedListsPerSecond));
   }
 

@@ -121,7 +121,7 @@ def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):
 def test_a_headline_says_if_it_is_worse_than_the_published_figure():
     table = published.Table("", published.nodes(1, 3, 5), [published.Row("get", "{}", (35,) * 3)])
     assert [page.headline_of(table, "get", nodes, {"1": 1, "3": 233}) for nodes in (1, 3, 5)] == [
-        "**1** (35)", "**233** (35): worse", "- (35)"]
+        "**1** (35)", "**233** (35): worse", "not measured"]
 
 
 def test_the_results_table_labels_a_derived_metric_and_its_missed_target():
