@@ -315,6 +315,12 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
       flags_.insert(flags_.end(), {"--cluster-groups", "3"});
     }
   }
+  // Three replicas keep the results of different cluster sizes comparable.
+  if (std::ranges::count(flags_, "--cluster-replication") == 0) {
+    flags_.insert(flags_.end(), {"--cluster-replication", std::to_string(std::min(nodes, 3U))});
+  }
+  std::printf("  Quorate: nodes %u, replicas of each group %s\n", nodes,
+              std::next(std::ranges::find(flags_, "--cluster-replication"))->c_str());
   std::filesystem::create_directories(directory);
   processes_.resize(nodes);
   for (const uint16_t port : ports_) {

@@ -131,9 +131,10 @@ class RedisStore final : public StoreUnderTest {
   [[nodiscard]] static std::string version();
 };
 
-// A Quorate cluster with default settings except for `flags`. Methods identify a node by its RESP
-// port. The constructor returns while the cluster is still starting and balancing its leaders, so
-// other measurements can run meanwhile. leader() and leader_of_name() wait for a stable cluster.
+// A Quorate cluster with three replicas and default settings, except for `flags`. Methods identify
+// a node by its RESP port. The constructor returns while the cluster is still starting and
+// balancing its leaders, so other measurements can run meanwhile. leader() and leader_of_name()
+// wait for a stable cluster.
 class QuorateStore final : public StoreUnderTest {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,

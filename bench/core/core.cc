@@ -515,11 +515,13 @@ void CoreBench::measure_scaling() {
       arguments_.quick && put64_rate_ > 0 ? put64_rate_ : run_64_clients(3, 12).per_second();
   const LoadResult result_5_nodes = run_64_clients(5, 12);
   const LoadResult result_7_nodes = run_64_clients(7, 12);
-  add({"scale5", "put64 throughput, 5 nodes / 3 nodes", result_5_nodes.per_second() / rate_3_nodes,
-       "x", 0.55, BetterDirection::kHigher, result_5_nodes.summary()},
+  add({"scale5", "put64 throughput, 5 nodes with 5 replicas / 3 nodes",
+       result_5_nodes.per_second() / rate_3_nodes, "x", 0.55, BetterDirection::kHigher,
+       result_5_nodes.summary()},
       *result_5_nodes.evidence);
-  add({"scale7", "put64 throughput, 7 nodes / 3 nodes", result_7_nodes.per_second() / rate_3_nodes,
-       "x", 0.4, BetterDirection::kHigher, result_7_nodes.summary()},
+  add({"scale7", "put64 throughput, 7 nodes with 7 replicas / 3 nodes",
+       result_7_nodes.per_second() / rate_3_nodes, "x", 0.4, BetterDirection::kHigher,
+       result_7_nodes.summary()},
       *result_7_nodes.evidence);
 }
 

@@ -404,7 +404,8 @@ void measure_embedded(Report& report, const Arguments& arguments, const std::str
 }  // namespace
 
 int run_embedded(const Arguments& arguments) {
-  return run_bench(arguments, "the callers and all nodes are threads of this process",
+  return run_bench(arguments,
+                   "the callers and all nodes are threads of this process; each node has a replica",
                    [&arguments](Report& report, const std::string& directory) {
                      measure_embedded(report, arguments, directory);
                    });

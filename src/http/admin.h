@@ -92,6 +92,7 @@ struct ClusterStatus {
   uint64_t damaged_regions_at_startup = 0;
   uint8_t active_format_level = 0;  // the format level that the cluster uses
   std::vector<std::string> leader_zones = {};
+  std::string redundancy = {};             // sentences that say how many machines may be lost
   std::vector<std::string> warnings = {};  // about layout and overload, one sentence each
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;

@@ -100,6 +100,7 @@ void write_status(const ClusterStatus& status, JsonWriter& json) {
   json.field("format_level", uint32_t{status.active_format_level})
       .field("upgrade", upgrade_state(status));
   write_strings("leader_zones", status.leader_zones, json);
+  json.field("redundancy", status.redundancy);
   write_strings("warnings", status.warnings, json);
   json.key("nodes").begin_array();
   for (const NodeStatus& node : status.nodes) {

@@ -522,10 +522,9 @@ class LeaderBalancer {
   NodePairCounts transferable_;
 };
 
-// Returns how many voters the meta group should have, normally the largest possible odd number. It
-// returns fewer if that lets a majority survive the loss of a zone or host. For example, with zones
-// of 3, 1 and 1 nodes, three voters survive the loss of any zone, but five do not.
-size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voters_max) {
+}  // namespace
+
+size_t best_voter_count(const std::vector<CandidateNode>& nodes, uint32_t voters_max) {
   const auto tolerates_domain_loss = [&nodes](size_t voters) {
     const FailureDomainLimits domains(nodes, voters);
     return std::pair(2 * domains.per_zone_max() < voters, 2 * domains.per_host_max() < voters);
@@ -542,8 +541,6 @@ size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voter
   }
   return best;
 }
-
-}  // namespace
 
 uint64_t placement_score(uint64_t seed, GroupId group, NodeId node) {
   return mix64(mix64(seed ^ mix64(group.value())) ^ node.value());
@@ -621,7 +618,7 @@ std::vector<NodeId> choose_meta_voters(const PlacementInput& input, uint32_t vot
                             std::tuple(contains(current, b.node), b.may_lead,
                                        placement_score(input.seed, kMetaGroup, b.node));
                    });
-  const size_t voter_count = count_meta_voters(ranked, voters_max);
+  const size_t voter_count = best_voter_count(ranked, voters_max);
   const FailureDomainLimits domains(ranked, voter_count);
   std::vector<size_t> chosen;
   std::vector<NodeId> voters;

@@ -69,10 +69,14 @@ struct QuotaRecipient {
                                                  const Placement& placement,
                                                  std::vector<NodeId> current);
 
-// Chooses the voters of the meta group, and returns them sorted. In a cluster of one or two nodes,
-// all nodes vote. Otherwise the number of voters is the largest possible odd number up to
-// `voters_max`. A smaller odd number is used if that is the only way to keep a majority after the
-// loss of a zone or host. The voters in `current` are kept where possible.
+// Returns the best number of voters for a group on these nodes. With one or two nodes, all vote.
+// Otherwise it is the largest possible odd number up to `voters_max`, unless only a smaller odd
+// number keeps a majority after the loss of a zone or host. For example, with zones of 3, 1 and 1
+// nodes, three voters survive the loss of any zone, but five do not.
+[[nodiscard]] size_t best_voter_count(const std::vector<CandidateNode>& nodes, uint32_t voters_max);
+
+// Chooses best_voter_count() voters for the meta group, and returns them sorted. The voters in
+// `current` are kept where possible.
 [[nodiscard]] std::vector<NodeId> choose_meta_voters(const PlacementInput& input,
                                                      uint32_t voters_max,
                                                      const std::vector<NodeId>& current);

@@ -7,7 +7,6 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
-#include "meta/placement.h"
 
 namespace quorate::meta {
 namespace {
@@ -446,6 +445,16 @@ PlacementInput placement_input_of(const ClusterMap& map, bool for_meta_group) {
 }
 
 }  // namespace
+
+std::vector<CandidateNode> primary_nodes(const ClusterMap& map) {
+  std::vector<CandidateNode> nodes = placement_input_of(map, false).nodes;
+  std::erase_if(nodes, [&map](const CandidateNode& candidate) {
+    const Node* first = map.node(NodeId(candidate.node.value() % limits::kProcessNodeIdStride));
+    return first != nullptr && first->id != candidate.node && !first->location.host.empty() &&
+           first->location == candidate.location;
+  });
+  return nodes;
+}
 
 bool needs_node(const Group& group, NodeId node) {
   if (contains(group.desired_voters, node) || contains(group.reported.members.voters, node) ||

@@ -15,6 +15,7 @@
 
 #include "base/status.h"
 #include "meta/commands.h"
+#include "meta/placement.h"
 #include "meta/types.h"
 
 namespace quorate::meta {
@@ -75,5 +76,11 @@ class Topology {
 // Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
 // that says why not.
 [[nodiscard]] Status check_can_evict(const ClusterMap& map, NodeId node);
+
+// A cluster with this many machines should keep this many replicas, and survives the loss of two.
+inline constexpr uint32_t kLargeClusterReplicas = 5;
+// Returns the nodes that may hold data, without the additional nodes of a server that runs several
+// processes. These are the nodes that count for the choice of the replication factor.
+[[nodiscard]] std::vector<CandidateNode> primary_nodes(const ClusterMap& map);
 
 }  // namespace quorate::meta

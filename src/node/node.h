@@ -127,6 +127,7 @@ class Node final : public state::Proposer,
   }
   // Tells the peers whether this node's own disk is nearly full.
   void report_short_of_disk(bool is_short) { peers_.own_report().is_short_of_disk = is_short; }
+  void report_has_location(bool has_location) { peers_.own_report().has_location = has_location; }
 
   // Returns the groups whose volatile partitions this node has found empty since the last call,
   // because it has become their leader.

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/limits.h"
+#include "base/text.h"
 #include "meta/topology.h"
 
 namespace quorate::node {
@@ -26,6 +27,10 @@ constexpr size_t kGroupsPerTransfer = 128;
 // the load would move with the group. It does not wait longer than this, because a node that leads
 // too many groups may never become calm.
 constexpr Duration kBusyLeaderWaitMax = Duration::seconds(30);
+
+// This object is in the catalogue until a new cluster has chosen its replication factor. It holds
+// PlacementOptions::initial_size as a decimal number.
+constexpr char kInitialSizeObject[] = "initial-size";
 
 bool is_config_committed(const raft::Node& raft) {
   return !raft.config().joint() && raft.config_index() <= raft.commit();
@@ -100,6 +105,7 @@ PlacementDriver::PlacementDriver(Node& node, env::Clock& clock, env::Timer& time
     expedite();
   });
   node_.dispatcher().set_replica_lookup([this](GroupId group) { return replica_nodes(group); });
+  node_.report_has_location(options_.location != meta::NodeLocation());
   node_.replicas().create(meta::kMetaGroup);
   for (const GroupId group : node_.group_ids()) {
     unreconciled_groups_.insert(group);
@@ -193,6 +199,7 @@ void PlacementDriver::reconcile() {
   send_reports();
   reconcile_own_record(*map);
   update_node_liveness(*map);
+  choose_replication(*map);
 }
 
 // ---- as any node --------------------------------------------------------------------------------
@@ -522,7 +529,42 @@ void PlacementDriver::bootstrap_cluster() {
       command_in_flight_ = false;
       record_failure(answer);
     });
+    if (options_.initial_size >= meta::kLargeClusterReplicas) {
+      propose_at_level(meta::CreateObject{state::ServiceId::kNode, kInitialSizeObject, 1,
+                                          std::to_string(options_.initial_size)},
+                       level, [this](const meta::Answer& answer) { record_failure(answer); });
+    }
   }
+}
+
+// Raises the replication factor of a new cluster to five, unless its zones or hosts are safer with
+// three. The founders cannot begin with five replicas: each computes the first members of the
+// groups by itself, before it knows the zones and the releases of the others.
+void PlacementDriver::choose_replication(const meta::ClusterMap& map) {
+  if (!is_leader(meta::kMetaGroup)) {
+    return;
+  }
+  const auto pending = state()->object(state::ServiceId::kNode, kInitialSizeObject);
+  uint32_t initial_size = 0;
+  if (!pending.has_value() || !parse_whole_number(pending->options, initial_size)) {
+    return;
+  }
+  // An empty location in the map may also mean that the node has not reported its location yet.
+  const auto is_location_known = [this](const meta::CandidateNode& candidate) {
+    return candidate.location != meta::NodeLocation() ||
+           (node_.peers().is_alive(candidate.node) &&
+            !node_.peers().report_of(candidate.node).has_location);
+  };
+  const std::vector<meta::CandidateNode> nodes = meta::primary_nodes(map);
+  if (nodes.size() < initial_size || !std::ranges::all_of(nodes, is_location_known)) {
+    return;
+  }
+  const auto replicas =
+      static_cast<uint32_t>(meta::best_voter_count(nodes, meta::kLargeClusterReplicas));
+  if (replicas > map.settings.replication) {
+    return propose_if_idle(meta::SetReplication{replicas});
+  }
+  propose_if_idle(meta::DeleteObject{state::ServiceId::kNode, kInitialSizeObject});
 }
 
 void PlacementDriver::update_node_liveness(const meta::ClusterMap& map) {
@@ -594,6 +636,16 @@ void PlacementDriver::record_failure(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.report_retry("placement", answer.status());
   }
+}
+
+void PlacementDriver::set_replication(uint32_t replicas, Done done) {
+  propose(meta::DeleteObject{state::ServiceId::kNode, kInitialSizeObject},
+          [this, replicas, done = std::move(done)](meta::Answer answer) mutable {
+            if (!answer.ok() && answer.status().code() != Code::kNotFound) {
+              return done(std::move(answer));
+            }
+            propose(meta::SetReplication{replicas}, std::move(done));
+          });
 }
 
 // Enables a new data format by proposing a no-op (an empty ReportGroups) at the new format level.

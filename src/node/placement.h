@@ -9,8 +9,8 @@
 //                       itself after joining (ActivateNode), and reports a new address or site
 //   a group's leader    moves its group towards the wanted placement step by step (meta/plan.h),
 //                       and reports its term and committed configurations to the meta group
-//   the meta group's    bootstraps the cluster, and reports and evicts nodes that have stopped
-//   (group 0) leader    sending heartbeats
+//   the meta group's    bootstraps the cluster, chooses its replication factor, and reports and
+//   (group 0) leader    evicts nodes that have stopped sending heartbeats
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
@@ -50,6 +50,9 @@ struct PlacementOptions {
   // stay unchanged.
   meta::Addresses advertised_addresses;
   meta::NodeLocation location;
+  // The number of machines of a new cluster, including those that join it. From five on, the
+  // cluster chooses its replication factor once all are members. Zero keeps the factor of Options.
+  uint32_t initial_size = 0;
   Duration reconcile_interval = Duration::millis(100);
   Duration expedited_interval = Duration::millis(10);
   // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
@@ -90,6 +93,8 @@ class PlacementDriver {
   // Sends a command to the meta group, wherever its leader is. For `is_internal`, see
   // state::Command::is_internal.
   void propose(const meta::Command& command, Done done, bool is_internal = false);
+  // Sets the replication factor, and cancels the automatic choice of a new cluster.
+  void set_replication(uint32_t replicas, Done done);
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
   // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
@@ -138,6 +143,7 @@ class PlacementDriver {
   void queue_report(const meta::Group& desired, const Group& group);
   void send_reports();
   void bootstrap_cluster();
+  void choose_replication(const meta::ClusterMap& map);
   void reconcile_own_record(const meta::ClusterMap& map);
   [[nodiscard]] bool is_node_needed() const;
   void update_node_liveness(const meta::ClusterMap& map);

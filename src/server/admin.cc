@@ -365,8 +365,8 @@ http::ClusterStatus NodeAdmin::status() {
   status.has_cluster_map = cluster_map != nullptr;
   status.map_generation = cluster_map == nullptr ? 0 : cluster_map->generation;
   status.partitions = deps_.node.identity().partitions;
-  status.replication_factor =
-      cluster_map == nullptr ? deps_.config.cluster_replication : cluster_map->settings.replication;
+  status.replication_factor = cluster_map == nullptr ? deps_.node.options().replication_factor
+                                                     : cluster_map->settings.replication;
   status.meta_leader = leader_of(meta::kMetaGroup);
   status.uptime = deps_.clock.now() - started_at_;
   status.ready = ready(status.not_ready_reason);
@@ -378,6 +378,7 @@ http::ClusterStatus NodeAdmin::status() {
   fill_node_readiness(status);
   if (cluster_map != nullptr) {
     status.leader_zones = cluster_map->settings.leader_zones;
+    status.redundancy = describe_redundancy(*cluster_map, status);
     add_warnings(*cluster_map, status);
   }
   add_overload_warnings(status);
@@ -780,7 +781,9 @@ void NodeAdmin::finalize_upgrade(Done done) {
 }
 
 void NodeAdmin::set_replication(uint32_t replicas, Done done) {
-  propose(meta::SetReplication{replicas}, std::move(done));
+  deps_.placement.set_replication(replicas, [done = std::move(done)](meta::Answer answer) mutable {
+    done(planned_moves_of(answer));
+  });
 }
 
 void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {

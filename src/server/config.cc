@@ -615,7 +615,7 @@ std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& settin
     return "[" + text + "]";
   }
   const bool is_unquoted = key.type == "number" || key.type == "flag";
-  if (is_unquoted) {
+  if (is_unquoted && !setting.values[0].empty()) {
     return setting.values[0];
   }
   return quoted(setting.values[0]);

@@ -102,7 +102,8 @@ struct Config {
   uint64_t cluster_id = 1;
   uint32_t cluster_groups = 12;
   uint32_t cluster_partitions = 1;
-  uint32_t cluster_replication = 3;
+  uint32_t cluster_replication = 0;   // zero: the cluster chooses
+  uint32_t cluster_initial_size = 0;  // zero: the size of `cluster_nodes`
   std::vector<ClusterNode> cluster_nodes;
   std::vector<Address> cluster_join;
   Duration cluster_replace_after;

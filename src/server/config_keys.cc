@@ -372,10 +372,14 @@ constexpr ConfigKeySpec kKeys[] = {
      "Number of Raft groups over which the default keyspace is sharded. With 1, a multi-key Redis "
      "command can combine any keys. Cannot be changed later.",
      set_count<&Config::cluster_partitions, 1, kSlots>},
-    {"cluster.replication", "number", "3",
-     "Number of replicas per group in a new cluster, if there are enough nodes. Change it later "
-     "with 'quorate cluster replication'.",
+    {"cluster.replication", "number", "",
+     "Number of replicas per group in a new cluster. Default: 3, or 5 with five or more machines. "
+     "Change it later with 'quorate cluster replication'.",
      set_count<&Config::cluster_replication, 1, 9>},
+    {"cluster.initial_size", "number", "",
+     "Number of machines of a new cluster, if some of them use cluster.join. The default of "
+     "cluster.replication is chosen when all have joined.",
+     set_count<&Config::cluster_initial_size, 1, limits::kNodesMax>},
     {"cluster.replace_after", "duration", "10m",
      "If a node is dead for this long, the other nodes take over its replicas. 0s: never.",
      set_duration<&Config::cluster_replace_after>},

@@ -126,6 +126,17 @@ std::vector<node::PeerAddresses> initial_nodes(const Config& config) {
   return peers;
 }
 
+node::PlacementOptions placement_options(const Config& config) {
+  node::PlacementOptions placement;
+  placement.location = {config.zone, config.host};
+  if (config.cluster_replication == 0) {
+    placement.initial_size =
+        std::max(config.cluster_initial_size, static_cast<uint32_t>(config.cluster_nodes.size()));
+  }
+  placement.evict_after = config.cluster_replace_after;
+  return placement;
+}
+
 // Returns a callback that logs the beginning of each phase of the node's startup, and then the
 // phase's progress every few seconds.
 node::Options::Progress progress_logger(const Logger& log, const env::Clock& clock) {
@@ -180,7 +191,9 @@ node::Options node_options(const Config& config) {
   options.cluster_id = config.cluster_id;
   options.groups = config.cluster_groups;
   options.partitions = std::min(config.cluster_partitions, config.cluster_groups);
-  options.replication_factor = config.cluster_replication;
+  if (config.cluster_replication != 0) {
+    options.replication_factor = config.cluster_replication;
+  }
   options.raft.election_timeout_min = config.election_timeout_min;
   options.raft.election_timeout_max = config.election_timeout_max;
   options.raft.heartbeat_interval = config.heartbeat_interval;
@@ -365,13 +378,11 @@ Status NodeRuntime::open_node() {
   RETURN_IF_ERROR(check_cluster_id(node_->identity().cluster_id));
   net_->set_cluster_id(node_->identity().cluster_id);
   log_recovery_notes(*node_, log_);
-  node::PlacementOptions placement;
+  node::PlacementOptions placement = placement_options(config_);
   placement.advertised_addresses = {
       advertised_address(config_.raft_advertise, config_.raft_listen, net_->port()),
       advertised_address(config_.http_advertise, config_.http_listen, config_.http_listen.port),
       config_.resp_listen ? resp_address() : ""};
-  placement.location = {config_.zone, config_.host};
-  placement.evict_after = config_.cluster_replace_after;
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   keyspace_binder_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);

@@ -13,6 +13,7 @@
 
 #include "base/ids.h"
 #include "http/admin.h"
+#include "meta/types.h"
 
 namespace quorate::server {
 
@@ -25,6 +26,10 @@ struct QuorumRisk {
 };
 
 [[nodiscard]] std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status);
+// Says how many machines may be lost now, and whether another replication factor would allow more.
+// The text is empty while a group has no majority.
+[[nodiscard]] std::string describe_redundancy(const meta::ClusterMap& map,
+                                              const http::ClusterStatus& status);
 // Formats group ids for a message, such as "1,4,7" or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string format_groups(const std::vector<GroupId>& groups);
 

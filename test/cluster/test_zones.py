@@ -46,7 +46,8 @@ def voters(status):
 
 def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
     zones = "aaabbbccc"
-    with Cluster(directory, count=9, settings=in_zones(zones)) as cluster:
+    settings = {**in_zones(zones), "cluster.replication": 3}
+    with Cluster(directory, count=9, settings=settings) as cluster:
         cluster.start()
         wait_for_status(cluster, lambda status: not status["warnings"] and all(
             2 * [zones[voter - 1] for voter in each].count(zone) < len(each)

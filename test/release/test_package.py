@@ -459,6 +459,8 @@ class Kubelet:
         source = variable.get("valueFrom", {})
         if reference := source.get("secretKeyRef"):
             return self.secret(reference["name"])[reference["key"]]
+        if reference := source.get("configMapKeyRef"):
+            return self.get(f"configmap/{reference['name']}")["data"][reference["key"]]
         if field := source.get("fieldRef"):
             return f"machine-of-{name}" if field["fieldPath"] == "spec.nodeName" else ""
         return variable["value"]
@@ -564,5 +566,9 @@ def test_the_helm_chart_refuses_invalid_values_and_labels_the_metrics():
                          "tls.existingSecret=own,rootToken.existingSecret=own")
     objects = {each["kind"]: each for each in yaml.safe_load_all(text)}
     assert "Secret" not in objects
+    three, five = ({each["kind"]: each for each in yaml.safe_load_all(run(*command, setting))}
+                   for setting in ("replicas=3", "replicas=5"))
+    assert five["ConfigMap"]["data"] == {"replicas": "5"}
+    assert five["StatefulSet"]["spec"]["template"] == three["StatefulSet"]["spec"]["template"]
     endpoint, = objects["PodMonitor"]["spec"]["podMetricsEndpoints"]
     assert endpoint["relabelings"][0]["replacement"] == "quorate"

@@ -46,6 +46,7 @@ export interface Cluster {
   leaderless_groups: number[]
   generation: number
   warnings: string[]
+  redundancy: string
   all: Service
   services: Record<string, Service>
   nodes: Record<string, Node>

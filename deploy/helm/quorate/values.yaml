@@ -5,8 +5,8 @@ image:
   tag: ""         # default: the version of the chart
   pullSecrets: []
 
-# The number of nodes, at least 3. To add a node, raise it. Before you lower it, run
-# 'quorate cluster remove N' for the node with the highest number.
+# The number of nodes, at least 3. If you install 5 or more, the data has five copies. To add a node,
+# raise it. Before you lower it, run 'quorate cluster remove N' for the node with the highest number.
 replicas: 3
 # If true, no two nodes run on one machine. Turn it off only for tests.
 separateMachines: true

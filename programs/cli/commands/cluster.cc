@@ -174,6 +174,9 @@ std::string layout_notes(const json::object& status) {
   if (!text.empty()) {
     text += "\n";
   }
+  if (const std::string redundancy = get_text(status, "redundancy"); redundancy != "-") {
+    text += redundancy + "\n";
+  }
   for (const json::value& warning : get_list(status, "warnings")) {
     text += "WARNING: " + unquoted_text(warning) + "\n";
   }

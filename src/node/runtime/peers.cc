@@ -84,6 +84,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     writer.u8(static_cast<uint8_t>(own_report_.timestamp_skew));
     writer.varint(own_report_.live_peers);
     writer.u32(micros_of(own_report_.sync_time));
+    writer.boolean(own_report_.has_location);
   });
   const bool is_frequent = is_active_peer(peer, has_seen_election);
   if (is_frequent) {
@@ -139,6 +140,9 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   }
   if (reader.remaining() > 0) {
     report.sync_time = Duration::micros(reader.u32());
+  }
+  if (reader.remaining() > 0) {
+    report.has_location = reader.boolean();
   }
   if (reader.ok()) {
     reports_[from] = report;

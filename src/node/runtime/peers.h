@@ -115,7 +115,8 @@ struct HeartbeatReport {
   uint64_t write_rate_max = 0;
   MemoryPressure memory = {};
   TimestampSkew timestamp_skew = TimestampSkew::kCurrent;
-  uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
+  uint64_t live_peers = 0;    // how many other nodes this node hears from; zero if unknown
+  bool has_location = false;  // the node is configured with a zone or a host
 
   [[nodiscard]] bool has_fewer_live_peers_than(const HeartbeatReport& other) const {
     return live_peers != 0 && live_peers < other.live_peers;

@@ -162,6 +162,7 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
     warnings += json_of(std::string_view(warning));
   }
   values["warnings"] = "[" + warnings + "]";
+  values["redundancy"] = json_of(std::string_view(status.redundancy));
   values["generation"] = std::to_string(status.map_generation);
 }
 

@@ -58,6 +58,7 @@ export default function Nodes() {
   }
   return (
     <Page title="Nodes" command="quorate cluster status" sentence={sentence(now)} aside={<><AddNode /><Act of={rebalance} disabled={notAllowed()} /></>}>
+      {now.redundancy && <p class="redundancy">{now.redundancy}</p>}
       {now.warnings.map((warning) => <p key={warning}><Warn>{warning}</Warn></p>)}
       <Table
         label="Nodes"

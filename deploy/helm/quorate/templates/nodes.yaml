@@ -28,6 +28,13 @@ spec:
     - {name: http, port: 8001}
     - {name: resp, port: 7001}
 ---
+# The number of pods is not in the pod template, so that scaling does not restart the nodes.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+data: {replicas: {{ .Values.replicas | quote }}}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -98,6 +105,8 @@ spec:
             - name: QUORATE_HOST
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             {{- end }}
+            - name: QUORATE_CLUSTER_INITIAL_SIZE
+              valueFrom: {configMapKeyRef: {name: {{ $name }}, key: replicas}}
             - {name: QUORATE_TLS_AUTHORITY, value: /tls/ca.crt}
             - {name: QUORATE_TLS_CERTIFICATE, value: /tls/tls.crt}
             - {name: QUORATE_TLS_KEY, value: /tls/tls.key}
