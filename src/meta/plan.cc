@@ -37,6 +37,9 @@ class ReconcilePlanner {
       return step;
     }
     if (missing_voters_.empty() && leaving_voters_.empty()) {
+      if (!view_.log_keepers.empty()) {
+        return plan_leader_transfer(StepReason::kAwaitsArchive);
+      }
       return plan_leader_transfer(awaits_learner() ? StepReason::kTargetDown
                                                    : StepReason::kConverged);
     }
@@ -55,6 +58,9 @@ class ReconcilePlanner {
 
   [[nodiscard]] bool is_voter(NodeId node) const { return contains(view_.config.voters, node); }
   [[nodiscard]] bool is_learner(NodeId node) const { return contains(view_.config.learners, node); }
+  [[nodiscard]] bool stays_as_learner(NodeId node) const {
+    return contains(group_.learners, node) || contains(view_.log_keepers, node);
+  }
   [[nodiscard]] const PeerState* peer(NodeId node) const {
     for (const PeerState& state : view_.peers) {
       if (state.node == node) {
@@ -105,7 +111,7 @@ class ReconcilePlanner {
       add(node);
     }
     for (const NodeId node : view_.config.learners) {
-      if (!contains(group_.desired_voters, node) && !contains(group_.learners, node) &&
+      if (!contains(group_.desired_voters, node) && !stays_as_learner(node) &&
           step.changes.size() < limits::kReplicasMax) {
         step.changes.push_back({MemberChangeKind::kRemove, node});
       }
@@ -171,8 +177,7 @@ class ReconcilePlanner {
     for (const NodeId node : to_remove) {
       std::erase(new_voters, node);
       step.changes.push_back(
-          {contains(group_.learners, node) ? MemberChangeKind::kLearner : MemberChangeKind::kRemove,
-           node});
+          {stays_as_learner(node) ? MemberChangeKind::kLearner : MemberChangeKind::kRemove, node});
     }
     if (!has_voting_quorum(view_.config.voters) || !has_voting_quorum(new_voters)) {
       return wait_step(StepReason::kNoQuorum);
@@ -272,6 +277,7 @@ std::string_view name_of(StepReason reason) {
     case StepReason::kLearnerChange: return "learners";
     case StepReason::kVoterChange: return "swap";
     case StepReason::kLeaderRemoval: return "hand_over";
+    case StepReason::kAwaitsArchive: return "awaits_archive";
     case StepReason::kBalance: return "balance";
   }
   return "";

@@ -43,6 +43,8 @@ struct LeaderView {
   std::vector<PeerState> peers;    // the members, including `self`, and the nodes to be added
   bool may_move_replicas = false;  // the group may move a replica now; see groups_allowed_to_move()
   bool may_balance = false;        // leadership may move just for balance
+  // Members that are no longer wanted, but stay as learners because an archive may need their log.
+  std::vector<NodeId> log_keepers = {};
 };
 
 // The values must equal those of raft::ChangeKind.
@@ -67,6 +69,7 @@ enum class StepReason : uint8_t {
   kLearnerChange,  // add or remove learners
   kVoterChange,    // add and remove voters
   kLeaderRemoval,  // transfer leadership, because the leader is to be removed
+  kAwaitsArchive,  // an unwanted learner stays; see LeaderView::log_keepers
   kBalance,        // transfer leadership to the preferred node
 };
 

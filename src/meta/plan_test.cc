@@ -90,6 +90,21 @@ TEST(plan, a_membership_change_proceeds_one_step_at_a_time) {
   }
 }
 
+TEST(plan, a_voter_whose_log_an_archive_needs_stays_as_a_learner) {
+  Group group;
+  group.id = GroupId(1);
+  group.desired_voters = nodes("124");
+  const PlanRow rows[] = {
+      {"", "", "123", "4", 1, "234", "234", "voter 4 learner 3 (swap)"},
+      {"", "", "124", "3", 1, "234", "234", "(awaits_archive)"},
+  };
+  for (const PlanRow& row : rows) {
+    LeaderView view = view_of(row);
+    view.log_keepers = nodes("3");
+    EXPECT_EQ(say_step(next_step(group, view)), row.expected);
+  }
+}
+
 TEST(plan, leadership_moves_to_the_preferred_node_only_when_it_is_ready_and_allowed) {
   Group group;
   group.id = GroupId(1);

@@ -440,6 +440,9 @@ meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const 
   view.may_move_replicas =
       std::binary_search(movable_groups_.begin(), movable_groups_.end(), desired.id);
   view.may_balance = may_balance;
+  if (find_log_keepers_) {
+    view.log_keepers = find_log_keepers_(desired, view.config);
+  }
   // A peer counts as caught up if it has reached `sampled_last_index`, a recent end of the leader's
   // log.
   for (const raft::PeerView& peer : raft.peers()) {

@@ -27,9 +27,11 @@
 //   3. At most one report and one other meta command of this node are in flight.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/function.h"
@@ -75,6 +77,9 @@ struct PlacementOptions {
 class PlacementDriver {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
+  // Returns meta::LeaderView::log_keepers for a group that this node leads.
+  using LogKeeperLookup =
+      std::function<std::vector<NodeId>(const meta::Group& desired, const meta::Members& members)>;
 
   // Registers this PlacementDriver with `node`. `node` must outlive the PlacementDriver. The node
   // notifies the PlacementDriver when a local group changes, and the PlacementDriver tells the node
@@ -93,6 +98,7 @@ class PlacementDriver {
   // Sends a command to the meta group, wherever its leader is. For `is_internal`, see
   // state::Command::is_internal.
   void propose(const meta::Command& command, Done done, bool is_internal = false);
+  void set_log_keeper_lookup(LogKeeperLookup lookup) { find_log_keepers_ = std::move(lookup); }
   // Sets the replication factor, and cancels the automatic choice of a new cluster.
   void set_replication(uint32_t replicas, Done done);
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
@@ -160,6 +166,7 @@ class PlacementDriver {
   env::Clock& clock_;
   env::Timer& timer_;
   const PlacementOptions options_;
+  LogKeeperLookup find_log_keepers_;
   env::TimerId reconcile_timer_ = env::TimerId::kNone;
   Instant now_;
   Instant reconcile_at_;  // when the timer fires

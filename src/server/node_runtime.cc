@@ -393,6 +393,7 @@ Status NodeRuntime::open_node() {
   long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
   skip_voting_ = std::make_unique<SkipVoting>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
+  placement_->set_log_keeper_lookup(std::bind_front(&Backups::find_log_keepers, backups_.get()));
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
   admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Dependencies{

@@ -259,6 +259,95 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
             "{one}a": (value, True)}
 
 
+def begin_to_replace_the_only_node(source):
+    """Returns once the removal of node 1 waits for an archive."""
+    wait_until(source.join(2).ready)
+    wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+
+    def is_waiting():
+        status = source.nodes[2].status(30)
+        assert status["nodes"][0]["state"] != "removed", "the removal did not wait"
+        return (all(group["voters"] == [2] for group in status["groups"]) and
+                any("The removal of node 1 from" in each for each in status["warnings"]))
+    wait_until(is_waiting)
+
+
+def is_first_node_removed(source):
+    return source.nodes[2].status(30)["nodes"][0]["state"] == "removed"
+
+
+ONE_REPLICA = {**STEADY, "cluster.replication": 1, "storage.snapshot_log_bytes": "1MiB"}
+
+
+@pytest.mark.parametrize("group", ["data", "meta"])
+def test_the_last_replica_with_the_log_of_an_archive_stays_until_it_is_copied(
+        directory, tmp_path, group):
+    archive = tmp_path / "archive"
+    with Cluster(f"{directory}/source", count=1, settings=ONE_REPLICA) as source:
+        run(source.start(), "kv", "put", "{one}a", "before")
+        catch_up(source, archive)
+        if group == "data":
+            run(source, "kv", "put", "{one}a", "between")
+        else:
+            run(source, "token", "create", "shop", "--grant", "reader")
+        between = moment(source)
+        # A backup takes snapshots, so a new replica does not receive the log before them.
+        assert run(source, "backup", str(tmp_path / "all.qb")).returncode == 0
+        begin_to_replace_the_only_node(source)
+        # The archiver must also find the log through the node that lacks it.
+        done = run(types.SimpleNamespace(nodes={2: source.nodes[2]}), "backup", "follow",
+                   str(archive), "--once")
+        assert done.returncode == 0 and b"base" not in done.stdout, done
+        wait_until(lambda: is_first_node_removed(source))
+        source.forget(1)
+        assert "base" not in catch_up(source, archive)
+    assert restored(f"{directory}/between", archive, "--at", between)["default"] == {
+        "{one}a": ("between" if group == "data" else "before", True)}
+
+
+@pytest.mark.parametrize("end", ["forget", "force"])
+def test_the_operator_can_end_the_wait_of_a_removal_for_an_archive(directory, tmp_path, end):
+    with Cluster(directory, count=1, settings=ONE_REPLICA) as source:
+        name = catch_up(source.start(), tmp_path / "archive").split("the name ")[1].split()[0]
+        run(source, "kv", "put", "{one}a", "between")
+        assert run(source, "backup", str(tmp_path / "all.qb")).returncode == 0
+        begin_to_replace_the_only_node(source)
+        assert f"quorate backup forget {name}".encode() in run(source, "cluster", "status").stdout
+        if end == "forget":
+            run(source, "backup", "forget", name)
+        else:
+            run(source, "cluster", "remove", "1", "--force")
+        wait_until(lambda: is_first_node_removed(source))
+        source.forget(1)
+        source.wait_healthy()
+
+
+def test_a_removal_does_not_wait_for_log_that_was_dropped(directory, tmp_path):
+    settings = {**ONE_REPLICA, "storage.backup_log_max": "3MiB"}
+    with Cluster(directory, count=1, settings=settings) as source:
+        catch_up(source.start(), tmp_path / "archive")
+        catch_up(source, tmp_path / "archive")  # gets past the snapshots of the base backup
+        overwrite_through_snapshots(source, 12)
+        wait_until(lambda: metric(source.nodes[1], "quorate_backup_log_drops_total") > 0)
+        wait_until(source.join(2).ready)
+        wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+        wait_until(lambda: is_first_node_removed(source))
+
+
+def test_a_removal_does_not_wait_if_a_node_that_stays_has_the_log(source, tmp_path):
+    catch_up(source, tmp_path / "archive")
+    with http_to(source) as http:
+        first_writes(http)
+    for node in source.running():  # a backup takes snapshots on the node that serves it
+        run(types.SimpleNamespace(nodes={0: node}), "backup", str(tmp_path / f"{node.number}.qb"))
+    source.join(4)
+    wait_until(lambda: any(group["leader"] == 4 for group in source.nodes[2].status(30)["groups"]))
+    wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+    wait_until(lambda: is_first_node_removed(source))
+    source.forget(1)
+    assert "base" not in catch_up(source, tmp_path / "archive")
+
+
 @pytest.mark.parametrize("writes_since", [0, 30])
 def test_an_archive_detects_that_its_cluster_has_lost_writes(directory, tmp_path, writes_since):
     archive = tmp_path / "archive"

@@ -6,6 +6,7 @@
 
 #include "base/codec.h"
 #include "server/console/sample.h"
+#include "server/quorum_risks.h"
 #include "server/set_metric.h"
 
 namespace quorate::server {
@@ -24,6 +25,8 @@ constexpr size_t kBackupsMax = 8;
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
 // The cluster status shows a warning if a backup archive is this far behind the log.
 constexpr Duration kArchiveLagWarnThreshold = Duration::seconds(900);
+// While replicas stay for an archive, their leader checks this often whether they are still needed.
+constexpr Duration kLeavingCheckInterval = Duration::seconds(1);
 
 constexpr std::string_view kArchivePrefix = "archive/";
 
@@ -300,6 +303,7 @@ std::vector<NodeId> Backups::replicas_of(GroupId group) const {
   if (const meta::Group* const entry = map == nullptr ? nullptr : map->group(group)) {
     std::ranges::for_each(entry->reported.members.voters, add);
     std::ranges::for_each(entry->desired_voters, add);
+    std::ranges::for_each(entry->reported.members.learners, add);
   }
   return nodes;
 }
@@ -644,6 +648,85 @@ void Backups::update_log_retention() {
   }
 }
 
+std::vector<NodeId> Backups::find_log_keepers(const meta::Group& desired,
+                                              const meta::Members& members) {
+  const meta::ClusterMap& map = *deps_.placement.map();
+  std::vector<NodeId> active, staying, leaving;
+  for (const meta::Node& node : map.nodes) {
+    if (node.state == meta::NodeState::kActive) {
+      active.push_back(node.id);
+    }
+    if (node.state == meta::NodeState::kRemoved || node.evicted) {
+      continue;
+    }
+    const bool is_wanted = meta::contains(desired.desired_voters, node.id);
+    if (is_wanted && meta::contains(members.voters, node.id)) {
+      staying.push_back(node.id);
+    } else if (!is_wanted && meta::is_member(members, node.id)) {
+      leaving.push_back(node.id);
+    }
+  }
+  if (desired.id == meta::kMetaGroup || leaving.empty()) {
+    return {};
+  }
+  // The checks below assume that the leader's log stays. If it leaves, its successor decides.
+  if (!archives_loaded_ || (!archives_.empty() && meta::contains(leaving, deps_.node.id()))) {
+    return leaving;
+  }
+  std::vector<NeededEntry> entries;
+  // A draining node is removed as soon as it has left the data groups, and takes its log of the
+  // meta group with it. So each data group also waits for that log.
+  for (const GroupId group : {desired.id, meta::kMetaGroup}) {
+    for (const auto& [name, archive] : archives_) {
+      if (group.value() >= archive.position.indexes.size()) {
+        continue;
+      }
+      const Index position = archive.position.indexes[group.value()];
+      if (position < deps_.node.storage().wal().compacted(group)) {
+        entries.push_back({{ReadRequest::Kind::kLog, group, 0, position.value(), position.next()},
+                           group == meta::kMetaGroup ? active : staying,
+                           leaving});
+      }
+    }
+  }
+  LeavingReplicasCheck& check = leaving_checks_[desired.id];
+  if (entries.empty() || check.passed_at_epoch == desired.epoch) {
+    return {};
+  }
+  if (now_ >= check.next_at) {
+    check.next_at = Instant::never();
+    check_leaving_replicas(
+        std::move(entries), [this, &check, epoch = desired.epoch](bool must_stay) {
+          check = {must_stay ? std::nullopt : std::optional(epoch), now_ + kLeavingCheckInterval};
+        });
+  }
+  return leaving;
+}
+
+void Backups::check_leaving_replicas(std::vector<NeededEntry> entries,
+                                     UniqueFunction<void(bool)> done) {
+  if (entries.empty()) {
+    return done(false);
+  }
+  const NeededEntry entry = std::move(entries.back());
+  entries.pop_back();
+  auto on_staying = [this, entry, entries,
+                     done = std::move(done)](Result<std::string> page) mutable {
+    if (page.ok()) {
+      return check_leaving_replicas(std::move(entries), std::move(done));
+    }
+    read_from_replicas(entry.read, entry.leaving, {},
+                       [this, entries, done = std::move(done)](Result<std::string> kept) mutable {
+                         if (kept.ok() || kept.status().code() == Code::kUnavailable) {
+                           return done(true);
+                         }
+                         // The archive has a gap already, so waiting would not help.
+                         check_leaving_replicas(std::move(entries), std::move(done));
+                       });
+  };
+  read_from_replicas(entry.read, entry.staying, {}, std::move(on_staying));
+}
+
 void Backups::collect_metrics(Metrics& metrics) const {
   set_gauge(metrics, "quorate_backup_log_bytes",
             "Bytes of log that this node keeps only for backups and archivers.",
@@ -685,6 +768,33 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
           " that the archive lacks. Start the archiver, or run 'quorate backup forget " + name +
           "'.");
     }
+  }
+  add_log_keeper_warnings(warnings);
+}
+
+void Backups::add_log_keeper_warnings(std::vector<std::string>& warnings) const {
+  const meta::ClusterMap* const map = deps_.placement.map();
+  if (map == nullptr || archives_.empty()) {
+    return;
+  }
+  std::map<NodeId, std::vector<GroupId>> groups_by_keeper;
+  for (const meta::Group& group : map->groups) {
+    for (const NodeId learner : group.reported.members.learners) {
+      if (group.id != meta::kMetaGroup && !meta::contains(group.desired_voters, learner)) {
+        groups_by_keeper[learner].push_back(group.id);
+      }
+    }
+  }
+  const std::string& oldest = std::ranges::min_element(archives_, {}, [](const auto& each) {
+                                return each.second.position.timestamp;
+                              })->first;
+  for (const auto& [node, groups] : groups_by_keeper) {
+    warnings.push_back("The removal of node " + std::to_string(node.value()) + " from " +
+                       (groups.size() == 1 ? "group " : "groups ") + format_groups(groups) +
+                       " waits until the archive " + oldest +
+                       " has copied the node's log. Start the archiver, or end the wait with "
+                       "'quorate backup forget " +
+                       oldest + "'.");
   }
 }
 

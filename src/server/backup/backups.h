@@ -9,7 +9,8 @@
 //   a backup      opens the snapshot of each group on one node. That node retains the snapshot file
 //                 and the log after it, until the backup ends or times out, or the node restarts.
 //   an archiver   stores its position in the catalogue (the meta group's state). So every node
-//                 retains the log for it, even across restarts and leader changes.
+//                 retains the log for it, even across restarts and leader changes. A new replica
+//                 begins with a snapshot, so the last replicas with that log stay as learners.
 //
 // Encodings:
 //   a page of log entries        for each entry: kind u8, timestamp u64, payload bytes
@@ -110,6 +111,11 @@ class Backups {
   // second.
   void poll(Instant now, uint64_t log_bytes_max);
 
+  // Returns the members that should leave a group which this node leads, but must stay because an
+  // archive may need their log. That may take a check of the other replicas, so call this again.
+  [[nodiscard]] std::vector<NodeId> find_log_keepers(const meta::Group& desired,
+                                                     const meta::Members& members);
+
   void collect_metrics(Metrics& metrics) const;
   void add_warnings(std::vector<std::string>& warnings) const;
   [[nodiscard]] const node::Node& node() const { return deps_.node; }
@@ -131,6 +137,16 @@ class Backups {
     Instant expires_at;
     std::map<GroupId, Snapshot> snapshots;
   };
+  // The next log entry that an archive needs, and the replicas that may have it.
+  struct NeededEntry {
+    ReadRequest read;
+    std::vector<NodeId> staying;
+    std::vector<NodeId> leaving;
+  };
+  struct LeavingReplicasCheck {
+    std::optional<uint64_t> passed_at_epoch;  // the placement for which no archive needs them
+    Instant next_at;
+  };
 
   void fetch_index(GroupId group, const Cutoffs& cutoffs, UniqueFunction<void(Result<Index>)> done);
   void fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& cutoffs,
@@ -150,6 +166,9 @@ class Backups {
   [[nodiscard]] Index snapshot_index(GroupId group) const;
   void load_archives();
   void update_log_retention();
+  // Calls `done` with true if only leaving replicas have one of the entries, or may have it.
+  void check_leaving_replicas(std::vector<NeededEntry> entries, UniqueFunction<void(bool)> done);
+  void add_log_keeper_warnings(std::vector<std::string>& warnings) const;
 
   const Dependencies deps_;
   meta::Api meta_;
@@ -157,6 +176,7 @@ class Backups {
   std::map<std::string, ArchiveProgress> archives_;  // a copy from the local catalogue
   uint64_t generation_ = 0;                          // the map generation that archives_ reflects
   bool archives_loaded_ = false;                     // false until the catalogue has been replayed
+  std::map<GroupId, LeavingReplicasCheck> leaving_checks_;
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;
   Instant now_;
