@@ -9,8 +9,8 @@
 //                       itself after joining (ActivateNode), and reports a new address or site
 //   a group's leader    moves its group towards the wanted placement step by step (meta/plan.h),
 //                       and reports its term and committed configurations to the meta group
-//   the meta group's    bootstraps the cluster, and reports and evicts nodes that have stopped
-//   (group 0) leader    sending heartbeats
+//   the meta group's    bootstraps the cluster, chooses its replication factor, and reports and
+//   (group 0) leader    evicts nodes that have stopped sending heartbeats
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
@@ -27,9 +27,11 @@
 //   3. At most one report and one other meta command of this node are in flight.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/function.h"
@@ -50,6 +52,9 @@ struct PlacementOptions {
   // stay unchanged.
   meta::Addresses advertised_addresses;
   meta::NodeLocation location;
+  // The number of machines of a new cluster, including those that join it. From five on, the
+  // cluster chooses its replication factor once all are members. Zero keeps the factor of Options.
+  uint32_t initial_size = 0;
   Duration reconcile_interval = Duration::millis(100);
   Duration expedited_interval = Duration::millis(10);
   // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
@@ -72,6 +77,9 @@ struct PlacementOptions {
 class PlacementDriver {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
+  // Returns meta::LeaderView::log_keepers for a group that this node leads.
+  using LogKeeperLookup =
+      std::function<std::vector<NodeId>(const meta::Group& desired, const meta::Members& members)>;
 
   // Registers this PlacementDriver with `node`. `node` must outlive the PlacementDriver. The node
   // notifies the PlacementDriver when a local group changes, and the PlacementDriver tells the node
@@ -90,6 +98,9 @@ class PlacementDriver {
   // Sends a command to the meta group, wherever its leader is. For `is_internal`, see
   // state::Command::is_internal.
   void propose(const meta::Command& command, Done done, bool is_internal = false);
+  void set_log_keeper_lookup(LogKeeperLookup lookup) { find_log_keepers_ = std::move(lookup); }
+  // Sets the replication factor, and cancels the automatic choice of a new cluster.
+  void set_replication(uint32_t replicas, Done done);
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
   // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
@@ -138,6 +149,7 @@ class PlacementDriver {
   void queue_report(const meta::Group& desired, const Group& group);
   void send_reports();
   void bootstrap_cluster();
+  void choose_replication(const meta::ClusterMap& map);
   void reconcile_own_record(const meta::ClusterMap& map);
   [[nodiscard]] bool is_node_needed() const;
   void update_node_liveness(const meta::ClusterMap& map);
@@ -154,6 +166,7 @@ class PlacementDriver {
   env::Clock& clock_;
   env::Timer& timer_;
   const PlacementOptions options_;
+  LogKeeperLookup find_log_keepers_;
   env::TimerId reconcile_timer_ = env::TimerId::kNone;
   Instant now_;
   Instant reconcile_at_;  // when the timer fires
