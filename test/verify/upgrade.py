@@ -48,7 +48,7 @@ LEVEL_2 = {
     "XTRIM k MAXLEN 0 DELREF": (A_PENDING_ENTRY, 1),
 }
 LEVEL_3 = {"CONFIG SET fence-lifetime 86400": ("PING", "+OK")}
-COMMANDS_ABOVE_LEVEL = {1: LEVEL_2 | LEVEL_3, 2: LEVEL_3}
+COMMANDS_ABOVE_LEVEL = {1: LEVEL_2 | LEVEL_3, 2: LEVEL_3, 3: {}}
 
 
 def build_commit(commit, *targets):
