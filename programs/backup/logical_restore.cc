@@ -812,8 +812,11 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
                                .bytes_max = settings->bytes_max,
                                .eviction = settings->eviction,
                                .ttl = settings->ttl,
-                               .backing = settings->backing,
                                .write_back_delay = settings->write_back_delay};
+    // The region of a volatile keyspace stores the default backing, but refuses it in a request.
+    if (settings->backing != cache::Settings().backing) {
+      configure.backing = settings->backing;
+    }
     if (!settings->redis_url.empty()) {
       configure.redis_url = settings->redis_url;
     }
