@@ -126,6 +126,8 @@ FAULTS = [
      "src/node/votes.cc:2: use parse_duration() [system]"),
     ("a parser of addresses", "src/node/votes.cc", LICENCE + "int colon = address.rfind(':');\n",
      "src/node/votes.cc:2: use parse_address() [system]"),
+    ("a term as a token", "src/node/votes.cc", LICENCE + "auto token = Token(term.value());\n",
+     "src/node/votes.cc:2: use state::TokenSource [system]"),
     ("a refusal known by its words", "src/node/votes.cc", LICENCE + 'bool b = s.message() == k;\n',
      "src/node/votes.cc:2: compare the Reason of a Status, not its message [errors]"),
     ("a hand-made lifetime flag", "src/node/votes.cc", LICENCE + "std::shared_ptr<bool> alive;\n",

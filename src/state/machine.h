@@ -143,10 +143,8 @@ struct SpeculationResult {
 // time_without_jumps(), which advances only while one leader measures time with its monotonic
 // clock. It may lag behind real time, but is never ahead of it.
 //
-// `token_floor` keeps fencing tokens increasing when a backup is restored. In a cluster that was
-// never restored, the floor is zero. After a restore, the floor is the time of the restore in
-// microseconds, which exceeds every token of the earlier cluster. The floor is already included in
-// `index`. A token that is not derived from `index` must also be larger than `token_floor`.
+// `token_floor` is zero, or the time of the group's last restore in microseconds. It is already
+// included in `index`. A machine must take its tokens from a TokenSource (token_source.h).
 struct ApplyContext {
   Stamp at;
   Index index;

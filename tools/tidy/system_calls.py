@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rejects new copies of the mechanisms in programs/system and of the parsers in base/parse.h."""
+"""Rejects new copies of the mechanisms in programs/system, of the parsers in base/parse.h, and of
+the source of tokens."""
 import re
 
 # Each row has a pattern, what to use instead, and the places that implement the mechanism.
@@ -17,6 +18,10 @@ RULES = [
      "parse_size()", ("src/base/parse.cc", "src/resp/commands/administration.cc")),
     (r'\{"ms", \d', "parse_duration()", ("src/base/parse.cc",)),
     (r"\b(address|node|host)\w*\.rfind\(':'\)", "parse_address()", ("src/base/parse.cc",)),
+    (r"\btoken_floor\b|\b(Token|Sequence|DeliveryNumber)[({][^;]*\b(index|term)(\b|_)",
+     "state::TokenSource", ("src/state/", "src/service/cache/backing.cc")),
+    (r"\bfirst_version_of\(", "state::TokenSource, or let a restore discard the stored number",
+     ("src/coherence/", "src/node/cache/", "src/node/replica/volatile_", "programs/sim/")),
 ]
 
 

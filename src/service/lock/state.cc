@@ -11,6 +11,7 @@
 #include "base/prng.h"
 #include "service/lock/record.h"
 #include "service/lock/wait_graph.h"
+#include "state/token_source.h"
 
 namespace quorate::service::lock {
 namespace {
@@ -62,7 +63,7 @@ bool can_grant_new_request(const Lock& lock, const Acquire::Item& item) {
 }  // namespace
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
-  counters_.last_token = std::max(counters_.last_token, Token(context.token_floor));
+  state::TokenSource(context).raise_counter(counters_.last_token);
   ++command_number_;
   yields_.reset(context.yielder);
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);

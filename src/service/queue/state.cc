@@ -11,6 +11,7 @@
 #include "base/crc.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "state/token_source.h"
 #include "verb/merge.h"
 
 namespace quorate::service::queue {
@@ -485,10 +486,7 @@ ConsumeResult State::deliver(Queue* queue, const Consume& command, const ApplyCo
     if (before.deliveries != 0) {
       ++queue->counts().redelivered;
     }
-    // A cluster restored from a backup numbers deliveries from token_floor on, so that a receipt
-    // from the old cluster cannot match a new delivery.
-    queue->record.last_delivery =
-        std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
+    state::TokenSource(context).raise_counter(queue->record.last_delivery);
     const DeliveryState delivery_state = {.state = MessageState::kInFlight,
                                           .deliveries = before.deliveries + 1,
                                           .delivery_number = ++queue->record.last_delivery,

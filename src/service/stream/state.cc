@@ -6,6 +6,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "state/token_source.h"
 
 namespace quorate::service::stream {
 namespace {
@@ -434,7 +435,7 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
     return Status(Code::kQuotaExceeded, "the job has reached its limit of savepoints; drop one");
   }
   RETURN_IF_ERROR(check_capacity(checkpoint->size()));
-  const uint64_t number = context.index.value();
+  const auto number = state::TokenSource(context).entry_token<uint64_t>();
   table_.put(savepoint_key(scoped_name, number), std::string(*checkpoint));
   return SavepointResult{number};
 }
@@ -463,7 +464,7 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   (void)find(RecordKind::kJob, scoped_name, job);
   ++job.job_status.attempt;
   job.job_status.state = JobState::kRunning;
-  job.job_status.token = Token(context.index.value());
+  job.job_status.token = state::TokenSource(context).entry_token<Token>();
   job.job_status.worker = command.worker;
   job.job_status.started_at = context.at;
   save(scoped_name, job);

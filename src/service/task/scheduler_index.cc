@@ -3,6 +3,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "state/token_source.h"
 #include "verb/merge.h"
 
 namespace quorate::service::task {
@@ -183,7 +184,7 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
 // entry needs several.
 Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last_sequence;
-  last = std::max(last.next(), Sequence(context.index.value()));
+  last = std::max(last.next(), state::TokenSource(context).entry_token<Sequence>());
   return last;
 }
 

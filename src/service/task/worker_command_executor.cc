@@ -7,6 +7,7 @@
 
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "state/token_source.h"
 
 namespace quorate::service::task {
 
@@ -23,7 +24,7 @@ Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& c
   const WorkerRecord old = *worker.record;
   pool.push_workers.erase(worker.capacity_key());
   worker.record =
-      OwnedVerb<WorkerRecord>({.instance = Sequence(context.index.value()),
+      OwnedVerb<WorkerRecord>({.instance = state::TokenSource(context).entry_token<Sequence>(),
                                .cpu = command.cpu,
                                .memory = command.memory,
                                .slots = command.slots,

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// TokenSource: issues every number that a state machine hands out as a fencing token, a receipt or
+// the id of an attempt.
+//
+// Clients and other systems remember such numbers, even after a backup has been restored into a new
+// cluster, whose log starts again at a low term and index. So every number includes a floor: the
+// time of the restore in microseconds, which exceeds all numbers of earlier clusters and has fewer
+// than 53 bits. Tidy rejects a token that is made from a term or an index in another way.
+//
+// Numbers of unlogged values begin with the term, and have no room for this floor. A restore
+// discards the fences that hold them instead (docs/decisions/fences.md).
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+
+#include "state/machine.h"
+
+namespace quorate::state {
+
+class TokenSource {
+ public:
+  explicit TokenSource(const ApplyContext& context)
+      : entry_(context.index.value()), floor_(context.token_floor) {}
+
+  // Returns a number that is larger than those of all earlier log entries. The commands of one
+  // entry share it.
+  template <class Number>
+  [[nodiscard]] Number entry_token() const {
+    return Number(entry_);
+  }
+  // Raises a stored counter to the floor. A machine must call this before it increments the
+  // counter.
+  template <class Number>
+  void raise_counter(Number& counter) const {
+    counter = std::max(counter, Number(floor_));
+  }
+
+ private:
+  const uint64_t entry_;
+  const uint64_t floor_;
+};
+
+}  // namespace quorate::state
