@@ -43,6 +43,8 @@ struct VolatileRules {
   // Returns an empty machine. Its revisions must be larger than `first_revision`, so that no
   // revision of an earlier leader is used again.
   std::function<std::unique_ptr<AnyMachine>(uint64_t first_revision)> make_machine;
+  // Returns the largest revision that such a machine has used.
+  uint64_t (*last_revision)(const AnyMachine& machine) = nullptr;
   // Returns the number of objects that have a partition in the volatile group.
   size_t (*count_partitions)(const AnyMachine& durable) = nullptr;
   // Returns a number that changes whenever the settings of those objects may have changed.

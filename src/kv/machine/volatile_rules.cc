@@ -77,6 +77,8 @@ state::VolatileRules volatile_rules(const State::Options& options) {
                 volatile_options.volatile_first_revision = Revision(first_revision);
                 return make_machine_adapter<State>(volatile_options);
               },
+          .last_revision =
+              [](const AnyMachine& machine) { return state_of(machine).revision().value(); },
           .count_partitions =
               [](const AnyMachine& durable) {
                 return state_of(durable).keyspaces().volatile_keyspaces().size();

@@ -698,13 +698,15 @@ VolatileReplica* Group::volatile_replica() {
   }
   if (volatile_replica_ == nullptr) {
     volatile_replica_ = std::make_unique<VolatileReplica>(
-        context_, rerouter_, VolatileReplica::Dependencies{*this, log_, state_, *cache_gate_});
+        context_, rerouter_, VolatileReplica::Dependencies{*this, log_, state_, *cache_gate_},
+        used_volatile_revision_);
   }
   return volatile_replica_->is_current() ? volatile_replica_.get() : nullptr;
 }
 
 void Group::process_volatile(Instant now) {
   if (!volatile_replica_->is_current()) {
+    used_volatile_revision_ = volatile_replica_->last_revision();
     std::exchange(volatile_replica_, nullptr)->reroute_requests();
     scheduler_.note_volatile_changed(*this);
   } else if (volatile_replica_->process_pending(now)) {

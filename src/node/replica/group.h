@@ -312,6 +312,7 @@ class Group final : public Tickable,
   DivergenceCheck divergence_check_;
   // Only on a leader, from its first volatile request.
   std::unique_ptr<VolatileReplica> volatile_replica_;
+  uint64_t used_volatile_revision_ = 0;  // the last one of the previous volatile replica
   Instant ticked_at_;
   // The state machine's wake_count() when it was last checked. If the count has changed, an applied
   // entry may unblock clients that are waiting on other nodes.

@@ -15,8 +15,7 @@ namespace {
 constexpr Duration kExpiryHorizon = Duration::millis(50);
 
 std::unique_ptr<state::GroupMachine> make_empty_machine(const state::VolatileRules& rules,
-                                                        GroupId id, Term term) {
-  const uint64_t first_revision = coherence::first_version_of(term);
+                                                        GroupId id, uint64_t first_revision) {
   state::Registry registry;
   registry.add(rules.service,
                [&rules, first_revision] { return rules.make_machine(first_revision); });
@@ -33,7 +32,7 @@ uint64_t allocate_read_contexts(Context& context) {
 // The first index exceeds every index of the Raft log, so reads never wait for a read index to be
 // applied.
 VolatileReplica::VolatileReplica(Context& context, RequestRerouter& rerouter,
-                                 const Dependencies& deps)
+                                 const Dependencies& deps, uint64_t used_revision)
     : context_(context),
       rules_(context.options.volatile_rules.value()),
       rerouter_(rerouter),
@@ -43,7 +42,9 @@ VolatileReplica::VolatileReplica(Context& context, RequestRerouter& rerouter,
       id_(state::volatile_group_of(deps.log.id())),
       term_(deps.log.raft().term()),
       created_at_(context.clock.now()),
-      state_(id_, context, make_empty_machine(rules_, id_, term_),
+      state_(id_, context,
+             make_empty_machine(rules_, id_,
+                                std::max(coherence::first_version_of(term_), used_revision)),
              {raft_log_.raft().last_index() + coherence::first_version_of(term_),
               durable_state_.time_at(created_at_)}),
       gate_(deps.gate.make_volatile_gate(state_)),

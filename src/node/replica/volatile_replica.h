@@ -38,8 +38,10 @@ class VolatileReplica {
     CacheGate& gate;
   };
 
-  // REQUIRES: this node leads the group, and Options::volatile_rules is set.
-  VolatileReplica(Context& context, RequestRerouter& rerouter, const Dependencies& deps);
+  // `used_revision` is the last_revision() of the previous replica, which a restore may have ended
+  // in the same term. REQUIRES: this node leads the group, and Options::volatile_rules is set.
+  VolatileReplica(Context& context, RequestRerouter& rerouter, const Dependencies& deps,
+                  uint64_t used_revision);
   ~VolatileReplica() { write_path_.abort(); }
 
   void propose(const state::Command& command, state::Done done, Instant deadline);
@@ -65,6 +67,9 @@ class VolatileReplica {
   // False once the term has ended, or a backup has replaced the settings.
   [[nodiscard]] bool is_current() const;
   [[nodiscard]] const GroupState& state() const { return state_; }
+  [[nodiscard]] uint64_t last_revision() const {
+    return rules_.last_revision(*state_.machine().service(rules_.service));
+  }
 
  private:
   // Applies committed entries for one time slice. Returns true if some are left.
