@@ -333,6 +333,13 @@ void State::import_missing_from(const State& restored, bool only_users) {
   topology_.bump_generation();
 }
 
+void State::set_creation_times(ServiceId kind, Stamp at) {
+  for (CatalogObject& object : objects(kind)) {
+    object.created_at = at;
+    put(table_, key_of(kObjectTag, kind, object.name), object);
+  }
+}
+
 std::optional<Principal> State::principal(PrincipalKind kind, std::string_view name) const {
   return find<Principal>(table_, key_of(kPrincipalTag, kind, name));
 }

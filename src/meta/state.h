@@ -56,6 +56,9 @@ class State {
   // belong to the running cluster.
   [[nodiscard]] bool is_in_use() const;
   void import_missing_from(const State& restored, bool only_users);
+  // Sets the creation time of all objects of a kind. This bypasses the log, so it may only be used
+  // to prepare a backup for a restore.
+  void set_creation_times(ServiceId kind, Stamp at);
 
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;

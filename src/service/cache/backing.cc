@@ -11,14 +11,12 @@
 namespace quorate::service::cache {
 namespace {
 
-constexpr std::string_view kWriteBackFence = "quorate-cache-write-back";
-
 Fence fence_for(uint64_t fencing_token) {
   if (MUTANT(cache_stores_take_late_writes)) {
     return {};
   }
   return {.domain = kv::kCacheFenceDomain,
-          .lock = kWriteBackFence,
+          .lock = KeyspaceBacking::kFenceLock,
           .token = Token(coherence::term_of_version(fencing_token).value())};
 }
 

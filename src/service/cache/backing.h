@@ -59,6 +59,8 @@ class BackingStore {
 
 class KeyspaceBacking final : public BackingStore {
  public:
+  static constexpr std::string_view kFenceLock = "quorate-cache-write-back";
+
   KeyspaceBacking(kv::Api& kv_api, const RegionCatalog& regions) : kv_(kv_api), regions_(regions) {}
 
   [[nodiscard]] Status check_ready(const Region&) override { return Status::success(); }

@@ -66,7 +66,7 @@ struct Region {
   kv::KeyspaceId keyspace = {};
   Settings settings = {};
   std::string name = {};
-  uint64_t created_at_micros = 0;  // creation time of its settings, in microseconds
+  uint64_t created_at_micros = 0;  // when its settings were created or restored
   uint64_t settings_id = 0;        // the id of its settings in the catalogue; never reused
 
   // Returns the id of the settings. Each request carries this id, so that the group can detect a
