@@ -233,7 +233,12 @@ void ClusterLink::wake_main_thread() const {
 
 AssignmentUpdates ClusterLink::drain_updates() {
   const std::lock_guard lock(mutex_);
-  return std::exchange(updates_, {});
+  AssignmentUpdates updates = std::exchange(updates_, {});
+  updates.locks_valid_for = client::time_until(locks_valid_until_);
+  if (updates.locks_valid_for == Duration()) {
+    updates_.leased.swap(updates.leased);
+  }
+  return updates;
 }
 
 std::vector<std::string> ClusterLink::held_attempts() const {
@@ -380,7 +385,7 @@ bool ClusterLink::handle_call_status(TaskClient& client, uint64_t registration_i
     failure_ = status;
     wake_main_thread();
   } else if (!std::exchange(is_cluster_unreachable_, true)) {
-    log_("the cluster does not respond; tasks keep running: " + status.message());
+    log_("the cluster does not respond; tasks without locks keep running: " + status.message());
   }
   return false;
 }
@@ -431,13 +436,16 @@ void ClusterLink::lease_loop() {
     } else {
       lease_cursor = leased->cursor;
     }
-    accept_leases(std::move(*leased));
+    accept_leases(std::move(*leased), registration_id);
   }
   stop_leasing(++request_number);
 }
 
-void ClusterLink::accept_leases(LeasedTasks leased) {
+void ClusterLink::accept_leases(LeasedTasks leased, uint64_t registration_id) {
   const std::lock_guard lock(mutex_);
+  if (registration_id != registration_id_) {
+    return;  // the response is so late that other workers may have these tasks and their locks
+  }
   std::erase_if(leased.leases, [this](const Lease& lease) {
     return cancelled_early_.contains(lease.attempt) || !held_attempts_.insert(lease.attempt).second;
   });
@@ -501,6 +509,7 @@ void ClusterLink::heartbeat_loop() {
     const uint64_t registration_id = registration_id_;
     const std::vector<std::string> held(held_attempts_.begin(), held_attempts_.end());
     lock.unlock();
+    const client::LeaseClock::time_point sent_at = client::LeaseClock::now();
     const Result<verbs::HeartbeatResult> heartbeat_result =
         client.send_heartbeat(offer_, registration_id, held);
     (void)handle_call_status(client, registration_id,
@@ -508,19 +517,25 @@ void ClusterLink::heartbeat_loop() {
     lock.lock();
     if (heartbeat_result.ok()) {
       last_heartbeat_at_ = runner::ProcessPool::now();
-    }
-    if (heartbeat_result.ok()) {
+      locks_valid_until_ =
+          sent_at + client::nanos(offer_.lease - lock_grace_period(offer_.lease) * 2);
       apply_stop_requests(*heartbeat_result, held);
+      if (!updates_.leased.empty()) {
+        wake_main_thread();
+      }
     }
     // While the worker has tasks, it sends heartbeats more often, because the responses carry
-    // cancellations. A task that arrives at an idle worker does not trigger a heartbeat at once.
-    // The worker first waits for the shorter interval, within which most tasks finish.
+    // cancellations. Both intervals count from the start of the last heartbeat, as the lease does.
+    const auto time_until_after = [sent_at](Duration interval) {
+      return sent_at + client::nanos(interval) - client::LeaseClock::now();
+    };
     if (held_attempts_.empty()) {
-      changed_.wait_for(lock, to_chrono(heartbeat_interval),
+      changed_.wait_for(lock, time_until_after(heartbeat_interval),
                         [&] { return is_stopping_ || !held_attempts_.empty(); });
     }
     if (!held_attempts_.empty()) {
-      changed_.wait_for(lock, to_chrono(std::min(heartbeat_interval, kBusyHeartbeatInterval)),
+      changed_.wait_for(lock,
+                        time_until_after(std::min(heartbeat_interval, kBusyHeartbeatInterval)),
                         [&] { return is_stopping_; });
     }
   }

@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "clients/http/lease_clock.h"
 #include "programs/system/descriptor.h"
 #include "programs/worker/task_client.h"
 
@@ -68,10 +69,17 @@ class AttemptJournal {
 struct AssignmentUpdates {
   std::vector<LeasedTasks> leased;
   std::vector<std::string> cancelled;  // attempts that the cluster has cancelled
+  // The time for which tasks that hold locks may still run, unless a heartbeat succeeds. It ends
+  // shortly before the cluster can give their locks to other tasks.
+  Duration locks_valid_for = {};
 };
 
 class ClusterLink {
  public:
+  // Tasks that hold locks get SIGINT two of these periods before the worker's lease can expire, and
+  // SIGKILL one period later.
+  [[nodiscard]] static Duration lock_grace_period(Duration lease) { return lease / 10; }
+
   // `log` prints one line for the operator. It is called from several threads.
   ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal,
               int wake_fd, std::function<void(const std::string&)> log);
@@ -81,6 +89,8 @@ class ClusterLink {
 
   // Registers the worker and starts the threads. Retries until the cluster accepts or rejects it.
   [[nodiscard]] Status start();
+  // New tasks are withheld while `locks_valid_for` is zero. A task with locks would be ended at
+  // once, again and again, until the cluster gives it up as lost.
   [[nodiscard]] AssignmentUpdates drain_updates();
   // Records in the journal that these attempts have started.
   void record_started(const std::vector<std::string>& attempts);
@@ -108,7 +118,7 @@ class ClusterLink {
   };
 
   void lease_loop();
-  void accept_leases(LeasedTasks leased);
+  void accept_leases(LeasedTasks leased, uint64_t registration_id);
   void stop_leasing(uint64_t request_number);
   void apply_stop_requests(const verbs::HeartbeatResult& heartbeat_result,
                            const std::vector<std::string>& held);
@@ -145,6 +155,7 @@ class ClusterLink {
   std::deque<RejectedAttempts> rejections_;
   uint64_t registration_id_ = 0;
   Instant last_heartbeat_at_;  // time of the last successful heartbeat
+  client::LeaseClock::time_point locks_valid_until_;
   Instant replaced_at_;        // when another process last took this worker's name
   int replacement_count_ = 0;  // how often another process has recently taken this worker's name
   bool is_draining_ = false;

@@ -52,6 +52,12 @@ class ToyNode {
     planned_[verb].emplace_back(body);
     changed_.notify_all();
   }
+  // Delays the responses to this verb until the next call.
+  void hold(const std::string& verb) {
+    const std::lock_guard lock(mutex_);
+    held_verb_ = verb;
+    changed_.notify_all();
+  }
   void refuse(const std::string& verb, const std::string& code) {
     plan(verb, R"({"error":{"code":")" + code + R"(","message":"no"}})");
   }
@@ -101,7 +107,9 @@ class ToyNode {
     heard_[verb].push_back(body);
     changed_.notify_all();
     std::deque<std::string>& planned = planned_[verb];
-    changed_.wait(lock, [&] { return verb != "next" || ends_ || !planned.empty(); });
+    changed_.wait(lock, [&] {
+      return ends_ || (verb != held_verb_ && (verb != "next" || !planned.empty()));
+    });
     if (planned.empty()) {
       return R"({"instance":)" + std::to_string(heard_["register"].size()) + "}";
     }
@@ -115,6 +123,7 @@ class ToyNode {
   std::condition_variable changed_;
   std::map<std::string, std::deque<std::string>> planned_;
   std::map<std::string, std::vector<std::string>> heard_;
+  std::string held_verb_;
   bool ends_ = false;
   std::vector<std::thread> talks_;  // only the acceptor thread adds to this
   std::thread acceptor_;
@@ -233,6 +242,16 @@ TEST_F(ClusterLinkTest, a_worker_that_the_cluster_has_forgotten_registers_again)
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("beat", 2), R"({"instance":2})");
   EXPECT_EQ(link_->failure(), Status());
+}
+
+TEST_F(ClusterLinkTest, tasks_are_withheld_until_a_heartbeat_has_confirmed_the_lease) {
+  node_.hold("beat");
+  ASSERT_EQ(start(), Status());
+  node_.plan("next", R"({"last":9,"tasks":[{"attempt":"3-1-7"}]})");
+  (void)node_.heard("next", 2);
+  EXPECT_TRUE(link_->drain_updates().leased.empty());
+  node_.hold("");
+  EXPECT_TRUE(comes([this] { return !link_->drain_updates().leased.empty(); }));
 }
 
 TEST_F(ClusterLinkTest, a_draining_worker_reports_its_leases_and_accepts_no_new_tasks) {

@@ -109,7 +109,8 @@ Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseR
       .leases = {}, .run_payloads = {}, .cursor = response->last_lease_sequence.value()};
   for (const verbs::LeasedTask& lease : response->tasks) {
     leased.leases.push_back({text_of(lease.attempt), std::string(lease.name),
-                             std::string(lease.payload), lease.tries, lease.time_limit});
+                             std::string(lease.payload), lease.tries, lease.time_limit,
+                             lease.has_locks});
   }
   for (const verbs::LeaseResult::Run& run : response->runs) {
     leased.run_payloads[std::to_string(run.run.value())] = run.shared_data;

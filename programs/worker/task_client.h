@@ -48,6 +48,7 @@ struct Lease {
   std::string payload;
   uint64_t earlier_attempts = 0;  // number of earlier attempts
   Duration time_limit = {};
+  bool has_locks = false;
 };
 
 struct LeasedTasks {

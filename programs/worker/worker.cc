@@ -114,6 +114,7 @@ struct ActiveBatch {
   // mount namespace. The prefix is empty if the worker shares the client's filesystem.
   UploadedInputs::LookupResult files;
   std::vector<runner::GroupAllocation> resources;
+  std::vector<std::string> attempts_with_locks;
   Instant kill_at = Instant::never();
 };
 
@@ -175,6 +176,7 @@ class Worker {
       pool_.run_once(next_wakeup());
       handle_updates();
       start_waiting_batches();
+      end_tasks_with_expiring_locks();
       for (auto& [batch, active] : batches_) {
         advance_batch(active);
       }
@@ -227,6 +229,9 @@ class Worker {
         ProcessPool::now() + (waiting_batches_.empty() ? kPollIntervalMax : kFilePollInterval);
     for (const auto& [batch, active] : batches_) {
       next = std::min(next, active.kill_at);
+      if (!active.attempts_with_locks.empty()) {
+        next = std::min(next, locks_valid_until_);
+      }
     }
     return next;
   }
@@ -237,6 +242,7 @@ class Worker {
     uint64_t count = 0;
     (void)!read(wake_fd_.get(), &count, sizeof(count));
     AssignmentUpdates updates = link_.drain_updates();
+    locks_valid_until_ = ProcessPool::now() + updates.locks_valid_for;
     for (LeasedTasks& leased : updates.leased) {
       std::map<std::string, std::vector<Lease>> batches;
       for (Lease& lease : leased.leases) {
@@ -364,6 +370,11 @@ class Worker {
     link_.record_started(attempts_of(leases));
     ActiveBatch active;
     active.files = std::move(files);
+    for (const Lease& lease : leases) {
+      if (lease.has_locks) {
+        active.attempts_with_locks.push_back(lease.attempt);
+      }
+    }
     active.batch = std::make_unique<AssignedBatch>(
         run_payload, std::move(leases),
         std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
@@ -599,6 +610,23 @@ class Worker {
     signal(found->first, SIGINT);
   }
 
+  // Ends the tasks that hold locks if the worker's lease is about to expire, because the cluster
+  // then gives the locks to other tasks. The attempts are reported as lost, so they run again.
+  void end_tasks_with_expiring_locks() {
+    if (ProcessPool::now() < locks_valid_until_) {
+      return;
+    }
+    const Instant kill_at =
+        locks_valid_until_ + ClusterLink::lock_grace_period(options_.offer.lease);
+    for (auto& [batch, active] : batches_) {
+      for (const std::string& attempt : std::exchange(active.attempts_with_locks, {})) {
+        options_.log("ending " + attempt + ": it holds locks, and the lease is about to expire");
+        cancel_attempt(attempt);
+        active.kill_at = std::min(active.kill_at, kill_at);
+      }
+    }
+  }
+
   void signal(const std::string& batch, int signal_number) {
     for (const auto& [id, process] : processes_) {
       if (process.batch_id == batch && process.is_running) {
@@ -645,6 +673,7 @@ class Worker {
   std::map<uint32_t, ProcessOwner> processes_;
   std::map<uint32_t, PytestSlot> pytest_slots_;  // by slot
   uint32_t last_process_id_ = 0;
+  Instant locks_valid_until_;
   bool is_draining_ = false;
   ProcessPool pool_;
   ClusterLink link_;

@@ -57,18 +57,25 @@ struct RegisterResult {
   bool operator==(const RegisterResult&) const = default;
 };
 
+inline constexpr Rule kHasLocks = {
+    .text = "The task holds locks, so the worker must end it before its own lease can expire.",
+    .since = 1,
+    .omit_default = true};
+
 struct LeasedTask {
   AttemptId attempt = {};
   std::string_view name = {};
   std::string_view payload = {};
   uint64_t tries = 0;        // number of earlier attempts of this task
   Duration time_limit = {};  // zero: no limit
+  bool has_locks = false;
   static void fields(auto& self, auto& io) {
     io("attempt", self.attempt);
     io("name", self.name);
     io("payload", self.payload);
     io("tries", self.tries);
     io("time_limit", self.time_limit, kOmitIfDefault);
+    io("has_locks", self.has_locks, kHasLocks);
   }
   bool operator==(const LeasedTask&) const = default;
 };
@@ -77,6 +84,7 @@ struct LeasedTask {
 // Tasks of one run that were leased together have the same token. They form a batch, which the
 // worker may execute one after the other in one process.
 struct LeaseResult {
+  static constexpr Verb kInternal = {.name = "lease_result", .text = {}, .version = 1};
   struct Run {
     RunNumber run = {};  // matches AttemptId::run
     std::string_view name = {};

@@ -81,6 +81,17 @@ class FullTaskMachineTest : public TaskLimitsTest {
   const std::string text = std::string(60'000, 'x');
 };
 
+TEST_F(TaskLimitsTest, a_lease_sets_has_locks_only_from_format_level_4_on) {
+  const Submit::Task task = {.name = "t", .locks = {"l"}};
+  ASSERT_TRUE(apply(Submit{.run = "r", .tasks = {task}}).ok());
+  ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
+  // Each take lists no attempts, so the task is requeued and leased again.
+  for (const int level : {3, 4}) {
+    context.level = static_cast<uint8_t>(level);
+    EXPECT_EQ(apply(LeaseTasks{.worker = "w"})->tasks.at(0).has_locks, level == 4);
+  }
+}
+
 // ---- runs ---------------------------------------------------------------------------------------
 
 TEST_F(TaskLimitsTest, at_the_limit_of_runs_the_one_that_ended_first_is_dropped) {

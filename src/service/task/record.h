@@ -247,6 +247,7 @@ struct TaskStatus {
   // which it times out. Otherwise zero.
   Stamp deadline = {};
   AttemptRecord last_attempt = {};
+  bool has_locks = false;  // for LeasedTask; set by a lease from format level 4 on
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("flaky", self.flaky);
@@ -256,6 +257,7 @@ struct TaskStatus {
     io("changed", self.change_sequence);
     io("until", self.deadline);
     io("last", self.last_attempt);
+    io("has_locks", self.has_locks, kHasLocks);
   }
   bool operator==(const TaskStatus&) const = default;
 };

@@ -281,7 +281,7 @@ LeaseResult make_lease_result(const SchedulerIndex& scheduler, const NewLeases& 
     const Run& run = scheduler.runs().at(attempt.run);
     const Task task = scheduler.task_of(run, attempt.task);
     result.tasks.push_back({attempt, task.spec.name, task.spec.payload, task.task_status.tries - 1,
-                            task.spec.time_limit});
+                            task.spec.time_limit, task.task_status.has_locks});
     if (seen.insert(attempt.run).second) {
       const auto shared_data =
           scheduler.table().find(run_key(RecordKind::kSharedData, attempt.run));

@@ -21,6 +21,8 @@ constexpr Duration kBackoffMax = Duration::seconds(3'600);
 // longer to decode, so every kDependenciesPerStep dependencies count as one more task towards that
 // limit.
 constexpr size_t kDependenciesPerStep = 50;
+// Nodes below this format level cannot decode a lease that says that its task holds locks.
+constexpr uint8_t kHasLocksLevel = 4;
 
 Duration estimated_duration(const Submit::Task& task) {
   return task.expected_duration == Duration() ? kDefaultTaskDuration : task.expected_duration;
@@ -270,6 +272,7 @@ void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Seq
   TaskStatus next = task.task_status;
   next.state = TaskState::kRunning;
   ++next.tries;
+  next.has_locks = context.level >= kHasLocksLevel && !task.spec.locks.empty();
   // Clients page through task changes by sequence number, so each change needs a unique number. The
   // attempt's token can serve as that number. But the tasks of a batch share a token, so all except
   // the first get a new number.
