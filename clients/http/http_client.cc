@@ -413,11 +413,11 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
     } else {
       last_error = failure_of(outcome, target_node);
     }
-    if (last_error.ok() || info_of(last_error.code()).retry == RetrySafety::kNo) {
+    if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo) {
       return last_error;
     }
-    state_->switch_node(nullptr);
-    if (has_begun) {
+    state_->switch_node(nullptr);  // a node ends a stream only if it cannot continue
+    if (has_begun || last_error.ok()) {
       return last_error;
     }
   }

@@ -60,9 +60,9 @@ def test_a_response_that_ends_early_is_refused():
 
 def test_json_lines_split_across_http_chunks_are_reassembled():
     lines = Lines()
-    assert lines.feed(CHUNKED + b'8\r\n{"a":1}\n\r\n4\r\n{"a"\r\n') == [{"a": 1}]
-    assert lines.feed(b'6\r\n:2}\n\n\n\r\n') == [{"a": 2}]
-    lines.feed(b"0\r\n\r\n")
+    assert list(lines.feed(CHUNKED + b'8\r\n{"a":1}\n\r\n4\r\n{"a"\r\n')) == [{"a": 1}]
+    assert list(lines.feed(b'6\r\n:2}\n\n\n\r\n')) == [{"a": 2}]
+    assert not list(lines.feed(b"0\r\n\r\n"))
     assert lines.complete
 
 

@@ -10,7 +10,8 @@ import ssl
 import threading
 import time
 from dataclasses import dataclass
-from typing import Any, Callable, Dict, Generic, List, Optional, Tuple, TypedDict, TypeVar, Union
+from typing import (Any, Callable, Dict, Generic, Iterator, List, Optional, Tuple, TypedDict,
+                    TypeVar, Union)
 
 from .errors import Error, NotFound, TooLarge, Unavailable, UnknownOutcome, error_of
 from .http import Answer, Reader, request
@@ -233,14 +234,18 @@ def is_good(call: Call[Any], answer: Answer) -> bool:
 
 def refusal(answer: Answer) -> Tuple[Error, str]:
     """Returns the error of a response, and the server's advice on retrying it."""
+    return _error_in(answer.body, answer.status)
+
+
+def _error_in(body: bytes, status: int) -> Tuple[Error, str]:
     try:
-        error = json.loads(answer.body)["error"]
+        error = json.loads(body)["error"]
         made = error_of(error["code"], error["message"], error.get("details"))
         made.reason = error.get("reason")
         return made, error.get("retry", "no")
     except (ValueError, KeyError, TypeError):
-        text = answer.body[:200].decode(errors="replace")
-        return error_of("internal", f"status {answer.status}: {text}"), "with_key"
+        text = body[:200].decode(errors="replace")
+        return error_of("internal", f"status {status}: {text}"), "with_key"
 
 
 class Lines:
@@ -250,8 +255,15 @@ class Lines:
         self._reader, self._rest = Reader(), b""
         self.complete = False
 
-    def feed(self, data: bytes) -> List[Any]:
-        """Returns the events that `data` completes. Raises the error of an error response."""
+    def feed(self, data: bytes) -> Iterator[Any]:
+        """Yields the events that `data` completes. Raises the error that ends the stream."""
+        for line in self._split(data):
+            event = json.loads(line)
+            if "type" not in event and "error" in event:
+                raise _error_in(line, 200)[0]
+            yield event
+
+    def _split(self, data: bytes) -> List[bytes]:
         self.complete = self._reader.feed(data)
         answer = self._reader.answer
         if answer is None:
@@ -265,19 +277,22 @@ class Lines:
             self._rest += came
             return []
         *lines, self._rest = (self._rest + came).split(b"\n")
-        return [json.loads(line) for line in lines if line.strip()]
+        return [line for line in lines if line.strip()]
 
 
 class Watchdog:
     """Limits how long a watch keeps reconnecting without hearing from any node."""
 
     def __init__(self, timeout: float) -> None:
-        self._timeout, self._heard = timeout, time.monotonic()
+        self._timeout = timeout
+        self._failing_since: Optional[float] = None
 
     def reset(self) -> None:
-        self._heard = time.monotonic()
+        self._failing_since = None
 
     def failed(self, error: Exception) -> None:
-        """Raises Unavailable if no node has responded within the timeout."""
-        if time.monotonic() - self._heard > self._timeout:
+        """Raises Unavailable if no node has responded within the timeout after a failure."""
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        if time.monotonic() - self._failing_since > self._timeout:
             raise Unavailable(str(error)) from error

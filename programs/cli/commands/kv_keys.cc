@@ -546,15 +546,18 @@ class WatchPrinter {
       return true;
     }
     const json::object& event = parsed.get_object();
-    made_progress_ = true;
     if (const json::value* error = event.if_contains("error")) {
       const json::object fields = error->is_object() ? error->get_object() : json::object();
+      if (get_bytes(fields, "code") == "unavailable") {
+        return true;  // the node ends the stream, and the watch continues at another one
+      }
       const Code code = get_bytes(fields, "code") == "precondition_failed"
                             ? Code::kPreconditionFailed
                             : Code::kUnavailable;
       failure_ = Status(code, get_bytes(fields, "message"));
       return false;
     }
+    made_progress_ = true;
     cursor_ = get_bytes(event, "cursor");
     const std::string type = get_bytes(event, "type");
     if (type == "ready" || type == "progress") {

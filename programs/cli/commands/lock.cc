@@ -387,7 +387,6 @@ class LockWatchPrinter {
          end = partial_line_.find('\n')) {
       const std::string line = partial_line_.substr(0, end);
       partial_line_.erase(0, end + 1);
-      made_progress_ = true;
       if (!print_line(line)) {
         return false;
       }
@@ -406,6 +405,8 @@ class LockWatchPrinter {
     if (event.ok()) {
       type = get_bytes(event->body->tree.get_object(), "type");
     }
+    // An error, which has no type, is no progress. The node ends the stream after it.
+    made_progress_ = made_progress_ || line.find(R"("type":)") != std::string::npos;
     if (type != "lock" && type != "free") {
       return true;
     }
