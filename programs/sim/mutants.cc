@@ -224,6 +224,10 @@ constexpr MutantSpec kMutants[] = {
      "a popped element is not put back when its reply is lost"},
     {"subscriber_drops_buffered_messages", "redis_outages", 20,
      "the messages that arrive during a change of subscriptions are lost"},
+    {"own_writes_are_invalidated_late", "waiters", 4,
+     "the reply to a tracking client's write does not wait for its invalidation"},
+    {"waiters_trust_any_replica", "waiters", 4,
+     "clients wait at a replica that is still empty or has been removed"},
     // Bugs in the task service: which worker runs a task, and which result counts.
     {"task_counts_late_results", "tasks", 40, "the result of a superseded attempt is accepted"},
     {"task_loses_tasks_of_lost_workers", "tasks", 20,

@@ -51,6 +51,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     done(status_, answer_, {command.group, index, {}, NodeId(1)});
   }
   void query(const state::Query& query, Done done) override {
+    ++queries;
     const Status today = injected_error_of(query.group);
     std::string answer;
     if (today.ok()) {
@@ -85,6 +86,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
   Stamp now = Stamp::from_millis(1'000);
   Index index;
   Duration staleness;
+  size_t queries = 0;
   bool reads_here = true;
   size_t proposals = 0;
   std::map<GroupId, Status> injected_error;

@@ -322,6 +322,9 @@ LocalReplicaChanges local_replica_changes(const ClusterMap& map, NodeId self,
     if (needed && !has_replica) {
       changes.create.push_back(group.id);
     }
+    if (has_replica && group.id != kMetaGroup && !is_assigned_to(group, self)) {
+      changes.leaving.push_back(group.id);
+    }
     // A node never destroys its replica of the meta group here, because it gets the cluster map
     // from that replica.
     if (!needed && has_replica && group.id != kMetaGroup && !reported.term.none() &&

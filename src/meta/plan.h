@@ -100,6 +100,7 @@ struct LocalReplica {
 struct LocalReplicaChanges {
   std::vector<GroupId> create;
   std::vector<GroupId> destroy;
+  std::vector<GroupId> leaving;  // to be removed from their groups, or removed already
 };
 
 // The replicas that a node must create, and those that it may destroy. `local` must be sorted by

@@ -151,12 +151,12 @@ std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t replica_serial,
 
 void Node::on_role_changed(GroupId id) {
   peers_.refresh_active_peers_soon();
-  dispatcher_.on_leader_changed();
+  dispatcher_.on_leader_changed(id);
   listeners_.note_role_changed(id);
 }
 
 void Node::on_destroyed(GroupId id, std::vector<WaitingRead> reads) {
-  listeners_.note_applied(id);  // listeners must read from the leader from now on
+  dispatcher_.on_leader_changed(id);
   for (WaitingRead& read : reads) {
     dispatcher_.forward_read(id, std::move(read));
   }

@@ -73,6 +73,9 @@ class Node final : public state::Proposer,
   }
   void add_listener(state::AppliedListener& listener) override { listeners_.add(listener); }
   void remove_listener(state::AppliedListener& listener) override { listeners_.remove(listener); }
+  [[nodiscard]] state::ObservedGroup observe(GroupId id, state::ServiceId service) override {
+    return dispatcher_.observe(id, service);
+  }
   void report_retry(std::string_view work, const Status& status) override {
     context_.background_failures.record(work, status);
   }

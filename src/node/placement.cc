@@ -263,6 +263,13 @@ void PlacementDriver::reconcile_replicas(const meta::ClusterMap& map) {
     removable[id] = since == removable_since_.end() ? now_ : since->second;
   }
   removable_since_ = std::move(removable);
+  for (const meta::LocalReplica& replica : local) {
+    using enum Group::Placement;
+    const bool is_leaving = std::ranges::binary_search(changes.leaving, replica.group);
+    const Group::Placement placement = is_leaving ? kLeaving : kAssigned;
+    node_.group(replica.group)
+        ->set_placement(removable_since_.contains(replica.group) ? kRemoved : placement);
+  }
 }
 
 void PlacementDriver::destroy_removable(const meta::ClusterMap& map) {

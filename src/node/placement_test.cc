@@ -22,7 +22,7 @@ class Followed final : public state::AppliedListener {
   Followed(const Followed&) = delete;
   Followed& operator=(const Followed&) = delete;
 
-  void on_applied(GroupId group) override {
+  void on_applied(GroupId group, const state::GroupChanges&) override {
     if (node_.group(group) == nullptr || node_.group(group)->is_leader()) {
       return;
     }

@@ -88,10 +88,11 @@ TEST_F(SnapshotReceiveTest, a_snapshot_begun_by_one_leader_and_ended_by_the_next
   EXPECT_EQ(node_->group(kGroup)->machine().digest(), machine_.digest());
 }
 
-TEST_F(SnapshotReceiveTest,
-       listeners_are_notified_when_a_replica_is_removed_or_replaced_by_a_snapshot) {
+TEST_F(SnapshotReceiveTest, listeners_are_notified_when_a_replica_is_replaced_by_a_snapshot) {
   struct Counter final : state::AppliedListener {
-    void on_applied(GroupId group) override { calls += group == kGroup ? 1 : 0; }
+    void on_applied(GroupId group, const state::GroupChanges& changes) override {
+      calls += group == kGroup && changes.affects_all_of(state::ServiceId::kKv) ? 1 : 0;
+    }
     size_t calls = 0;
   } counter;
   replace(kGroup);
@@ -102,9 +103,6 @@ TEST_F(SnapshotReceiveTest,
   run_for(Duration::millis(50));
   EXPECT_EQ(node_->counters().snapshots_installed, 1u);
   EXPECT_EQ(counter.calls, 1u);
-  node_->replicas().destroy(kGroup);
-  run_for(Duration::millis(50));
-  EXPECT_EQ(counter.calls, 2u);
   node_->remove_listener(counter);
 }
 

@@ -51,7 +51,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
     const bool is_copy_enough =
         mode.consistency == state::Consistency::kEventual ||
         (mode.consistency == state::Consistency::kBounded && mode.staleness_bound >= kStaleness);
-    if (!led && !is_copy_enough) {
+    if (!has_replica || (!led && !is_copy_enough)) {
       return {};
     }
     return {machines_.of(group).service(service),
@@ -94,8 +94,9 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
 
   static constexpr Duration kStaleness = Duration::millis(3);  // reported when !led
 
-  Status failure;           // if not ok, the result of every request
-  bool led = true;          // this node leads the groups
+  Status failure;   // if not ok, the result of every request
+  bool led = true;  // this node leads the groups
+  bool has_replica = true;
   bool holds = false;       // requests wait for release()
   bool leaderless = false;  // view() shows no leader for the second group
   bool short_of_memory = false;

@@ -111,6 +111,7 @@ class ScriptOf final : public testing::TranscriptInterpreter {
     } else if (line.verb == "run") {
       rig_.run(duration_of(line));
     } else if (line.verb == "poll") {
+      rig_.groups.notify();
       rig_.services.poll(rig_.clock.now());
       rig_.timer.fire();
     } else if (line.verb == "tick") {

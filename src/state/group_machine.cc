@@ -268,6 +268,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   } else if (command.service == ServiceId::kNode) {
     if (const std::optional<RestoreStep> step = decode_restore_step(command.body)) {
       encode_status(apply_restore(*step, context.at), answer_);
+      changed_services_ = GroupChanges::all().services;
     } else {
       sessions_.apply(command.body, context, answer_);
     }
@@ -307,6 +308,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
       return Status::success();
     }
     last_service_ = command.service;
+    changed_services_ |= GroupChanges::bit_of(command.service);
     running_.machine = machine;
     running_.body = without_substitute_prefix(command.body);
     running_.context = context;
@@ -416,6 +418,21 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
     machine->query(query, now, answer);
   }
   return Status::success();
+}
+
+GroupChanges GroupMachine::take_changes() {
+  const uint32_t services = std::exchange(changed_services_, 0);
+  GroupChanges changes = {services | GroupChanges::bit_of(ServiceId::kNode), services};
+  for (size_t number = 0; number < machines_end_; ++number) {
+    const auto service = static_cast<ServiceId>(number);
+    if (changes.affects(service) && machines_[number] != nullptr) {
+      ChangeTags* const tags = machines_[number]->change_tags();
+      if (tags != nullptr && tags->move_tags_to(changes.tags)) {
+        changes.untagged_services &= ~GroupChanges::bit_of(service);
+      }
+    }
+  }
+  return services == GroupChanges::all().services ? GroupChanges::all() : std::move(changes);
 }
 
 Stamp GroupMachine::take_observed_expiry(ServiceId service) const {

@@ -149,6 +149,8 @@ class GroupMachine {
   [[nodiscard]] bool has_lease(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
   [[nodiscard]] Stamp take_observed_expiry(ServiceId service) const;
+  // Returns what the commands since the last call have changed. The result is never empty.
+  [[nodiscard]] GroupChanges take_changes();
 
   // Returns a reader for a snapshot of the current state. Commands may be applied while the
   // snapshot is read. Only one reader may exist at a time. Destroy the reader before you destroy
@@ -255,6 +257,7 @@ class GroupMachine {
   std::array<std::unique_ptr<AnyMachine>, kServicesMax> machines_;
   size_t machines_end_ = 0;                    // one past the last machine that exists
   ServiceId last_service_ = ServiceId::kNode;  // service of the last command; a prefetch hint
+  uint32_t changed_services_ = 0;              // see GroupChanges; all bits are set by a restore
   uint64_t work_max_ = 0;
   // The steps that the current entry has used, in total and by service.
   uint64_t entry_steps_ = 0;

@@ -24,6 +24,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
+#include "state/changes.h"
 #include "state/namespaces.h"
 
 namespace quorate::state {
@@ -253,6 +254,8 @@ class AnyMachine {
   // Returns a counter that increases whenever a command unblocks a client waiting on any node. The
   // counter is not part of the replicated state.
   [[nodiscard]] virtual uint64_t wake_count() const { return 0; }
+  // Returns the tags of the recent changes (changes.h), or null if the machine does not tag them.
+  [[nodiscard]] virtual ChangeTags* change_tags() { return nullptr; }
   // Returns how many blocked clients the given object, such as a queue, could serve now.
   [[nodiscard]] virtual uint64_t ready_count(std::string_view) const { return 0; }
   // A running total of the table lookups and cursor steps of all commands and queries; see

@@ -61,7 +61,6 @@ class OneGroup final : public Proposer, public AnswerSink {
   }
   void query(const state::Query& query, Done done) override {
     ++queries;
-    owes_notification = owes_notification || query.mode.wants_notification;
     std::string answer;
     ASSERT_TRUE(machine_->query(query.service, query.body, now, answer).ok());
     done(injected_error, injected_error.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
@@ -79,14 +78,23 @@ class OneGroup final : public Proposer, public AnswerSink {
     }
     query(beat, std::move(done));
   }
-  void add_listener(AppliedListener& listener) override { listener_ = &listener; }
-  void remove_listener(AppliedListener&) override { listener_ = nullptr; }
-  // Notifies the listener, as at the end of a turn in which an entry was applied. Without a local
-  // replica, the listener is notified only once, and only if a query has requested it.
-  void tell() {
-    if (listener_ != nullptr && (reads_here || std::exchange(owes_notification, false))) {
-      listener_->on_applied(GroupId(1));
+  void add_listener(AppliedListener& listener) override { listeners_.push_back(&listener); }
+  void remove_listener(AppliedListener& listener) override { std::erase(listeners_, &listener); }
+  // Notifies the listener, as at the end of a turn in which an entry was applied.
+  void tell() { report(machine_->take_changes()); }
+  void report(const GroupChanges& changes) {
+    reported_index_ = changes.empty() ? reported_index_ : index;
+    for (AppliedListener* const listener : listeners_) {
+      listener->on_applied(GroupId(1), changes);
     }
+  }
+  ObservedGroup observe(GroupId group, ServiceId service) override {
+    ObservedGroup observed = {read_local(group, service, {}), contact};
+    if (!reads_here) {
+      observed.now = now;
+      observed.origin.index = reported_index_;
+    }
+    return observed;
   }
   LocalReadView read_local(GroupId group, ServiceId service, ReadMode) override {
     if (!reads_here) {
@@ -114,7 +122,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   uint64_t behind = 0;
   size_t full_entries = 0;  // this many commands find the budget of their entry used up
   bool reads_here = true;
-  bool owes_notification = true;  // initially true, as after the removal of the replica
+  LeaderContact contact = LeaderContact::kConfirmed;
   size_t queries = 0;
   size_t heartbeats = 0;
   Duration heartbeat_timeout;
@@ -125,7 +133,8 @@ class OneGroup final : public Proposer, public AnswerSink {
   Status injected_error;
 
  private:
-  AppliedListener* listener_ = nullptr;
+  std::vector<AppliedListener*> listeners_;
+  Index reported_index_;
   std::unique_ptr<GroupMachine> machine_;
   Status status_;
   std::string answer_;

@@ -55,9 +55,7 @@ enum class Consistency : uint8_t {
 struct ReadMode {
   Consistency consistency = Consistency::kLinearizable;
   Duration staleness_bound;
-  // If true and the query is forwarded to another node, that node reports back when it applies the
-  // group's next entry, and the local AppliedListeners are then called. This lets a node wait for
-  // changes in a group of which it has no replica.
+  // Subscribes this node to the changes of the node that answers. Only a node sets this.
   bool wants_notification = false;
   // If true, a node that cannot reach a quorum may serve a stale value, provided that its operator
   // has enabled `minority_reads`.
@@ -66,10 +64,6 @@ struct ReadMode {
 
 // The mode for a key read whose client has not asked for a consistency level.
 inline constexpr ReadMode kUnspecifiedRead = {Consistency::kLinearizable, {}, false, true};
-
-// The read mode for long polling: the caller is notified when the group changes, and then repeats
-// the query.
-inline constexpr ReadMode kWithNotification = {Consistency::kLinearizable, {}, true};
 
 struct Query {
   GroupId group;
@@ -93,13 +87,34 @@ struct LocalReadView {
   Stamp expiry_final_until = Stamp::never();
 };
 
-// A listener is notified when a replica on this node has applied an entry, was replaced by a
-// snapshot, or was removed. For groups without a local replica, see ReadMode::wants_notification.
+// LeaderContact says whether this node hears from a leader of a group.
+enum class LeaderContact : uint8_t {
+  kConfirmed,
+  kUnconfirmed,  // for example during an election; clients keep waiting
+  kLost,         // for ten seconds; waiting clients must end, so that they can try another node
+};
+
+// The result of Proposer::observe(). If `machine` is null, the state must be read with query().
+// `now` is set even then, and listeners are yet to be notified of all entries after `origin.index`.
+struct ObservedGroup : LocalReadView {
+  LeaderContact contact = LeaderContact::kConfirmed;
+
+  [[nodiscard]] bool is_lost() const { return contact == LeaderContact::kLost; }
+};
+
+// The error for the clients that wait in a lost group.
+[[nodiscard]] inline Status lost_group_error(Code code = Code::kUnavailable) {
+  return Status(code, "this node has not heard from a leader for ten seconds; try another node");
+}
+
+// A listener is notified of the entries of this node's replicas, and of those of observed groups.
 class AppliedListener {
  public:
   virtual ~AppliedListener() = default;
-  // Called at the end of an iteration of the event loop. It may call the Proposer.
-  virtual void on_applied(GroupId group) = 0;
+  // Called at the end of an iteration of the event loop. It may call the Proposer. For an observed
+  // group, it is also called once a second with empty `changes`. That is the time to repeat a query
+  // that has failed.
+  virtual void on_applied(GroupId group, const GroupChanges& changes) = 0;
 };
 
 class Proposer {
@@ -119,9 +134,15 @@ class Proposer {
   }
   // Registers a listener that is called after entries have been applied. REQUIRES: the listener is
   // not yet registered, and is removed before it is destroyed. The default implementation never
-  // calls the listener, so a caller must also poll.
+  // calls the listener.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}
+  // For clients that wait: returns the group's state, and makes sure that the listeners are
+  // notified of its later changes, with or without a local replica. That lasts as long as somebody
+  // calls observe() again after each notification with empty changes.
+  [[nodiscard]] virtual ObservedGroup observe(GroupId group, ServiceId service) {
+    return {read_local(group, service, {Consistency::kEventual, {}})};
+  }
   // Reports that background work has failed and will be retried. `work` must be a one-word string
   // literal; it names the work in the log and in a metric.
   virtual void report_retry(std::string_view /*work*/, const Status&) {}

@@ -271,6 +271,12 @@ class MachineAdapter final : public AnyMachine {
     }
     return 0;
   }
+  [[nodiscard]] ChangeTags* change_tags() override {
+    if constexpr (requires { machine_.change_tags(); }) {
+      return &machine_.change_tags();
+    }
+    return nullptr;
+  }
   [[nodiscard]] uint64_t ready_count(std::string_view subject) const override {
     if constexpr (CountsReadyWaiters<M>) {
       return machine_.ready_count(subject);

@@ -137,6 +137,9 @@ class Api : public ApiBase {
                   DoneOf<V> done);
   template <class V>
   void read_from(GroupId group, const V& verb, const CallOptions& options, DoneOf<V> done);
+  // Like call(), for a request that has been admitted and whose object has only one partition.
+  template <class V>
+  uint64_t call_home_group(const V& verb, const CallOptions& options, DoneOf<V> done);
   // The state of a request that continues after call() has returned, such as a blocking one. It
   // owns a copy of the command or query, including its strings.
   template <class V>
@@ -254,7 +257,12 @@ uint64_t Api<M>::route(Validated<V> validated, const CallOptions& options, DoneO
       return wait_id;
     }
   }
-  const V& verb = *validated;
+  return call_home_group(*validated, options, std::move(done));
+}
+
+template <class M>
+template <class V>
+uint64_t Api<M>::call_home_group(const V& verb, const CallOptions& options, DoneOf<V> done) {
   if constexpr (MayBlock<V>) {
     return wait(verb, options, std::move(done));
   } else if constexpr (kIsQuery<V>) {
@@ -446,15 +454,20 @@ uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done)
     fail_call(done, Status(Code::kResourceExhausted, "too many clients are waiting at this node"));
     return 0;
   }
-  return waiters().add(
-      make_wait(home_group_of(verb), retain_call(verb, options, std::move(done)),
+  const auto retained = retain_call(verb, options, std::move(done));
+  Waiters::Wait wait =
+      make_wait(home_group_of(verb), retained,
                 [this](const auto& request, const CallOptions& call_options, auto on_answer) {
                   if constexpr (kIsQuery<std::decay_t<decltype(request)>>) {
                     read(request, call_options, std::move(on_answer));
                   } else {
                     propose(request, call_options, std::move(on_answer));
                   }
-                }));
+                });
+  if constexpr (IsPartitioned<M>) {
+    router_.fetch_count_before_attempts(wait, retained);
+  }
+  return waiters().add(std::move(wait));
 }
 
 template <class M>
@@ -505,6 +518,7 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
   }
   return {.group = group,
           .subject = subject_of_wait(*retained->verb),
+          .tag = hash64(first_resource_name(*retained->verb)),
           .items_max = items_max,
           .is_consume_only = is_consume_only,
           .deadline = retained->options.wait_until,
@@ -517,8 +531,8 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
                      });
               },
           .expire =
-              [retained] {
-                retained->done(Result<typename V::Answer>(typename V::Answer()), AnswerOrigin{});
+              [retained](const Status& status) {
+                retained->done(timeout_or_error<typename V::Answer>(status), AnswerOrigin{});
               }};
 }
 

@@ -10,15 +10,9 @@
 namespace quorate::verb {
 namespace {
 
-// A node without a replica of a group polls the leader to learn whether blocked clients can be
-// served. This is the minimum interval between polls, so that a busy group is not polled after
-// every log entry.
-constexpr Duration kLeaderPollIntervalMin = Duration::millis(20);
-// The maximum interval between polls of a group's leader. The leader notifies this node of new log
-// entries, but a notification may be lost.
-constexpr Duration kLeaderPollIntervalMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
+constexpr Duration kRetryTimerResolution = Duration::millis(20);
 // A client may begin to wait without an attempt if the local replica is at most this far behind.
 constexpr Duration kReplicaStalenessMax = Duration::millis(250);
 // One scan of a group checks at most this many of the objects (such as queues) that clients wait
@@ -65,14 +59,25 @@ uint64_t Waiters::add(Wait wait) {
   waits_.emplace(id, blocked);
   if (blocked->wait.deadline != Instant()) {
     deadlines_.emplace(blocked->wait.deadline, id);
+    (void)is_lost(*blocked);  // the silence of the group counts from now on
   }
   if (is_attempt_useless(blocked->wait)) {
-    groups_[blocked->wait.group].queues[blocked->wait.subject].idle.insert(id);
+    queue_of(blocked->wait).idle.insert(id);
+    poll_subject(blocked->wait.group, blocked->wait.subject);
     wake();
   } else {
     attempt(id);
   }
   return id;
+}
+
+Waiters::WaitQueue& Waiters::queue_of(const Wait& wait) {
+  Group& group = groups_[wait.group];
+  const auto [found, is_new] = group.queues.try_emplace(wait.subject, WaitQueue{.tag = wait.tag});
+  if (is_new) {
+    group.subjects_by_tag.emplace(wait.tag, wait.subject);
+  }
+  return found->second;
 }
 
 // An attempt is a replicated write. If this replica lacks the entry that has made an item ready,
@@ -100,13 +105,13 @@ void Waiters::replace_waits(uint64_t id, std::vector<Wait> waits) {
   const uint64_t client = blocked->alternatives == nullptr ? id : blocked->alternatives->client;
   const Instant deadline = blocked->wait.deadline;
   const bool is_expired = deadline != Instant() && !deadlines_.contains({deadline, id});
-  release_reservation(*blocked);
+  release_reservation(*blocked, {});
   remove_wait(id);
   if (blocked->is_cancelled) {
     return;
   }
   if (is_expired) {
-    blocked->wait.expire();
+    blocked->wait.expire(Status::success());
   } else {
     add_alternatives(client, std::move(waits));
   }
@@ -130,7 +135,7 @@ void Waiters::add_alternatives(uint64_t client, std::vector<Wait> waits) {
         ++extra_deadlines_;
       }
       deadlines_.emplace(blocked->wait.deadline, id);
-      groups_[blocked->wait.group].queues[blocked->wait.subject].idle.insert(id);
+      queue_of(blocked->wait).idle.insert(id);
     }
     alternatives->waits.push_back(id);
   }
@@ -147,7 +152,9 @@ bool Waiters::should_skip(GroupId id) {
   if (group == groups_.end() || group->second.skips_left == 0) {
     return false;
   }
-  --group->second.skips_left;
+  if (--group->second.skips_left == 0) {
+    schedule_full_scan(group->second);
+  }
   return true;
 }
 
@@ -182,7 +189,7 @@ void Waiters::attempt(uint64_t id) {
   const std::shared_ptr<BlockedClient> blocked = waits_.at(id);
   Group& group = groups_[blocked->wait.group];
   ++group.attempts_in_flight;
-  WaitQueue& wait_queue = group.queues[blocked->wait.subject];
+  WaitQueue& wait_queue = queue_of(blocked->wait);
   wait_queue.idle.erase(id);
   wait_queue.reserved += blocked->wait.items_max;
   blocked->is_attempt_in_flight = true;
@@ -199,18 +206,22 @@ void Waiters::attempt(uint64_t id) {
 // While a client's request is in flight, this node counts the items that it asks for as reserved,
 // so as not to wake other clients for the same items. This ends the reservation when the request
 // has completed, whatever its outcome.
-void Waiters::release_reservation(BlockedClient& blocked) {
+void Waiters::release_reservation(BlockedClient& blocked, Index index) {
   Group& group = groups_[blocked.wait.group];
+  WaitQueue& wait_queue = queue_of(blocked.wait);
   --group.attempts_in_flight;
-  group.queues[blocked.wait.subject].reserved -= blocked.wait.items_max;
+  wait_queue.reserved -= blocked.wait.items_max;
   blocked.is_attempt_in_flight = false;
   if (blocked.alternatives != nullptr) {
     blocked.alternatives->is_attempt_in_flight = false;
   }
-  if (group.is_remote) {
-    // Other clients may now take the items that this request has left. This node has no replica of
-    // the group, so it must ask the leader how many there are.
-    schedule_query(group);
+  // Other clients may now take the items that this request has left. If the node is yet to report
+  // the request's entry, a replica would still show the items that it has taken.
+  if (!wait_queue.idle.empty() && blocked.wait.items_max != 0 && !blocked.wait.group.none()) {
+    group.changed_subjects.insert(blocked.wait.subject);
+    if (proposer_.observe(blocked.wait.group, service_).origin.index >= index) {
+      schedule_scan(group);
+    }
   }
 }
 
@@ -242,17 +253,21 @@ Waiters::NextAction Waiters::end_attempt(uint64_t id, Outcome outcome, Index ind
   const std::shared_ptr<BlockedClient> blocked = found->second;
   const GroupId group = blocked->wait.group;
   const std::shared_ptr<WaitAlternatives> alternatives = blocked->alternatives;
-  release_reservation(*blocked);
+  release_reservation(*blocked, index);
   const bool had_recent_failure =
       std::exchange(groups_[group].skips_left,
                     outcome == Outcome::kFailed ? kSkipsAfterFailure : 0) != 0;
+  if (had_recent_failure && !group.none()) {
+    schedule_full_scan(groups_[group]);  // other clients may try this group now
+  }
   if (alternatives != nullptr && try_next_alternative(*blocked, outcome)) {
     erase_if_unused(group, blocked->wait.subject);
     attempt(alternatives->waits[alternatives->next_to_attempt++]);
     return NextAction::kWait;
   }
   if (blocked->is_cancelled || outcome == Outcome::kServed ||
-      !deadlines_.contains({blocked->wait.deadline, id})) {
+      !deadlines_.contains({blocked->wait.deadline, id}) ||
+      (outcome == Outcome::kFailed && is_lost(*blocked))) {
     remove_wait(id);
     return blocked->is_cancelled ? NextAction::kUndo : NextAction::kAnswer;
   }
@@ -263,11 +278,8 @@ Waiters::NextAction Waiters::end_attempt(uint64_t id, Outcome outcome, Index ind
   } else {
     blocked->last_empty_index = index;
   }
-  groups_[group].queues[blocked->wait.subject].idle.insert(id);
+  queue_of(blocked->wait).idle.insert(id);
   poll_subject(group, blocked->wait.subject);  // an item may have arrived during the attempt
-  if (had_recent_failure || outcome == Outcome::kFailed) {
-    poll_group(group);  // other clients may try this group now
-  }
   if (alternatives != nullptr) {
     poll_alternatives(*alternatives);
   }
@@ -298,7 +310,7 @@ void Waiters::remove_wait(uint64_t id) {
   if (std::exchange(blocked->has_failed, false)) {
     --failed_count_;
   }
-  groups_[blocked->wait.group].queues[blocked->wait.subject].idle.erase(id);
+  queue_of(blocked->wait).idle.erase(id);
   erase_if_unused(blocked->wait.group, blocked->wait.subject);
 }
 
@@ -328,68 +340,134 @@ void Waiters::erase_if_unused(GroupId group, const std::string& subject) {
   const auto wait_queue = found_group->second.queues.find(subject);
   if (wait_queue != found_group->second.queues.end() && wait_queue->second.idle.empty() &&
       wait_queue->second.reserved == 0) {
+    found_group->second.subjects_by_tag.erase({wait_queue->second.tag, subject});
+    found_group->second.changed_subjects.erase(subject);
     found_group->second.queues.erase(wait_queue);
   }
 }
 
-// Called when the group has applied an entry, which may unblock clients. It also shows that the
-// group works, so clients need no longer prefer other groups because of an earlier failure.
-void Waiters::on_applied(GroupId id) {
-  if (const auto group = groups_.find(id); group != groups_.end()) {
-    group->second.skips_left = 0;
-    group->second.unchecked_subjects = group->second.queues.size();
-    poll_group(id);
-    if (group->second.is_remote) {
-      wake();  // there is no local replica, so the next poll() must ask the leader
+void Waiters::on_applied(GroupId id, const state::GroupChanges& changes) {
+  const auto found = groups_.find(id);
+  if (found == groups_.end() || id.none()) {
+    return;
+  }
+  Group& group = found->second;
+  // An entry shows that the group works, so clients need no longer prefer other groups.
+  const bool has_recovered = !changes.empty() && std::exchange(group.skips_left, 0) != 0;
+  if (has_recovered || changes.affects_all_of(service_)) {
+    group.unchecked_subjects = group.queues.size();
+  } else if (changes.affects(service_)) {
+    for (const uint64_t tag : changes.tags) {
+      for (auto at = group.subjects_by_tag.lower_bound({tag, {}});
+           at != group.subjects_by_tag.end() && at->first == tag; ++at) {
+        group.changed_subjects.insert(at->second);
+      }
+    }
+  }
+  if (changes.empty() && !group.queues.empty() && proposer_.observe(id, service_).is_lost()) {
+    end_lost_waits(id);
+  }
+  scan(id);
+}
+
+// Returns true if all groups that could serve the client are lost. A client with an attempt in
+// flight must wait for its outcome.
+bool Waiters::is_lost(const BlockedClient& blocked) {
+  const auto is_group_lost = [this](const BlockedClient& each) {
+    return !each.is_attempt_in_flight && !each.wait.group.none() &&
+           proposer_.observe(each.wait.group, service_).is_lost();
+  };
+  if (blocked.alternatives == nullptr) {
+    return is_group_lost(blocked);
+  }
+  return std::ranges::all_of(blocked.alternatives->waits,
+                             [&](uint64_t id) { return is_group_lost(*waits_.at(id)); });
+}
+
+void Waiters::end_lost_waits(GroupId group) {
+  std::vector<uint64_t> ids;
+  for (const auto& [subject, wait_queue] : groups_[group].queues) {
+    ids.insert(ids.end(), wait_queue.idle.begin(), wait_queue.idle.end());
+  }
+  for (const uint64_t id : ids) {
+    if (const auto found = waits_.find(id); found != waits_.end() && is_lost(*found->second)) {
+      const std::shared_ptr<BlockedClient> blocked = found->second;
+      remove_wait(id);
+      blocked->wait.expire(state::lost_group_error());
     }
   }
 }
 
-LocalReadView Waiters::replica_of(GroupId id) {
-  const LocalReadView view = proposer_.read_local(
-      id, service_, {.consistency = Consistency::kEventual, .staleness_bound = {}});
-  groups_[id].is_remote = view.machine == nullptr;
-  return view;
-}
-
 void Waiters::poll_subject(GroupId id, const std::string& subject) {
-  const LocalReadView view = replica_of(id);
   const auto wait_queue = groups_[id].queues.find(subject);
+  if (id.none() || wait_queue == groups_[id].queues.end() || wait_queue->second.idle.empty()) {
+    return;
+  }
+  const state::ObservedGroup view = proposer_.observe(id, service_);
   if (view.machine == nullptr) {
-    schedule_query(groups_[id]);
-  } else if (wait_queue != groups_[id].queues.end() && !wait_queue->second.idle.empty()) {
+    groups_[id].changed_subjects.insert(subject);
+    schedule_scan(groups_[id]);
+  } else {
     retry_waiters(id, subject, view.machine->ready_count(subject), view.origin.index);
   }
 }
 
-// Scans up to `max` of the group's objects that clients wait for, such as queues, continuing where
-// the last scan stopped. Returns those with a blocked client whose request is not currently in
-// flight.
+void Waiters::schedule_scan(Group& group) {
+  group.needs_scan = true;
+  wake();
+}
+
+void Waiters::schedule_full_scan(Group& group) {
+  group.unchecked_subjects = group.queues.size();
+  schedule_scan(group);
+}
+
+// Takes up to `max` of the subjects that must be checked, and returns those with a blocked client
+// whose request is not currently in flight.
 std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
+  const auto take = [&](const auto& wait_queue) {
+    if (!wait_queue.second.idle.empty()) {
+      subjects.push_back(wait_queue.first);
+    }
+    group.changed_subjects.erase(wait_queue.first);
+  };
+  // Under load, neither kind of subject may starve the other.
+  group.unchecked_subjects = std::min(group.unchecked_subjects, group.queues.size());
+  const size_t changed_max = max - std::min(group.unchecked_subjects, max / 2);
+  auto changed = group.changed_subjects.lower_bound(group.next_changed_subject);
+  for (size_t left = std::min(changed_max, group.changed_subjects.size()); left > 0; --left) {
+    if (changed == group.changed_subjects.end()) {
+      changed = group.changed_subjects.begin();
+    }
+    take(*group.queues.find(*changed++));
+    --max;
+  }
+  group.next_changed_subject = changed == group.changed_subjects.end() ? "" : *changed;
   auto wait_queue = group.queues.lower_bound(group.next_subject);
-  for (size_t left = std::min(max, group.queues.size()); left > 0; --left, ++wait_queue) {
+  for (; max > 0 && group.unchecked_subjects > 0; --max, --group.unchecked_subjects) {
     if (wait_queue == group.queues.end()) {
       wait_queue = group.queues.begin();
     }
-    if (!wait_queue->second.idle.empty()) {
-      subjects.push_back(wait_queue->first);
-    }
+    take(*wait_queue++);
   }
   group.next_subject = wait_queue == group.queues.end() ? std::string() : wait_queue->first;
   return subjects;
 }
 
-void Waiters::poll_group(GroupId id) {
-  const auto found = groups_.find(id);
-  if (found == groups_.end() || found->second.queues.empty()) {
+void Waiters::scan(GroupId id) {
+  Group& group = groups_[id];
+  group.needs_scan = false;
+  const auto has_work = [&group] {
+    return group.unchecked_subjects != 0 || !group.changed_subjects.empty();
+  };
+  if (group.queues.empty() || !has_work()) {
     return;
   }
-  const LocalReadView view = replica_of(id);
+  const state::ObservedGroup view = proposer_.observe(id, service_);
   if (view.machine == nullptr) {
-    return;
+    return query_leader(id);
   }
-  Group& group = found->second;
   std::vector<std::pair<std::string, uint64_t>> ready;
   for (std::string& subject : next_subjects(group, kObjectsPerScanMax)) {
     const uint64_t count = view.machine->ready_count(subject);
@@ -397,9 +475,8 @@ void Waiters::poll_group(GroupId id) {
       ready.emplace_back(std::move(subject), count);
     }
   }
-  group.unchecked_subjects -= std::min(group.unchecked_subjects, kObjectsPerScanMax);
-  if (group.unchecked_subjects != 0) {
-    wake();
+  if (has_work()) {
+    schedule_scan(group);
   }
   for (const auto& [subject, count] : ready) {
     retry_waiters(id, subject, count, view.origin.index);
@@ -481,7 +558,7 @@ void Waiters::poll(Instant now) {
       attempt(id);
     } else {
       remove_wait(id);
-      blocked->wait.expire();
+      blocked->wait.expire(Status::success());
     }
   }
   if (failed_count_ != 0) {
@@ -500,75 +577,51 @@ void Waiters::poll(Instant now) {
       }
     }
   }
-  std::vector<GroupId> groups;
   for (const auto& [id, group] : groups_) {
-    groups.push_back(id);
-  }
-  for (const GroupId id : groups) {
-    poll_group(id);
-    query_leader(id);
+    if (group.needs_scan) {
+      scan(id);
+    }
   }
 }
 
 Instant Waiters::next_poll() const {
-  Instant next = deadlines_.empty() ? Instant::never() : deadlines_.begin()->first;
-  for (const auto& [id, group] : groups_) {
-    if (group.unchecked_subjects != 0 && !group.is_remote && !group.queues.empty()) {
-      return now_;  // subjects remain to be scanned; poll again once other work has run
-    }
-    next = std::min(next, next_query_time(group));
+  if (std::ranges::any_of(groups_, [](const auto& each) { return each.second.needs_scan; })) {
+    return now_;
   }
-  if (failed_count_ != 0) {
-    return std::min(next, now_ + kLeaderPollIntervalMin);
-  }
-  return next;
+  const Instant next = deadlines_.empty() ? Instant::never() : deadlines_.begin()->first;
+  return failed_count_ == 0 ? next : std::min(next, now_ + kRetryTimerResolution);
 }
 
-void Waiters::schedule_query(Group& group) {
-  group.unchecked_subjects = group.queues.size();
-  wake();
-}
-
-Instant Waiters::next_query_time(const Group& group) {
-  if (!group.is_remote || group.queues.empty() || group.is_query_in_flight) {
-    return Instant::never();
-  }
-  return group.queried_at +
-         (group.unchecked_subjects != 0 ? kLeaderPollIntervalMin : kLeaderPollIntervalMax);
-}
-
+// After a failure, the subjects are checked again when the node next reports on the group.
 void Waiters::query_leader(GroupId id) {
   Group& group = groups_[id];
-  if (now_ < next_query_time(group)) {
+  if (group.is_query_in_flight) {
     return;
   }
-  group.queried_at = now_;
-  group.unchecked_subjects -= std::min(group.unchecked_subjects, kObjectsPerQueryMax);
-  const auto subjects =
-      std::make_shared<std::vector<std::string>>(next_subjects(group, kObjectsPerQueryMax));
-  if (subjects->empty()) {
-    return;
+  std::vector<std::string> subjects = next_subjects(group, kObjectsPerQueryMax);
+  if (subjects.empty()) {
+    return schedule_scan(group);
   }
   group.is_query_in_flight = true;
-  const std::string query = encode_ready_query(*subjects);
-  proposer_.query(
-      {.group = id, .service = service_, .mode = kWithNotification, .body = query},
-      lifetime_.guard([this, id, subjects](const Status& status, std::string_view answer,
-                                           const AnswerOrigin& origin) {
-        groups_[id].is_query_in_flight = false;
-        if (status.ok()) {
-          wake();
-        } else {
-          schedule_query(groups_[id]);
-        }
-        std::vector<uint64_t> ready;
-        if (status.ok()) {
-          ready = decode_ready_answer(answer, subjects->size());
-        }
-        for (size_t at = 0; at < ready.size(); ++at) {
-          retry_waiters(id, (*subjects)[at], ready[at], origin.index);
-        }
-      }));
+  const std::string query = encode_ready_query(subjects);
+  proposer_.query({.group = id, .service = service_, .mode = {}, .body = query},
+                  lifetime_.guard([this, id, &group, subjects = std::move(subjects)](
+                                      const Status& status, std::string_view answer,
+                                      const AnswerOrigin& origin) {
+                    group.is_query_in_flight = false;
+                    if (!status.ok()) {
+                      group.unchecked_subjects = group.queues.size();
+                      return;
+                    }
+                    const std::vector<uint64_t> ready =
+                        decode_ready_answer(answer, subjects.size());
+                    for (size_t at = 0; at < ready.size(); ++at) {
+                      retry_waiters(id, subjects[at], ready[at], origin.index);
+                    }
+                    if (group.unchecked_subjects != 0 || !group.changed_subjects.empty()) {
+                      schedule_scan(group);
+                    }
+                  }));
 }
 
 }  // namespace quorate::verb

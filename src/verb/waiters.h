@@ -2,12 +2,12 @@
 // Waiters: manages clients that block until their command or query has a result, such as the
 // consumers of an empty queue. All services use this class.
 //
-// A client waits for a "subject" in a group, for example a queue. After the local replica has
-// applied entries, Waiters asks the state machine how many items of the subject are ready
-// (AnyMachine::ready_count()), and lets that many clients retry their command, the oldest first. An
-// attempt in flight reserves the items that it may take, so that two clients do not retry for the
-// same message. If this node has no replica of the group, it asks the leader instead (registry.h),
-// and asks again when the leader notifies it of a new entry.
+// A client waits for a "subject" in a group, for example a queue. When the node reports a change
+// that may concern the subject (state::Proposer::observe()), Waiters asks the state machine how
+// many items of the subject are ready (AnyMachine::ready_count()), and lets that many clients retry
+// their command, the oldest first. An attempt in flight reserves the items that it may take, so
+// that two clients do not retry for the same message. Without a local replica, it asks the leader
+// instead (registry.h). A client ends with an error if all of its groups are lost.
 //
 //   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
 //                                                  \--> deadline: expire(), or a last attempt
@@ -34,19 +34,27 @@
 
 namespace quorate::verb {
 
+// The answer for a client whose wait has expired; see Waiters::Wait::expire.
+template <class Answer>
+[[nodiscard]] Result<Answer> timeout_or_error(const Status& status) {
+  return status.ok() ? Result<Answer>(Answer()) : Result<Answer>(status);
+}
+
 class Waiters final : public Polled, private AppliedListener {
  public:
   struct Wait {
-    GroupId group = {};
+    GroupId group = {};  // if zero, the client is retried only after Outcome::kFailed
     std::string subject = {};
+    uint64_t tag = 0;              // the tag of the subject's changes; see state/changes.h
     uint64_t items_max = 1;        // the number of ready items that an attempt may take
     bool is_consume_only = false;  // an attempt has no effect while nothing is ready
     Instant deadline = {};         // the deadline; zero means one attempt and no waiting
     // Sends the client's command or query once. The handler of the response must call end_attempt()
     // with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
-    // Called when the wait has timed out. No further attempt is made.
-    UniqueFunction<void()> expire = {};
+    // Called with success when the wait has timed out, or with an error when its group is lost. No
+    // further attempt is made.
+    UniqueFunction<void(const Status&)> expire = {};
   };
   enum class Outcome : uint8_t {
     kServed,  // a result or a permanent error, which ends the wait
@@ -123,16 +131,19 @@ class Waiters final : public Polled, private AppliedListener {
   struct WaitQueue {
     std::set<uint64_t> idle = {};  // waits without an attempt in flight, the oldest first
     uint64_t reserved = 0;         // the sum of items_max over the attempts in flight
+    uint64_t tag = 0;
   };
   struct Group {
     std::map<std::string, WaitQueue, std::less<>> queues = {};
-    bool is_remote = false;           // this node has no replica
+    std::set<std::pair<uint64_t, std::string>> subjects_by_tag = {};
     bool is_query_in_flight = false;  // a query to the leader is in flight
-    Instant queried_at = {};
-    // After new log entries, the subjects (such as queues) are scanned for items that clients wait
-    // for. There may be thousands of subjects, so each scan checks only some of them.
-    std::string next_subject = {};  // where the next scan begins
-    size_t unchecked_subjects = 0;  // subjects that were not checked since the last entry
+    bool needs_scan = false;          // the next poll() must scan the subjects
+    // A scan looks for items that clients wait for. There may be thousands of subjects, so each
+    // scan checks only some of them: first those that are known to have changed.
+    std::set<std::string> changed_subjects = {};
+    std::string next_changed_subject = {};
+    std::string next_subject = {};  // where the scan of all subjects continues
+    size_t unchecked_subjects = 0;  // how many subjects that scan has yet to check
     // After a failed request, the group may have no leader, so clients that can use other groups
     // (add_any()) avoid it for a while. The failure sets this countdown, and each new client
     // decrements it. While it is above zero, the clients try their other groups first, and retry in
@@ -141,25 +152,26 @@ class Waiters final : public Polled, private AppliedListener {
     size_t attempts_in_flight = 0;  // number of attempts in flight
   };
 
-  void on_applied(GroupId group) override;
+  void on_applied(GroupId group, const state::GroupChanges& changes) override;
+  [[nodiscard]] bool is_lost(const BlockedClient& blocked);
+  void end_lost_waits(GroupId group);
+  [[nodiscard]] WaitQueue& queue_of(const Wait& wait);
   void add_alternatives(uint64_t client, std::vector<Wait> waits);
   [[nodiscard]] bool is_attempt_useless(const Wait& wait) const;
   void attempt(uint64_t id);
   [[nodiscard]] bool may_attempt(const BlockedClient& blocked) const;
   [[nodiscard]] bool should_skip(GroupId group);
   [[nodiscard]] static bool try_next_alternative(const BlockedClient& blocked, Outcome outcome);
-  void release_reservation(BlockedClient& blocked);
+  void release_reservation(BlockedClient& blocked, Index index);
   void remove_wait(uint64_t id);
   void erase_deadline(uint64_t id, const BlockedClient& blocked);
   void poll_alternatives(const WaitAlternatives& alternatives);
   void poll_subject(GroupId group, const std::string& subject);
-  void poll_group(GroupId group);
+  void schedule_scan(Group& group);
+  void schedule_full_scan(Group& group);
+  void scan(GroupId group);
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
-  // The `machine` of the result is null if this node has no replica of the group.
-  [[nodiscard]] LocalReadView replica_of(GroupId group);
   void retry_waiters(GroupId group, const std::string& subject, uint64_t ready_count, Index index);
-  void schedule_query(Group& group);
-  [[nodiscard]] static Instant next_query_time(const Group& group);
   void query_leader(GroupId group);
   [[nodiscard]] uint64_t next_id();
   void erase_if_unused(GroupId group, const std::string& subject);

@@ -43,7 +43,7 @@ WatchLoop::~WatchLoop() {
   }
 }
 
-Status WatchLoop::check_capacity() const {
+Status WatchLoop::check_admission(const std::vector<GroupId>& groups) {
   // Disconnected clients are removed only once in a round, so they may still be in the map.
   const auto is_in_use = [](const auto& each) {
     return each.second->phase_ == Watch::Phase::kStarting ||
@@ -55,6 +55,10 @@ Status WatchLoop::check_capacity() const {
   if (watches_.size() >= limits::kWatchesMax && count_in_use() >= limits::kWatchesMax) {
     return Status(Code::kResourceExhausted, "too many watches at this node");
   }
+  const auto is_lost = [this](GroupId id) { return proposer_.observe(id, service_).is_lost(); };
+  if (std::ranges::any_of(groups, is_lost)) {
+    return state::lost_group_error();
+  }
   return Status::success();
 }
 
@@ -63,6 +67,9 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
     proposer_.add_listener(*this);
   }
   watch->id_ = ++last_id_;
+  for (const Watch::Schedule& schedule : watch->schedules_) {
+    ++watch_counts_[schedule.group];
+  }
   watches_.emplace(last_id_, std::move(watch));
   return last_id_;
 }
@@ -86,6 +93,12 @@ void WatchLoop::end(Watch& watch, const Status& status) {
 void WatchLoop::stop(uint64_t id) {
   if (const auto stopped = watches_.extract(id); !stopped.empty()) {
     stopped.mapped()->phase_ = Watch::Phase::kEnded;
+    for (const Watch::Schedule& schedule : stopped.mapped()->schedules_) {
+      if (--watch_counts_[schedule.group] == 0) {
+        watch_counts_.erase(schedule.group);
+        subscribers_.erase(schedule.group);
+      }
+    }
   }
 }
 
@@ -93,9 +106,13 @@ void WatchLoop::stop(uint64_t id) {
 
 // A group may have thousands of watches, and the node calls this for every entry. So it only marks
 // the group, and the next poll handles all new entries together.
-void WatchLoop::on_applied(GroupId group) {
-  if (subscribers_.contains(group) && changed_groups_.insert(group).second) {
-    wake();
+void WatchLoop::on_applied(GroupId group, const state::GroupChanges& changes) {
+  if ((changes.empty() || changes.affects(service_)) && watch_counts_.contains(group)) {
+    const auto [reported, is_new] = reported_groups_.try_emplace(group);
+    reported->second = reported->second || !changes.empty();
+    if (is_new) {
+      wake();
+    }
   }
 }
 
@@ -142,7 +159,7 @@ void WatchLoop::wake() {
 }
 
 Instant WatchLoop::next_poll() const {
-  if (!ready_.empty() || !changed_groups_.empty()) {
+  if (!ready_.empty() || !reported_groups_.empty()) {
     return now_;
   }
   if (timers_.empty()) {
@@ -156,15 +173,19 @@ Instant WatchLoop::next_poll() const {
 void WatchLoop::poll(Instant now) {
   now_ = now;
   bytes_left_ = kPollBytes;
-  replicas_.clear();
+  observed_groups_.clear();
   if (check_at_ == Instant::never()) {
     check_at_ = now + kWatchCheckInterval;
     heartbeat_at_ = now + heartbeat_interval_;
   } else if (now >= check_at_) {
     check_next_batch();
   }
-  for (const GroupId group : std::exchange(changed_groups_, {})) {
-    resume_subscribers(group);
+  for (const auto& [group, has_changed] : std::exchange(reported_groups_, {})) {
+    if (observe(group).is_lost()) {
+      end_watches_of(group);
+    } else if (watch_counts_.contains(group)) {
+      resume_subscribers(group, has_changed);
+    }
   }
   while (!timers_.empty() && timers_.begin()->first <= now) {
     const WatchGroupKey key = std::move(timers_.extract(timers_.begin()).mapped());
@@ -183,21 +204,34 @@ void WatchLoop::poll(Instant now) {
     }
   }
   if (watches_.empty()) {
-    subscribers_.clear();
     timers_.clear();
     check_at_ = heartbeat_at_ = Instant::never();
     round_ = {};
   }
 }
 
-void WatchLoop::resume_subscribers(GroupId group) {
-  const LocalReadView& view = replica_of(group);
+void WatchLoop::end_watches_of(GroupId group) {
+  std::vector<std::shared_ptr<Watch>> lost;  // a copy, because a client may stop its watch
+  for (const auto& [id, watch] : watches_) {
+    if (std::ranges::count(watch->schedules_, group, &Watch::Schedule::group) != 0) {
+      lost.push_back(watch);
+    }
+  }
+  for (const std::shared_ptr<Watch>& watch : lost) {
+    if (watch->phase_ == Watch::Phase::kRunning) {
+      end(*watch, state::lost_group_error());
+    }
+  }
+}
+
+void WatchLoop::resume_subscribers(GroupId group, bool has_changed) {
+  const LocalReadView& view = observe(group);
   std::erase_if(subscribers_[group], [&](const WatchGroupKey& key) {
     const std::shared_ptr<Watch> watch = key.watch.lock();
     if (watch == nullptr) {
       return true;
     }
-    watch->set_stale(key.group_index, true);
+    watch->schedules_[key.group_index].is_stale |= has_changed;
     if (watch->try_park(key.group_index, view)) {
       watch->schedules_[key.group_index].is_subscribed = false;
       return true;
@@ -206,7 +240,7 @@ void WatchLoop::resume_subscribers(GroupId group) {
     return false;
   });
   if (scanner_) {
-    scanner_(group, view);
+    scanner_(group, view, has_changed);
   }
 }
 
@@ -223,8 +257,8 @@ void WatchLoop::begin_round() {
   }
 }
 
-// The periodic check. It also makes up for two situations that cause no wake-up of their own: a
-// replica begins to install a snapshot, or a client stops reading in the middle of a large event.
+// The periodic check. It also finds a client that has stopped reading in the middle of a large
+// event, which causes no wake-up of its own.
 void WatchLoop::check_next_batch() {
   check_at_ = now_ + kWatchCheckInterval;
   if (const auto next = watches_.lower_bound(round_.next_id);
@@ -242,16 +276,23 @@ void WatchLoop::check_next_batch() {
       stop(watch->id_);
     } else if (may_send(*watch)) {
       watch->on_check();
-      if (round_.sends_heartbeats) {
-        watch->client_->on_heartbeat();
-      }
+      send_heartbeat(*watch);
     }
     if (watch->client_->has_backlog()) {
       resume(*watch, 0);
     }
   }
-  for (const auto& [group, keys] : subscribers_) {
-    changed_groups_.insert(group);
+}
+
+// A heartbeat that an election has prevented follows in the next round.
+void WatchLoop::send_heartbeat(Watch& watch) {
+  const auto is_confirmed = [this](const Watch::Schedule& schedule) {
+    return observe(schedule.group).contact == state::LeaderContact::kConfirmed;
+  };
+  watch.is_heartbeat_due_ = watch.is_heartbeat_due_ || round_.sends_heartbeats;
+  if (watch.is_heartbeat_due_ && std::ranges::all_of(watch.schedules_, is_confirmed)) {
+    watch.is_heartbeat_due_ = false;
+    watch.client_->on_heartbeat();
   }
 }
 
@@ -277,7 +318,7 @@ void WatchLoop::poll_group(Watch& watch, size_t group_index) {
   if (watch.phase_ == Watch::Phase::kEnded) {
     return stop(watch.id_);
   }
-  const LocalReadView& view = replica_of(watch.schedules_[group_index].group);
+  const LocalReadView& view = observe(watch.schedules_[group_index].group);
   if (!watch.has_changes(group_index, view) || !may_send(watch)) {
     return;
   }
@@ -307,10 +348,10 @@ bool WatchLoop::may_send(Watch& watch) {
 
 void WatchLoop::charge(size_t bytes) { bytes_left_ -= std::min(bytes_left_, bytes); }
 
-const LocalReadView& WatchLoop::replica_of(GroupId group) {
-  const auto [found, is_new] = replicas_.try_emplace(group);
+const state::ObservedGroup& WatchLoop::observe(GroupId group) {
+  const auto [found, is_new] = observed_groups_.try_emplace(group);
   if (is_new) {
-    found->second = proposer_.read_local(group, service_, {Consistency::kEventual, {}});
+    found->second = proposer_.observe(group, service_);
   }
   return found->second;
 }

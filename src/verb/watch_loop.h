@@ -6,22 +6,24 @@
 // A watch has a position, called a "place", in each of its groups. A place gets a "turn", in which
 // the watch may send that group's changes, when
 //
-//   - its group has applied an entry, or the replica was replaced or removed (AppliedListener),
+//   - the node reports a change of the service in its group (state::Proposer::observe()),
 //   - a client with a full output buffer has read something, or
 //   - a time that the watch has requested is reached, for example to query a leader.
 //
 // A turn without changes is harmless, so a place does not record why it waits. A service that can
 // tell which places an entry concerns may "park" the others. New entries then cost them nothing.
 //
-// Once a second, the loop gives a turn to every place that is not parked. It also checks some
-// hundred watches: it verifies their rights, sends heartbeats and removes disconnected clients. A
-// "round" is one such pass over all watches.
+// The node also reports once a second without a change, which gives a turn to every place that is
+// not parked. In the same interval, the loop checks some hundred watches: it verifies their rights,
+// sends heartbeats and removes disconnected clients. A "round" is one such pass over all watches.
 //
 // Invariants:
 //   1. The current rights of the client are checked before a change is sent.
 //   2. No changes are read for a client whose output buffer is full.
 //   3. One poll() sends a bounded amount. The next one continues with the places not yet served.
 //   4. A watch ends by stop(), end() or is_disconnected(). Its client gets no events afterwards.
+//   5. A heartbeat is sent only while the node hears from the leaders of all groups of the watch.
+//      The watch ends if one of them is lost.
 //
 // Everything runs on the loop of the Proposer, which must outlive this object.
 #pragma once
@@ -31,7 +33,6 @@
 #include <deque>
 #include <map>
 #include <memory>
-#include <set>
 #include <utility>
 #include <vector>
 
@@ -93,8 +94,7 @@ class Watch : public std::enable_shared_from_this<Watch> {
   virtual void on_check() {}
 
  protected:
-  // For a group without a local replica: returns true if the group may have changed since the last
-  // set_stale(place, false), so that the leader must be asked again.
+  // Returns true if the group may have changed since the last set_stale(group_index, false).
   [[nodiscard]] bool is_stale(size_t group_index) const { return schedules_[group_index].is_stale; }
   void set_stale(size_t group_index, bool is_stale) { schedules_[group_index].is_stale = is_stale; }
 
@@ -116,12 +116,13 @@ class Watch : public std::enable_shared_from_this<Watch> {
   Phase phase_ = Phase::kStarting;
   // notify_when_writable() was called, and its callback has not run yet.
   bool awaits_writable_ = false;
+  bool is_heartbeat_due_ = false;
 };
 
 class WatchLoop final : public Polled, private AppliedListener {
  public:
-  // Called when a watched group may have changed. It must resume the parked watches that need it.
-  using ChangeScanner = UniqueFunction<void(GroupId, const LocalReadView&)>;
+  // Called when the node has reported on a group. It must resume the parked watches that need it.
+  using ChangeScanner = UniqueFunction<void(GroupId, const LocalReadView&, bool has_changed)>;
 
   // Clients may rely on `heartbeat_interval`, which must be a multiple of a second. If it is zero,
   // they get a heartbeat in each round, and so less often if there are thousands of watches.
@@ -152,8 +153,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] Instant next_poll() const override;
   void set_wake_callback(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
-  // Returns an error if the limit on watches is reached.
-  [[nodiscard]] Status check_capacity() const;
+  // Returns an error if the limit on watches is reached, or if one of the groups is lost.
+  [[nodiscard]] Status check_admission(const std::vector<GroupId>& groups);
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
@@ -164,15 +165,17 @@ class WatchLoop final : public Polled, private AppliedListener {
     size_t group_index = 0;
   };
 
-  void on_applied(GroupId group) override;
-  void resume_subscribers(GroupId group);
+  void on_applied(GroupId group, const state::GroupChanges& changes) override;
+  void resume_subscribers(GroupId group, bool has_changed);
+  void end_watches_of(GroupId group);
+  void send_heartbeat(Watch& watch);
   void begin_round();
   void check_next_batch();
   void resume_all(Watch& watch);
   void resume_at(Watch& watch, size_t group_index, Instant when);
   void poll_group(Watch& watch, size_t group_index);
   void await_writable(Watch& watch, size_t group_index);
-  [[nodiscard]] const LocalReadView& replica_of(GroupId group);
+  [[nodiscard]] const state::ObservedGroup& observe(GroupId group);
   void wake();
 
   Proposer& proposer_;
@@ -182,10 +185,12 @@ class WatchLoop final : public Polled, private AppliedListener {
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
   std::map<GroupId, std::vector<WatchGroupKey>> subscribers_;
-  std::set<GroupId> changed_groups_;  // the groups that have applied entries since the last poll
+  std::map<GroupId, size_t> watch_counts_;
+  // The groups on which the node has reported since the last poll; true if they have changed.
+  std::map<GroupId, bool> reported_groups_;
   std::deque<WatchGroupKey> ready_;
   std::multimap<Instant, WatchGroupKey> timers_;
-  std::map<GroupId, LocalReadView> replicas_;  // cached during one poll
+  std::map<GroupId, state::ObservedGroup> observed_groups_;  // cached during one poll
   // The most recently assigned watch id. It is zero until the first watch, at which this object
   // starts to listen for applied log entries.
   uint64_t last_id_ = 0;

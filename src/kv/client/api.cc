@@ -303,15 +303,28 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
 }
 
-bool Api::is_non_growing_overwrite(GroupId group, Validated<Put> command) {
-  const LocalReadView view =
-      proposer_.read_local(group, ServiceId::kKv, {Consistency::kEventual, {}});
-  const State* const state = machine_cast<State>(view.machine);
-  if (state == nullptr) {
-    return false;
+void Api::send_unless_growing(GroupId group, Validated<Put> put, const EncodedCommand& command,
+                              const WriteOptions& options, DoneOf<Put> done) {
+  const WriteOptions retained_options = {.session = options.session,
+                                         .key = options.key,
+                                         .timeout = options.timeout,
+                                         .is_internal = options.is_internal};
+  auto on_item = [this, group, value_bytes = put->value.size(), body = std::string(command.bytes),
+                  level = command.level, retained_options, done = std::move(done)](
+                     const Result<GetResult>& before, const AnswerOrigin& origin) mutable {
+    if (before.ok() && value_bytes <= before->item.value_bytes) {
+      send<PutResult>(group, {body, level}, retained_options, std::move(done));
+    } else {
+      done(proposer_.memory_shortage_error(ServiceId::kKv), origin);
+    }
+  };
+  const Get query = {put->keyspace, put->key, false};
+  const Result<Validated<Get>> get = Validated<Get>::of(query);
+  const ReadOptions read_options = {.mode = {Consistency::kEventual, {}},
+                                    .timeout = options.timeout};
+  if (!try_serve_locally(group, *get, read_options, on_item)) {
+    send_query(group, *get, read_options, std::move(on_item));
   }
-  const Item before = state->get_additional({command->keyspace, command->key, false}, view.now);
-  return before.found() && command->value.size() <= before.value_bytes;
 }
 
 // A request that the cache service sends carries the version of the cache settings by which it was

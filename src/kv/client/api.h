@@ -329,10 +329,10 @@ class Api {
   template <class V, class F>
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;
-    if (proposer_.is_short_of_memory(ServiceId::kKv) &&
-        ((may_grow(command) && !is_non_growing_overwrite(group, checked)) ||
-         (!proposer_.has_memory_reserve() &&
-          (uses_memory_reserve(command) || !options.fence.none())))) {
+    const bool is_short_of_memory = proposer_.is_short_of_memory(ServiceId::kKv);
+    if (is_short_of_memory && ((may_grow(command) && !std::is_same_v<V, Put>) ||
+                               (!proposer_.has_memory_reserve() &&
+                                (uses_memory_reserve(command) || !options.fence.none())))) {
       return done(Result<typename V::Answer>(proposer_.memory_shortage_error(ServiceId::kKv)),
                   AnswerOrigin{});
     }
@@ -368,6 +368,11 @@ class Api {
     } else {
       level = encode(Command(command), body);
     }
+    if constexpr (std::is_same_v<V, Put>) {
+      if (is_short_of_memory) {
+        return send_unless_growing(group, checked, {body, level}, options, std::forward<F>(done));
+      }
+    }
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
@@ -377,10 +382,6 @@ class Api {
   // compares that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the routing and
   // fence prefixes, but not yet the encoded RedisBatch.
   static void insert_fingerprint(RedisBatch batch, size_t at, std::string& body);
-  // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
-  // write is allowed even while the node is short of memory.
-  [[nodiscard]] bool is_non_growing_overwrite(GroupId group, Validated<Put> command);
-  [[nodiscard]] static bool is_non_growing_overwrite(GroupId, const auto&) { return false; }
   // True for commands that add only a little data. A node that is short of memory has a reserve for
   // such commands, and rejects them only when the reserve is used up. A command with a fencing
   // token needs the reserve too (see propose()), because the group stores the token.
@@ -402,6 +403,10 @@ class Api {
     std::string_view bytes;
     uint8_t level;  // the format version that every replica must support to decode it
   };
+  // Sends a Put only if it replaces a value by one that is no larger, judging by any replica. Such
+  // a write is allowed even while the node is short of memory.
+  void send_unless_growing(GroupId group, Validated<Put> put, const EncodedCommand& command,
+                           const WriteOptions& options, DoneOf<Put> done);
   template <class T, class F>
   void send(GroupId group, const EncodedCommand& command, const WriteOptions& options, F&& done) {
     // The active level enables the limits that older releases lack (ApplyContext::level).

@@ -22,8 +22,8 @@ constexpr size_t kChangeOverheadBytes = 100;  // overhead of a change, besides i
 // A watch that covers more than this many groups gets proportionally smaller pages. The reason is
 // that each change is sent with a cursor, whose length grows with the number of groups.
 constexpr uint64_t kFullPageGroupsMax = 64;
-// The minimum interval between two queries to a group's leader.
-constexpr Duration kLeaderQueryIntervalMin = Duration::millis(100);
+// The number of changed keys that one query of a scan reads from the leader.
+constexpr uint64_t kScanPageItems = 4'096;
 
 Status compacted_error(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
@@ -121,7 +121,7 @@ class Watches::PrefixWatch final : public Watch {
     std::optional<GroupScan::ParkedWatches::iterator> parked;
     bool is_query_in_flight = false;  // a query to the leader is in flight
     bool is_dropped = false;
-    Instant next_query_at = {};
+    bool is_busy = false;  // the last page from the leader had changes, or was not the last one
   };
 
   [[nodiscard]] Status set_start_revision(GroupRevision& position,
@@ -146,7 +146,9 @@ class Watches::PrefixWatch final : public Watch {
 Watches::Watches(Api& api, Duration heartbeat_interval)
     : api_(api),
       loop_(api.proposer(), ServiceId::kKv, heartbeat_interval,
-            [this](GroupId group, const LocalReadView& view) { scans_[group].scan(view); }) {}
+            [this](GroupId group, const LocalReadView& view, bool has_changed) {
+              scan(group, view, has_changed);
+            }) {}
 
 std::string Watches::Sink::cursor() const {
   std::string text;
@@ -166,19 +168,19 @@ std::string Watches::Sink::cursor() const {
 
 Result<Watches::WatchSpec> Watches::validate_request(const Caller* caller, KeyspaceId keyspace,
                                                      std::string_view prefix,
-                                                     std::optional<std::string_view> cursor) const {
+                                                     std::optional<std::string_view> cursor) {
   const Changes changes{.keyspace = keyspace, .prefix = prefix};
   RETURN_IF_ERROR(verb::check(changes));
   RETURN_IF_ERROR(kv::permit(caller, changes));
   if (api_.is_volatile(keyspace)) {
     return volatile_keyspace_error("watches");
   }
-  RETURN_IF_ERROR(loop_.check_capacity());
+  const std::string end = prefix_end(prefix);
+  const std::vector<GroupId> groups = api_.groups_of(keyspace, {prefix, end});
+  RETURN_IF_ERROR(loop_.check_admission(groups));
   WatchSpec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
   if (cursor.has_value()) {
-    const std::string end = prefix_end(prefix);
-    Result<Positions> after =
-        parse_cursor(*cursor, keyspace, api_.groups_of(keyspace, {prefix, end}));
+    Result<Positions> after = parse_cursor(*cursor, keyspace, groups);
     RETURN_IF_ERROR(after);
     spec.resume_positions = std::move(*after);
   }
@@ -282,10 +284,6 @@ Instant Watches::PrefixWatch::advance(size_t group_index, const LocalReadView& v
   // Fetch the changes from the leader when they are not available locally: either this node has no
   // replica, or the replica's history has been compacted past the watch's position.
   if (state == nullptr || state->history().begin() > after) {
-    if (now < poll_states_[group_index].next_query_at) {
-      return poll_states_[group_index].next_query_at;
-    }
-    poll_states_[group_index].next_query_at = now + kLeaderQueryIntervalMin;
     query_leader(group_index);
     return Instant::never();
   }
@@ -310,8 +308,7 @@ Changes Watches::PrefixWatch::next_page_query(size_t group_index) const {
 void Watches::PrefixWatch::query_leader(size_t group_index) {
   poll_states_[group_index].is_query_in_flight = true;
   set_stale(group_index, false);
-  api_.changes(sink_.positions_[group_index].group, next_page_query(group_index),
-               {.mode = kWithNotification},
+  api_.changes(sink_.positions_[group_index].group, next_page_query(group_index), {},
                [this, weak = weak_from_this(), group_index](const Result<ChangeList>& list,
                                                             const AnswerOrigin&) {
                  if (const std::shared_ptr<Watch> locked_watch = weak.lock()) {
@@ -320,18 +317,27 @@ void Watches::PrefixWatch::query_leader(size_t group_index) {
                });
 }
 
+// A page that cannot be delivered is fetched again: when the sink has room, or after a failure,
+// when the node next reports on the group.
 void Watches::PrefixWatch::handle_page(size_t group_index, const Result<ChangeList>& list) {
-  poll_states_[group_index].is_query_in_flight = false;
-  loop_.resume(*this, group_index);
-  if (!list.ok() && info_of(list.status().code()).retry == RetrySafety::kNo) {
-    loop_.end(*this, list.status());
-  } else if (list.ok() && loop_.may_send(*this) && sink_.is_writable()) {
-    set_stale(group_index, is_stale(group_index) || list->resume_after < list->revision);
-    deliver_changes(group_index, *list);
-  } else {
-    set_stale(group_index,
-              true);  // fetch the page again later: the sink is full, or the query failed
+  GroupPollState& poll_state = poll_states_[group_index];
+  poll_state.is_query_in_flight = false;
+  poll_state.is_busy = true;
+  if (!list.ok()) {
+    set_stale(group_index, true);
+    if (info_of(list.status().code()).retry == RetrySafety::kNo) {
+      loop_.end(*this, list.status());
+    }
+    return;
   }
+  loop_.resume(*this, group_index);
+  if (!loop_.may_send(*this) || !sink_.is_writable()) {
+    return set_stale(group_index, true);
+  }
+  const bool has_more = list->resume_after < list->revision;
+  poll_state.is_busy = has_more || !list->changes.empty();
+  set_stale(group_index, is_stale(group_index) || has_more);
+  deliver_changes(group_index, *list);
 }
 
 void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList& list) {
@@ -358,6 +364,7 @@ void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList&
 // group has finished. The watch only ends when all have, so that it delivers every deletion.
 void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
   poll_states_[group_index].is_dropped = true;
+  poll_states_[group_index].scan->wake_all();
   if (std::all_of(poll_states_.begin(), poll_states_.end(),
                   [](const GroupPollState& poll_state) { return poll_state.is_dropped; })) {
     loop_.end(*this, Status(Reason::kKeyspaceDropped));
@@ -367,13 +374,20 @@ void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
 // ---- parking ------------------------------------------------------------------------------------
 
 // The history has no change for the end of a keyspace's removal, so a watch of a dropped keyspace
-// must look at every entry.
+// must look at every entry. A busy watch without a local replica saves a round trip if it does too.
 bool Watches::PrefixWatch::try_park(size_t group_index, const LocalReadView& view) {
   const State* const state = machine_cast<State>(view.machine);
+  const Revision after = sink_.positions_[group_index].delivered_through;
   GroupPollState& poll_state = poll_states_[group_index];
-  if (!poll_state.parked.has_value() && !poll_state.is_query_in_flight && state != nullptr &&
-      state->is_live(spec_.keyspace) &&
-      sink_.positions_[group_index].delivered_through >= poll_state.scan->scanned_through) {
+  if (poll_state.parked.has_value() || poll_state.is_query_in_flight || poll_state.is_dropped ||
+      (state == nullptr ? poll_state.is_busy : !state->is_live(spec_.keyspace))) {
+    return poll_state.parked.has_value();
+  }
+  if (state == nullptr && poll_state.scan->parked.empty()) {
+    poll_state.scan->scanned_through = after;
+  }
+  if (after >= poll_state.scan->scanned_through) {
+    poll_state.scan->is_stale |= is_stale(group_index);
     poll_state.parked =
         poll_state.scan->parked.insert({{spec_.keyspace, spec_.prefix}, {this, group_index}});
   }
@@ -383,6 +397,8 @@ bool Watches::PrefixWatch::try_park(size_t group_index, const LocalReadView& vie
 void Watches::PrefixWatch::wake(size_t group_index) {
   skip_scanned_changes();
   poll_states_[group_index].unpark();
+  poll_states_[group_index].is_busy = true;
+  set_stale(group_index, true);
   loop_.resume(*this, group_index);
 }
 
@@ -404,25 +420,71 @@ void Watches::PrefixWatch::skip_scanned_changes() {
   }
 }
 
-void Watches::GroupScan::scan(const LocalReadView& view) {
-  const State* const state = machine_cast<State>(view.machine);
-  if (state == nullptr) {
-    return wake_all();
+void Watches::scan(GroupId group, const LocalReadView& view, bool has_changed) {
+  GroupScan& scan = scans_[group];
+  if (const State* const state = machine_cast<State>(view.machine)) {
+    return scan.scan_replica(*state);
   }
-  if (scanned_through < state->history().begin() || scanned_through > state->revision()) {
+  if (!has_changed) {
+    scan.wake_one_per_keyspace();
+  }
+  scan.is_stale = scan.is_stale || has_changed;
+  scan_leader(group);
+}
+
+void Watches::scan_leader(GroupId group) {
+  GroupScan& scan = scans_[group];
+  if (!scan.is_stale || scan.parked.empty() || std::exchange(scan.is_query_in_flight, true)) {
+    return;
+  }
+  scan.is_stale = false;
+  const auto on_answer = [this, group, &scan, after = scan.scanned_through](
+                             const Result<ChangeFeedPage>& page, const AnswerOrigin&) {
+    scan.is_query_in_flight = false;
+    if (!page.ok()) {
+      return scan.wake_all();  // each watch finds out whether the error concerns it
+    }
+    if (scan.scanned_through == after) {
+      for (const ChangeFeedPage::Entry& entry : page->entries) {
+        scan.wake_for(entry.keyspace, entry.change);
+      }
+      scan.scanned_through = page->resume_after;
+    }
+    scan.is_stale = scan.is_stale || scan.scanned_through < page->revision;
+    scan_leader(group);
+  };
+  api_.read_change_feed(group, {scan.scanned_through, kScanPageItems, kPageBytes, false}, {},
+                        lifetime_.guard(on_answer));
+}
+
+void Watches::GroupScan::scan_replica(const State& state) {
+  if (scanned_through < state.history().begin() || scanned_through > state.revision()) {
     wake_all();
   } else if (!parked.empty()) {
-    (void)state->history().visit(scanned_through, [this](const ChangeHistory::Entry& entry) {
-      if (entry.change.kind <= Change::Kind::kExpire) {
-        wake_matching(entry.keyspace, entry.change.key);
-      } else if (entry.change.kind != Change::Kind::kTouch) {
-        wake_all();  // the other kinds are rare, and may concern a whole keyspace
-      }
-      scanned_through = entry.change.revision;
+    (void)state.history().visit(scanned_through, [this](const ChangeHistory::Entry& entry) {
+      wake_for(entry.keyspace, entry.change);
       return !parked.empty();
     });
   }
-  scanned_through = state->revision();
+  scanned_through = state.revision();
+}
+
+void Watches::GroupScan::wake_for(KeyspaceId keyspace, const Change& change) {
+  if (change.kind <= Change::Kind::kExpire) {
+    wake_matching(keyspace, change.key);
+  } else if (change.kind != Change::Kind::kTouch) {
+    wake_all();  // the other kinds are rare, and may concern a whole keyspace
+  }
+  scanned_through = change.revision;
+}
+
+// Only the leader knows that a keyspace has been removed. One watch asks on behalf of the others.
+void Watches::GroupScan::wake_one_per_keyspace() {
+  for (auto at = parked.begin(); at != parked.end();) {
+    const KeyspaceId next_keyspace(at->first.first.value() + 1);
+    at->second.first->wake(at->second.second);
+    at = parked.lower_bound({next_keyspace, {}});
+  }
 }
 
 // If the nearest prefix before the key does not match, all matching prefixes are within the part

@@ -17,8 +17,9 @@
 //      with the same name.
 //   5. A watch that is parked in a group has no change there up to GroupScan::scanned_through.
 //
-// A watch that has caught up with a local replica is parked. One scan of each new change finds the
-// parked watches with a matching prefix, so the cost of a write does not depend on the others.
+// A watch that has caught up is parked. One scan of each new change finds the parked watches with a
+// matching prefix, so the cost of a write does not depend on the others. Without a local replica,
+// the scan reads the changed keys from the leader.
 //
 // A WatchLoop (verb/watch_loop.h) schedules the deliveries. The code that owns this object must
 // poll loop().
@@ -33,6 +34,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "kv/client/api.h"
 #include "verb/watch_loop.h"
 
@@ -55,7 +57,8 @@ class Watches {
   // Receives the events of one watch. on_end() may get these errors: precondition_failed (the
   // history no longer reaches back far enough), not_found (the keyspace was dropped), and
   // invalid_argument (the cursor belongs to another watch). It may also get a permission error, or
-  // a network or I/O error that occurred while the watch was starting.
+  // a network or I/O error that occurred while the watch was starting, or unavailable if this
+  // node has lost contact with a group.
   class Sink : public WatchClient {
    public:
     // The watch is established: every change after the cursor will be delivered.
@@ -87,7 +90,7 @@ class Watches {
   // cursor may also be a plain revision number.
   [[nodiscard]] Result<WatchSpec> validate_request(const Caller* caller, KeyspaceId keyspace,
                                                    std::string_view prefix,
-                                                   std::optional<std::string_view> cursor) const;
+                                                   std::optional<std::string_view> cursor);
   // Starts the watch and returns its id. The sink may be called before this returns.
   uint64_t start(WatchSpec spec, std::shared_ptr<Sink> sink);
   [[nodiscard]] WatchLoop& loop() { return loop_; }
@@ -99,17 +102,25 @@ class Watches {
     using ParkedWatches =
         std::multimap<std::pair<KeyspaceId, std::string_view>, std::pair<PrefixWatch*, size_t>>;
 
-    void scan(const LocalReadView& view);
+    void scan_replica(const State& state);
+    void wake_for(KeyspaceId keyspace, const Change& change);
     void wake_matching(KeyspaceId keyspace, std::string_view key);
+    void wake_one_per_keyspace();
     void wake_all();
 
     ParkedWatches parked;  // by keyspace and prefix
     Revision scanned_through;
+    bool is_stale = false;  // the group may have changes after `scanned_through`
+    bool is_query_in_flight = false;
   };
+
+  void scan(GroupId group, const LocalReadView& view, bool has_changed);
+  void scan_leader(GroupId group);
 
   Api& api_;
   std::map<GroupId, GroupScan> scans_;  // outlives the watches in loop_
   WatchLoop loop_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::kv

@@ -310,8 +310,38 @@ TEST_P(WatchesTest, a_watch_reads_from_the_leader_while_the_local_replica_is_unr
   poll();
   cluster.reads_here = false;
   put("{a}1", "1");
-  run(watches, now, Duration::seconds(1));
+  poll();
   EXPECT_EQ(notes->event_lines, Lines{"{a}1=1"});
+}
+
+TEST_P(WatchesTest, idle_watches_share_one_query_for_the_changes_of_other_keys) {
+  std::vector<std::shared_ptr<Notes>> idle;
+  for (int number = 10; number < 60; ++number) {
+    idle.push_back(watch("{a}" + std::to_string(number)));
+  }
+  poll();
+  const size_t queries = cluster.queries;
+  put("{a}other", "1");
+  poll();
+  EXPECT_LE(cluster.queries - queries, 1u);
+  put("{a}17", "1");
+  poll();
+  EXPECT_EQ(idle[7]->event_lines, Lines{"{a}17=1"});
+  EXPECT_LE(cluster.queries - queries, 4u);
+}
+
+TEST_P(WatchesTest, a_watch_gets_no_heartbeat_without_a_leader_and_ends_when_its_group_is_lost) {
+  const auto notes = watch("{a}");
+  poll();
+  cluster.contact = state::LeaderContact::kUnconfirmed;
+  const size_t heartbeats = notes->heartbeats;
+  run(watches, now, Duration::seconds(8));
+  EXPECT_EQ(notes->heartbeats, heartbeats);
+  cluster.contact = state::LeaderContact::kLost;
+  cluster.notify({});
+  watches.loop().poll(now);
+  EXPECT_EQ(notes->end.code(), Code::kUnavailable);
+  EXPECT_EQ(watches.validate_request(nullptr, {}, "", {}).status().code(), Code::kUnavailable);
 }
 
 TEST(watches, quiet_and_stalled_watches_cost_one_poll_a_second) {

@@ -6,7 +6,9 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/mutant.h"
 #include "node/storage/storage.h"
+#include "raft/config_change.h"
 
 namespace quorate::node {
 namespace {
@@ -138,6 +140,32 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
     return read.done(Status(), answer, state_.origin());
   }
   read_path_.add(std::move(read), mode);
+}
+
+// The meta group is exempt, because a node needs its copy of the catalog until it exits.
+bool Group::is_filled_member() const {
+  is_filling_ = is_filling_ && (raft().is_suspect() || applied() < raft().commit());
+  return id().none() || MUTANT(waiters_trust_any_replica) ||
+         (!is_filling_ && placement_ != Placement::kRemoved &&
+          raft::is_member(raft().config(), context_.options.id));
+}
+
+void Group::set_placement(Placement placement) {
+  if (std::exchange(placement_, placement) != placement) {
+    delegate_.on_group_changed(*this);
+  }
+}
+
+// The changes of a partly applied entry must not be reported under the index of an earlier one. So
+// they wait until a time slice ends between two entries, as every second one does.
+state::GroupChanges Group::take_changes() {
+  if (is_filling_) {
+    (void)is_filled_member();  // under load, the replica is current only at this moment
+  }
+  if (!state_.is_between_entries()) {
+    return {.services = state::GroupChanges::bit_of(state::ServiceId::kNode)};
+  }
+  return state_.machine().take_changes();
 }
 
 // A deposed leader may have another entry at this index, but cannot have committed it.

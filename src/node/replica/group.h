@@ -166,6 +166,9 @@ class Group final : public Tickable,
     UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
   };
 
+  // The state of this replica in the cluster map.
+  enum class Placement : uint8_t { kAssigned, kLeaving, kRemoved };
+
   Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
         InitialReplicaState state, Dependencies dependencies);
   ~Group() override;
@@ -204,6 +207,7 @@ class Group final : public Tickable,
   [[nodiscard]] bool is_snapshotting() const { return snapshot_taker_.is_busy(); }
   // Fails all waiting requests. Called before the replica is destroyed.
   void fail_pending_requests();
+  void set_placement(Placement placement);
 
   // On a leader, returns the state digest that followers compare with their own (see
   // DivergenceCheck), or nothing if no comparison is due.
@@ -227,6 +231,8 @@ class Group final : public Tickable,
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
   // favour of work that other nodes wait for. It returns true at most twice in a row.
   [[nodiscard]] bool try_defer_apply();
+  // Returns what the entries have changed that were applied since the last call.
+  [[nodiscard]] state::GroupChanges take_changes();
   // prefetch() prefetches the memory that process_pending() and apply_committed() will use. That
   // memory is reached through chains of pointers, and a pointer must be fetched before its target
   // can be. So the function is called with the steps 0 to 6, with other work in between.
@@ -260,6 +266,10 @@ class Group final : public Tickable,
   // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
   [[nodiscard]] bool timeout_affects_readiness(const TimedOutRequest& request) const;
   [[nodiscard]] bool is_leader() const { return log_.is_leader(); }
+  [[nodiscard]] Placement placement() const { return placement_; }
+  // False for a replica that has been removed from its group, or is still being filled. Not even
+  // an eventual read may use it.
+  [[nodiscard]] bool may_serve_reads() const { return is_leader() || is_filled_member(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
   [[nodiscard]] std::optional<PausedCommand> paused_command() const;
@@ -272,6 +282,7 @@ class Group final : public Tickable,
 
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
+  [[nodiscard]] bool is_filled_member() const;
   // Returns the encoded answer to state::kReplicationQuery.
   [[nodiscard]] std::string describe_replication(Index index) const;
   [[nodiscard]] bool wants_compaction() const;
@@ -324,6 +335,9 @@ class Group final : public Tickable,
   SnapshotTaker snapshot_taker_;
   SnapshotSender snapshot_sender_;
   SnapshotInstaller snapshot_installer_;
+  Placement placement_ = Placement::kAssigned;
+  // True until a replica that has begun empty or damaged has caught up with a leader.
+  mutable bool is_filling_ = raft().is_suspect();
   Instant role_changed_at_;  // when the role, the leader or the term last changed
 };
 

@@ -10,17 +10,19 @@ namespace {
 
 TEST(listeners, notifications_are_deferred_while_the_group_is_busy_or_no_observer_is_set) {
   struct : state::AppliedListener {
-    void on_applied(GroupId id) override { seen += std::to_string(id.value()); }
+    void on_applied(GroupId id, const state::GroupChanges&) override {
+      seen += std::to_string(id.value());
+    }
     std::string seen;
   } listener;
   ApplyListeners listeners;
   listeners.add(listener);
-  listeners.note_applied(GroupId(1));
-  listeners.note_applied(GroupId(2));
+  listeners.note_applied(GroupId(1), {});
+  listeners.note_applied(GroupId(2), {});
   listeners.note_role_changed(GroupId(3));
   listeners.notify([](GroupId id) { return id == GroupId(1); });
   EXPECT_EQ(listener.seen, "2");
-  listeners.set_role_observer([&listener](GroupId id) { listener.on_applied(id); });
+  listeners.set_role_observer([&listener](GroupId id) { listener.on_applied(id, {}); });
   for (int turn = 0; turn < 3; ++turn) {
     listeners.notify([](GroupId) { return false; });
   }

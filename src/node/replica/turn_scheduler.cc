@@ -58,12 +58,12 @@ void TurnScheduler::mark_dirty(Group& group) {
 }
 
 void TurnScheduler::note_restored(Group& group) {
-  deps_.listeners.note_applied(group.id());
+  deps_.listeners.note_applied(group.id(), state::GroupChanges::all());
   mark_dirty(group);
 }
 
 void TurnScheduler::note_volatile_changed(const Group& group) {
-  deps_.listeners.note_applied(state::volatile_group_of(group.id()));
+  deps_.listeners.note_applied(state::volatile_group_of(group.id()), state::GroupChanges::all());
 }
 
 // A loop may be iterating over processing_groups_, applying_groups_ or redirtied_. So the group is
@@ -159,7 +159,7 @@ void TurnScheduler::apply_committed() {
       deps_.ticker.schedule_tick(*group);
     }
     if (applying_groups_[i] != nullptr && group->applied() != applied) {
-      deps_.listeners.note_applied(group->id());
+      deps_.listeners.note_applied(group->id(), group->take_changes());
     }
   }
   if (follower_budget == 0 && !applying_groups_.empty()) {

@@ -59,10 +59,8 @@ class ApplyListeners {
   void add_group_count_listener(const void* owner, UniqueFunction<void()> callback);
   void remove_group_count_listener(const void* owner);
 
-  void note_applied(GroupId id) {
-    if (!listeners_.empty()) {
-      applied_groups_.push_back(id);
-    }
+  void note_applied(GroupId id, state::GroupChanges changes) {
+    applied_groups_.emplace_back(id, std::move(changes));
   }
   void note_role_changed(GroupId id) { role_changed_groups_.push_back(id); }
 
@@ -73,14 +71,14 @@ class ApplyListeners {
   void notify(const HasPausedCommand& has_paused_command) {
     notify_batch_.clear();
     notify_batch_.swap(applied_groups_);
-    for (const GroupId id : notify_batch_) {
+    for (auto& [id, changes] : notify_batch_) {
       if (has_paused_command(id)) {
-        applied_groups_.push_back(id);
+        note_applied(id, std::move(changes));
         continue;
       }
       // Iterate by index, because a listener may add or remove listeners.
       for (size_t at = 0; at < listeners_.size(); ++at) {
-        listeners_[at]->on_applied(id);
+        listeners_[at]->on_applied(id, changes);
       }
     }
     if (!role_changed_groups_.empty() && role_observer_) {
@@ -97,8 +95,9 @@ class ApplyListeners {
 
  private:
   std::vector<state::AppliedListener*> listeners_;
-  std::vector<GroupId> applied_groups_;
-  std::vector<GroupId> notify_batch_;  // swapped with applied_groups_, to avoid allocations
+  std::vector<std::pair<GroupId, state::GroupChanges>> applied_groups_;
+  // Swapped with applied_groups_, to avoid allocations.
+  std::vector<std::pair<GroupId, state::GroupChanges>> notify_batch_;
   UniqueFunction<void(GroupId)> role_observer_;
   std::vector<GroupId> role_changed_groups_;
   std::vector<std::pair<const void*, UniqueFunction<void()>>> group_count_listeners_;

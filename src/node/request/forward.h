@@ -63,7 +63,7 @@ enum class ForwardKind : uint8_t {
   kCacheFetch = 5,     // a linearizable query with a cacheable response (cache_gate.h)
   kUnloggedRead = 6,   // a cacheable read of an unreplicated cache entry (home_call_queue.h)
   kUnloggedWrite = 7,  // a write of an unreplicated cache entry, which bypasses the log
-  kNotification = 8,   // tells a node that the group applied an entry; never retried
+  kNotification = 8,   // the changes of a group (group_monitor.h); never retried
 };
 
 // A request that is being forwarded. It owns its bytes, because it may have to be sent again.

@@ -88,11 +88,19 @@ bool LargeRequestPacer::try_defer(const state::Query& query, state::Done& done) 
   return true;
 }
 
-bool LargeRequestPacer::try_defer(ForwardedRequest& command) {
-  if (!needs_log_pacing(command_of(command, context_.now))) {
+bool LargeRequestPacer::try_defer(ForwardedRequest& request) {
+  if (request.kind == ForwardKind::kQuery) {
+    const uint64_t cost_bytes =
+        cost_of(state::Query{request.group, request.service, {}, request.body}, request.done);
+    if (is_heavy(cost_bytes)) {
+      enqueue(kReads, std::make_unique<ForwardedRequest>(std::move(request)), cost_bytes);
+    }
+    return is_heavy(cost_bytes);
+  }
+  if (!needs_log_pacing(command_of(request, context_.now))) {
     return false;
   }
-  submit_to_log(std::make_unique<ForwardedRequest>(std::move(command)));
+  submit_to_log(std::make_unique<ForwardedRequest>(std::move(request)));
   return true;
 }
 

@@ -6,7 +6,7 @@
 //
 //   command of a client --> kClientWrites --+--> this node leads --> kLeaderLog --> its group
 //                                       \--> the link to the leader --> kLeaderLog there
-//   query of a client ----> kReads
+//   query of a client ----> kReads, here or, if this node has no replica, where it is served
 //
 // The queue kClientWrites keeps a node's clients from exhausting that node's network links and
 // memory. The queue kLeaderLog protects a leader, which may get a large command from every node at
@@ -156,8 +156,8 @@ class LargeRequestPacer {
   // possibly before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
-  // The overload of try_defer() for a command that another node has forwarded.
-  [[nodiscard]] bool try_defer(ForwardedRequest& command);
+  // The overload of try_defer() for a request that another node has forwarded.
+  [[nodiscard]] bool try_defer(ForwardedRequest& request);
 
  private:
   enum QueueKind : uint8_t { kClientWrites, kLeaderLog, kReads, kQueueCount };

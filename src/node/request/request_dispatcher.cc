@@ -11,6 +11,7 @@
 #include "node/replica/replicas.h"
 #include "node/replica/turn_scheduler.h"
 #include "node/runtime/peers.h"
+#include "raft/config_change.h"
 
 namespace quorate::node {
 
@@ -30,8 +31,7 @@ RequestDispatcher::RequestDispatcher(const Environment& environment, Context& co
                {context.options.id,
                 state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
-      apply_notifier_(deps.listeners,
-                      [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
+      monitor_(context, {*this, deps.replicas, deps.scheduler, deps.listeners}) {
   rpc_.set_handler(
       [this](NodeId from, std::string_view request, rpc::RpcEndpoint::ResponseHandle answer) {
         on_call(from, request, std::move(answer));
@@ -56,9 +56,6 @@ void RequestDispatcher::propose(const state::Command& command, state::Done&& don
 }
 
 void RequestDispatcher::query(const state::Query& query, state::Done done) {
-  if (query.mode.wants_notification) {
-    apply_notifier_.expect_notification(query.group);
-  }
   recheck_rights_on_completion(query, done);
   if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
     forwarder_.start(
@@ -75,7 +72,7 @@ bool RequestDispatcher::refuses_read(GroupId id, state::ReadMode mode) const {
   }
   const Group* const group = replicas_.find(id);
   if (mode.consistency != state::Consistency::kEventual || group == nullptr ||
-      !group->state().is_usable()) {
+      !group->state().is_usable() || !group->may_serve_reads()) {
     return true;
   }
   const auto leaderless_entry = replicas_.leaderless().find(id);
@@ -106,7 +103,8 @@ void RequestDispatcher::resume_request(std::unique_ptr<ForwardedRequest> request
     return refuse_client(request->group, request->done);
   }
   if (request->kind != ForwardKind::kCommand) {
-    return forwarder_.start(std::move(request));
+    return request->origin_node.none() ? forwarder_.start(std::move(request))
+                                       : serve_or_redirect(*request);
   }
   const state::Command command = command_of(*request, context_.now);
   if (Group* const group = local_proposer_for(command); group != nullptr) {
@@ -264,7 +262,7 @@ state::LocalReadView RequestDispatcher::read_local(GroupId id, state::ServiceId 
     return replica->local_read_view(service);
   }
   mode = effective_read_mode(id, service, mode);
-  state::LocalReadView read = !failure_.ok() || refuses_read(id, mode)
+  state::LocalReadView read = !failure_.ok() || !group->may_serve_reads() || refuses_read(id, mode)
                                   ? state::LocalReadView{}
                                   : group->read_path().local_read_view(service, mode);
   if (read.machine == nullptr) {
@@ -336,8 +334,9 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
   }
   // A linearizable read on a follower would need a round trip to the leader anyway, so forward it.
   const bool is_heartbeat = request.kind == ForwardKind::kHeartbeat;
-  if ((is_heartbeat || request.mode.consistency == state::Consistency::kLinearizable) &&
-      !group->is_leader()) {
+  const bool needs_leader =
+      is_heartbeat || request.mode.consistency == state::Consistency::kLinearizable;
+  if (needs_leader ? !group->is_leader() : !group->may_serve_reads()) {
     return false;
   }
   WaitingRead read = take_as_waiting_read(request);
@@ -366,7 +365,7 @@ bool RequestDispatcher::try_serve_volatile(ForwardedRequest& request) {
 
 WaitingRead RequestDispatcher::take_as_waiting_read(ForwardedRequest& request) {
   if (request.mode.wants_notification && !request.origin_node.none()) {
-    apply_notifier_.add_subscriber(request.group, request.origin_node);
+    monitor_.add_subscriber(request.group, request.origin_node);
   }
   WaitingRead read;
   read.service = request.service;
@@ -405,8 +404,9 @@ void RequestDispatcher::mark_overtaken(GroupId id) {
 
 NodeId RequestDispatcher::leader_of(GroupId id) {
   const Group* const group = find_raft_group(id);
-  if (group == nullptr) {
-    return NodeId();
+  if (group == nullptr ||
+      (group->placement() != Group::Placement::kAssigned && !group->is_leader())) {
+    return NodeId();  // a replica may be removed unawares, and then hears of no elections
   }
   return group->raft().leader();
 }
@@ -465,13 +465,13 @@ void RequestDispatcher::call(NodeId target, std::string request, Duration timeou
   scheduler_.schedule();
 }
 
-void RequestDispatcher::send_notification(NodeId peer, GroupId id) {
+void RequestDispatcher::send_notification(NodeId peer, GroupId id, std::string notification) {
   constexpr Duration kTimeout = Duration::seconds(1);
-  ForwardedRequest notification;
-  notification.kind = ForwardKind::kNotification;
-  notification.group = id;
-  call(peer, encode_request(notification, kTimeout), kTimeout,
-       [](const Status&, std::string_view) {});
+  ForwardedRequest request;
+  request.kind = ForwardKind::kNotification;
+  request.group = id;
+  request.body = std::move(notification);
+  call(peer, encode_request(request, kTimeout), kTimeout, [](const Status&, std::string_view) {});
 }
 
 void RequestDispatcher::on_link(NodeId peer, bool up) {
@@ -479,7 +479,7 @@ void RequestDispatcher::on_link(NodeId peer, bool up) {
     return rpc_.on_link_up(peer);
   }
   rpc_.on_link_down(peer);
-  apply_notifier_.on_link_down();
+  monitor_.on_link_down(peer);
   scheduler_.schedule();
 }
 
@@ -511,7 +511,7 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
     return;
   }
   if (decoded->kind == ForwardKind::kNotification) {
-    apply_notifier_.on_notification(decoded->group);
+    monitor_.on_notification(from, decoded->group, decoded->body);
     scheduler_.schedule();
     answer(encode_answer({}));
     return;
@@ -527,22 +527,21 @@ void RequestDispatcher::on_call(NodeId from, std::string_view bytes,
     const NodeId leader = status.code() == Code::kNotLeader ? leader_of(id) : NodeId();
     answer(encode_answer({status, leader, origin, response_bytes}));
   };
-  if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
-    return;
+  // A peer with a replica has throttled its large reads itself.
+  const Group* const group = replicas_.find(request.group);
+  const bool is_paced = request.kind == ForwardKind::kCommand ||
+                        (request.kind == ForwardKind::kQuery && group != nullptr &&
+                         !raft::is_member(group->raft().config(), from));
+  if (!is_paced || !pacer_.try_defer(request)) {
+    serve_or_redirect(request);
   }
+}
+
+void RequestDispatcher::serve_or_redirect(ForwardedRequest& request) {
   if (!try_serve_locally(request)) {
     request.done(Status(Code::kNotLeader, "this node does not lead the group"), {},
                  {request.group, {}, {}, context_.options.id});
   }
 }
-
-void RemoteApplyNotifier::add_subscriber(GroupId group, NodeId peer) {
-  if (!std::exchange(is_listening_, true)) {
-    listeners_.add(*this);
-  }
-  subscribers_[group].insert(peer);
-}
-
-void RemoteApplyNotifier::expect_notification(GroupId group) { subscribed_groups_.insert(group); }
 
 }  // namespace quorate::node

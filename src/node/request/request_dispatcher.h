@@ -7,9 +7,7 @@
 //   another node -----------/                        \--> any other request: Forwarder
 #pragma once
 
-#include <map>
 #include <memory>
-#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -20,6 +18,7 @@
 #include "node/replica/bootstrapper.h"
 #include "node/replica/turn_scheduler.h"
 #include "node/request/forward.h"
+#include "node/request/group_monitor.h"
 #include "node/request/pacer.h"
 #include "node/runtime/context.h"
 #include "node/serving/cache_gate.h"
@@ -31,62 +30,6 @@
 
 namespace quorate::node {
 
-// Lets a node without a replica of a group learn that the group has applied an
-// entry, for example to wake a client that waits for a change.
-//
-// A query may ask for a notification (ReadMode::wants_notification). The node that serves it
-// records the sender, and sends one notification after the group's next entry. The sender then
-// notifies its listeners, as if a local replica had applied that entry.
-//
-//   sender                                          node with a replica
-//   expect(group)           ------- query ------->  promise(group, sender)
-//   on_notification(group)  <--- notification ----  on_applied(group)
-//
-// The serving node calls add_subscriber() before it runs the query, so that it cannot miss an entry
-// applied in between. Promises are kept only in memory, and a crash loses them. So when the
-// connection to a peer breaks, the querying node acts as if it had received a notification for
-// every group.
-class RemoteApplyNotifier final : private state::AppliedListener {
- public:
-  using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
-
-  // This object registers with `listeners` and never unregisters, so `listeners` must not deliver
-  // events after this object is destroyed.
-  RemoteApplyNotifier(ApplyListeners& listeners, Send send)
-      : listeners_(listeners), send_(std::move(send)) {}
-
-  void add_subscriber(GroupId group, NodeId peer);
-
-  void expect_notification(GroupId group);
-  void on_notification(GroupId group) {
-    if (subscribed_groups_.contains(group)) {
-      listeners_.note_applied(group);
-    }
-  }
-  void on_link_down() {
-    for (const GroupId group : subscribed_groups_) {
-      listeners_.note_applied(group);
-    }
-  }
-
- private:
-  void on_applied(GroupId group) override {
-    if (const auto subscribers = subscribers_.extract(group); !subscribers.empty()) {
-      for (const NodeId peer : subscribers.mapped()) {
-        send_(peer, group);
-      }
-    }
-  }
-
-  ApplyListeners& listeners_;
-  Send send_;
-  std::map<GroupId, std::set<NodeId>> subscribers_;
-  // The groups about whose next entry this node has asked a peer to notify it. A group is never
-  // removed, because several queries and notifications for it may be in flight.
-  std::set<GroupId> subscribed_groups_;
-  bool is_listening_ = false;
-};
-
 class Group;
 class PeerOutboxes;
 class Peers;
@@ -96,6 +39,7 @@ class VolatileReplica;
 
 class RequestDispatcher final : public RequestRerouter,
                                 private ForwarderDelegate,
+                                private GroupMonitor::Delegate,
                                 private LargeRequestPacer::Delegate {
  public:
   struct Dependencies {
@@ -104,7 +48,7 @@ class RequestDispatcher final : public RequestRerouter,
     TurnScheduler& scheduler;
     const Bootstrapper& bootstrapper;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
-    // These two references are only passed on, to rpc::RpcEndpoint and RemoteApplyNotifier.
+    // These two references are only passed on, to rpc::RpcEndpoint and GroupMonitor.
     PeerOutboxes& outboxes;
     ApplyListeners& listeners;
   };
@@ -114,12 +58,15 @@ class RequestDispatcher final : public RequestRerouter,
 
   // ---- from the clients of this node; see state::Proposer ---------------------------------------
   void propose(const state::Command& command, state::Done&& done);
-  void query(const state::Query& query, state::Done done);
+  void query(const state::Query& query, state::Done done) override;
   // Routes a request that is not written to the log, such as a query or a client's heartbeat.
   // Unlike query(), this function does not throttle large requests.
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalReadView read_local(GroupId id, state::ServiceId service,
-                                                state::ReadMode mode);
+                                                state::ReadMode mode) override;
+  [[nodiscard]] state::ObservedGroup observe(GroupId id, state::ServiceId service) {
+    return monitor_.observe(id, service);
+  }
   static constexpr char kRightsUnconfirmed[] =
       "this node cannot confirm that its list of users and tokens is current; try another node";
   // With access control, a node that has not heard from the meta group for a while may have
@@ -162,7 +109,8 @@ class RequestDispatcher final : public RequestRerouter,
   }
   [[nodiscard]] rpc::RpcEndpoint& rpc_endpoint() { return rpc_; }
   void on_link(NodeId peer, bool up);
-  void on_leader_changed() {
+  void on_leader_changed(GroupId id) {
+    monitor_.on_replica_changed(id);
     forwarder_.on_leader_changed();
     retrier_.on_leader_changed();
   }
@@ -219,7 +167,9 @@ class RequestDispatcher final : public RequestRerouter,
   void recheck_rights_on_completion(const state::Query& query, state::Done& done) const;
   void refuse_client(GroupId id, state::Done& done) const;
   void watch_for_timeout(ForwardedRequest& command);
-  void send_notification(NodeId peer, GroupId id);
+  void send_notification(NodeId peer, GroupId id, std::string notification) override;
+  // Serves a request of a peer, or tells the peer to try the leader.
+  void serve_or_redirect(ForwardedRequest& request);
   // Returns the consistency for a local read: normally `requested_mode`, but eventual if the group
   // has had no leader for a while and Options::minority_read_service allows stale reads.
   [[nodiscard]] state::ReadMode effective_read_mode(GroupId id, state::ServiceId service,
@@ -238,7 +188,7 @@ class RequestDispatcher final : public RequestRerouter,
   Forwarder forwarder_;
   Retrier retrier_;
   LargeRequestPacer pacer_;
-  RemoteApplyNotifier apply_notifier_;
+  GroupMonitor monitor_;
   Instant serves_clients_until_ = Instant::never();
   UniqueFunction<std::vector<NodeId>(GroupId)> replica_lookup_;
   UniqueFunction<std::string(std::string_view)> query_handler_;

@@ -57,7 +57,8 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   // The Raft group keeps a popped element until the pop is acknowledged. A connection's pop ids
   // form a series, in which each pop acknowledges the previous one. But a pipelining client may not
   // have received the previous reply yet. In that case, start a new series.
-  if (!deps_.connection.has_delivered(deps_.pop_state.last_reply_end) &&
+  if (deps_.pop_state.last_reply_end != nullptr &&
+      !deps_.connection.has_delivered(*deps_.pop_state.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++deps_.pop_state.ack_chain_id;
   }
@@ -253,6 +254,13 @@ void BlockedPop::abandon() {
   end_if_waiting();
 }
 
+void BlockedPop::fail(const Status& error) {
+  if (state_ == State::kWaiting) {
+    stop_request_ = StopRequest::kUnblocked;
+    end(error, {});
+  }
+}
+
 void BlockedPop::end_if_waiting() {
   if (state_ == State::kWaiting) {
     end(Status(), error_reply_.empty() ? timeout_reply_ : error_reply_);
@@ -383,21 +391,35 @@ void WaitQueues::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Cha
 // Noting a change at the highest revision makes its command retry if it finds nothing.
 void WaitQueues::on_gap(GroupId group) {
   Pops woken;
-  for (const auto& [key, queue] : queues_) {
-    for (BlockedPop* const pop : queue) {
-      if (pop->group() != group) {
-        continue;
-      }
-      if (pop->state() == BlockedPop::State::kWaiting) {
-        woken.push_back(pop->shared_from_this());
-      } else {
-        pop->record_change(Revision(UINT64_MAX));
-      }
+  for (const std::shared_ptr<BlockedPop>& pop : pops_in(group)) {
+    if (pop->state() == BlockedPop::State::kWaiting) {
+      woken.push_back(pop);
+    } else {
+      pop->record_change(Revision(UINT64_MAX));
     }
   }
   for (const std::shared_ptr<BlockedPop>& pop : woken) {
     pop->retry(false);
   }
+}
+
+void WaitQueues::on_lost(GroupId group) {
+  for (const std::shared_ptr<BlockedPop>& pop : pops_in(group)) {
+    pop->fail(state::lost_group_error());
+  }
+}
+
+// A command with several keys appears several times.
+WaitQueues::Pops WaitQueues::pops_in(GroupId group) const {
+  Pops pops;
+  for (const auto& [key, queue] : queues_) {
+    for (BlockedPop* const pop : queue) {
+      if (pop->group() == group) {
+        pops.push_back(pop->shared_from_this());
+      }
+    }
+  }
+  return pops;
 }
 
 // ---- UnackedPops --------------------------------------------------------------------------------
@@ -414,7 +436,7 @@ std::string ConnectionPopState::next_id() {
 bool UnackedPops::Pop::is_delivered() const {
   const std::shared_ptr<Connection> live_connection = connection.lock();
   return live_connection != nullptr &&
-         (live_connection->has_delivered(reply_end) || MUTANT(sent_pops_count_as_delivered));
+         (live_connection->has_delivered(*reply_end) || MUTANT(sent_pops_count_as_delivered));
 }
 
 bool UnackedPops::Pop::must_requeue(Instant now) const {
@@ -427,7 +449,7 @@ bool UnackedPops::Pop::must_requeue(Instant now) const {
 void UnackedPops::add(Connection& connection, ConnectionPopState& pop_state, GroupId group,
                       std::string pop_id) {
   ASSERT(has_timer_ || pops_.empty(), "invariant 3: each pop must be acknowledged or put back");
-  pop_state.last_reply_end = connection.total_output_bytes();
+  pop_state.last_reply_end = connection.end_of_last_reply();
   pops_[{pop_state.client_id, pop_state.ack_chain_id, group}] = {
       std::move(pop_id), connection.weak_from_this(), pop_state.last_reply_end,
       backend_.clock.now() + kAckDelay};

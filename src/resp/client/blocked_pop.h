@@ -62,7 +62,7 @@ struct ConnectionPopState {
   uint64_t attempts = 0;
   // The offset in the connection's output at which the last pop's reply ends. The reply counts as
   // delivered once the client's machine has received that many bytes.
-  uint64_t last_reply_end = 0;
+  std::shared_ptr<const uint64_t> last_reply_end;
   // True if the last pop found an element without waiting. The next pop will probably succeed too,
   // so it skips the read-only query that checks for data, and goes straight to the Raft log.
   bool last_pop_did_not_block = false;
@@ -74,7 +74,7 @@ class UnackedPops {
 
   // Starts to track a pop whose reply has just been written. Later the pop is acknowledged if the
   // reply has reached the client, and otherwise its elements are put back. REQUIRES: that reply is
-  // the last one in the connection's output.
+  // the connection's last one.
   void add(Connection& connection, ConnectionPopState& pop_state, GroupId group,
            std::string pop_id);
   // Tells the group to put the elements of this pop back, because the client has disconnected.
@@ -89,7 +89,7 @@ class UnackedPops {
   struct Pop {
     std::string id;
     std::weak_ptr<Connection> connection;
-    uint64_t reply_end = 0;  // the offset in the connection's output at which the reply ends
+    std::shared_ptr<const uint64_t> reply_end;  // see Connection::end_of_last_reply()
     Instant ack_due_at;
 
     [[nodiscard]] bool is_delivered() const;
@@ -147,6 +147,8 @@ class WaitQueues final : private ChangeFeed::Listener {
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
+  void on_lost(GroupId group) override;
+  [[nodiscard]] Pops pops_in(GroupId group) const;
 
   ChangeFeed& feed_;
   Queues queues_;
@@ -199,6 +201,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
   // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
   void retry(bool expects_element);
+  // Ends the command with an error if the state is kWaiting.
+  void fail(const Status& error);
   [[nodiscard]] GroupId group() const { return deps_.pipeline.group(); }
   [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }
 

@@ -377,7 +377,7 @@ std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Argument
   // A large write runs alone, because later writes could overtake it while the node throttles it.
   const ConcurrencyClass concurrency_class =
       bytes > kPacingThresholdBytes ? ConcurrencyClass::kExclusive : ConcurrencyClass::kWrites;
-  if (!may_begin(concurrency_class)) {
+  if (!may_begin(concurrency_class) || must_wait_for_subscriptions(keyspace, keys)) {
     return std::nullopt;
   }
   if (connection_.in_flight() == 0) {
@@ -397,7 +397,31 @@ std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Argument
       slots_with_remote_writes_.insert(slot_of(key));
     }
   }
+  groups_behind_subscriptions_.clear();
   return begin(concurrency_class);
+}
+
+// An empty reply keeps the command deferred until the subscriptions are proposed.
+bool Client::must_wait_for_subscriptions(kv::KeyspaceId keyspace, Arguments keys) {
+  if (context_.pending_subscription_batches == 0) {
+    return false;
+  }
+  return std::ranges::any_of(keys, [&](std::string_view key) {
+    const GroupId group = context_.kv.group_of(keyspace, key);
+    if (!groups_behind_subscriptions_.insert(group).second) {
+      return false;
+    }
+    const auto resume = [ticket = connection_.open_tickets().second,
+                         connection = connection_.shared_from_this()] {
+      connection->finish(ticket, [](ReplyWriter&) {});
+    };
+    if (context_.try_admit_write(this->keyspace(), group, resume)) {
+      return false;
+    }
+    (void)connection_.begin_reply(nullptr);
+    in_flight_class_ = ConcurrencyClass::kExclusive;
+    return true;
+  });
 }
 
 std::optional<ReplyTicket> Client::begin_exclusive() {
@@ -506,12 +530,13 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // Serves a read directly from this node's replica. Returns false if the caller must send the
 // command to the Raft group, which happens in these cases:
 // - This node has no replica that can serve the requested consistency level, and no cached copy.
-// - An earlier command to the group is still in flight.
+// - An earlier command to the group is still in flight, or a PUBLISH would overtake a SUBSCRIBE.
 // - The command turns out to write, to take long, or to have a large reply.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
 bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
   constexpr Duration kReadTimePerIteration = Duration::millis(10);
   if (options_.needs_raft_log() ||
+      (entry.command->may_change_state() && context_.subscribers.has_pending_changes(keyspace())) ||
       context_.last_local_read_at - context_.first_local_read_at >= kReadTimePerIteration ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;

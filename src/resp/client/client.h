@@ -191,6 +191,7 @@ class Client final : public Session {
   void audit_call(const CommandTable::Entry& entry) const;
   [[nodiscard]] bool must_wait_for_rights();
   [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
+  [[nodiscard]] bool must_wait_for_subscriptions(kv::KeyspaceId keyspace, Arguments keys);
   [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {
@@ -238,6 +239,8 @@ class Client final : public Session {
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
   // writes to these slots wait, so that they cannot overtake a retry of that write.
   std::set<uint16_t> slots_with_remote_writes_;
+  // The groups in which the current write has let the node's earlier subscriptions go first.
+  std::set<GroupId> groups_behind_subscriptions_;
 
   CommandTable::Entry* current_entry_ = nullptr;  // the last command; null if it was unknown
   CommandOptions options_;

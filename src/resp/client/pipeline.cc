@@ -42,6 +42,16 @@ bool is_read_only_user(const LoginState& login) {
   });
 }
 
+// While memory is short, a script is run but undone if it adds data. Refusing all scripts would
+// also stop those that release a lock or drain a queue.
+kv::RedisBatch::GrowthPolicy growth_policy(const Backend& backend, bool can_be_undone) {
+  using enum kv::RedisBatch::GrowthPolicy;
+  if (!can_be_undone || !backend.is_short_of_memory()) {
+    return kAny;
+  }
+  return backend.kv.proposer().has_memory_reserve() ? kOnlyIfDraining : kNone;
+}
+
 bool runs_lua(std::string_view commands) {
   std::vector<std::string_view> words;
   for (Reader reader(commands); redis::read_command(reader, words);) {
@@ -142,6 +152,7 @@ void Pipeline::start(CommandBatch batch) {
 void Pipeline::begin_batch() {
   deadline_ = Instant::never();
   uses_other_resp_version_ = false;
+  is_behind_subscriptions_ = false;
   send();
 }
 
@@ -189,6 +200,18 @@ bool Pipeline::confirm_rights() {
   return true;
 }
 
+// Lets the node's earlier subscriptions go first. Returns true if the batch may be sent now, and
+// otherwise sends it later.
+bool Pipeline::follow_subscriptions() {
+  if (!in_flight_batch_.needs_log() || std::exchange(is_behind_subscriptions_, true)) {
+    return true;
+  }
+  state_ = State::kPaused;
+  return backend_.try_admit_write(
+      login_.keyspace(), group_,
+      [this, connection_ref = connection_.shared_from_this()] { send(); });
+}
+
 // Sends the batch `in_flight_batch_` to its group. Handing the batch to the Api must be the last
 // step here, because the completion callback may run synchronously and send the next batch.
 void Pipeline::send() {
@@ -197,6 +220,9 @@ void Pipeline::send() {
       connection_.is_congested(in_flight_batch_.tickets.front())) {
     state_ = State::kPaused;
     return connection_.notify_on_progress([this] { send_later({}); });
+  }
+  if (backend_.pending_subscription_batches != 0 && !follow_subscriptions()) {
+    return;
   }
   state_ = State::kSent;
   if (backend_.authenticator != nullptr && !confirm_rights()) {
@@ -221,7 +247,7 @@ void Pipeline::send() {
   kv::WriteOptions options = in_flight_batch_.options;
   options.session = session;
   options.caller = login_.caller();
-  const bool writes = in_flight_batch_.writes || has_idempotency_key || !options.fence.none();
+  const bool writes = in_flight_batch_.needs_log();
   kv::RedisBatch& batch = in_flight_batch_.batch;
   // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
   // the leader runs them, so that a reader cannot occupy every replica.
@@ -233,14 +259,7 @@ void Pipeline::send() {
   // The seed is for commands such as SPOP. With an idempotency key (ONCE), it must be constant,
   // because the group only recognizes a client's retry if the request has the same bytes.
   batch.seed = has_idempotency_key ? 0 : backend_.random() >> 40;
-  // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
-  // also stop those that release a lock or drain a queue.
-  batch.growth = kv::RedisBatch::GrowthPolicy::kAny;
-  if (batch.is_speculative && !has_idempotency_key && backend_.is_short_of_memory()) {
-    batch.growth = backend_.kv.proposer().has_memory_reserve()
-                       ? kv::RedisBatch::GrowthPolicy::kOnlyIfDraining
-                       : kv::RedisBatch::GrowthPolicy::kNone;
-  }
+  batch.growth = growth_policy(backend_, batch.is_speculative && !has_idempotency_key);
   // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
   batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
   batch.commands = in_flight_batch_.commands;
@@ -250,15 +269,20 @@ void Pipeline::send() {
   batch.user = batch.is_speculative && options.caller ? options.caller->name() : std::string_view();
   batch.access = backend_.kv.client_access_of(options.caller, batch.keyspace, in_flight_batch_.slot,
                                               batch.is_speculative);
+  submit(options);
+}
+
+void Pipeline::submit(const kv::WriteOptions& options) {
   auto done = [this, connection_ref = connection_.shared_from_this()](
                   const Result<kv::RedisBatchResult>& result, const state::AnswerOrigin& origin) {
     on_result(result, origin.node);
   };
-  if (writes) {
-    backend_.kv.propose_redis_batch(group_, batch, options, std::move(done));
+  if (in_flight_batch_.needs_log()) {
+    backend_.kv.propose_redis_batch(group_, in_flight_batch_.batch, options, std::move(done));
   } else {
-    backend_.kv.query_redis_batch(
-        group_, batch, {.mode = in_flight_batch_.mode, .caller = options.caller}, std::move(done));
+    backend_.kv.query_redis_batch(group_, in_flight_batch_.batch,
+                                  {.mode = in_flight_batch_.mode, .caller = options.caller},
+                                  std::move(done));
   }
 }
 

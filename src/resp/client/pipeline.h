@@ -45,6 +45,9 @@ struct CommandBatch {
   using Done = UniqueFunction<void(const Status&, const kv::RedisBatchResult&)>;
 
   void add(const redis::Command& command, Arguments arguments);
+  [[nodiscard]] bool needs_log() const {
+    return writes || !options.key.none() || !options.fence.none();
+  }
 
   std::string commands = {};
   uint16_t slot = 0;    // the hash slot of any of the keys, which identifies the partition
@@ -99,7 +102,9 @@ class Pipeline {
 
   void begin_batch();
   [[nodiscard]] bool confirm_rights();
+  [[nodiscard]] bool follow_subscriptions();
   void send();
+  void submit(const kv::WriteOptions& options);
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration delay);
   void record_write(Revision first, Revision last);
@@ -119,6 +124,8 @@ class Pipeline {
   const GroupId group_;
 
   State state_ = State::kIdle;
+  // The batch has let the node's earlier subscriptions go first, and does not wait for later ones.
+  bool is_behind_subscriptions_ = false;
   CommandBatch in_flight_batch_;
   CommandBatch next_batch_;
   // Batches from start() that wait until in_flight_batch_ is answered.

@@ -37,9 +37,16 @@ void run_quit(Client& client, Arguments, ReplyWriter& reply) {
   client.connection().close_after_replies();
 }
 
-void run_reset(Client& client, Arguments, ReplyWriter& reply) {
+// PUBLISH must not count the client after the reply, so that waits for the groups.
+void start_reset(Client& client, Arguments, ReplyTicket ticket) {
+  const auto reply_on_release = [ticket, weak = client.connection().weak_from_this()](void*) {
+    if (const std::shared_ptr<Connection> connection = weak.lock()) {
+      connection->finish(ticket, [](ReplyWriter& reply) { reply.simple("RESET"); });
+    }
+  };
+  const std::shared_ptr<void> guard(&client, reply_on_release);
+  client.context().subscribers.remove(client.subscriber(), guard);
   client.reset();
-  reply.simple("RESET");
 }
 
 void run_select(Client& client, Arguments arguments, ReplyWriter& reply) {
@@ -740,7 +747,7 @@ constexpr CommandSpec kConnectionCommands[] = {
     {"quit", -1, kAlwaysAllowedFlags, 0, 0, 0, "connection", "1.0.0", "Closes the connection.",
      run_quit},
     {"reset", 1, kAlwaysAllowedFlags, 0, 0, 0, "connection", "6.2.0",
-     "Resets the connection to its initial state.", run_reset},
+     "Resets the connection to its initial state.", start_reset},
     {"client", -2, kLoadingStaleNoScript, 0, 0, 0, "connection", "2.4.0",
      "A container for commands about connections.", kClientSubcommandSpecs},
 };

@@ -237,7 +237,7 @@ std::string& Connection::buffer_of(ReplyTicket ticket) {
     discard_buffer_.clear();
     return discard_buffer_;
   }
-  if (ticket == head_) {
+  if (is_next_in_output(ticket)) {
     return output().appendable_tail();
   }
   return reply_slot.bytes;
@@ -257,7 +257,7 @@ void Connection::append_tail(ReplyTicket ticket) {
   if (reply_slot.muted) {
     return;
   }
-  if (ticket == head_) {
+  if (is_next_in_output(ticket)) {
     output().add(std::move(tail));
   } else {
     out_of_order_bytes_ += tail.size();
@@ -319,7 +319,40 @@ void Connection::on_reply_finished(ReplyTicket ticket) {
       stats != nullptr && stats->seconds != nullptr) {
     stats->seconds->record(shared_->woken_at() - slot(ticket).started_at);
   }
-  while (head_ != next_ && slot(head_).done) {
+  output_finished_replies();
+}
+
+ReplyTicket Connection::hold_replies() {
+  ReplyTicket first = holds_.empty() ? head_ : std::max(head_, holds_.back());
+  while (first != next_ && slot(first).done) {
+    ++first;
+  }
+  return holds_.emplace_back(first);
+}
+
+void Connection::release_replies(ReplyTicket hold) {
+  holds_.erase(std::ranges::find(holds_, hold));
+  if (!is_closed()) {
+    output_finished_replies();
+    if (holds_.empty() && held_replies_end_ != nullptr) {
+      *std::exchange(held_replies_end_, nullptr) = total_output_bytes();
+    }
+    wake();
+  }
+}
+
+std::shared_ptr<const uint64_t> Connection::end_of_last_reply() {
+  if (holds_.empty()) {
+    return std::make_shared<uint64_t>(total_output_bytes());
+  }
+  if (held_replies_end_ == nullptr) {
+    held_replies_end_ = std::make_shared<uint64_t>(UINT64_MAX);
+  }
+  return held_replies_end_;
+}
+
+void Connection::output_finished_replies() {
+  while (head_ != next_ && slot(head_).done && is_next_in_output(head_)) {
     ReplySlot& reply_slot = slot(head_);
     if (!reply_slot.bytes.empty()) {
       out_of_order_bytes_ -= reply_slot.bytes.size();

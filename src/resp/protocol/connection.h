@@ -123,6 +123,13 @@ class Connection final : public listener::Connection {
   void end_reply_with(std::string_view bytes, ReplyWriter& reply);
   // Allows end_reply_with() to move from `buffer`, until this is called again with null.
   void set_movable_buffer(std::string* buffer) { movable_buffer_ = buffer; }
+  // Keeps the replies that are not finished yet out of the output, until release_replies() is
+  // called with the result. Their commands remain in flight. Several holds may exist at a time.
+  [[nodiscard]] ReplyTicket hold_replies();
+  void release_replies(ReplyTicket hold);
+  // Returns an offset in the output by which all replies so far have ended; see has_delivered(). It
+  // is the largest possible number until the replies that are held have been released.
+  [[nodiscard]] std::shared_ptr<const uint64_t> end_of_last_reply();
   // Calls `write` to produce a push message. The message is never sent in the middle of a reply.
   template <class Write>
   void push(Write&& write) {
@@ -235,7 +242,12 @@ class Connection final : public listener::Connection {
   void charge_part(size_t bytes);
   void report_error(CommandStats* stats, std::string_view text);
   void record_error(ReplyTicket ticket, std::string_view text);
+  // True if the reply for the ticket may go to the output.
+  [[nodiscard]] bool is_next_in_output(ReplyTicket ticket) const {
+    return ticket == head_ && (holds_.empty() || ticket < holds_.front());
+  }
   void on_reply_finished(ReplyTicket ticket);
+  void output_finished_replies();
   void on_pushed();
   void grow_slots();
   [[nodiscard]] ReplySlot& slot(ReplyTicket ticket) { return slots_[ticket & (slots_.size() - 1)]; }
@@ -254,6 +266,8 @@ class Connection final : public listener::Connection {
   std::vector<ReplySlot> slots_;  // a ring; its size is a power of two, or zero
   ReplyTicket head_ = 0;
   ReplyTicket next_ = 0;
+  std::shared_ptr<uint64_t> held_replies_end_;  // set when the last hold ends
+  std::vector<ReplyTicket> holds_;              // the first ticket of each hold, sorted
   size_t pending_request_bytes_ = 0;  // the total size of the commands that have no reply yet
   size_t parts_bytes_left_ = 0;       // bytes that the remaining parts of a reply may have
   std::string discard_buffer_;        // receives muted replies

@@ -17,12 +17,6 @@ constexpr uint64_t kPageBytes = 1024 * 1024;
 // After delivering changes for this long, the ChangeFeed yields to the event loop.
 constexpr Duration kDeliveryTimeSlice = Duration::millis(5);
 constexpr uint64_t kChangesPerClockCheck = 16;
-// The ChangeFeed polls for changes at this interval, because notifications are not enough. None is
-// sent when a snapshot replaces the local replica's state, and those from the leader can get lost.
-constexpr Duration kCheckInterval = Duration::seconds(1);
-// The pause between queries to the leader, so that a busy group is not queried for each entry.
-constexpr Duration kQueryIntervalMin = Duration::millis(1);
-constexpr Duration kRetryPause = Duration::millis(50);
 
 bool is_message(kv::Change::Kind kind) {
   return kind == kv::Change::Kind::kMessage || kind == kv::Change::Kind::kShardMessage;
@@ -50,6 +44,7 @@ void ChangeFeed::follow(GroupId group, Revision after, Listener& listener) {
   } else {
     cursor->has_gap = true;
   }
+  feeds_[group].is_stale = true;
   read_soon(group);
 }
 
@@ -68,6 +63,11 @@ void ChangeFeed::wait_for_revision(GroupId group, Revision revision, Listener& l
   read_soon(group);
 }
 
+void ChangeFeed::expedite(GroupId group, Revision revision) {
+  feeds_[group].expedited_revision = std::max(feeds_[group].expedited_revision, revision);
+  read_soon(group);
+}
+
 ChangeFeed::FeedCursor* ChangeFeed::find(GroupId group, const Listener& listener) {
   for (const std::unique_ptr<FeedCursor>& cursor : feeds_[group].cursors) {
     if (cursor->listener == &listener) {
@@ -77,16 +77,24 @@ ChangeFeed::FeedCursor* ChangeFeed::find(GroupId group, const Listener& listener
   return nullptr;
 }
 
-void ChangeFeed::on_applied(GroupId group) {
+void ChangeFeed::on_applied(GroupId group, const state::GroupChanges& changes) {
   const auto found = feeds_.find(group);
-  if (found != feeds_.end() && !found->second.cursors.empty()) {
-    const Duration backoff_remaining = found->second.backoff_until - clock_.now();
-    if (backoff_remaining > Duration()) {
-      read_within(group, backoff_remaining);
-    } else {
-      read(group);
+  if (found == feeds_.end() || found->second.cursors.empty()) {
+    return;
+  }
+  GroupFeed& feed = found->second;
+  if (changes.affects(state::ServiceId::kKv)) {
+    feed.is_stale = true;
+  } else if (!changes.empty()) {
+    return;
+  } else if (kv_.proposer().observe(group, state::ServiceId::kKv).is_lost()) {
+    for (size_t at = 0; at < feed.cursors.size(); ++at) {
+      if (Listener* const listener = feed.cursors[at]->listener) {
+        listener->on_lost(group);
+      }
     }
   }
+  read(group);
 }
 
 void ChangeFeed::read_soon(GroupId group) {
@@ -96,20 +104,6 @@ void ChangeFeed::read_soon(GroupId group) {
       read(group);
     }));
   }
-}
-
-void ChangeFeed::read_within(GroupId group, Duration time) {
-  const Instant when = clock_.now() + time;
-  if (when >= feeds_[group].timer_at) {
-    return;
-  }
-  feeds_[group].timer_at = when;
-  timer_.start(when, lifetime_.guard([this, group, when] {
-    if (feeds_[group].timer_at == when) {
-      feeds_[group].timer_at = Instant::never();
-      read(group);
-    }
-  }));
 }
 
 void ChangeFeed::read(GroupId group) {
@@ -123,15 +117,13 @@ void ChangeFeed::read(GroupId group) {
   for (const std::unique_ptr<FeedCursor>& cursor : cursors) {
     after = std::min(after, cursor->after);
   }
-  const state::LocalReadView view =
-      kv_.proposer().read_local(group, state::ServiceId::kKv, {state::Consistency::kEventual, {}});
-  const kv::State* const state = state::machine_cast<kv::State>(view.machine);
-  if (state == nullptr || history_of(*state).begin() > after) {
-    return query_leader(group, after);
-  }
-  read_within(group, kCheckInterval);
-  if (state->history().end() > after) {
+  const kv::State* const state =
+      state::machine_cast<kv::State>(kv_.proposer().observe(group, state::ServiceId::kKv).machine);
+  const bool is_local = state != nullptr && history_of(*state).begin() <= after;
+  if (is_local && state->history().end() > after) {
     read_replica(group, *state, after);
+  } else if ((!is_local && feeds_[group].is_stale) || after < feeds_[group].expedited_revision) {
+    query_leader(group, after);
   }
 }
 
@@ -170,10 +162,11 @@ void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision af
 
 void ChangeFeed::query_leader(GroupId group, Revision after) {
   GroupFeed& feed = feeds_[group];
-  feed.is_stale = std::exchange(feed.is_query_in_flight, true);
-  if (feed.is_stale) {
+  if (std::exchange(feed.is_query_in_flight, true)) {
     return;
   }
+  feed.is_stale = false;
+  feed.expedited_revision = {};
   const auto on_answer = [this, group, after](const Result<kv::ChangeFeedPage>& page,
                                               const state::AnswerOrigin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
@@ -184,8 +177,8 @@ void ChangeFeed::query_leader(GroupId group, Revision after) {
     }
     end_query(group, page.ok());
   };
-  kv_.read_change_feed(group, {after, kPageChanges, kPageBytes, only_messages_},
-                       {.mode = state::kWithNotification}, lifetime_.guard(on_answer));
+  kv_.read_change_feed(group, {after, kPageChanges, kPageBytes, only_messages_}, {},
+                       lifetime_.guard(on_answer));
 }
 
 // Handles the case that the leader no longer has the changes after the revision `after`. Listeners
@@ -205,17 +198,15 @@ void ChangeFeed::skip_lost_changes(GroupId group, Revision after) {
   kv_.stats_of(group, {}, {}, lifetime_.guard(on_answer));
 }
 
+// A query that has failed is repeated when the node next reports on the group.
 void ChangeFeed::end_query(GroupId group, bool is_answered) {
   GroupFeed& feed = feeds_[group];
   ASSERT(feed.is_query_in_flight);
   feed.is_query_in_flight = false;
-  feed.backoff_until = clock_.now() + kQueryIntervalMin;
-  if (!is_answered) {
-    read_within(group, kRetryPause);
-  } else if (feed.is_stale) {
-    read_within(group, kQueryIntervalMin);
+  if (is_answered) {
+    read_soon(group);
   } else {
-    read_within(group, kCheckInterval);
+    feed.is_stale = true;
   }
 }
 
@@ -242,6 +233,7 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
   uint64_t count = 0;
   for (const kv::ChangeFeedPage::Entry& entry : page.entries) {
     if (count > 0 && count % clock_check_interval == 0 && clock_.now() > end) {
+      feeds_[group].is_stale = true;
       return read_soon(group);
     }
     advance(entry.change.revision, &entry);
@@ -249,7 +241,8 @@ void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage
   }
   advance(page.resume_after, nullptr);
   notify_gaps_and_waiters(group);
-  if (page.resume_after < page.revision) {
+  if (page.resume_after < std::max(page.revision, feeds_[group].expedited_revision)) {
+    feeds_[group].is_stale = true;
     read_soon(group);
   }
 }

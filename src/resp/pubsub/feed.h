@@ -2,10 +2,9 @@
 // ChangeFeed: follows the committed changes of Raft groups, and passes them to the code that wakes
 // blocked clients, delivers Pub/Sub messages and sends CLIENT TRACKING invalidations.
 //
-// The ChangeFeed reads the local replica's change history after each applied entry. If this node
-// has no replica, or the history does not reach back far enough, the ChangeFeed queries the leader.
-// The leader then notifies this node of the group's next entry. A group without listeners costs
-// nothing.
+// When the node reports a change of a group (state::Proposer::observe()), the ChangeFeed reads the
+// local replica's change history. If this node has no replica, or the history does not reach back
+// far enough, the ChangeFeed queries the leader. A group without listeners costs nothing.
 //
 // Invariants:
 //   1. A listener receives the changes of a group in the order of their revisions. Depending on its
@@ -35,6 +34,8 @@ class ChangeFeed final : private state::AppliedListener {
     // are only valid during the call.
     virtual void on_change(GroupId, kv::KeyspaceId, const kv::Change&) = 0;
     virtual void on_gap(GroupId) = 0;
+    // Called once a second while the group is lost (state::LeaderContact).
+    virtual void on_lost(GroupId) = 0;
   };
 
   enum class FeedKind : uint8_t { kKeys, kMessages };
@@ -57,6 +58,9 @@ class ChangeFeed final : private state::AppliedListener {
   // subscribed to the changes after `revision`.
   void wait_for_revision(GroupId group, Revision revision, Listener& listener,
                          UniqueFunction<void()> done);
+  // Fetches the changes up to `revision` from the leader, unless the local replica has them. A
+  // follower may hear of a commit only some milliseconds later.
+  void expedite(GroupId group, Revision revision);
 
  private:
   struct FeedCursor {
@@ -71,16 +75,14 @@ class ChangeFeed final : private state::AppliedListener {
     std::vector<std::unique_ptr<FeedCursor>> cursors;
     bool is_read_scheduled = false;
     bool is_query_in_flight = false;  // a query to the leader is in flight
-    bool is_stale = false;            // the group has changed since that query was sent
-    Instant backoff_until;            // no new query goes to the leader before this time
-    Instant timer_at = Instant::never();
+    bool is_stale = false;            // there may be changes that no query has asked for
+    Revision expedited_revision;
   };
 
-  void on_applied(GroupId group) override;
+  void on_applied(GroupId group, const state::GroupChanges& changes) override;
   [[nodiscard]] FeedCursor* find(GroupId group, const Listener& listener);
   void read(GroupId group);
   void read_soon(GroupId group);
-  void read_within(GroupId group, Duration time);
   void read_replica(GroupId group, const kv::State& state, Revision after);
   [[nodiscard]] const kv::ChangeHistory& history_of(const kv::State& state) const {
     if (only_messages_) {

@@ -29,7 +29,7 @@ constexpr size_t kConnectionSubscriptionsMax = 65'536;
 // matching it: one, plus one for every 64 bytes.
 constexpr size_t kPatternWeightMax = 10'000;
 constexpr size_t kPatternSubscriptionsMax = 65'536;
-constexpr size_t kUnwrittenBatchesMax = 256;
+constexpr size_t kUnwrittenCountsMax = 256'000;
 constexpr Duration kRenewInterval = Duration::seconds(1);
 
 size_t bytes_of(std::string_view name) { return kSubscriptionBytes + 2 * name.size(); }
@@ -265,7 +265,7 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
   const bool is_backlogged =
       keyspace_subscribers != keyspaces_.end() &&
       keyspace_subscribers->second.registrar != nullptr &&
-      keyspace_subscribers->second.registrar->pending_batches() > kUnwrittenBatchesMax;
+      keyspace_subscribers->second.registrar->pending_counts() > kUnwrittenCountsMax;
   if (is_backlogged) {
     return "BUSY too many subscriptions are pending on this node; try again later";
   }
@@ -322,10 +322,27 @@ void Subscribers::confirm(Subscriber& subscriber,
   }
 }
 
-void Subscribers::remove(Subscriber& subscriber) {
+bool Subscribers::has_pending_changes(kv::KeyspaceId keyspace) const {
+  const auto found = keyspaces_.find(keyspace);
+  return found != keyspaces_.end() && found->second.registrar != nullptr &&
+         found->second.registrar->pending_counts() > 0;
+}
+
+bool Subscribers::try_admit_write(kv::KeyspaceId keyspace, GroupId group,
+                                  UniqueFunction<void()> resume) {
+  const auto found = keyspaces_.find(keyspace);
+  return found == keyspaces_.end() || found->second.registrar == nullptr ||
+         found->second.registrar->try_admit_write(group, std::move(resume));
+}
+
+void Subscribers::remove(Subscriber& subscriber, const std::shared_ptr<void>& keep_alive) {
+  bool needs_groups = false;
   for (const std::string& topic : subscriber.topics()) {
-    update_count(subscriber.keyspace(), topic, false);
+    needs_groups = update_count(subscriber.keyspace(), topic, false) || needs_groups;
     remove_from_topic(subscriber, topic);
+  }
+  if (needs_groups && keep_alive != nullptr) {
+    keyspaces_[subscriber.keyspace()].registrar->when_written([keep_alive](const auto&) {});
   }
   for (const std::string& topic : subscriber.unsubscribing_topics()) {
     remove_from_topic(subscriber, topic);
@@ -397,7 +414,7 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   size_t& active_count = keyspace_subscribers.topics.at(topic).active_count;
   ASSERT(is_increase || active_count > 0);
   active_count = is_increase ? active_count + 1 : active_count - 1;
-  keyspace_subscribers.registrar->set_count(topic, active_count);
+  keyspace_subscribers.registrar->set_count(topic, active_count, is_increase);
   return true;
 }
 
@@ -490,7 +507,7 @@ void Subscribers::renew_keyspaces() {
       registrar->renew();
     }
     const bool is_unused = keyspace_subscribers.topics.empty() &&
-                           (registrar == nullptr || registrar->pending_batches() == 0);
+                           (registrar == nullptr || registrar->pending_counts() == 0);
     if (is_unused || (registrar != nullptr && registrar->has_lost_messages())) {
       keyspaces_to_close.push_back(keyspace);
     }
@@ -536,7 +553,7 @@ void Subscribers::close_keyspace(kv::KeyspaceId keyspace, const std::shared_ptr<
   KeyspaceSubscribers& keyspace_subscribers = keyspaces_.at(keyspace);
   const bool is_registered = keyspace_subscribers.registrar != nullptr &&
                              (!keyspace_subscribers.topics.empty() ||
-                              keyspace_subscribers.registrar->pending_batches() > 0);
+                              keyspace_subscribers.registrar->pending_counts() > 0);
   while (!keyspace_subscribers.topics.empty()) {
     disconnect(*keyspace_subscribers.topics.begin()->second.members.begin()->second);
   }

@@ -133,7 +133,13 @@ class Subscribers {
   // If `names` is empty, ends all of the client's subscriptions of this kind.
   void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, ReplyTicket ticket);
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
-  void remove(Subscriber& subscriber);
+  // A copy of `keep_alive` is held until the groups have stored that, or this node has given up.
+  void remove(Subscriber& subscriber, const std::shared_ptr<void>& keep_alive = nullptr);
+  // True if some group has not stored a change of the subscriptions yet.
+  [[nodiscard]] bool has_pending_changes(kv::KeyspaceId keyspace) const;
+  // See SubscriptionRegistrar::try_admit_write().
+  [[nodiscard]] bool try_admit_write(kv::KeyspaceId keyspace, GroupId group,
+                                     UniqueFunction<void()> resume);
   // Sends a message to the subscribers on this node only, without involving a group.
   void publish_locally(std::string_view channel, std::string_view message);
   // Disconnects all subscribers, and removes this node's subscriptions from the groups. `done` runs

@@ -131,6 +131,25 @@ TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
   EXPECT_EQ(harness.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
 }
 
+TEST(subscribers, only_writes_wait_until_an_earlier_subscription_is_proposed) {
+  for (const std::string_view write : {"PUBLISH second hello", "KV.PUT second hello"}) {
+    Harness harness;
+    harness.groups.holds = true;
+    harness.ask("SUBSCRIBE first");
+    harness.run();
+    harness.ask("SUBSCRIBE second", "b");
+    const size_t proposals = harness.groups.proposals;
+    harness.ask(write, "c");
+    EXPECT_EQ(harness.ask("GET second", "d"), "$-1\r\n");
+    EXPECT_EQ(harness.groups.proposals, proposals) << write;
+    harness.groups.holds = false;
+    harness.groups.release(harness.groups.held());
+    harness.run();
+    const std::string reply = harness.peer("c").receive();
+    EXPECT_TRUE(write.starts_with("PUBLISH") ? reply == ":1\r\n" : !reply.empty()) << reply;
+  }
+}
+
 TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscriber) {
   struct SlowListener final : ChangeFeed::Listener {
     explicit SlowListener(TestClock& time) : clock(time) {}
@@ -139,6 +158,7 @@ TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscri
       ++messages;
     }
     void on_gap(GroupId) override {}
+    void on_lost(GroupId) override {}
     TestClock& clock;
     int messages = 0;
   };

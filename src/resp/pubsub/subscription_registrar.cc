@@ -28,86 +28,137 @@ SubscriptionRegistrar::SubscriptionRegistrar(Backend& backend, ChangeFeed& feed,
       listener_id_(listener_id),
       on_message_(std::move(on_message)) {
   for (const GroupId group : backend.kv.groups_of(keyspace, {})) {
-    renewed_at_[group] = backend.clock.now();
+    groups_[group].renewed_at = backend.clock.now();
   }
 }
 
 SubscriptionRegistrar::~SubscriptionRegistrar() {
-  for (const auto& [group, renewed_at] : renewed_at_) {
+  backend_.pending_subscription_batches -= batches_.size();
+  for (auto& [group, progress] : groups_) {
     feed_.unfollow(group, *this);
+    resume_writes(progress, UINT64_MAX);
   }
 }
 
-void SubscriptionRegistrar::set_count(const std::string& topic, size_t count) {
-  if (batches_.empty()) {
-    backend_.timer.defer(lifetime_.guard([this] { send_batch(); }));
-  }
-  if (batches_.empty() || !batches_.back().commands.empty() ||
+void SubscriptionRegistrar::set_count(const std::string& topic, size_t count, bool is_increase) {
+  if (batches_.empty() || batches_.back().is_sealed ||
       batches_.back().counts.size() == kBatchTopicsMax) {
     batches_.emplace_back();
+    ++backend_.pending_subscription_batches;
+    backend_.timer.defer(lifetime_.guard([this] {
+      for (const auto& [group, progress] : groups_) {
+        send_batches(group);
+      }
+    }));
   }
-  batches_.back().counts[topic] = count;
+  if (batches_.back().counts.insert_or_assign(topic, count).second) {
+    ++pending_counts_;
+  }
+  if (is_increase) {
+    last_subscribe_batch_ = last_batch();
+  }
 }
 
 void SubscriptionRegistrar::when_written(UniqueFunction<void(const Revisions&)> done) {
-  ASSERT(!batches_.empty() && batches_.back().commands.empty());
+  ASSERT(!batches_.empty() && !batches_.back().is_sealed);
   batches_.back().waiters.push_back(std::move(done));
 }
 
-void SubscriptionRegistrar::send_batch() {
-  ASSERT(!batches_.empty() && batches_.front().commands.empty(),
-         "at most one batch may be in flight");
-  RegistrationBatch& batch = batches_.front();
+bool SubscriptionRegistrar::try_admit_write(GroupId group, UniqueFunction<void()> resume) {
+  const auto found = groups_.find(group);
+  if (found == groups_.end() || found->second.sent_through >= last_subscribe_batch_) {
+    return true;
+  }
+  GroupProgress& progress = found->second;
+  send_batches(group);
+  if (progress.sent_through >= last_subscribe_batch_ || progress.has_failed) {
+    return true;
+  }
+  progress.writes.emplace(last_subscribe_batch_, std::move(resume));
+  return false;
+}
+
+void SubscriptionRegistrar::resume_writes(GroupProgress& progress, uint64_t through) {
+  while (!progress.writes.empty() && progress.writes.begin()->first <= through) {
+    backend_.timer.defer(backend_.lifetime.guard(
+        std::move(progress.writes.extract(progress.writes.begin()).mapped())));
+  }
+}
+
+// A group that has fallen behind the others gets several batches in one request.
+void SubscriptionRegistrar::send_batches(GroupId group) {
+  GroupProgress& progress = groups_.at(group);
+  if (progress.sent_through != progress.stored_through || progress.sent_through == last_batch()) {
+    return;
+  }
   const std::string listener_id = std::to_string(listener_id_);
-  for (const auto& [topic, count] : batch.counts) {
-    const std::string_view text = topic;
-    const std::string number = std::to_string(count);
-    const std::string_view words[] = {"_subscribe", listener_id, text.substr(0, 1), text.substr(1),
-                                      number};
-    redis::append_command(words, batch.commands);
+  progress.commands.clear();
+  for (size_t topics = 0; progress.sent_through < last_batch(); ++progress.sent_through) {
+    RegistrationBatch& batch = batch_at(progress.sent_through + 1);
+    topics += batch.counts.size();
+    if (topics > kBatchTopicsMax) {
+      break;
+    }
+    batch.is_sealed = true;
+    for (const auto& [topic, count] : batch.counts) {
+      const std::string_view text = topic;
+      const std::string number = std::to_string(count);
+      const std::string_view words[] = {"_subscribe", listener_id, text.substr(0, 1),
+                                        text.substr(1), number};
+      redis::append_command(words, progress.commands);
+    }
   }
-  ++batches_sent_;
-  for (const auto& [group, renewed_at] : renewed_at_) {
-    send_to(group);
-  }
+  send_to(group);
+  resume_writes(progress, progress.sent_through);
 }
 
 void SubscriptionRegistrar::send_to(GroupId group) {
-  ASSERT(!batches_.empty() && !batches_.front().commands.empty());
-  const auto on_answer = [this, group](const Result<kv::RedisBatchResult>& result,
-                                       const state::AnswerOrigin&) {
+  GroupProgress& progress = groups_.at(group);
+  const auto on_answer = [this, group, &progress](const Result<kv::RedisBatchResult>& result,
+                                                  const state::AnswerOrigin&) {
+    progress.has_failed = !result.ok() || result->replies.find('-') != std::string_view::npos;
+    if (!progress.has_failed) {
+      return on_stored(group, result->revision);
+    }
+    resume_writes(progress, UINT64_MAX);
     if (info_of(result.status().code()).retry != RetrySafety::kNo) {
       backend_.timer.start(backend_.clock.now() + kRegisterRetryDelay,
                            lifetime_.guard([this, group] { send_to(group); }));
-    } else if (!result.ok() || result->replies.find('-') != std::string_view::npos) {
-      has_lost_messages_ = true;
     } else {
-      feed_.wait_for_revision(
-          group, result->revision, *this,
-          [this, group, revision = result->revision] { on_revision_reached(group, revision); });
+      has_lost_messages_ = true;
     }
   };
-  const kv::RedisBatch batch = {.kind = kv::RedisBatch::Kind::kAtomic,
-                                .keyspace = keyspace_,
-                                .commands = batches_.front().commands};
+  const kv::RedisBatch batch = {
+      .kind = kv::RedisBatch::Kind::kAtomic, .keyspace = keyspace_, .commands = progress.commands};
   const state::IdempotencyKey key = state::scoped_key(
-      {"", "_subscribe", std::to_string(listener_id_)}, std::to_string(batches_sent_));
+      {"", "_subscribe", std::to_string(listener_id_)}, std::to_string(progress.sent_through));
   backend_.kv.propose_redis_batch(group, batch, {.key = key}, lifetime_.guard(on_answer));
 }
 
-void SubscriptionRegistrar::on_revision_reached(GroupId group, Revision revision) {
-  ASSERT(!batches_.empty() && !batches_.front().reached_revisions.contains(group));
-  batches_.front().reached_revisions[group] = revision;
-  if (has_lost_messages_ || batches_.front().reached_revisions.size() < renewed_at_.size()) {
-    return;
-  }
-  RegistrationBatch batch = std::move(batches_.front());
-  batches_.pop_front();
-  if (!batches_.empty()) {
-    send_batch();
-  }
-  for (auto& done : batch.waiters) {
-    done(batch.reached_revisions);
+void SubscriptionRegistrar::on_stored(GroupId group, Revision revision) {
+  GroupProgress& progress = groups_.at(group);
+  const uint64_t first = std::exchange(progress.stored_through, progress.sent_through) + 1;
+  feed_.wait_for_revision(group, revision, *this,
+                          [this, group, revision, first, last = progress.stored_through] {
+                            for (uint64_t number = first; number <= last; ++number) {
+                              batch_at(number).reached_revisions[group] = revision;
+                            }
+                            finish_batches();
+                          });
+  send_batches(group);
+}
+
+void SubscriptionRegistrar::finish_batches() {
+  while (!has_lost_messages_ && !batches_.empty() &&
+         batches_.front().reached_revisions.size() == groups_.size()) {
+    RegistrationBatch batch = std::move(batches_.front());
+    batches_.pop_front();
+    ++finished_batches_;
+    --backend_.pending_subscription_batches;
+    pending_counts_ -= batch.counts.size();
+    for (auto& done : batch.waiters) {
+      done(batch.reached_revisions);
+    }
   }
 }
 
@@ -130,7 +181,8 @@ void SubscriptionRegistrar::on_change(GroupId group, kv::KeyspaceId keyspace,
 // group has confirmed no heartbeat for kListenerHeartbeatTimeout.
 void SubscriptionRegistrar::renew() {
   const Instant now = backend_.clock.now();
-  for (auto& [group, renewed_at] : renewed_at_) {
+  for (auto& [group, progress] : groups_) {
+    Instant& renewed_at = progress.renewed_at;
     has_lost_messages_ = has_lost_messages_ || now > renewed_at + kv::kListenerHeartbeatTimeout;
     const auto on_answer = [now, &last_renewed_at = renewed_at](const auto& result, const auto&) {
       if (result.ok()) {
@@ -142,7 +194,7 @@ void SubscriptionRegistrar::renew() {
 }
 
 void SubscriptionRegistrar::unregister_all(const std::shared_ptr<void>& keep_alive) {
-  for (const auto& [group, renewed_at] : renewed_at_) {
+  for (const auto& [group, progress] : groups_) {
     backend_.kv.send_internal_command(group, kv::DropSubscriptions{listener_id_},
                                       {.timeout = kUnregisterTimeout},
                                       [keep_alive](const auto&, const auto&) {});

@@ -3,9 +3,10 @@
 // the messages for them. Each Raft group of the keyspace stores how many clients of this node are
 // subscribed to each channel or pattern (redis/messages.h).
 //
-// Updates carry absolute counts, not increments. One batch of updates is in flight at a time, and
-// is retried with the same idempotency key until every group has applied it. So an older count
-// never overwrites a newer one. Heartbeats renew the subscriptions without writing to the log.
+// Updates carry absolute counts, not increments. Each group has one request with updates in flight
+// at a time, which is retried with the same idempotency key until the group has applied it. So an
+// older count never overwrites a newer one. Heartbeats renew the subscriptions without writing to
+// the log.
 #pragma once
 
 #include <deque>
@@ -33,7 +34,11 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
 
   // Sets how many clients of this node are subscribed to `topic`, a channel or pattern
   // (subscribers.h).
-  void set_count(const std::string& topic, size_t count);
+  void set_count(const std::string& topic, size_t count, bool is_increase);
+  // Many clients publish without waiting for the confirmation of their SUBSCRIBE. So a write must
+  // be proposed after the subscriptions that this node has read before it. Returns true if these
+  // have been proposed to the group. Otherwise `resume` is called when the write may proceed.
+  [[nodiscard]] bool try_admit_write(GroupId group, UniqueFunction<void()> resume);
   // Calls `done` when all groups have stored the counts from set_count(), and all messages that
   // were published earlier have been delivered. REQUIRES: set_count() was called in this iteration
   // of the event loop.
@@ -45,7 +50,8 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   // completion callback.
   void unregister_all(const std::shared_ptr<void>& keep_alive);
 
-  [[nodiscard]] size_t pending_batches() const { return batches_.size(); }
+  // The number of counts that some group has not stored yet.
+  [[nodiscard]] size_t pending_counts() const { return pending_counts_; }
   // True if messages may have been missed. The object then delivers no more, and must be replaced.
   [[nodiscard]] bool has_lost_messages() const { return has_lost_messages_; }
 
@@ -53,25 +59,43 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   struct RegistrationBatch {
     std::map<std::string, size_t> counts;
     std::vector<UniqueFunction<void(const Revisions&)>> waiters;
-    std::string commands;  // empty until it is sent
+    bool is_sealed = false;  // it has been sent to some group
     Revisions reached_revisions;
+  };
+  // Batches are numbered from 1.
+  struct GroupProgress {
+    Instant renewed_at;  // the time of the last heartbeat that the group has answered
+    uint64_t sent_through = 0;
+    uint64_t stored_through = 0;
+    std::string commands = {};  // of the request in flight
+    bool has_failed = false;    // that request is being retried, so writes do not wait for it
+    // The writes that wait, by the batch that must precede them.
+    std::multimap<uint64_t, UniqueFunction<void()>> writes = {};
   };
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId) override { has_lost_messages_ = true; }
-  void send_batch();
+  void on_lost(GroupId) override { has_lost_messages_ = true; }
+  [[nodiscard]] uint64_t last_batch() const { return finished_batches_ + batches_.size(); }
+  [[nodiscard]] RegistrationBatch& batch_at(uint64_t number) {
+    return batches_.at(number - finished_batches_ - 1);
+  }
+  void send_batches(GroupId group);
   void send_to(GroupId group);
-  void on_revision_reached(GroupId group, Revision revision);
+  void on_stored(GroupId group, Revision revision);
+  void resume_writes(GroupProgress& progress, uint64_t through);
+  void finish_batches();
 
   Backend& backend_;
   ChangeFeed& feed_;
   const kv::KeyspaceId keyspace_;
   const uint64_t listener_id_;
   OnMessage on_message_;
-  // For each group of the keyspace, the time of the last heartbeat that it has answered.
-  std::map<GroupId, Instant> renewed_at_;
+  std::map<GroupId, GroupProgress> groups_;
   std::deque<RegistrationBatch> batches_;
-  uint64_t batches_sent_ = 0;  // the number of batches so far
+  uint64_t finished_batches_ = 0;
+  uint64_t last_subscribe_batch_ = 0;  // the last batch that increases a count
+  size_t pending_counts_ = 0;
   bool has_lost_messages_ = false;
   ObjectLifetime lifetime_;
 };

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/mutant.h"
 
 namespace quorate::resp {
 namespace {
@@ -21,6 +22,9 @@ constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
 // its latest writes are remembered. If the change from an older write arrives late, the client gets
 // an unnecessary but harmless invalidation.
 constexpr size_t kOwnWritesMax = 256;
+// If the changes of a client's write take longer than this and two round trips, the client is told
+// to invalidate all keys instead.
+constexpr Duration kOwnWriteTimeout = Duration::millis(100);
 constexpr Duration kTrackingTick = Duration::seconds(1);
 
 // Sends one invalidation message. If `keys` is null, it invalidates all keys.
@@ -74,6 +78,7 @@ void ClientTrackingState::invalidate(const std::string& batch_key, std::string_v
   if (!queued_.invalidates_all && queued_.keys[batch_key].emplace(key).second) {
     queued_.bytes += kTrackedOverheadBytes + key.size();
   }
+  queued_.was_sent_early = false;
   if (queued_.bytes > kInvalidationBytesMax) {
     invalidate_all();
   }
@@ -142,6 +147,14 @@ void ClientTrackingState::flush(const Subscribers& subscribers, env::Timer& time
     send(std::exchange(held_back_, {}), subscribers, timer);
   }
   state_ = State::kIdle;
+}
+
+void ClientTrackingState::send_early(const Subscribers& subscribers, env::Timer& timer) {
+  for (Invalidations* const invalidations : {&held_back_, &queued_}) {
+    if (!invalidations->empty() && !std::exchange(invalidations->was_sent_early, true)) {
+      send(*invalidations, subscribers, timer);
+    }
+  }
 }
 
 bool ClientTrackingState::resume() {
@@ -327,9 +340,47 @@ void TrackingTable::before_read(uint64_t connection, uint64_t command_number,
 }
 
 void TrackingTable::record_write(uint64_t connection, const Backend::WrittenRevisions& write) {
-  if (ClientTrackingState* const tracker = find(connection)) {
-    tracker->record_write(write);
+  ClientTrackingState* const tracker = find(connection);
+  if (tracker == nullptr) {
+    return;
   }
+  tracker->record_write(write);
+  if (tracker->options().is_noloop || !followed_groups_.contains(write.group) ||
+      MUTANT(own_writes_are_invalidated_late)) {
+    return;
+  }
+  // The feed or the timer ends the hold, whichever comes first.
+  const auto holder =
+      std::make_shared<std::weak_ptr<Connection>>(tracker->connection().weak_from_this());
+  const auto release = [this, holder, hold = tracker->connection().hold_replies()](bool is_late) {
+    if (const std::shared_ptr<Connection> held = std::exchange(*holder, {}).lock()) {
+      release_replies(*held, hold, is_late);
+    }
+  };
+  const env::TimerId timer = backend_.run_after(
+      kOwnWriteTimeout + backend_.kv.proposer().round_trip() * 2, [release] { release(true); });
+  feed_.wait_for_revision(write.group, write.last, *this, [this, holder, release, timer] {
+    if (!holder->expired()) {
+      backend_.timer.cancel(timer);
+      release(false);
+    }
+  });
+  feed_.expedite(write.group, write.last);
+}
+
+void TrackingTable::release_replies(Connection& connection, ReplyTicket hold, bool is_feed_late) {
+  connection.release_replies(hold);
+  ClientTrackingState* const tracker = find(connection.id());
+  if (tracker == nullptr || !connection.is_open()) {
+    return;
+  }
+  if (is_feed_late) {
+    tracker->invalidate_all();
+  }
+  (void)tracker->resume();
+  to_flush_.insert(connection.id());
+  flush();
+  tracker->send_early(subscribers_, backend_.timer);
 }
 
 void TrackingTable::set_keys_max(size_t count) {
@@ -399,6 +450,15 @@ void TrackingTable::on_gap(GroupId) {
   for (auto& [id, tracker] : trackers_) {
     tracker.invalidate_all();
     flush_soon(id);
+  }
+}
+
+// A client clears its cache when it loses the connection.
+void TrackingTable::on_lost(GroupId group) {
+  for (const auto& [id, tracker] : trackers_) {
+    if (std::ranges::count(backend_.kv.groups_of(tracker.keyspace(), {}), group) != 0) {
+      backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
+    }
   }
 }
 

@@ -11,6 +11,8 @@
 //   3. If the keys are unknown or too many, the client is told to invalidate all keys.
 //   4. With NOLOOP, a key stays registered after a change that may be the client's own. The reason
 //      is that a follower may see the change late, when the client has cached the key again.
+//   5. The reply to a client's write is held until the invalidations for that write can go with it.
+//      If they must also wait for later replies (invariant 2), they are sent twice.
 //
 // The states of a ClientTrackingState:
 //
@@ -84,6 +86,8 @@ class ClientTrackingState {
   // above). RESP2 has no push messages, so a RESP2 connection receives invalidations only if it is
   // the REDIRECT target and a Pub/Sub subscriber.
   void flush(const Subscribers& subscribers, env::Timer& timer);
+  // Sends a copy of the invalidations that flush() has held back.
+  void send_early(const Subscribers& subscribers, env::Timer& timer);
   // Tells the tracker that more replies have been written. Returns true if invalidations were
   // waiting for a reply, in which case the caller must call flush() again.
   bool resume();
@@ -114,6 +118,7 @@ class ClientTrackingState {
     std::map<std::string, std::set<std::string>> keys = {};  // by message
     size_t bytes = 0;
     bool invalidates_all = false;
+    bool was_sent_early = false;
 
     [[nodiscard]] bool empty() const {
       return keys.empty() && deferred.empty() && !invalidates_all;
@@ -165,6 +170,7 @@ class TrackingTable final : private ChangeFeed::Listener {
   // Sends the invalidations that were held back behind the reply to a command. Call this when that
   // reply has been written, or when the command starts to block, as BLPOP may.
   void resume(uint64_t connection);
+  // Must be called before the reply to a write is finished.
   void record_write(uint64_t connection, const Backend::WrittenRevisions& write);
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
   // number is unlimited, and only the memory limit applies.
@@ -185,6 +191,8 @@ class TrackingTable final : private ChangeFeed::Listener {
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
+  void on_lost(GroupId group) override;
+  void release_replies(Connection& connection, ReplyTicket hold, bool is_feed_late);
   void add(Connection& connection, LoginState& login, ClientTrackingState::Options options);
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.

@@ -39,6 +39,31 @@ TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flig
   EXPECT_FALSE(tracker_.resume());
 }
 
+TEST_F(TrackerTest, a_write_is_answered_with_an_invalidation_of_all_keys_if_the_feed_lags) {
+  harness_.ask("CLIENT TRACKING ON");
+  harness_.run();
+  harness_.ask("GET k");
+  harness_.groups.has_replica = false;
+  harness_.groups.holds = true;
+  harness_.ask("SET k 1");
+  harness_.groups.release(1);
+  harness_.run(Duration::millis(50));
+  EXPECT_EQ(harness_.peer("a").receive(), "");
+  harness_.run(Duration::millis(60));
+  EXPECT_EQ(harness_.peer("a").receive(), "+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n");
+}
+
+TEST_F(TrackerTest, a_popped_element_is_put_back_if_the_client_leaves_while_its_reply_is_held) {
+  harness_.ask("CLIENT TRACKING ON");
+  harness_.run();
+  harness_.ask("RPUSH q job", "b");
+  harness_.run();
+  EXPECT_EQ(harness_.ask("BLPOP q 0").find("job"), std::string::npos);
+  EXPECT_EQ(harness_.ask("LLEN q", "b"), ":0\r\n");
+  connection_.close();
+  EXPECT_EQ(harness_.ask("LLEN q", "b"), ":1\r\n");
+}
+
 TEST_F(TrackerTest, too_many_invalidations_become_one_for_all_keys) {
   for (int key = 0; key < 1'100; ++key) {
     tracker_.invalidate("", std::to_string(key) + std::string(4'000, 'k'));

@@ -303,14 +303,13 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       PendingLoad{OwnedVerb<Load>(verb), options.timeout,
                   options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
                   std::move(done)});
-  // A client that waits for another client to load the value must poll, because this node is not
-  // notified. `group` is only set because waiters_.add() requires it.
-  return waiters_.add({.group = kv_.group_of(verb.key),
-                       .subject = std::string(verb.key),
+  // A client that waits for another client to load the value must poll, because the value may
+  // bypass the log.
+  return waiters_.add({.subject = std::string(verb.key),
                        .deadline = options.wait_until,
                        .attempt = [this, pending_load](uint64_t id) { try_load(id, pending_load); },
                        .expire =
-                           [pending_load] {
+                           [pending_load](const Status&) {
                              pending_load->done(Result<LoadResult>(LoadResult()), AnswerOrigin{});
                            }});
 }

@@ -104,6 +104,9 @@ class CachingProposer final : public Proposer {
   }
   void add_listener(AppliedListener& listener) override { cluster_.add_listener(listener); }
   void remove_listener(AppliedListener& listener) override { cluster_.remove_listener(listener); }
+  [[nodiscard]] state::ObservedGroup observe(GroupId group, ServiceId service) override {
+    return cluster_.observe(group, service);
+  }
   [[nodiscard]] LocalReadView read_if_leader(GroupId group, ServiceId service) override {
     return cluster_.read_if_leader(group, service);
   }

@@ -11,12 +11,8 @@
 namespace quorate::service::lock {
 namespace {
 
-// A node normally learns from its own replica that a client's wait for a lock has ended. Without a
-// replica, it polls the group's leader. This is the minimum interval between two polls.
-constexpr Duration kWaitPollIntervalMin = Duration::millis(20);
-// The interval of a periodic check of all waiting calls. It catches calls that are overdue, and
-// outcomes that were missed because the local replica was replaced or a notification was lost.
-constexpr Duration kWaitCheckInterval = Duration::seconds(1);
+// The resolution of the deadlines of waiting calls.
+constexpr Duration kDeadlineCheckInterval = Duration::seconds(1);
 // The timeout of a heartbeat. It is short because the next batch of heartbeats is not sent until
 // this one has ended, and a lease may be as short as one second.
 constexpr Duration kHeartbeatTimeout = Duration::millis(300);
@@ -97,6 +93,7 @@ uint64_t Api::send_acquire(const V& verb, const CallOptions& options,
   }
   const uint64_t id = ++last_id_;
   waits_.emplace(id, client);
+  client->has_key = !options.key.none();
   (void)verb::Api<State>::call(
       verb, options,
       lifetime_.guard([this, id](const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
@@ -123,11 +120,13 @@ void Api::on_acquire_response(uint64_t id, const Result<AcquireResult>& answer,
   found->second->queued_at_index = origin.index;
   const GroupId group = group_of(found->second->domain);
   groups_[group].calls_by_ticket.emplace(answer->ticket, id);
-  groups_[group].unchecked_calls.push_back(id);
   wake();
-  // Check right away. Normally the next log entry triggers the check, but the wait may have ended
-  // already, and there may be no next entry.
-  check_waits(group, false);
+  // The wait may have ended in an entry of which this node has already been notified. The response
+  // to a retry may even be older than its own entry.
+  if (const state::ObservedGroup view = proposer().observe(group, ServiceId::kLock);
+      view.origin.index >= origin.index || found->second->has_key) {
+    check_wait(id, view);
+  }
 }
 
 void Api::cancel_call(uint64_t wait_id) {
@@ -235,167 +234,109 @@ Api::WaitingClientRef Api::remove_wait(uint64_t id) {
   return client;
 }
 
-// Callbacks may start or abandon waits, so the loops iterate over copied ids.
+// Fails the calls that are long past their deadline. Normally the group's leader times out a wait.
+// Callbacks may start or abandon waits, so the loops here and below iterate over copied ids.
 void Api::poll(Instant now) {
-  now_ = now;
-  const bool is_periodic_check = now >= next_check_at_;
-  if (is_periodic_check) {
-    next_check_at_ = now + kWaitCheckInterval;
+  if (now < next_check_at_) {
+    return;
   }
-  std::vector<GroupId> groups;
-  for (const auto& [group, waits] : groups_) {
-    groups.push_back(group);
+  next_check_at_ = now + kDeadlineCheckInterval;
+  std::vector<uint64_t> overdue;
+  for (const auto& [id, client] : waits_) {
+    if (client->ticket.none()) {
+      continue;
+    }
+    if (client->deadline == Instant()) {
+      client->deadline = now + client->timeout;
+    } else if (client->deadline < now) {
+      overdue.push_back(id);
+    }
   }
-  for (const GroupId group : groups) {
-    check_waits(group, is_periodic_check);
-    if (is_periodic_check) {
-      fail_overdue_waits(groups_[group], now);
-    }
-    if (GroupWaits& waits = groups_[group]; waits.is_remote) {
-      waits.needs_refresh = waits.needs_refresh || is_periodic_check;
-      query_leader(waits);
-    }
+  for (const uint64_t id : overdue) {
+    give_up(id, Status(Code::kUnknownOutcome,
+                       "the group did not report the outcome of the wait in time"));
   }
 }
 
 Instant Api::next_poll() const {
-  Instant next = Instant::never();
-  for (const auto& [group, waits] : groups_) {
-    if (!waits.calls_by_ticket.empty()) {
-      const bool needs_query =
-          waits.is_remote && (waits.needs_refresh || !waits.unchecked_calls.empty());
-      next = std::min({next, next_check_at_, needs_query ? waits.next_query_at : Instant::never()});
+  const auto has_waits = [](const auto& each) { return !each.second.calls_by_ticket.empty(); };
+  return std::ranges::any_of(groups_, has_waits) ? next_check_at_ : Instant::never();
+}
+
+// A wait with an idempotency key stays queued, so that the client's retry keeps its place.
+void Api::give_up(uint64_t id, const Status& error) {
+  if (waits_.contains(id)) {
+    const WaitingClientRef client = remove_wait(id);
+    if (!client->has_key) {
+      cancel(client);
     }
-  }
-  return next;
-}
-
-void Api::on_applied(GroupId group) {
-  if (const auto found = groups_.find(group); found != groups_.end()) {
-    found->second.needs_refresh = true;
-    check_waits(group, false);
+    client->done(error, {});
   }
 }
 
-// Reads the local replica, and completes the calls whose waits have ended. Reading a lagging
-// replica is safe, because the outcome of a wait never changes. Normally only new waits and those
-// that the state machine reports as ended are checked. With `check_all`, every wait is checked.
-void Api::check_waits(GroupId group, bool check_all) {
+void Api::on_applied(GroupId group, const state::GroupChanges& changes) {
   const auto found = groups_.find(group);
   if (found == groups_.end() || found->second.calls_by_ticket.empty()) {
     return;
   }
   GroupWaits& waits = found->second;
-  const LocalReadView view = proposer().read_local(
-      group, ServiceId::kLock, {.consistency = Consistency::kEventual, .staleness_bound = {}});
-  const State* const state = machine_cast<State>(view.machine);
-  waits.is_remote = state == nullptr;
-  if (waits.is_remote) {
-    return wake();
-  }
-  std::vector<uint64_t> ids;
-  std::vector<Ticket> tickets;
-  if (check_all || !state->waits_ended_since(waits.wake_count, tickets)) {
-    for (const auto& [ticket, id] : waits.calls_by_ticket) {
-      ids.push_back(id);
+  const state::ObservedGroup view = proposer().observe(group, ServiceId::kLock);
+  std::set<uint64_t> ids = std::exchange(waits.unchecked_calls, {});
+  const auto collect = [&ids](const auto& entry) { ids.insert(entry.second); };
+  if (view.is_lost() || changes.affects_all_of(ServiceId::kLock)) {
+    std::ranges::for_each(waits.calls_by_ticket, collect);
+  } else if (changes.affects(ServiceId::kLock)) {
+    for (const uint64_t tag : changes.tags) {
+      const auto [begin, end] = waits.calls_by_ticket.equal_range(Ticket(tag));
+      std::for_each(begin, end, collect);
     }
   }
-  for (const Ticket ticket : tickets) {
-    const auto [begin, end] = waits.calls_by_ticket.equal_range(ticket);
-    std::for_each(begin, end, [&ids](const auto& entry) { ids.push_back(entry.second); });
-  }
-  ids.insert(ids.end(), waits.unchecked_calls.begin(), waits.unchecked_calls.end());
-  waits.unchecked_calls.clear();
-  waits.wake_count = state->wake_count();
   for (const uint64_t id : ids) {
-    if (waits_.contains(id)) {
-      check_wait(id, *state, view);
+    if (view.is_lost()) {
+      give_up(id, state::lost_group_error(Code::kUnknownOutcome));
+    } else if (waits_.contains(id)) {
+      check_wait(id, view);
     }
   }
 }
 
-// Fails the calls that are long past their deadline. Normally the group's leader times out a wait,
-// but without a leader the client would be blocked indefinitely.
-void Api::fail_overdue_waits(const GroupWaits& waits, Instant now) {
-  std::vector<uint64_t> overdue;
-  for (const auto& [ticket, id] : waits.calls_by_ticket) {
-    WaitingClient& client = *waits_.at(id);
-    if (client.deadline == Instant()) {
-      client.deadline = now + client.timeout;
-    } else if (client.deadline < now) {
-      overdue.push_back(id);
-    }
-  }
-  for (const uint64_t id : overdue) {
-    if (waits_.contains(id)) {
-      const WaitingClientRef client = remove_wait(id);
-      cancel(client);
-      client->done(
-          Status(Code::kUnknownOutcome, "the group did not report the outcome of the wait in time"),
-          {});
-    }
-  }
-}
-
-void Api::check_wait(uint64_t id, const State& state, const LocalReadView& view) {
-  const AnswerOrigin& origin = view.origin;
+// Completes the call if its wait has ended. Reading a lagging replica is safe, because the outcome
+// of a wait never changes.
+void Api::check_wait(uint64_t id, const LocalReadView& view) {
+  const State* const state = machine_cast<State>(view.machine);
   const WaitingClientRef client = waits_.at(id);
   WaitStatus status;
-  // If the local replica has not applied this call's acquire yet, check again later. The replica
-  // would report the owner's previous wait, or not know the owner.
-  if (origin.index < client->queued_at_index) {
-    groups_[origin.group].unchecked_calls.push_back(id);
-  } else if (state.get_wait_status(client->owner_ref(), status)) {
-    handle_status(id, status, origin, view.now);
+  if (state == nullptr) {
+    query_leader(id);
+  } else if (view.origin.index < client->queued_at_index) {
+    // The replica would report the owner's previous wait, or not know the owner.
+    groups_[view.origin.group].unchecked_calls.insert(id);
+  } else if (state->get_wait_status(client->owner_ref(), status)) {
+    handle_status(id, status, view.origin, view.now);
   } else {
-    complete_wait(id, owner_ended_error(), origin);
+    complete_wait(id, owner_ended_error(), view.origin);
   }
 }
 
-void Api::query_leader(GroupWaits& waits) {
-  if (now_ < waits.next_query_at || (!waits.needs_refresh && waits.unchecked_calls.empty())) {
-    return;
-  }
-  waits.next_query_at = now_ + kWaitPollIntervalMin;
-  std::vector<uint64_t> ids = std::exchange(waits.unchecked_calls, {});
-  if (std::exchange(waits.needs_refresh, false)) {
-    ids.clear();
-    for (const auto& [ticket, id] : waits.calls_by_ticket) {
-      ids.push_back(id);
-    }
-  }
-  for (const uint64_t id : ids) {
-    const auto found = waits_.find(id);
-    if (found == waits_.end()) {
-      continue;
-    }
-    const WaitingClientRef client = found->second;
-    if (std::exchange(client->is_query_in_flight, true)) {
-      waits.unchecked_calls.push_back(
-          id);  // ask again later: the query in flight may miss the change
-      continue;
-    }
-    call(GetWait{client->owner_ref()}, {.mode = kWithNotification},
-         lifetime_.guard([this, id](const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
-           if (waits_.contains(id)) {
-             on_leader_response(id, answer, origin);
-           }
-         }));
-  }
+void Api::query_leader(uint64_t id) {
+  const WaitingClientRef client = waits_.at(id);
+  call(GetWait{client->owner_ref()}, {},
+       lifetime_.guard([this, id](const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
+         if (waits_.contains(id)) {
+           on_leader_response(id, answer, origin);
+         }
+       }));
 }
 
 void Api::on_leader_response(uint64_t id, const Result<WaitStatus>& answer,
                              const AnswerOrigin& origin) {
-  waits_.at(id)->is_query_in_flight = false;
+  const GroupId group = group_of(waits_.at(id)->domain);
   if (answer.ok()) {
-    // This status has just come from the leader, so handle_status() need not check whether the
-    // owner's lease has expired in the meantime. Passing a zero time skips that check.
-    handle_status(id, *answer, origin, {});
+    handle_status(id, *answer, origin, proposer().observe(group, ServiceId::kLock).now);
   } else if (answer.status().code() == Code::kLeaseLost) {
     complete_wait(id, owner_ended_error(), origin);
   } else {
-    groups_[group_of(waits_.at(id)->domain)].unchecked_calls.push_back(id);
-    wake();
+    groups_[group].unchecked_calls.insert(id);
   }
 }
 

@@ -12,18 +12,20 @@
 //                         waiting for a lock that it already held, and that lock was force-released
 //   precondition_failed   the wait was cancelled
 //   deadlock              the message describes the cycle
-//   unknown_outcome       the group did not respond within the wait time plus the call's timeout
+//   unknown_outcome       the group did not respond within the wait time plus the call's timeout,
+//   or
+//                         this node has lost contact with it
 //
-// Waits are part of the replicated state: a queued acquire is identified by a ticket. Whenever the
-// local replica has applied entries, the Api completes the calls whose waits have ended. If this
-// node has no replica, poll() queries the leader after each notification of a new entry. poll()
-// also fails overdue waits.
+// Waits are part of the replicated state: a queued acquire is identified by a ticket. The node
+// learns which tickets have ended (state/changes.h), and the Api reads their outcome from the local
+// replica or from the leader. poll() fails overdue waits.
 #pragma once
 
 #include <concepts>
 #include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -84,7 +86,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     Duration timeout = {};  // wait time plus call timeout
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
     Instant deadline = {};
-    bool is_query_in_flight = false;  // a query to the leader is in flight
+    bool has_key = false;  // a retry at another node shares its ticket
     [[nodiscard]] OwnerRef owner_ref() const { return {domain, owner}; }
   };
   using WaitingClientRef = std::shared_ptr<WaitingClient>;
@@ -95,12 +97,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // Maps the ticket (id) of each wait to the calls that wait for it. There may be several calls,
     // because retries with the same idempotency key share a ticket.
     std::multimap<Ticket, uint64_t> calls_by_ticket;
-    // Ids of the calls whose state must be read at the next check.
-    std::vector<uint64_t> unchecked_calls;
-    uint64_t wake_count = 0;     // State::wake_count() at the last check
-    bool is_remote = false;      // the last check found no local replica
-    bool needs_refresh = false;  // the group has applied entries, so ask its leader about all waits
-    Instant next_query_at = {};  // earliest time of the next query to the leader
+    // The calls whose state could not be read yet. The next notification tries again.
+    std::set<uint64_t> unchecked_calls;
   };
   struct PendingHeartbeat {
     DomainId domain = {};
@@ -119,7 +117,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   [[nodiscard]] uint64_t send_acquire(const V& verb, const CallOptions& options,
                                       const WaitingClientRef& client);
 
-  void on_applied(GroupId group) override;
+  void on_applied(GroupId group, const state::GroupChanges& changes) override;
   void wake() {
     if (wake_) {
       wake_();
@@ -134,14 +132,13 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // page, starting after the name `after`.
   void release_unclaimed_grant(const WaitingClientRef& client, Token grant_token,
                                std::string_view after = {});
-  void check_waits(GroupId group, bool check_all);
-  void check_wait(uint64_t id, const State& state, const LocalReadView& view);
-  void query_leader(GroupWaits& waits);
+  void check_wait(uint64_t id, const LocalReadView& view);
+  void query_leader(uint64_t id);
   void on_leader_response(uint64_t id, const Result<WaitStatus>& answer,
                           const AnswerOrigin& origin);
   void handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin, Stamp now);
   void confirm_late_grant(uint64_t id, AcquireResult granted);
-  void fail_overdue_waits(const GroupWaits& waits, Instant now);
+  void give_up(uint64_t id, const Status& error);
   void complete_wait(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
     remove_wait(id)->done(answer, origin);
   }
@@ -164,8 +161,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
   // yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;
-  Instant now_ = {};            // time of the last poll
-  Instant next_check_at_ = {};  // time of the next periodic check of all waits
+  Instant next_check_at_ = {};  // when poll() next looks for overdue waits
 };
 
 template <class V>

@@ -11,6 +11,7 @@
 
 #include "base/limits.h"
 #include "state/one_group_test.h"
+#include "state/sessions.h"
 
 namespace quorate::service::lock {
 namespace {
@@ -48,6 +49,7 @@ class LockApiTest : public ::testing::Test {
   }
   void poll(int times = 1) {
     for (int time = 0; time < times; ++time) {
+      group.tell();
       api.poll(now);
       now = now + Duration::millis(5);
     }
@@ -91,20 +93,30 @@ TEST_F(LockApiTest, nothing_is_polled_while_no_client_waits) {
   EXPECT_EQ(api.next_poll(), Instant::never());
 }
 
-TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed) {
+TEST_F(LockApiTest, a_wait_ends_when_its_group_is_lost_and_not_during_an_election) {
   (void)wait("a", a);
   (void)wait("b", b);
-  api.poll(now);
-  EXPECT_EQ(api.next_poll(), now + Duration::seconds(1));
-  size_t woken = 0;
-  api.set_wake_callback([&woken] { ++woken; });
-  group.reads_here = false;
-  group.tell();
-  EXPECT_EQ(woken, 1u);
-  EXPECT_LE(api.next_poll(), now);
+  group.contact = state::LeaderContact::kUnconfirmed;
+  group.report({});
+  EXPECT_EQ(b, "");
+  group.contact = state::LeaderContact::kLost;
+  group.report({});
+  EXPECT_EQ(b, state::lost_group_error(Code::kUnknownOutcome).to_string());
+  EXPECT_EQ(usage().holds, 1u);
+  EXPECT_EQ(usage().waits, 0u);
+}
+
+TEST_F(LockApiTest, a_retry_learns_of_a_grant_that_was_reported_before_it_arrived) {
+  (void)wait("a", a);
+  const CallOptions options = {.key = state::scoped_key({"", "test", ""}, "key")};
+  api.call(x_for("b"), options, [](const auto&, const auto&) {});
   release("a");
-  api.poll(now);
-  EXPECT_EQ(b, "token 2");
+  group.tell();
+  group.reads_here = false;
+  api.call(x_for("b"), options, [this](const Result<AcquireResult>& acquired, const auto&) {
+    b = acquired.status().to_string();
+  });
+  EXPECT_EQ(b, Status().to_string());
 }
 
 TEST_F(LockApiTest, permissions_are_checked_before_anything_is_proposed) {
@@ -223,22 +235,33 @@ TEST_F(LockApiTest, a_lagging_replica_does_not_report_a_wait_as_lost) {
   EXPECT_EQ(b, "token 2");
 }
 
-TEST_F(LockApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_each_second) {
-  group.reads_here = group.owes_notification = false;
+TEST_F(LockApiTest, a_node_without_a_replica_asks_only_about_waits_that_have_ended) {
+  group.reads_here = false;
   (void)wait("a", a);
   (void)wait("b", b);
-  poll(200);
-  EXPECT_EQ(group.queries, 1u);
-  poll(8);
-  EXPECT_EQ(group.queries, 2u);
+  std::string c;
+  (void)wait("c", c);
+  poll(500);
+  group.report({});
+  EXPECT_EQ(group.queries, 0u);
   release("a");
-  group.tell();
   group.injected_error = Status(Code::kUnavailable, "no leader");
-  poll(4);
+  group.tell();
   EXPECT_EQ(b, "");
   group.injected_error = {};
-  poll(4);
+  group.report({});
   EXPECT_EQ(b, "token 2");
+  EXPECT_EQ(group.queries, 2u);
+}
+
+TEST_F(LockApiTest, a_node_without_a_replica_confirms_a_late_grant_too) {
+  group.reads_here = false;
+  (void)wait("a", a);
+  (void)wait("b", b);
+  release("a");
+  group.now = group.now + Duration::seconds(20);
+  group.tell();
+  EXPECT_EQ(group.heartbeats, 1u);
 }
 
 // This node was suspended for longer than the lease.
@@ -340,6 +363,7 @@ TEST_F(LockApiTest, a_repeated_request_takes_over_the_wait_and_the_earlier_call_
   std::string first;
   (void)wait("b", first);
   (void)wait("b", b);
+  group.tell();
   EXPECT_EQ(first, "unknown_outcome: a newer request of the same owner has replaced this one");
   EXPECT_EQ(b, "");
   release("a");

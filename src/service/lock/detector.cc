@@ -261,7 +261,7 @@ DeadlockDetector::~DeadlockDetector() {
 // Requests a poll if a wait has begun or ended in a group that this node leads. This function also
 // runs after each election, because a new leader always applies an entry of its own. So waits that
 // began under the previous leader are found too.
-void DeadlockDetector::on_applied(GroupId group) {
+void DeadlockDetector::on_applied(GroupId group, const state::GroupChanges&) {
   if (has_changes_) {
     return;
   }

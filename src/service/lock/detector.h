@@ -242,7 +242,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   // The allowance for network latency in one query: one round trip to the leader, one for the
   // leader to confirm its leadership with a quorum, and one for jitter.
   [[nodiscard]] Duration query_latency_allowance() const { return proposer_.round_trip() * 3; }
-  void on_applied(GroupId group) override;
+  void on_applied(GroupId group, const state::GroupChanges&) override;
   void request_poll();
   void update_schedule(GroupId group, const State& state, Instant now);
   void collect_due_waits(GroupId group, const State& state, Instant now, DeadlockSearch& search);

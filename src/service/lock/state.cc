@@ -634,14 +634,10 @@ void State::register_wait(Owner& owner) {
 }
 
 void State::unregister_wait(const Owner& owner) {
-  constexpr size_t kEndedTicketsMax = 1'024;
   waiting_.erase(owner.wait.ticket);
   waiting_by_name_.erase({owner.name, owner.domain});
   ++wake_count_;
-  ended_tickets_.push_back(owner.wait.ticket);
-  if (ended_tickets_.size() > kEndedTicketsMax) {
-    ended_tickets_.pop_front();
-  }
+  ended_tickets_.add(owner.wait.ticket.value());
 }
 
 // Ends the owner's wait. If the owner was created implicitly by Acquire (it is "transient"), its
@@ -1214,15 +1210,6 @@ Answer State::answer(const Heartbeat& query, Stamp now) const {
   return result;
 }
 
-bool State::waits_ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const {
-  if (wake_count > wake_count_ || wake_count_ - wake_count > ended_tickets_.size()) {
-    return false;
-  }
-  tickets.assign(ended_tickets_.end() - static_cast<std::ptrdiff_t>(wake_count_ - wake_count),
-                 ended_tickets_.end());
-  return true;
-}
-
 // ---- for the deadlock detector
 
 WaitEdges State::edges_of(const Owner& owner) {
@@ -1309,10 +1296,6 @@ void State::restore_begin() {
   queued_count_ = 0;
   waiting_.clear();
   waiting_by_name_.clear();
-  ended_tickets_.clear();
-  // A node learns from waits_ended_since() which of its blocked clients can continue. That history
-  // was just cleared. Changing the counter makes waits_ended_since() fail, so that all waits are
-  // checked.
   ++wake_count_;
   counters_ = {};
 }

@@ -60,14 +60,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A faster form of the query GetWait: reads the state of the owner's most recent wait, but does
   // not compute its queue position (`ahead` stays 0). Returns false if there is no such owner.
   [[nodiscard]] bool get_wait_status(const OwnerRef& owner, WaitStatus& status) const;
-  // Returns a counter that increases whenever a wait ends. While the counter is unchanged, there is
-  // no need to call get_wait_status() again. The counter is local to this process and not
-  // replicated.
+  // Returns a counter that increases whenever a wait ends. It is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // Fills `tickets` with the ids of the waits that have ended since wake_count() returned
-  // `wake_count`, oldest first. Only a limited history is kept. Returns false if it does not reach
-  // back that far; the caller must then check every wait.
-  [[nodiscard]] bool waits_ended_since(uint64_t wake_count, std::vector<Ticket>& tickets) const;
+  // The tickets of the waits that have ended.
+  [[nodiscard]] state::ChangeTags& change_tags() { return ended_tickets_; }
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
@@ -228,7 +224,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
-  std::deque<Ticket> ended_tickets_;  // tickets of the most recently ended waits
+  state::ChangeTags ended_tickets_;
   std::vector<Lock*> touched_locks_;  // locks whose waiters the current command may have unblocked
   // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
   // if the lock does not exist yet.

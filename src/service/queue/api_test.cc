@@ -160,16 +160,26 @@ TEST_F(QueueApiTest, a_waiting_consumer_retries_after_a_short_delay_if_two_consu
   EXPECT_EQ(a, "y");
 }
 
-TEST_F(QueueApiTest, a_waiting_consumer_polls_the_leader_after_the_local_replica_is_removed) {
+TEST_F(QueueApiTest, a_waiting_consumer_asks_the_leader_after_the_local_replica_is_removed) {
   (void)consume(a);
-  size_t woken = 0;
-  api.set_wake_callback([&woken] { ++woken; });
   group.reads_here = false;
-  group.tell();
-  EXPECT_EQ(woken, 1u);
   send("x");
-  poll(api.waiters().next_poll());
+  group.report(state::GroupChanges::all());
   EXPECT_EQ(a, "x");
+}
+
+TEST_F(QueueApiTest, a_wait_ends_when_its_group_is_lost_and_not_during_an_election) {
+  (void)consume(a, 1, Instant::never());
+  group.contact = state::LeaderContact::kUnconfirmed;
+  group.report({});
+  EXPECT_EQ(a, "");
+  group.contact = state::LeaderContact::kLost;
+  group.report({});
+  EXPECT_EQ(a, state::lost_group_error().to_string());
+  group.reads_here = false;
+  group.injected_error = Status(Code::kUnavailable, "no leader");
+  (void)consume(b, 1, Instant::never());
+  EXPECT_EQ(b, "unavailable: no leader");
 }
 
 TEST_F(QueueApiTest, as_many_waiting_consumers_are_served_as_there_are_messages) {
@@ -252,18 +262,23 @@ TEST_F(QueueApiTest, a_wait_that_never_reaches_the_group_does_not_report_an_empt
   EXPECT_EQ(api.waiters().waiting_count(), 0u);
 }
 
-TEST_F(QueueApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_each_second) {
-  group.reads_here = group.owes_notification = false;
+TEST_F(QueueApiTest, a_node_without_a_replica_asks_only_about_queues_that_have_changed) {
+  group.reads_here = false;
   (void)consume(a, 1, Instant::never());
-  Instant now;
-  for (int polls = 0; polls < 300; ++polls) {
-    poll(now);
-    now = now + Duration::millis(5);
-  }
-  EXPECT_EQ(group.queries, 2u);
-  send("x");
   group.tell();
-  poll(now);
+  poll(kSoon);
+  const size_t queries = group.queries;
+  EXPECT_EQ(api.waiters().next_poll(), Instant::never());
+  (void)call(Produce{"other", {{.body = "y"}}});
+  group.tell();
+  group.report({});
+  EXPECT_EQ(group.queries, queries);
+  send("x");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
+  group.tell();
+  group.injected_error = {};
+  EXPECT_EQ(api.waiters().next_poll(), Instant::never());
+  group.report({});
   EXPECT_EQ(a, "x");
 }
 

@@ -12,9 +12,10 @@
 //   other commands          rejected, because they are not in Partitioned::Op
 //
 // The home group of a queue is the group that its name maps to. A node reads the number of
-// partitions from its replica of the home group, or else queries that group and caches the number.
-// A group rejects a command that assumes the wrong number (PartitionMismatch). Fenced commands are
-// rejected, because a fence cannot guard several groups atomically.
+// partitions from its replica of the home group, or else from any other replica, and caches that
+// number. A group rejects a command that assumes the wrong number (PartitionMismatch). If the
+// number came from the cache, the command is repeated once. Fenced commands are rejected, because a
+// fence cannot guard several groups atomically.
 #pragma once
 
 #include <algorithm>
@@ -28,6 +29,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "service/queue/partition_verbs.h"
@@ -74,6 +76,10 @@ class PartitionRouter {
   template <class V>
   [[nodiscard]] bool try_route(Validated<V> validated, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& call_id);
+  // Makes a consumer that assumes a single partition look the number up, if it is unknown.
+  template <class RetainedCall>
+  void fetch_count_before_attempts(Waiters::Wait& wait,
+                                   const std::shared_ptr<RetainedCall>& retained);
   // Called when the Consume of a blocked consumer has failed. If the number of partitions has
   // changed since the consumer began to wait, moves the wait to the new partitions and returns
   // true.
@@ -102,11 +108,23 @@ class PartitionRouter {
   template <class V>
   struct PartitionSweep;
 
+  [[nodiscard]] std::optional<uint64_t> local_partition_count(std::string_view queue) const;
   [[nodiscard]] std::optional<uint64_t> cached_partition_count(std::string_view queue) const;
   void update_partition_count(std::string queue, uint64_t partitions);
-  template <class V>
-  void fetch_count_and_route(const V& verb, const CallOptions& options, DoneOf<V> done);
+  // `done` is not called if the Api is destroyed first.
+  void fetch_count(std::string_view queue, const CallOptions& options, state::ReadMode mode,
+                   OnAnswer<uint64_t> done);
+  template <class RetainedCall>
+  void fetch_count_and_route(const std::shared_ptr<RetainedCall>& retained, state::ReadMode mode);
+  template <class RetainedCall>
+  void route_or_repeat(const std::shared_ptr<RetainedCall>& retained, uint64_t partitions);
 
+  // Returns false, with `done` untouched, if the call must go to the home group as it is.
+  template <class V>
+  [[nodiscard]] bool try_route(const V& verb, uint64_t partitions, const CallOptions& options,
+                               DoneOf<V>& done, uint64_t& call_id);
+  template <class V>
+  void send(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   template <class V>
   uint64_t route(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   template <class V>
@@ -161,12 +179,20 @@ class PartitionRouter {
 // ---- routing ------------------------------------------------------------------------------------
 
 template <class Api>
-std::optional<uint64_t> PartitionRouter<Api>::cached_partition_count(std::string_view queue) const {
+std::optional<uint64_t> PartitionRouter<Api>::local_partition_count(std::string_view queue) const {
   const LocalReadView view =
       proposer_.read_local(api_.group_of(queue), Api::Machine::kService,
                            {.consistency = Consistency::kEventual, .staleness_bound = {}});
   if (const auto* const machine = machine_cast<typename Api::Machine>(view.machine)) {
     return machine->partitions_of(queue);
+  }
+  return std::nullopt;
+}
+
+template <class Api>
+std::optional<uint64_t> PartitionRouter<Api>::cached_partition_count(std::string_view queue) const {
+  if (const std::optional<uint64_t> partitions = local_partition_count(queue)) {
+    return partitions;
   }
   const auto found = partition_counts_.find(queue);
   if (found == partition_counts_.end()) {
@@ -204,71 +230,136 @@ bool PartitionRouter<Api>::try_route(Validated<V> validated, const CallOptions& 
     return false;
   } else {
     const V& verb = *validated;
-    const bool may_be_partitioned = proposer_.groups() > 1;  // each partition needs its own group
-    if (!may_be_partitioned && !std::same_as<V, Partitions> && !std::same_as<V, Configure>) {
-      return false;
+    if (proposer_.groups() == 1) {  // each partition needs its own group
+      return try_route(verb, 1, options, done, call_id);
     }
-    const std::optional<uint64_t> partitions =
-        may_be_partitioned ? cached_partition_count(verb.queue) : std::optional<uint64_t>(1);
-    // A group rejects a command that assumes the wrong partition count, but does not check queries.
-    // So before a query, the count is always fetched from the queue's group. With an outdated count
-    // from the local replica, the query could report one partition as if it were the whole queue.
-    const bool must_fetch_count =
-        Api::template kIsQuery<V> && may_be_partitioned && !MUTANT(queue_queries_trust_the_copy);
-    if (!partitions.has_value() || must_fetch_count) {
-      // A blocking consume must be cancellable, but fetch_count_and_route(), which looks up the
-      // partition count, is not. So the consume is sent as if the queue had one partition. If the
-      // queue has more, the group rejects the call, and change() makes the consumer wait on all
-      // partitions.
-      if constexpr (std::same_as<V, Consume>) {
-        return false;
-      } else {
-        fetch_count_and_route(verb, options, std::move(done));
-        return true;
-      }
-    }
-    if constexpr (std::same_as<V, Configure>) {
-      if (std::max(*partitions, verb.partitions.value_or(1)) == 1) {
-        return false;
-      }
-      configure(verb, *partitions, options, std::move(done));
-      return true;
+    if constexpr (std::same_as<V, Consume>) {
+      return try_route(verb, cached_partition_count(verb.queue).value_or(1), options, done,
+                       call_id);
     } else {
-      if (*partitions == 1 && !std::same_as<V, Partitions>) {
-        return false;
+      // A group rejects a command that assumes the wrong partition count, but does not check
+      // queries. So before a query, the count is always fetched from the queue's group. With an
+      // outdated count, the query could report one partition as if it were the whole queue.
+      const bool must_fetch_count =
+          Api::template kIsQuery<V> && !MUTANT(queue_queries_trust_the_copy);
+      if (const std::optional<uint64_t> local = local_partition_count(verb.queue);
+          local.has_value() && !must_fetch_count) {
+        return try_route(verb, *local, options, done, call_id);
       }
-      call_id = route(verb, *partitions, options, std::move(done));
+      const auto retained = api_.retain_call(verb, options, std::move(done));
+      const std::optional<uint64_t> cached = cached_partition_count(verb.queue);
+      if (must_fetch_count) {
+        fetch_count_and_route(retained, options.mode);
+      } else if (cached.has_value()) {
+        route_or_repeat(retained, *cached);
+      } else {
+        fetch_count_and_route(retained, {Consistency::kEventual, {}});
+      }
       return true;
     }
   }
 }
 
-// Asks the group of partition 0 for the number of partitions, then routes the call.
 template <class Api>
 template <class V>
-void PartitionRouter<Api>::fetch_count_and_route(const V& verb, const CallOptions& options,
-                                                 DoneOf<V> done) {
-  const auto retained = api_.retain_call(verb, options, std::move(done));
+bool PartitionRouter<Api>::try_route(const V& verb, uint64_t partitions, const CallOptions& options,
+                                     DoneOf<V>& done, uint64_t& call_id) {
+  if constexpr (std::same_as<V, Configure>) {
+    if (std::max(partitions, verb.partitions.value_or(1)) == 1) {
+      return false;
+    }
+    configure(verb, partitions, options, std::move(done));
+  } else {
+    if (partitions == 1 && !std::same_as<V, Partitions>) {
+      return false;
+    }
+    call_id = route(verb, partitions, options, std::move(done));
+  }
+  return true;
+}
+
+template <class Api>
+template <class V>
+void PartitionRouter<Api>::send(const V& verb, uint64_t partitions, const CallOptions& options,
+                                DoneOf<V> done) {
+  if (uint64_t call_id = 0; !try_route(verb, partitions, options, done, call_id)) {
+    (void)api_.call_home_group(verb, options, std::move(done));
+  }
+}
+
+// An eventual read also succeeds while the home group has no leader.
+template <class Api>
+void PartitionRouter<Api>::fetch_count(std::string_view queue, const CallOptions& options,
+                                       state::ReadMode mode, OnAnswer<uint64_t> done) {
   api_.template read_from<Info>(
-      api_.group_of(verb.queue), Info{verb.queue},
-      {.timeout = options.timeout, .mode = options.mode, .retained_user_hash = options.user_hash()},
-      [this, retained, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
-                                                       const AnswerOrigin& origin) {
+      api_.group_of(queue), Info{queue},
+      {.timeout = options.timeout, .mode = mode, .retained_user_hash = options.user_hash()},
+      [this, name = std::string(queue), done = std::move(done), alive = api_.waiters().alive()](
+          const Result<QueueDetails>& details, const AnswerOrigin& origin) mutable {
         if (!alive) {
           return;
         }
         if (!details.ok() && details.status().code() != Code::kNotFound) {
-          retained->done(Result<typename V::Answer>(details.status()), origin);
-          return;
+          return done(details.status(), origin);
         }
         const uint64_t partitions = details.ok() ? details->settings.partitions : 1;
-        update_partition_count(std::string(retained->verb->queue), partitions);
-        if constexpr (Api::template kIsQuery<V>) {
-          (void)route(*retained->verb, partitions, retained->options, std::move(retained->done));
-        } else {
-          (void)api_.call(*retained->verb, retained->options, std::move(retained->done));
-        }
+        update_partition_count(std::move(name), partitions);
+        done(partitions, origin);
       });
+}
+
+template <class Api>
+template <class RetainedCall>
+void PartitionRouter<Api>::fetch_count_and_route(const std::shared_ptr<RetainedCall>& retained,
+                                                 state::ReadMode mode) {
+  fetch_count(retained->verb->queue, retained->options, mode,
+              [this, retained, mode](const Result<uint64_t>& count, const AnswerOrigin& origin) {
+                if (!count.ok()) {
+                  retained->done(count.status(), origin);
+                } else if (mode.consistency == Consistency::kEventual) {
+                  route_or_repeat(retained, *count);
+                } else {
+                  send(*retained->verb, *count, retained->options, std::move(retained->done));
+                }
+              });
+}
+
+// A PartitionMismatch has no effect, except that it changes or clears the cached count.
+template <class Api>
+template <class RetainedCall>
+void PartitionRouter<Api>::route_or_repeat(const std::shared_ptr<RetainedCall>& retained,
+                                           uint64_t partitions) {
+  send(*retained->verb, partitions, retained->options,
+       [this, retained, partitions, alive = api_.waiters().alive()](const auto& answer,
+                                                                    const AnswerOrigin& origin) {
+         if (alive && answer.status().code() == Code::kUnavailable &&
+             cached_partition_count(retained->verb->queue) != partitions) {
+           return fetch_count_and_route(retained, {});
+         }
+         retained->done(answer, origin);
+       });
+}
+
+// The lookup is part of an attempt, so that the call can be cancelled meanwhile.
+template <class Api>
+template <class RetainedCall>
+void PartitionRouter<Api>::fetch_count_before_attempts(
+    Waiters::Wait& wait, const std::shared_ptr<RetainedCall>& retained) {
+  if (proposer_.groups() == 1 || cached_partition_count(retained->verb->queue).has_value()) {
+    return;
+  }
+  const auto attempt = std::make_shared<decltype(wait.attempt)>(std::move(wait.attempt));
+  wait.attempt = [this, retained, attempt](uint64_t id) {
+    if (cached_partition_count(retained->verb->queue).has_value()) {
+      return (*attempt)(id);
+    }
+    fetch_count(retained->verb->queue, retained->options, {Consistency::kEventual, {}},
+                [this, retained, attempt, id](const Result<uint64_t>&, const AnswerOrigin&) {
+                  if (!rewait_if_repartitioned(id, retained)) {
+                    (*attempt)(id);
+                  }
+                });
+  };
 }
 
 template <class Api>
@@ -756,10 +847,11 @@ uint64_t PartitionRouter<Api>::consume_from_any(const Consume& verb, uint64_t pa
   return api_.waiters().add(
       {.group = api_.group_of(verb.queue),
        .subject = verb.subject(),
+       .tag = hash64(verb.queue),
        .deadline = options.wait_until,
        .attempt = [this, retained,
                    partitions](uint64_t id) { acknowledge_and_wait(id, retained, partitions); },
-       .expire = [retained] { retained->done(ConsumeResult(), AnswerOrigin{}); }});
+       .expire = [retained](const Status&) { retained->done(ConsumeResult(), AnswerOrigin{}); }});
 }
 
 // Sends the receipts of a Consume to their partitions, if it has any. Then ends the attempt, and

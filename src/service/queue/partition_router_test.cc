@@ -50,7 +50,7 @@ class ManyGroups final : public Proposer, public AnswerSink {
   void remove_listener(AppliedListener&) override { listener_ = nullptr; }
   void tell() {
     for (uint32_t group = 1; group <= groups(); ++group) {
-      listener_->on_applied(GroupId(group));
+      listener_->on_applied(GroupId(group), state::GroupChanges::all());
     }
   }
   LocalReadView read_local(GroupId group, ServiceId service, ReadMode mode) override {
@@ -184,8 +184,8 @@ TEST_F(PartitionRouterTest, a_retried_produce_is_deduplicated_despite_a_stale_pa
                          again.push_back(answer);
                        });
   }
-  EXPECT_EQ(info_of(again.at(0).status().code()).retry, RetrySafety::kSafe);
-  ASSERT_TRUE(again.at(1).ok());
+  ASSERT_TRUE(again.at(0).ok() && again.at(1).ok());
+  EXPECT_EQ(*again[0], *first);
   EXPECT_EQ(*again[1], *first);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
 }
@@ -582,8 +582,8 @@ TEST_F(PartitionRouterTest, a_node_without_a_replica_learns_the_partition_count_
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 1u);
   ASSERT_TRUE(call(Purge{.queue = "other"}).ok());
   ASSERT_TRUE(call(Configure{.queue = "other", .partitions = 2}).ok());
-  EXPECT_EQ(send("other"), Code::kUnavailable) << "it believes that there is one partition";
-  EXPECT_EQ(send("other"), Code::kOk);
+  EXPECT_EQ(send("other"), Code::kOk) << "the first attempt assumes one partition";
+  EXPECT_EQ(call(Info{"other"})->counts.waiting, 1u);
 }
 
 // The node wrongly assumes one partition, so its command is rejected. That rejection must not be
@@ -603,7 +603,6 @@ TEST_F(PartitionRouterTest, a_request_with_a_stale_partition_count_can_reuse_its
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 1u);
   make();
   const CallOptions keyed = {.key = IdempotencyKey::of("a")};
-  EXPECT_EQ(send(keyed), Code::kUnavailable);
   EXPECT_EQ(send(keyed), Code::kOk);
   EXPECT_EQ(send(keyed), Code::kOk);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 1u);
@@ -659,7 +658,7 @@ TEST_F(PartitionRouterTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an
                        [&response](const Result<ProduceResult>& answer, const AnswerOrigin&) {
                          response = answer.ok() ? Code::kOk : answer.status().code();
                        });
-  EXPECT_EQ(response, Code::kUnavailable);
+  EXPECT_EQ(response, Code::kInvalidArgument);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 0u);
 }
 

@@ -97,6 +97,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // deliverable in a queue that had nothing to deliver, and when a queue's partitions change. It is
   // local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
+  // The hashes of the names of the queues that have changed.
+  [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
 
   [[nodiscard]] const FenceTotals& fences() const { return fences_; }
   [[nodiscard]] const QueueSummary& summary() const { return summary_; }
@@ -259,6 +261,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   QueueSummary summary_;
   FenceTotals fences_;
   uint64_t wake_count_ = 0;
+  state::ChangeTags change_tags_;
   std::vector<Queue*> changed_queues_;  // by the current command
 };
 

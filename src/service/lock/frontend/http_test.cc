@@ -49,7 +49,7 @@ TEST_F(LocksOverHttp, a_waiting_call_is_answered_by_the_grant) {
   EXPECT_FALSE(waiting->has_responded);
   EXPECT_TRUE(has(send_request(Method::kGet, "/v1/locks/x"), R"("waiters":[{"owner":"b")"));
   post("/v1/locks/x/release", R"({"owner":"a"})");
-  api_.poll({});
+  group_.notify();
   ASSERT_TRUE(waiting->has_responded);
   EXPECT_TRUE(has(waiting->sent_response, R"("granted":true,"token":2)"))
       << waiting->sent_response.body;
@@ -59,7 +59,7 @@ TEST_F(LocksOverHttp, a_wait_times_out) {
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   const auto waiting = begin_post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s"})");
   group_.advance_time(Duration::seconds(5));
-  api_.poll({});
+  group_.notify();
   ASSERT_TRUE(waiting->has_responded);
   EXPECT_EQ(waiting->sent_response.status, 504) << waiting->sent_response.body;
 }
@@ -150,7 +150,7 @@ TEST_F(LocksOverHttp, a_shared_lock_can_be_upgraded_and_downgraded) {
   EXPECT_TRUE(has(victim, R"("message":)" + cycle)) << victim.body;
   EXPECT_TRUE(has(victim, R"("details":{"cycle":)" + cycle + "}")) << victim.body;
   post("/v1/locks/x/release", R"({"owner":"b"})");
-  api_.poll({});
+  group_.notify();
   EXPECT_TRUE(has(waiting->sent_response, R"("granted":true)"));
   EXPECT_EQ(post("/v1/locks/x/downgrade", R"({"owner":"a"})").status, 200);
   EXPECT_TRUE(has(send_request(Method::kGet, "/v1/locks/x"), R"("mode":"shared")"));
@@ -195,7 +195,7 @@ TEST_F(LocksOverHttp, a_wait_can_be_cancelled_and_a_lock_force_released) {
   const auto waiting = begin_post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s"})");
   EXPECT_EQ(post("/v1/lock-owners/b/cancel", R"({"ticket":9})").body, "{\"cancelled\":false}\n");
   EXPECT_EQ(post("/v1/lock-owners/b/cancel").body, "{\"cancelled\":true}\n");
-  api_.poll({});
+  group_.notify();
   EXPECT_EQ(waiting->sent_response.status, 410) << "the owner was only there for this wait";
   EXPECT_EQ(post("/v1/locks/x/break", R"({"owner":"c"})").status, 200);
   EXPECT_EQ(send_request(Method::kGet, "/v1/locks/x").status, 200);
@@ -355,6 +355,7 @@ TEST_F(LocksOverHttp, a_watch_survives_a_period_without_a_replica_or_leader) {
   EXPECT_EQ(watch->body_stream->bytes, "");
   group_.injected_error = {};
   clock_.monotonic = clock_.monotonic + Duration::millis(250);
+  group_.notify({});
   timer_.fire();
   EXPECT_NE(watch->body_stream->bytes.find(R"("name":"x")"), std::string::npos);
 }

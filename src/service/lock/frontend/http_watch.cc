@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <map>
-#include <optional>
 #include <utility>
 
 #include "base/hash.h"
@@ -22,17 +21,10 @@ namespace {
 // The minimum time between two queries of a watch, so that a busy lock does not cause an event for
 // every log entry.
 constexpr Duration kPagePause = Duration::millis(10);
-// A watch polls its locks in repeated scans. This is the minimum time between two scans if this
-// node has no replica and must ask another node.
-constexpr Duration kRemoteScanIntervalMin = Duration::millis(250);
 // A scan of many locks is expensive, so the pause after it grows with the number of pages.
 constexpr Duration kScanDelayPerPage = Duration::millis(50);
 // The memory that a watch needs for each lock, besides its name.
 constexpr size_t kLockOverheadBytes = 96;
-
-constexpr state::ReadMode kLocalReadMode = {.consistency = state::Consistency::kEventual,
-                                            .staleness_bound = {},
-                                            .wants_notification = true};
 
 }  // namespace
 
@@ -47,8 +39,8 @@ class LockEventStream final : public EventStream<verb::WatchClient> {
   }
 };
 
-// A watch on locks, implemented by polling. Each scan reads all watched locks, page by page, and
-// sends those that have changed since the last scan.
+// A watch on locks. After each change of the lock service, a scan reads all watched locks, page by
+// page, and sends those that have changed since the last scan.
 class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct WatchScope {
@@ -74,31 +66,27 @@ class LockWatches::LockWatch final : public verb::Watch {
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return verb::permit(caller, state::ServiceId::kLock, scope_.query());
   }
-  [[nodiscard]] bool has_changes(size_t, const state::LocalReadView& view) const override {
-    return !is_query_in_flight_ &&
-           (!page_cursor_.empty() ||
-            (view.machine == nullptr ? is_stale(0) : view.origin.index != scanned_index_));
+  [[nodiscard]] bool has_changes(size_t, const state::LocalReadView&) const override {
+    return !is_query_in_flight_ && (!page_cursor_.empty() || is_stale(0));
   }
   [[nodiscard]] Instant advance(size_t, const state::LocalReadView& view, Instant now) override {
-    const bool is_first_page = page_cursor_.empty();
-    const bool has_local_replica = view.machine != nullptr;
-    const Instant due = is_first_page && !has_local_replica
-                            ? std::max(backoff_until_, next_remote_scan_at_)
-                            : backoff_until_;
-    if (now < due) {
-      return due;
+    if (now < backoff_until_) {
+      return backoff_until_;
     }
-    if (is_first_page) {
-      scanned_index_ = has_local_replica ? std::optional(view.origin.index) : std::nullopt;
-      next_remote_scan_at_ = now + kRemoteScanIntervalMin;
+    if (page_cursor_.empty()) {
       set_stale(0, false);
       ++scan_number_;
     }
+    // The watch begins with the current state, and never goes back to an older one.
+    const bool may_read_locally =
+        has_sent_ready_ && view.machine != nullptr && view.origin.index >= newest_index_;
+    const state::ReadMode mode = {
+        may_read_locally ? state::Consistency::kEventual : state::Consistency::kLinearizable, {}};
     const std::string after = std::exchange(page_cursor_, {});
     if (scope_.is_single_lock) {
-      send_query(lock::Info{scope_.domain, scope_.name});
+      send_query(lock::Info{scope_.domain, scope_.name}, mode);
     } else {
-      send_query(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after});
+      send_query(lock::List{.domain = scope_.domain, .prefix = scope_.name, .after = after}, mode);
     }
     return Instant::never();
   }
@@ -107,18 +95,21 @@ class LockWatches::LockWatch final : public verb::Watch {
   // Sends one query of a scan. If this node has a replica, the callback runs before send_query()
   // returns.
   template <class V>
-  void send_query(const V& query) {
+  void send_query(const V& query, state::ReadMode mode) {
     is_query_in_flight_ = true;
-    watches_.api_.call(query, {.mode = kLocalReadMode},
+    watches_.api_.call(query, {.mode = mode},
                        [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
-                                                       const state::AnswerOrigin&) {
+                                                       const state::AnswerOrigin& origin) {
                          const std::shared_ptr<verb::Watch> self = weak.lock();
                          if (self == nullptr || !watches_.loop_.may_send(*this)) {
                            return;
                          }
                          is_query_in_flight_ = false;
                          backoff_until_ = watches_.clock_.now() + kPagePause;
-                         watches_.loop_.resume(*this, 0);
+                         newest_index_ = std::max(newest_index_, origin.index);
+                         if (answer.ok() || answer.status().code() == Code::kNotFound) {
+                           watches_.loop_.resume(*this, 0);
+                         }
                          handle_scan_result(answer);
                        });
   }
@@ -220,7 +211,6 @@ class LockWatches::LockWatch final : public verb::Watch {
       return watches_.loop_.end(*this, status);
     }
     pages_ = 0;
-    scanned_index_.reset();
     set_stale(0, true);
   }
 
@@ -240,9 +230,8 @@ class LockWatches::LockWatch final : public verb::Watch {
   LockEventStream& stream_;                                     // the base class owns it
   std::map<std::string, LastSeenLock, std::less<>> last_seen_;  // by the name of a lock
   size_t last_seen_bytes_ = 0;
-  uint64_t scan_number_ = 0;            // number of the current or last scan
-  std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
-  Instant next_remote_scan_at_;
+  uint64_t scan_number_ = 0;  // number of the current or last scan
+  Index newest_index_;        // of the state that the scans have read
   Instant backoff_until_;
   std::string page_cursor_;  // the current scan continues after this name
   size_t pages_ = 0;         // pages that the current scan has read
@@ -275,7 +264,7 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
                                  name.has_value()};
   RETURN_IF_ERROR(verb::check(scope.query()));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, scope.query()));
-  RETURN_IF_ERROR(loop_.check_capacity());
+  RETURN_IF_ERROR(loop_.check_admission({api_.group_of(domain)}));
   if (request.method == Method::kHead) {
     responder.send({.content_type = *use_sse ? "text/event-stream" : "application/x-ndjson"});
     return Status::success();

@@ -117,7 +117,9 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
 
   void handle_page(const Result<task::EventPage>& page) {
     call_id_ = 0;
-    if (!page.ok() && info_of(page.status().code()).retry != RetrySafety::kNo) {
+    // A wait outlasts an election. So `unavailable` means that the client must try another node.
+    if (!page.ok() && info_of(page.status().code()).retry != RetrySafety::kNo &&
+        page.status().code() != Code::kUnavailable) {
       schedule_fetch(kRetryDelay);
       return;
     }
