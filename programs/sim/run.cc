@@ -21,6 +21,7 @@
 #include "programs/sim/workloads/task_workload.h"
 #include "programs/sim/workloads/unlogged_cache_workload.h"
 #include "programs/sim/workloads/volatile_workload.h"
+#include "programs/sim/workloads/waiter_workload.h"
 #include "programs/sim/workloads/write_back_workload.h"
 #include "programs/sim/world/nemesis.h"
 
@@ -58,7 +59,8 @@ class Simulation {
         pubsub_workload_(cluster_, redis_keyspace_),
         redis_cache_workload_(cluster_, redis_cache_keyspace_),
         queue_admin_workload_(cluster_),
-        volatile_workload_(cluster_) {
+        volatile_workload_(cluster_),
+        waiter_workload_(cluster_) {
     world_.set_after_event([this](IncarnationId incarnation) { after_event(incarnation); });
   }
   ~Simulation() {
@@ -235,7 +237,8 @@ class Simulation {
   RedisCacheWorkload redis_cache_workload_;
   QueueAdminWorkload queue_admin_workload_;
   VolatileWorkload volatile_workload_;
-  const ActiveWorkload workloads_[17] = {
+  WaiterWorkload waiter_workload_;
+  const ActiveWorkload workloads_[18] = {
       {register_workload_, "does not answer"},
       {lock_workload_, "does not release its locks"},
       {queue_workload_, "does not empty its queues"},
@@ -252,7 +255,8 @@ class Simulation {
       {pubsub_workload_, "does not notify its Redis clients"},
       {redis_cache_workload_, "does not respond to the clients of its cache"},
       {queue_admin_workload_, "does not respond to the administrator"},
-      {volatile_workload_, "does not serve its volatile keyspaces"}};
+      {volatile_workload_, "does not serve its volatile keyspaces"},
+      {waiter_workload_, "does not serve its waiting clients"}};
   std::string failure_;
 };
 

@@ -156,6 +156,9 @@ class Node:
         finally:
             client.close()
 
+    def has_replica(self, group):
+        return group in [row["id"] for row in self.status(30)["groups"] if "role" in row]
+
     def ready(self):
         client = self.client()
         try:

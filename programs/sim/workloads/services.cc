@@ -59,13 +59,16 @@ constexpr ServiceDefinition kSimulatedServices[] = {
            options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_caching_rule());
          }},
     {.is_used =
-         [](const SimulationPlan& plan) { return plan.lock_clients + plan.index_clients != 0; },
+         [](const SimulationPlan& plan) {
+           return plan.lock_clients + plan.index_clients + plan.waiting_clients != 0;
+         },
      .register_machine = add_machine<service::lock::State>,
      .open_frontend = open_frontend<LockFrontend>},
     {.is_used = [](const SimulationPlan&) { return true; },
      .register_machine = add_queues,
      .open_frontend = open_frontend<QueueAdminFrontend>},
-    {.is_used = [](const SimulationPlan& plan) { return plan.queue_clients != 0; },
+    {.is_used =
+         [](const SimulationPlan& plan) { return plan.queue_clients + plan.waiting_clients != 0; },
      .open_frontend = open_frontend<VerbFrontend<service::queue::State>>},
     {.is_used = [](const SimulationPlan& plan) { return plan.stream_workers != 0; },
      .register_machine = add_machine<service::stream::State>,

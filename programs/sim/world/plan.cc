@@ -66,6 +66,8 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"redis_cache_clients", &plan.redis_cache_clients},
       {"redis_volatile", &plan.redis_volatile},
       {"redis_local_reads", &plan.redis_local_reads},
+      {"waiting_clients", &plan.waiting_clients},
+      {"lateness_max", &plan.lateness_max},
       {"tend_items", &plan.cleanup_batch_size},
       {"attempt", &plan.attempt_timeout},
       {"write_p99_max", &plan.write_p99_max},
