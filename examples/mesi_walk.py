@@ -43,6 +43,7 @@ def save():
 caches[0].configure(write_back="1h")
 caches[0].put(KEY, "old")
 home = states().index("M")  # the leader of the key
+print(f"The state on nodes 1, 2 and 3. Node {home + 1} leads the key, so it holds modified values.")
 second, third = (home + 1) % 3, (home + 2) % 3
 save()
 read(home)

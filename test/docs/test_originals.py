@@ -34,7 +34,7 @@ def output_of(*command, stdin="", **environment):
 def test_the_mesi_example_prints_the_expected_cache_states(shared):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in shared.nodes.values())
     lines = output_of(sys.executable, "mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
-    assert ["".join(sorted(line.split()[-3:])) for line in lines] == [
+    assert ["".join(sorted(line.split()[-3:])) for line in lines[1:]] == [
         "EII", "ISS", "IIM", "EII", "ISS", "SSS"]
 
 
