@@ -62,7 +62,7 @@ struct ConnectionPopState {
   uint64_t attempts = 0;
   // The offset in the connection's output at which the last pop's reply ends. The reply counts as
   // delivered once the client's machine has received that many bytes.
-  std::shared_ptr<const uint64_t> last_reply_end;
+  std::shared_ptr<const uint64_t> last_reply_end = {};
   // True if the last pop found an element without waiting. The next pop will probably succeed too,
   // so it skips the read-only query that checks for data, and goes straight to the Raft log.
   bool last_pop_did_not_block = false;
