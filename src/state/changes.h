@@ -6,6 +6,7 @@
 // clients wait for, such as the hash of a queue's name. A collision only wakes a client in vain.
 #pragma once
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <vector>
@@ -13,6 +14,12 @@
 namespace quorate::state {
 
 enum class ServiceId : uint8_t;
+
+struct ChangeTag {
+  uint64_t number = 0;
+  // Zero, or an outcome that saves a node without a replica the query, such as a granted token.
+  std::array<uint64_t, 2> outcome = {};
+};
 
 struct GroupChanges {
   // The summary of entries that are unknown, such as those that a snapshot has replaced.
@@ -31,7 +38,7 @@ struct GroupChanges {
 
   uint32_t services = 0;
   uint32_t untagged_services = 0;
-  std::vector<uint64_t> tags = {};
+  std::vector<ChangeTag> tags = {};
 };
 
 // Collects the tags of a state machine until the node takes them.
@@ -39,13 +46,15 @@ class ChangeTags {
  public:
   static constexpr size_t kTagsMax = 1'024;
 
-  void add(uint64_t tag) {
-    if (tags_.size() <= kTagsMax && (tags_.empty() || tags_.back() != tag)) {
+  void add(const ChangeTag& tag) {
+    if (!tags_.empty() && tags_.back().number == tag.number) {
+      tags_.back() = tag;
+    } else if (tags_.size() <= kTagsMax) {
       tags_.push_back(tag);
     }
   }
   // Moves the tags to the end of `out`. Returns false instead if there were too many.
-  [[nodiscard]] bool move_tags_to(std::vector<uint64_t>& out) {
+  [[nodiscard]] bool move_tags_to(std::vector<ChangeTag>& out) {
     const bool is_complete = tags_.size() <= kTagsMax;
     if (is_complete) {
       out.insert(out.end(), tags_.begin(), tags_.end());
@@ -55,7 +64,7 @@ class ChangeTags {
   }
 
  private:
-  std::vector<uint64_t> tags_;
+  std::vector<ChangeTag> tags_;
 };
 
 }  // namespace quorate::state

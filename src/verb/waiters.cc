@@ -357,7 +357,7 @@ void Waiters::on_applied(GroupId id, const state::GroupChanges& changes) {
   if (has_recovered || changes.affects_all_of(service_)) {
     group.unchecked_subjects = group.queues.size();
   } else if (changes.affects(service_)) {
-    for (const uint64_t tag : changes.tags) {
+    for (const auto& [tag, outcome] : changes.tags) {
       for (auto at = group.subjects_by_tag.lower_bound({tag, {}});
            at != group.subjects_by_tag.end() && at->first == tag; ++at) {
         group.changed_subjects.insert(at->second);

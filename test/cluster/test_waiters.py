@@ -213,7 +213,8 @@ def test_idle_waiters_cost_little_at_a_node_without_a_replica_and_at_the_leader(
             time.sleep(pause)
         return [round((cpu_seconds(each) - start) / seconds, 3)
                 for each, start in zip(measured, before)]
-    print("\nwithout waiters: idle", shares(seconds), "beside writes", shares(0.005))
+    base = shares(seconds)
+    print("\nwithout waiters: idle", base, "beside writes", shares(0.005))
     for _ in range(each):
         name = name_in(KEYS_GROUP)
         client.execute_command("LOCK.ACQUIRE", name, "EXCLUSIVE", "holder", "LEASE", 600_000)
@@ -225,4 +226,4 @@ def test_idle_waiters_cost_little_at_a_node_without_a_replica_and_at_the_leader(
     idle = shares(seconds)
     print(len(waiters), "waiters: idle", idle, "beside writes", shares(0.005))
     assert not any(waiter.can_read() for waiter in waiters if hasattr(waiter, "can_read"))
-    assert max(idle) <= 0.02
+    assert max(share - empty for share, empty in zip(idle, base)) <= 0.02

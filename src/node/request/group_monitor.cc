@@ -35,8 +35,10 @@ std::string encode_notification(Index previous_index, Index index,
   writer.varint(changes.services);
   writer.varint(changes.untagged_services);
   writer.varint(changes.tags.size());
-  for (const uint64_t tag : changes.tags) {
-    writer.u64(tag);
+  for (const state::ChangeTag& tag : changes.tags) {
+    for (const uint64_t value : {tag.number, tag.outcome[0], tag.outcome[1]}) {
+      writer.varint(value);
+    }
   }
   return bytes;
 }
@@ -49,7 +51,7 @@ std::optional<Notification> decode_notification(std::string_view bytes) {
   notification.changes.services = static_cast<uint32_t>(reader.varint());
   notification.changes.untagged_services = static_cast<uint32_t>(reader.varint());
   for (uint64_t left = reader.varint(); left > 0 && reader.ok(); --left) {
-    notification.changes.tags.push_back(reader.u64());
+    notification.changes.tags.push_back({reader.varint(), {reader.varint(), reader.varint()}});
   }
   return reader.done() ? std::optional(std::move(notification)) : std::nullopt;
 }
@@ -110,6 +112,7 @@ state::ObservedGroup GroupMonitor::observe(GroupId id, state::ServiceId service)
   if (group.machine == nullptr) {
     group.now = context_.clock.wall_at(context_.clock.now());
     group.origin.group = id;
+    group.origin.node = observation.source;
     group.origin.index =
         observation.is_local ? applied_index(*current_replica(id), id) : observation.index;
   }

@@ -21,8 +21,8 @@
 // notification asks for a probe. Its sender can no longer report changes, or is of release 0.2 or
 // older, whose subscriptions end with the first entry.
 //
-//   notification = previous index, index, services, untagged services, tag count: varints;
-//                  tags: u64 each
+//   notification = previous index, index, services, untagged services, tag count, and the three
+//                  numbers of each tag; all are varints
 #pragma once
 
 #include <map>

@@ -281,20 +281,34 @@ void Api::on_applied(GroupId group, const state::GroupChanges& changes) {
   }
   GroupWaits& waits = found->second;
   const state::ObservedGroup view = proposer().observe(group, ServiceId::kLock);
-  std::set<uint64_t> ids = std::exchange(waits.unchecked_calls, {});
-  const auto collect = [&ids](const auto& entry) { ids.insert(entry.second); };
+  std::map<uint64_t, state::ChangeTag> tags;  // by the id of each call that must be checked
+  for (const uint64_t id : std::exchange(waits.unchecked_calls, {})) {
+    tags.try_emplace(id);
+  }
   if (view.is_lost() || changes.affects_all_of(ServiceId::kLock)) {
-    std::ranges::for_each(waits.calls_by_ticket, collect);
+    for (const auto& [ticket, id] : waits.calls_by_ticket) {
+      tags.try_emplace(id);
+    }
   } else if (changes.affects(ServiceId::kLock)) {
-    for (const uint64_t tag : changes.tags) {
-      const auto [begin, end] = waits.calls_by_ticket.equal_range(Ticket(tag));
-      std::for_each(begin, end, collect);
+    for (const state::ChangeTag& tag : changes.tags) {
+      const auto [begin, end] = waits.calls_by_ticket.equal_range(Ticket(tag.number));
+      std::for_each(begin, end, [&](const auto& entry) { tags[entry.second] = tag; });
     }
   }
-  for (const uint64_t id : ids) {
+  for (const auto& [id, tag] : tags) {
+    if (!waits_.contains(id)) {
+      continue;
+    }
     if (view.is_lost()) {
       give_up(id, state::lost_group_error(Code::kUnknownOutcome));
-    } else if (waits_.contains(id)) {
+    } else if (view.machine == nullptr && tag.outcome[0] != 0 && !waits_.at(id)->is_in_doubt) {
+      const WaitStatus granted = {
+          .state = WaitState::kGranted,
+          .ticket = Ticket(tag.number),
+          .token = Token(tag.outcome[0]),
+          .lease_end = Stamp::from_micros(static_cast<int64_t>(tag.outcome[1]))};
+      handle_status(id, granted, view.origin, view.now);
+    } else {
       check_wait(id, view);
     }
   }
@@ -320,6 +334,7 @@ void Api::check_wait(uint64_t id, const LocalReadView& view) {
 
 void Api::query_leader(uint64_t id) {
   const WaitingClientRef client = waits_.at(id);
+  client->is_in_doubt = true;
   call(GetWait{client->owner_ref()}, {},
        lifetime_.guard([this, id](const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
          if (waits_.contains(id)) {
@@ -332,6 +347,7 @@ void Api::on_leader_response(uint64_t id, const Result<WaitStatus>& answer,
                              const AnswerOrigin& origin) {
   const GroupId group = group_of(waits_.at(id)->domain);
   if (answer.ok()) {
+    waits_.at(id)->is_in_doubt = false;
     handle_status(id, *answer, origin, proposer().observe(group, ServiceId::kLock).now);
   } else if (answer.status().code() == Code::kLeaseLost) {
     complete_wait(id, owner_ended_error(), origin);

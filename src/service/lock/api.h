@@ -87,6 +87,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
     Instant deadline = {};
     bool has_key = false;  // a retry at another node shares its ticket
+    // The leader has yet to confirm that the ticket is this call's. A restore may have reused it.
+    bool is_in_doubt = false;
     [[nodiscard]] OwnerRef owner_ref() const { return {domain, owner}; }
   };
   using WaitingClientRef = std::shared_ptr<WaitingClient>;

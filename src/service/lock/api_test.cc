@@ -245,12 +245,16 @@ TEST_F(LockApiTest, a_node_without_a_replica_asks_only_about_waits_that_have_end
   group.report({});
   EXPECT_EQ(group.queries, 0u);
   release("a");
+  group.tell();
+  EXPECT_EQ(b, "token 2");
+  EXPECT_EQ(group.queries, 0u) << "a grant comes with its token";
+  write(Cancel{who("c"), {}});
   group.injected_error = Status(Code::kUnavailable, "no leader");
   group.tell();
-  EXPECT_EQ(b, "");
+  EXPECT_EQ(c, "");
   group.injected_error = {};
   group.report({});
-  EXPECT_EQ(b, "token 2");
+  EXPECT_TRUE(c.starts_with("lease_lost")) << c;
   EXPECT_EQ(group.queries, 2u);
 }
 

@@ -637,7 +637,7 @@ void State::unregister_wait(const Owner& owner) {
   waiting_.erase(owner.wait.ticket);
   waiting_by_name_.erase({owner.name, owner.domain});
   ++wake_count_;
-  ended_tickets_.add(owner.wait.ticket.value());
+  ended_tickets_.add({owner.wait.ticket.value()});
 }
 
 // Ends the owner's wait. If the owner was created implicitly by Acquire (it is "transient"), its
@@ -712,6 +712,8 @@ void State::grant_wait(Owner& owner, Stamp now) {
     ++counters_.grants;
   }
   save(owner);
+  ended_tickets_.add({owner.wait.ticket.value(),
+                      {owner.wait.token.value(), static_cast<uint64_t>(owner.lease_end.micros())}});
 }
 
 void State::touch(Lock& lock) {

@@ -62,7 +62,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool get_wait_status(const OwnerRef& owner, WaitStatus& status) const;
   // Returns a counter that increases whenever a wait ends. It is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // The tickets of the waits that have ended.
+  // The tickets of the waits that have ended. The outcome of a grant is its token, and the end of
+  // its owner's lease in microseconds.
   [[nodiscard]] state::ChangeTags& change_tags() { return ended_tickets_; }
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.

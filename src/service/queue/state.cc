@@ -115,7 +115,7 @@ Queue* State::find_or_create(std::string_view name, const ApplyContext& context)
 
 void State::erase_queue(Queue& queue) {
   ASSERT(!queue.is_changed);
-  change_tags_.add(hash64(queue.name));
+  change_tags_.add({hash64(queue.name)});
   summary_.remove(queue);
   table_.erase(queue_key(queue.name));
   queues_by_incarnation_.erase(queue.record.incarnation);
@@ -144,7 +144,7 @@ void State::count_dedup_or_fence(Queue* queue, std::string_view key, int64_t sig
 void State::mark_changed(Queue& queue) {
   if (!std::exchange(queue.is_changed, true)) {
     changed_queues_.push_back(&queue);
-    change_tags_.add(hash64(queue.name));
+    change_tags_.add({hash64(queue.name)});
   }
 }
 
