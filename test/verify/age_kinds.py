@@ -160,7 +160,7 @@ KINDS = (
          ("TASK.SUBMIT run@ task payload LAST",), ("TASK.CANCEL run@",)),
     Kind("tasks", "task.kTask task.kSharedData task.kTestHistory task.kUnfitWorker /v1/attempts",
          (run_tests,)),
-    Kind("workers", "task.kWorker /v1/workers /api/workers",
+    Kind("workers", "task.kWorker /v1/workers /api/workers /workers",
          (f"TASK.REGISTER worker@ POOL pool@ LEASE {HOUR_MS}",), ("TASK.LEAVE worker@ POOL pool@",),
          idle_max=10_000 - ROOM),
     Kind("stream-jobs", "stream.kJob stream.kSpec stream.kCheckpoint stream.kSavepoint "
