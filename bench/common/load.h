@@ -25,8 +25,7 @@ namespace quorate::bench {
 
 // The options of an InProcessHost, which is one real node with its own event loop, log files and
 // sockets. One node runs in the bench's process, together with the load. The others are child
-// processes
-// ("quorate-bench node ..."). The nodes communicate over loopback TCP.
+// processes ("quorate-bench node ..."). The nodes communicate over loopback TCP.
 struct HostOptions {
   uint32_t id = 1;
   // The cluster consists of nodes 1 to `members`. If `members` is 0, this node is a gateway: it

@@ -60,7 +60,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
   // - The node cancelled the request because the connection closed. A new request is sent with the
   //   remaining wait time.
   // - The idempotency key expired during a long wait. resume_acquire() finds out the request's
-  // state.
+  //   state.
   Result<uint64_t> acquire(locks::AcquireRequest& acquire_request,
                            const ShouldGiveUp& should_give_up) override {
     const Clock::time_point end = Clock::now() + nanos(acquire_request.wait);

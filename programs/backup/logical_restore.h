@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Copy: restores data by sending it to a cluster as a client would. That is much slower than
+// A logical restore sends the data to a cluster as a client would. That is much slower than
 // installing each group's whole state at once (see restore.h), and it cannot restore versions,
 // locks or tasks. But it can restore just a part of a backup. Also, the target cluster may be in
 // use, and may have a different number of groups than the backup.

@@ -4,8 +4,8 @@
 //
 //   faults and load      for the plan's duration; the observer checks the state after each event
 //   healing              no faults, no load: within the plan's `heal`, every group must have a
-//   leader,
-//                        and its members must have applied all entries and have equal digests
+//                        leader, and its members must have applied all entries and have equal
+//                        digests
 //   last reads           every register is read once; then the recorded histories are checked
 #pragma once
 

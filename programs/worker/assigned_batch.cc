@@ -66,8 +66,9 @@ std::optional<runner::TestProcessSpec> AssignedBatch::next_process() {
   return process;
 }
 
-// Handles an event of a job that is a single command. As in Run::on_command_exit(), the command
-// passes only if a kResult event says so; a process that ends without one counts as a failure.
+// Handles an event of a job that is a single command. As in LocalRun::on_command_exit(), the
+// command passes only if a kResult event says so; a process that ends without one counts as a
+// failure.
 void AssignedBatch::handle_command(const runner::ProcessEvent& event) {
   if (event.type == runner::ProcessEvent::Type::kResult && !report_) {
     report_ = event.report;

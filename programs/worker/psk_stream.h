@@ -61,7 +61,7 @@ class PskStream {
  public:
   // Connects to the worker at `address` (host:port). The run number `run` is sent as the PSK
   // identity, by which the worker looks up its copy of `key`. Each blocking call fails after
-  // `timeout`, or when another thread calls hangup->cancel_all(). `canceller` must outlive the
+  // `timeout`, or when another thread calls canceller->cancel_all(). `canceller` must outlive the
   // stream.
   [[nodiscard]] static Result<PskStream> connect(const std::string& address, const std::string& run,
                                                  const std::string& key, Duration timeout,

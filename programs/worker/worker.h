@@ -8,7 +8,7 @@
 //   AssignedBatch turns leased tasks into processes, and their exits into results
 //   ProcessPool   runs the processes (programs/runner)
 //   OutputStore   stores their output, which OutputServer serves
-//   OrphanKiller  kills them all if the worker is killed
+//   orphan killer kills them all if the worker is killed
 #pragma once
 
 #include <cstdint>

@@ -2,14 +2,14 @@
 // CacheHolder: the side of the cache protocol that stores cache lines (cached responses) and serves
 // hits. There is one per node. The "home" of a line is the leader of its Raft group.
 //
-//   find()            returns a hit, or null
-//   register_miss()            registers a reader, and says whether a new request must go to the
-//   home on_fill()          takes the response, and says which readers it serves and which must
-//   retry on_lease_granted()         records a lease that a home has granted to this node
-//   invalidate()      drops lines or marks them as stale, and returns the acknowledgement
-//   begin_refresh()   says which writes the reader of a stale line must wait for
-//   check_refresh()   says whether this node's replica has applied them
-//   finish_refresh()  takes the replica's response
+//   find()              returns a hit, or null
+//   register_miss()     registers a reader, and says whether a new request must go to the home
+//   on_fill()           takes the response, and says which readers it serves and which must retry
+//   on_lease_granted()  records a lease that a home has granted to this node
+//   invalidate()        drops lines or marks them as stale, and returns the acknowledgement
+//   begin_refresh()     says which writes the reader of a stale line must wait for
+//   check_refresh()     says whether this node's replica has applied them
+//   finish_refresh()    takes the replica's response
 //
 // A line may be served only while this node has a valid lease from the line's home. Each lease
 // carries a session number. If this node fails to acknowledge an invalidation, the home changes
@@ -20,8 +20,8 @@
 //      write of the key that this node does not know of, from an invalidation or from the fill.
 //   2. Thus every write that anybody had seen when the read arrived has a number up to the line's.
 //   3. An AppliedNotification that covers this number gives a log index that includes these writes
-//   [21].
-//      The read waits until the replica has applied it [22]. A replica has only committed writes.
+//      [21]. The read waits until the replica has applied it [22]. A replica has only committed
+//      writes.
 // Writes that begin later do not delay the read, but the line stays stale for later readers [23].
 //
 // All lines from the same home and group refer to one small record, a LeaseScope. Changing the

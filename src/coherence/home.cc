@@ -264,8 +264,8 @@ void CacheHome::skip_expired_holders(GroupId id, Instant now) {
   finish_acked_invalidations(id);
 }
 
-// Records that the write no longer has to wait for the node peers_[place], because that node has
-// stopped serving the affected values from its cache. It remains a holder of the lines in
+// Records that the write no longer has to wait for the node peers_[peer_index], because that node
+// has stopped serving the affected values from its cache. It remains a holder of the lines in
 // `retained_lines`.
 void CacheHome::mark_acknowledged(GroupDirectory& group, PendingWrite& write, size_t peer_index,
                                   std::vector<LineId> retained_lines) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Call: one request to a compatibility route. Route and System: the tables of those routes.
+// Call: one request to a compatibility route. Route and LegacySystem: the tables of those routes.
 #pragma once
 
 #include <memory>

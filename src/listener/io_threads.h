@@ -10,8 +10,7 @@
 //
 // Everything has one owner at a time:
 //   1. A SocketStream belongs to the loop until Stream::on_authenticated(), and then to one I/O
-//   thread,
-//      which also destroys it. So handshakes and login tickets never leave the loop.
+//      thread, which also destroys it. So handshakes and login tickets never leave the loop.
 //   2. The buffers of a read or write are lent to the I/O thread until the callback runs. Nothing
 //      is copied or read ahead, so backpressure and memory budgets work as without threads.
 //   3. A callback travels with its operation, but only the loop's thread calls or destroys it.

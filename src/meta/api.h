@@ -5,7 +5,7 @@
 // It encodes a command or query, sends it, and decodes the answer. Every failure, whether the state
 // machine rejected the request or the group was unreachable, is returned as a Status. Everything
 // runs on one event loop, like Proposer. Data that every node has, such as the cluster map, is
-// cheaper to read directly from the node's own replica of group 0, with typed<State>().
+// cheaper to read directly from the node's own replica of group 0, with machine_cast<State>().
 #pragma once
 
 #include "base/function.h"

@@ -4,11 +4,11 @@
 //
 // Each group's leader acts independently. It takes one step at a time, and plans again after each:
 //
-//   wanted 1 2 4, has {1 2 3}            add learner 4                    (once
-//   groups_allowed_to_move() allows it) {1 2 3} learner 4, catching up       wait {1 2 3} learner
-//   4, caught up         one joint change: promote 4, remove 3 leader 3 is to be removed first
-//   transfer leadership to a voter that stays {1 2 4}, as wanted                   done; transfer
-//   leadership to the preferred node
+//   wanted 1 2 4, has {1 2 3}        add learner 4 (once groups_allowed_to_move() allows it)
+//   {1 2 3} learner 4, catching up   wait
+//   {1 2 3} learner 4, caught up     one joint change: promote 4, remove 3
+//   leader 3 is to be removed        first transfer leadership to a voter that stays
+//   {1 2 4}, as wanted               done; transfer leadership to the preferred node
 //
 // Rules that hold at every step:
 //   1. a replica becomes a voter only after it has caught up;

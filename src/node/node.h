@@ -8,7 +8,8 @@
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
-//   on_flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
+//   on_flushed(): on_persisted() of each flushed      acknowledgements go out, commits advance
+//                 group
 //   tick(), send_heartbeats()                         timeouts (Ticker); heartbeats (Peers)
 //
 // Invariants:

@@ -82,7 +82,7 @@ struct Leader {
   Instant lease_until;
   // When to send the commit index in a heartbeat, unless an append has carried it by then.
   Instant commit_broadcast_at = Instant::never();
-  // The total size (see cost_of()) of the entries that are not yet both committed and on this
+  // The total size (see entry_size()) of the entries that are not yet both committed and on this
   // replica's disk; these are the entries after index `committed_durable`. They must stay in
   // memory, so proposals are refused while the total is too large.
   size_t uncommitted_bytes = 0;

@@ -55,7 +55,7 @@ void Node::Core::note_leader_contact(Follower& follower) {
 }
 
 void Node::Core::on_append(NodeId from, Append& append) {
-  // While a snapshot is being loaded into the state machine (receiving->last), the log must not
+  // While a snapshot is being loaded into the state machine (`is_installing`), the log must not
   // change: entries committed now would be applied to a state that is about to be overwritten.
   if (diverged || (incoming_snapshot != nullptr && incoming_snapshot->is_installing) ||
       !is_well_ordered(append, term)) {

@@ -107,8 +107,7 @@ void Node::Core::begin_heartbeat_round() {
 // still needed in three cases:
 // - Periodically, because only heartbeat responses report a follower's state.
 // - While a follower reports that it cannot vote (`vote_unreliable`), because a membership change
-// may be
-//   waiting until the follower can vote again.
+//   may be waiting until the follower can vote again.
 // - If a follower was silent for an interval. Its disk may be slow, and it responds to an append
 //   only after writing it.
 bool Node::Core::appends_replace_heartbeat() const {

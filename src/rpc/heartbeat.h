@@ -72,13 +72,14 @@ class LivenessTracker {
 // RoundTripTimes: measures the round-trip time to each peer, using timestamps that are sent along
 // with the heartbeats.
 //
-//   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
+//   kTiming item = peer_timestamp u64, echoed_timestamp u64, hold_time varint,
+//                  heartbeat_interval varint, leader_stickiness varint
 //
 // Node A sends its current time as `peer_timestamp`. In its next item, node B returns that time as
-// `echoed`, and sets `held` to the time since A's item arrived. The round trip is `now - echoed -
-// held` on A's clock, so the clocks need not be synchronized. The minimum of the last few seconds
-// is used, so that a busy or suspended peer does not look distant. For `heartbeat_interval` and
-// `leader_stickiness`, see PeerSettings.
+// `echoed_timestamp`, and sets `hold_time` to the time since A's item arrived. The round trip is
+// `now - echoed_timestamp - hold_time` on A's clock, so the clocks need not be synchronized. The
+// minimum of the last few seconds is used, so that a busy or suspended peer does not look distant.
+// For `heartbeat_interval` and `leader_stickiness`, see PeerSettings.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 

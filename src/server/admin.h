@@ -44,7 +44,7 @@ class CatchUpTracker {
   CatchUpTracker& operator=(const CatchUpTracker&) = delete;
 
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
-  // lag at the time `deadline` are counted by behind().
+  // lag at the time `deadline` are counted by count_lagging().
   void start_checks(const std::vector<GroupId>& groups, Instant deadline);
   // Returns the number of local replicas that have not caught up by their deadline. If the log
   // index that a replica must reach is still unknown, this call requests it from the leader.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hazards: finds the zones and hosts whose failure would leave a Raft group without a majority.
+// Finds the zones and hosts whose failure would leave a Raft group without a majority.
 //
 // A zone or host that contains all nodes is not reported, and neither is a group that has too few
 // voters to survive any failure.

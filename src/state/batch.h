@@ -48,7 +48,7 @@ class IdempotencyKey {
   [[nodiscard]] std::string_view name() const { return view().substr(0, kBytes - kAgeBytes); }
   // Returns the last three bytes of the key. They are zero in the first attempt. In a retry they
   // hold the time since the first attempt, so that a retry that is too old to deduplicate can be
-  // rejected. See repeated() in sessions.h.
+  // rejected. See key_for_retry() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
   auto operator<=>(const IdempotencyKey&) const = default;
 

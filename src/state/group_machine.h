@@ -14,8 +14,7 @@
 //   5. No command needs more than kCommandWorkMax table lookups and cursor steps
 //      (see check_invariants()).
 //   6. Once an entry has used up its budget (kEntryOwnServiceStepsMax), further commands are
-//   refused as
-//      overloaded. The first command always runs.
+//      refused as overloaded. The first command always runs.
 //
 // Snapshot image: the magic "QGM1"; the highest format level applied, u8; frames (service u8,
 // length u32, bytes) in the order of the service numbers; 0xff; the digest, u64.

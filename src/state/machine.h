@@ -10,8 +10,8 @@
 //   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
 //
 // There are two interfaces. A service implements a class that satisfies the concept Machine
-// (registry.h). host<M>() wraps that class in the virtual interface AnyMachine, which the node
-// uses.
+// (registry.h). make_machine_adapter<M>() wraps that class in the virtual interface AnyMachine,
+// which the node uses.
 #pragma once
 
 #include <concepts>

@@ -3,9 +3,9 @@
 // embedding API) fills a registry and passes it in, so that src/node knows services only by their
 // numbers.
 //
-// host<M>() converts a typed machine to AnyMachine: decode the command, apply, encode the answer.
-// Every service's encoded answer begins with its status, so that refusals have the same form
-// everywhere:
+// make_machine_adapter<M>() converts a typed machine to AnyMachine: decode the command, apply,
+// encode the answer. Every service's encoded answer begins with its status, so that refusals have
+// the same form everywhere:
 //
 //   success = code u8 (kOk), the service's payload
 //   failure = code u8, optional reason u8, message bytes, optional payload of the service

@@ -294,7 +294,7 @@ std::vector<std::string> split_lines(std::string_view text) {
 
 bool is_comment(const std::string& line) { return line.starts_with('#'); }
 
-// A single-pass parser. Each on_response_ function leaves next_ at the first line that it did not
+// A single-pass parser. Each take_* function leaves next_ at the first line that it did not
 // consume.
 class Parser {
  public:

@@ -6,7 +6,8 @@
 //   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
 //               [](const Result<queue::ReceiptBatchResult>& answer, const AnswerOrigin& origin) {
-//               ... });
+//                 ...
+//               });
 //
 // call() checks the caller's rights, the limits of the fields and the fencing token, finds the
 // group, and proposes a command or runs a query. A query reads the local replica directly if its
@@ -229,8 +230,8 @@ class Api : public ApiBase {
   }
 
   // Wraps `done` in a callback that decodes the answer. If the group answers that the request
-  // belongs to another partition (M::Misplaced), the callback also reports this to the partition
-  // router (router_), which then corrects its routing.
+  // belongs to another partition (M::WrongPartitionAnswer), the callback also reports this to the
+  // partition router (router_), which then corrects its routing.
   template <class Answer>
   [[nodiscard, gnu::noinline]] Done make_decoding_callback(OnAnswer<Answer>& done);
 

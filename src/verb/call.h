@@ -99,7 +99,7 @@ concept MayBlock = kHooksOf<V>
 
 // A service may partition one named object, such as a queue, over several groups.
 // M::PartitionRouter<Api<M>> then routes the calls for such objects. If a request reaches the wrong
-// group, that group answers with M::Misplaced.
+// group, that group answers with M::WrongPartitionAnswer.
 template <class M>
 concept IsPartitioned = requires {
   typename M::WrongPartitionAnswer;

@@ -78,8 +78,8 @@ void gather_pages(PageCodec codec, Done done, GatheredAnswers& gathered) {
   };
 }
 
-// Sends the query to one group, and stores its answer in all->answers[at]. The last answer to
-// arrive calls all->finish.
+// Sends the query to one group, and stores its answer in gathered->answers[answer_index]. The last
+// answer to arrive calls gathered->finish.
 inline void gather(Proposer& proposer, const Query& query, const GatheredAnswersPtr& gathered,
                    size_t answer_index) {
   proposer.query(query, [gathered, answer_index](const Status& status, std::string_view answer,

@@ -4,8 +4,7 @@
 //
 // A link has two directions, each with a state of its own:
 //   up / down     The processes are notified of this state (on_link_state_change). A link that is
-//   down refuses
-//                 new frames, loses those in flight, and reconnects in the background.
+//                 down refuses new frames, loses those in flight, and reconnects in the background.
 //   open / cut    The processes cannot see this state. A cut direction silently drops frames, until
 //                 the transport notices that nothing is acknowledged and the link goes down.
 // On an open link, a frame takes the transmission time of its bytes plus a random delay. It may be

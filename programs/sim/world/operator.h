@@ -7,12 +7,12 @@
 // is retried until the map shows its effect or the group rejects it. The nodes do everything else
 // themselves (node/placement.h).
 //
-//   join             a new machine joins, with a node id that was never used before
-//   leave            a node is drained and removed; then its machine is switched off
-//   rest             a node is drained, and is assigned replicas again some time later
-//   replace          a machine is lost for good; a new one takes over its replicas
-//   lose_node        a machine is lost for good, and the cluster must evict it by itself
-//   lose_data_directory   a machine loses its disk and comes back with the same node id
+//   join                 a new machine joins, with a node id that was never used before
+//   leave                a node is drained and removed; then its machine is switched off
+//   rest                 a node is drained, and is assigned replicas again some time later
+//   replace              a machine is lost for good; a new one takes over its replicas
+//   lose_node            a machine is lost for good, and the cluster must evict it by itself
+//   lose_data_directory  a machine loses its disk and comes back with the same node id
 //
 // An acknowledged write may exist on only a bare majority of the replicas. So a disk may be lost
 // only while every replica is where it should be and has all its data (see

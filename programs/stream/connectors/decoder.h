@@ -154,7 +154,7 @@ class RowDecoder {
   std::optional<ChangelogDecoder> changelog_decoder_;
   std::optional<MessageMetadataColumns> metadata_columns_;
   kernel::FilterProjectChain row_projection_;  // adds computed columns and the watermark
-  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines.
+  // 0, 1, 2, ...: used as LineIndexes if texts map 1:1 to lines.
   std::vector<size_t> identity_line_indexes_;
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> pending_skipped_;

@@ -140,7 +140,7 @@ Status write_at(int descriptor, const std::string& name, uint64_t position, std:
 }
 
 // Makes the column names unique, as JSON objects require. For example, a second column named
-// `total` becomes `total_1`.
+// "total" becomes "total_1".
 std::vector<kernel::ColumnSpec> with_unique_names(std::vector<kernel::ColumnSpec> columns) {
   std::set<std::string> names;
   for (kernel::ColumnSpec& column : columns) {

@@ -95,7 +95,7 @@ class MiniBatchOperator : public Operator {
   [[nodiscard]] static KeyDelta split_changes(std::string_view records);
   [[nodiscard]] Status apply_delta(const KeyDelta& changes, uint64_t hash, KeyedRecordStore& store,
                                    bool removes_lazily = false);
-  // Returns the key hashes in stored_[kept] that have not changed for `ttl` of event time. Finding
+  // Returns the key hashes in a state store that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired_keys(size_t state_store_index, Time ttl);
   // Runs this operator's query. inputs[i] holds the rows of input i.

@@ -36,7 +36,7 @@ class OverOperator final : public EventTimeOperator {
 
  private:
   [[nodiscard]] Status process_round() override;
-  // Returns the rows that must be kept because the window functions of future rows, such as LAG(),
+  // Returns the rows that must be kept because the window functions of future rows, such as lag(),
   // may read them.
   [[nodiscard]] std::string rows_to_retain(std::string_view records) const;
 };

@@ -4,8 +4,7 @@
 //
 //   mark_dirty() --> dirty --> process_pending() --> frames and flush --> apply_committed()
 //                      ^          \--> try_hold_proposals(): its proposals wait for a flush or a
-//                      round to end
-//                      +------------------/
+//                      +------------------/                  round to end
 //
 // If hundreds of groups have something to do at once, they are handled in blocks that fit into the
 // CPU caches: each block goes through all these stages before the next one begins

@@ -636,7 +636,7 @@ void Retrier::send(uint32_t slot_index) {
   request.sequence = state::SessionSlot{slot_index, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = delegate_.leader_of(request.group);
   const uint64_t attempt = slot.attempt_id = ++last_attempt_id_;
-  // Ignore a late response to an abandoned attempt: slots_[number] may hold another command by now.
+  // Ignore a late response to an abandoned attempt: the slot may hold another command by now.
   auto is_current_attempt = [this, alive = lifetime_.observe(), slot_index, attempt] {
     return alive && slots_[slot_index].attempt_id == attempt;
   };

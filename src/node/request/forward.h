@@ -18,7 +18,7 @@
 //   start()       the group has no queue  send
 //                 the group has a queue   append to the queue
 //                 an outcome is open      append; the queue waits for the outcome
-//   requeue()   command is in no log    enqueue, and send the head of the queue
+//   requeue()     command is in no log    enqueue, and send the head of the queue
 //   rejected      no leader, link down    enqueue, and retry after a pause
 //
 // An outcome is "open" if this node was the leader and does not know yet whether its last proposals
@@ -310,8 +310,8 @@ class Retrier {
   void send(uint32_t slot_index);
   void on_rpc_reply(uint32_t slot_index, const Status& status, std::string_view bytes);
   void on_answer(uint32_t slot_index, const ForwardAnswer& answer);
-  // Stops waiting for a response to the command in slots_[number], and records that the command may
-  // have been applied.
+  // Stops waiting for a response to the command in slots_[slot_index], and records that the command
+  // may have been applied.
   void abandon_attempt(uint32_t slot_index, bool is_target_lost);
   void fail_command(uint32_t slot_index, const Status& status);
   void finish(uint32_t slot_index, const ForwardAnswer& answer);

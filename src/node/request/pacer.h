@@ -5,7 +5,7 @@
 // Requests pass through them as follows:
 //
 //   command of a client --> kClientWrites --+--> this node leads --> kLeaderLog --> its group
-//                                       \--> the link to the leader --> kLeaderLog there
+//                                            \--> the link to the leader --> kLeaderLog there
 //   query of a client ----> kReads, here or, if this node has no replica, where it is served
 //
 // The queue kClientWrites keeps a node's clients from exhausting that node's network links and

@@ -41,8 +41,8 @@ struct CrashFile {
     uint64_t applying_index;  // the index of the entry that is being applied, or zero
     // The index of the entry that was being applied at the last crash, or zero.
     uint64_t suspect_index;
-    uint32_t command;  // the position, within entry `suspect`, of the command that was started last
-    uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
+    uint32_t command;  // the position, in the suspect entry, of the command that was started last
+    uint32_t crashes;  // the number of consecutive crashes while the suspect entry was applied
     CompletionWatermark::Position watermark;
   };
 
@@ -88,7 +88,7 @@ class CrashLoopGuard {
 
   // Returns true if the entry may have crashed the previous process, or may contain a command that
   // the operator wants skipped. Before applying such an entry, the caller must call must_wait(),
-  // unconfirmed_skip(), must_halt(), skips(), must_single_step() and record_applying().
+  // unconfirmed_skip(), must_halt(), should_skip(), must_single_step() and record_applying().
   [[nodiscard]] bool is_guarded(Index index) const { return index <= guarded_through_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------

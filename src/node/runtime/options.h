@@ -54,10 +54,10 @@ struct PeerAddresses {
 // that expensive requests can be throttled (pacer.h). For example, a short APPEND may copy a large
 // value.
 //
-// The functions of type Test are called for every request, so they must be fast. Those of type
-// Estimate read the state machine, possibly while a long command is paused halfway. Only lookups of
-// single records are safe then, so an estimate that needs a range scan (`is_scan`) is never made
-// during such a pause.
+// The functions of type RequestPredicate are called for every request, so they must be fast. Those
+// of type Estimate read the state machine, possibly while a long command is paused halfway. Only
+// lookups of single records are safe then, so an estimate that needs a range scan (`is_scan`) is
+// never made during such a pause.
 struct CostEstimators {
   using RequestPredicate = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::AnyMachine& machine,

@@ -2,8 +2,8 @@
 // ExpiryDriver: finds what has expired in a leader's state machine, such as a TTL or a lease, and
 // creates the command that removes it. At most one expiry command is in flight.
 //
-//   check_expired() --> make_command() --> caches are invalidated --> on_proposed() -->
-//   on_entry_applied()
+//   check_expired() --> make_command() --> caches are invalidated
+//                   --> on_proposed() --> on_entry_applied()
 //
 // Clients renew leases with heartbeats, which are not logged (state/lease_heartbeats.h). An expiry
 // command in flight may end the very lease that a heartbeat wants to renew. So the leader delays

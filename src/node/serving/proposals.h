@@ -2,7 +2,7 @@
 // Proposals: tracks the commands of one group from request to response, on the replica that
 // accepted them as the leader.
 //
-//   add()  ->  open batch  ->  take_batch()/proposed()  ->  in flight  ->  answered by apply
+//   add()  ->  open batch  ->  take_batch()/on_proposed()  ->  in flight  ->  answered by apply
 //
 // There is no batching window: the open batch is whatever arrived since the last one was taken. A
 // command that would make it too large for one entry starts another batch. An entry in flight has

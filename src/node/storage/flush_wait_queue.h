@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // FlushWaitQueue: the groups and messages that wait until the log is durable.
 //
-//   add() --> waits for the next flush --> begin() --> current_waiters() --> the disk --> end(),
-//   clear()
+//   add() --> waits for the next flush --> begin() --> current_waiters()
+//         --> the disk --> end(), clear()
 //
 // One flush runs at a time. It covers only what was added before it began, because later entries
 // are not part of its write. The class is pure: the caller passes in the time.

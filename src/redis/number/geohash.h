@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Earth: coordinates, their scores in sorted sets, and distances on a sphere, as Redis computes
-// them.
+// Coordinates, their scores in sorted sets, and distances on a sphere, as Redis computes them.
 //
 // A position is stored as a geohash: a score that interleaves 26 bits of each coordinate. So each
 // cell of a coarser grid corresponds to one contiguous range of scores. GeoPoint::score() gives the

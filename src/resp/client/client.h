@@ -3,7 +3,7 @@
 // table, checks rights and limits, and passes it to a handler or on to a Raft group (README.md).
 //
 // Many commands may be in flight, but they behave as if they ran one after the other. To that end,
-// only commands of the same kind (enum Ordering) overlap. A command of another kind waits until
+// only commands of the same kind (ConcurrencyClass) overlap. A command of another kind waits until
 // nothing is in flight. Writes to different groups may become visible in any order, as in Redis
 // Cluster.
 #pragma once

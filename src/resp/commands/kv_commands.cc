@@ -708,7 +708,7 @@ AcceptResult limit(Client& client, Arguments arguments) {
 //     ready CURSOR                                                        the reply
 //     put | delete | expire  CURSOR key value version revision previous   for each change
 //     progress CURSOR                                                     after an idle second or
-//     more
+//                                                                         more
 //
 // Events are pushes in RESP3. In RESP2 they are arrays, and the connection then accepts few other
 // commands, as after SUBSCRIBE. A client that resumes with its last cursor, on any node, receives

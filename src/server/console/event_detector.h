@@ -26,10 +26,10 @@ namespace quorate::server {
 
 class EventDetector {
  public:
-  // A Place identifies the state machine of one service in one group.
+  // A MachineKey identifies the state machine of one service in one group.
   using MachineKey = std::pair<GroupId, state::ServiceId>;
-  // For each Place, a number that changes whenever its list of incidents changes. An incident is a
-  // problem that a service reports, such as a deadlock (verb/service_info.h).
+  // For each machine, a number that changes whenever its list of incidents changes. An incident is
+  // a problem that a service reports, such as a deadlock (verb/service_info.h).
   using IncidentTotals = std::map<MachineKey, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;

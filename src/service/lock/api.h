@@ -13,8 +13,7 @@
 //   precondition_failed   the wait was cancelled
 //   deadlock              the message describes the cycle
 //   unknown_outcome       the group did not respond within the wait time plus the call's timeout,
-//   or
-//                         this node has lost contact with it
+//                         or this node has lost contact with it
 //
 // Waits are part of the replicated state: a queued acquire is identified by a ticket. The node
 // learns which tickets have ended (state/changes.h), and the Api reads their outcome from the local

@@ -7,7 +7,7 @@
 // space and cannot disagree with its owners. Invariants:
 //
 //   1. Lock::holds and Owner::held_locks refer to each other, as do Lock::queue and the items of a
-//   wait.
+//      wait.
 //   2. A lock is exactly one of: held exclusively by one owner, shared by any number of owners, or
 //      a semaphore with at most `limit` permits in use.
 //   3. No wait could be granted now: each has an item that conflicts with a holder or with an

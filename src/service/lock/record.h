@@ -2,9 +2,10 @@
 // The encoding of the records in the lock machine's table.
 //
 //   key of an owner = (domain number * 2) varint, owner
-//   owner           = number varint, lease varint, lease end stamp, flags u8, [broken varint],
-//                     wait state u8, [kind u8, ticket varint, [place varint], token varint,
-//                     since stamp, deadline stamp, items or the cycle of a deadlock]
+//   owner           = number varint, lease varint, lease end stamp, flags u8,
+//                     [force_released_count varint], wait state u8, [kind u8, ticket varint,
+//                     [first_ticket varint], token varint, since stamp, deadline stamp, items or
+//                     the cycle of a deadlock]
 //   flags           = 1: transient, 2: `force_released_count` is present
 //   kind            = 1: an upgrade, 2: the request was repeated, and `first_ticket` is present
 //   item            = name bytes, mode u8, permits varint, limit varint

@@ -1266,7 +1266,7 @@ Answer State::answer(const GetWaitEdges& query) const {
 // Snapshot, digest and invariants of the lock machine. A snapshot (image) has this format:
 //
 //   image = version u8 (1), eight numbers u64 (State::ReplicatedCounters), image of the table
-//   (table.h)
+//           (table.h)
 namespace {
 
 constexpr uint8_t kImageVersion = 1;

@@ -11,14 +11,12 @@
 //   3. A receipt is valid until its message is delivered again, nacked, removed or dead. It
 //      outlasts its lease as long as no other consumer has received the message.
 //   4. timers_ contains exactly the end of each delay and lease, the expiry of each live message
-//   that
-//      is not in flight, and the expiry of each deduplication id and mark.
+//      that is not in flight, and the expiry of each deduplication id and mark.
 //   5. A rejected command changes nothing, except that it may raise a fence mark.
 //   6. A body of more than kInlineBytesMax is stored outside the table, in spill_. Its message
 //      record has the address. No two messages share an address.
 //   7. A queue that stays unused (Queue::is_unused()) for kUnusedQueueRetention is removed. Its
-//   number is
-//      never used again, so its receipts stay stale.
+//      number is never used again, so its receipts stay stale.
 #pragma once
 
 #include <algorithm>
