@@ -268,7 +268,8 @@ INNOCENT = [
     ("standard terms", "void look_up(int at_most, int lookup);\n"),
     ("initializers do not nest", "void f() { A a{{{{{{1}}}}}}; g({{{{{1}}}}}); }"),
     ("a table of many rows", "const Row kRows[] = {\n" + "    {1, 2, 3, 4, 5, 6},\n" * 90 + "};\n"),
-    ("banned words in a comment", "// std::mutex, TEST(a, B), GroupManager, class GroupData\n"),
+    ("banned words in a comment", "// std::mutex, TEST(a, B), GroupManager, class GroupData\n"
+                                  'auto names = "std::mutex GroupManager GroupData";\n'),
     ("member initializers are no bodies",
      "A::A(int a)\n    : a_{a}, b_(a), c_{1, 2, 3, 4, 5, 6, 7} {\n}\n"),
     ("braces in strings", 'auto a = "{{{{{{{";\nauto b = R"x(}}}")x";\nauto c = \'{\';\n'),
@@ -330,6 +331,37 @@ class Tidy(unittest.TestCase):
         files = {"src/raft/log.h": HEADER + "class Log {\n  void cut();\n};\n",
                  "src/raft/log.cc": LOG + "void Log::cut() {}\n"}
         self.assertEqual(self.findings(files), ["src/raft/log.h:6: nothing uses cut [references]"])
+
+    def test_a_quoted_identifier_must_be_in_the_code(self):
+        code = LICENCE + 'int lease_;\nauto option = "keep // `text`";\nvoid cut<int>(LogRun);\n'
+        files = {"src/node/a.cc": code + "// gone, Gone\n",
+                 "tools/a.py": "#" + LICENCE[2:] + "wait()\n"}
+        rows = [("`gone`", "gone"), ("`cut(gone)`", "gone"), ("gone()", "gone()"),
+                ("gone<M>()", "gone()"), ("option()", "option()"), ("Log::gone", "gone"),
+                ("Gone::cut", "Gone"), ("gone->cut", "gone"), ("kGone", "kGone"),
+                ("gone_", "gone_"), ("GoneType", "GoneType"),
+                ("gone, `option`, `keep`, `log_test`, cut(), wait(), Log::cut, lease_", None),
+                ("LogRuns, gone_*, `gone-<n>`, *_gone(), lua_close()", None)]
+        for text, name in rows:
+            with self.subTest(text):
+                found = self.findings(files | {"src/node/b.cc": f"{LICENCE}int b;  // {text}\n"})
+                message = f"src/node/b.cc:2: {name} is nowhere in the code [references]"
+                self.assertEqual(found, [message] if name else [])
+
+    def test_a_quoted_identifier_in_the_internal_docs_must_be_in_the_code(self):
+        page = "# A\nGoneType, `Log`,\n`gone_test`\n"
+        self.assertEqual(self.findings({"docs/internals/README.md": page, "docs/a.md": page}),
+                         ["docs/internals/README.md:3: gone_test is nowhere in the code "
+                          "[references]"])
+
+    def test_the_formatter_leaves_lists_tables_and_diagrams_alone(self):
+        style = (pathlib.Path(__file__).resolve().parents[1] / ".clang-format").read_text()
+        for start in ("  indented", "a  column", "- item", "1. item", "a --> b", "Prose"):
+            with self.subTest(start):
+                text = f"{LICENCE}// {start}{' word' * 20}\n"
+                found = self.findings({".clang-format": style, "src/node/a.cc": text})
+                rules = [each.split()[-1] for each in found if each.startswith("src/node/a.cc")]
+                self.assertEqual(rules, ["[format]", "[size]"] if start == "Prose" else ["[size]"])
 
     def test_a_file_local_name_must_not_affect_other_sources_of_a_unity_build(self):
         def source(private):

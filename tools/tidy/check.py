@@ -7,13 +7,15 @@ from tidy.tree import all_files
 
 def inspect(root):
     """Returns the sorted findings, and the number of files checked."""
-    files = [file for file in all_files(root) if _is_ours(file)]
+    everything = all_files(root)
+    files = [file for file in everything if _is_ours(file)]
     table = layers.Table(_text_of(files, layers.TABLE_FILE))
     findings = list(table.findings)
     findings += layers.check_own_headers(files)
     findings += formatting.check(files, root)
     findings += joined.check(files, table)
     findings += references.check_file_names(files)
+    findings += references.check_identifiers(everything)
     findings += references.check_unused(files)
     findings += names.check_indexes(files)
     findings += names.check_mutants(files)

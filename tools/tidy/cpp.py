@@ -21,6 +21,7 @@ TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
+LINE_COMMENT = re.compile(r"""((?:'\\?"'|"(?:\\.|[^"\\])*"|[^"])*?)(?<!\S)// (.*)""")
 OPEN = {"(": ")", "[": "]", "{": "}"}
 CONTROL = {"if", "for", "while", "switch", "catch", "constexpr"}
 NOT_A_NAME = {"decltype", "noexcept", "alignas", "explicit", "requires", "sizeof", "__attribute__",
@@ -77,6 +78,17 @@ def without_comments(text):
             return re.sub(r"[^\n]", " ", match.group())
         return match.group()
     return TOKEN.sub(blank, text)
+
+
+def split_comments(text):
+    """Returns the code with its strings, and a (line, text) pair for each // comment."""
+    code, comments = [], []
+    for number, line in enumerate(text.split("\n"), 1):
+        match = LINE_COMMENT.match(line) if "//" in line else None
+        code.append(match[1] if match else line)
+        if match:
+            comments.append((number, match[2]))
+    return "\n".join(code), comments
 
 
 def functions_of(text):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds references to files that do not exist, and functions that are never used."""
+"""Finds references to files and names that do not exist, and functions that are never used."""
 import collections
 import re
 
@@ -10,6 +10,58 @@ WORD = re.compile(r"\w+")
 # The declaration or definition of a function, at the start of a line of a header.
 FUNCTION = re.compile(r"^ *(?:\[\[nodiscard\]\] )?(?!return\b|else\b|co_|new\b)"
                       r"[\w:<>, ]*[\w>][*&]* ([a-z]\w*)\(", re.M)
+# Prose quotes an identifier in backquotes, or writes it as only code is written.
+BACKQUOTED = re.compile(r"`([^`]+)`")
+IDENTIFIER = re.compile(r"(?<![\w*<>{}%$\\-])[A-Za-z]\w*(?![\w*{-])")  # but no part of a pattern
+AS_CODE = re.compile(r"""(?<![\w*])(?:
+    [A-Za-z]\w*(?=::\w|->\w) | (?<=\w::)\w+    # Type::member, pointer->member
+  | k[A-Z]\w+ | [a-z]\w+_\b(?![*<]|\.\.)       # kConstant, member_
+  | (?:[A-Z][a-z]+){2,}\b                      # TypeName
+)""", re.X)
+QUOTED_CALL = re.compile(r"(?<![\w*])([A-Za-z]\w*)(?:<\w+>)?\(\)")
+CALL = re.compile(r"\b(\w+)(?:<[\w:<>, ]*>)?[({]")
+OTHER_CODE = {".cmake", ".go", ".java", ".json", ".plan", ".ts", ".tsx"}
+# Names from other projects, which our code does not use.
+FOREIGN = set("""
+    CheckQuorum ImportStates ImportStates() JavaScript MemoryMax ReadIndex ZigZag assert() lrand48()
+    luaL_loadbuffer() lua_close() rd_kafka_query_watermark_offsets() sample9 sched_yield()
+""".split())
+
+
+def check_identifiers(files):
+    """An identifier that a C++ comment or a page of docs/internals quotes must be in the code, and
+    name() must be a function. Strings and paths count as code: they name options and programs."""
+    code, quoted = [], []
+    for file in files:
+        code.append(file.path)
+        if file.is_cpp:
+            text, comments = cpp.split_comments(file.text)
+            code.append(text)
+            quoted += [(file, line, name) for line, comment in comments
+                       for name in AS_CODE.findall(comment) + _quoted_names(comment)]
+        elif file.path.startswith("docs/internals/"):
+            quoted += [(file, line, name) for line, text in enumerate(file.lines, 1)
+                       for name in _quoted_names(" ".join(re.findall(r"`[^`]+`", text)))]
+        elif _is_other_code(file):
+            code.append(file.text)
+    text = "\n".join(code)
+    known = FOREIGN | set(WORD.findall(text)) | {f"{name}()" for name in set(CALL.findall(text))}
+    for file, line, name in quoted:
+        is_plural = name[0].isupper() and name.removesuffix("s") in known
+        if name not in known and not is_plural:
+            yield file.finding(line, "references", f"{name} is nowhere in the code")
+
+
+def _quoted_names(text):
+    backquoted = QUOTED_CALL.sub("", " ".join(BACKQUOTED.findall(text)))
+    return IDENTIFIER.findall(backquoted) + [f"{name}()" for name in QUOTED_CALL.findall(text)]
+
+
+def _is_other_code(file):
+    if file.path in ("tools/tidy_test.py", "tools/tidy/references.py"):
+        return False  # their examples must not make a name exist
+    return (file.suffix in OTHER_CODE or file.name in ("CMakeLists.txt", "Containerfile")
+            or file.is_python or file.is_shell)
 
 
 def check_file_names(files):
