@@ -349,7 +349,7 @@ class Tidy(unittest.TestCase):
                 self.assertEqual(found, [message] if name else [])
 
     def test_a_quoted_identifier_in_the_internal_docs_must_be_in_the_code(self):
-        page = "# A\nGoneType, `Log`,\n`gone_test`\n"
+        page = "# A\nGone, `Log`,\n`gone_test`\n"
         self.assertEqual(self.findings({"docs/internals/README.md": page, "docs/a.md": page}),
                          ["docs/internals/README.md:3: gone_test is nowhere in the code "
                           "[references]"])

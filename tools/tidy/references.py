@@ -23,8 +23,9 @@ CALL = re.compile(r"\b(\w+)(?:<[\w:<>, ]*>)?[({]")
 OTHER_CODE = {".cmake", ".go", ".java", ".json", ".plan", ".ts", ".tsx"}
 # Names from other projects, which our code does not use.
 FOREIGN = set("""
-    CheckQuorum ImportStates ImportStates() JavaScript MemoryMax ReadIndex ZigZag assert() lrand48()
-    luaL_loadbuffer() lua_close() rd_kafka_query_watermark_offsets() sample9 sched_yield()
+    AddressSanitizer BitOp CheckQuorum ImportStates ImportStates() JavaScript MemoryMax ReadIndex
+    ZigZag assert() lrand48() luaL_loadbuffer() lua_close() rd_kafka_query_watermark_offsets()
+    sample9 sched_yield()
 """.split())
 
 
@@ -34,16 +35,15 @@ def check_identifiers(files):
     code, quoted = [], []
     for file in files:
         code.append(file.path)
+        prose = []
         if file.is_cpp:
-            text, comments = cpp.split_comments(file.text)
+            text, prose = cpp.split_comments(file.text)
             code.append(text)
-            quoted += [(file, line, name) for line, comment in comments
-                       for name in AS_CODE.findall(comment) + _quoted_names(comment)]
         elif file.path.startswith("docs/internals/"):
-            quoted += [(file, line, name) for line, text in enumerate(file.lines, 1)
-                       for name in _quoted_names(" ".join(re.findall(r"`[^`]+`", text)))]
+            prose = enumerate(file.lines, 1)
         elif _is_other_code(file):
             code.append(file.text)
+        quoted += [(file, line, name) for line, text in prose for name in _quoted_names(text)]
     text = "\n".join(code)
     known = FOREIGN | set(WORD.findall(text)) | {f"{name}()" for name in set(CALL.findall(text))}
     for file, line, name in quoted:
@@ -54,7 +54,8 @@ def check_identifiers(files):
 
 def _quoted_names(text):
     backquoted = QUOTED_CALL.sub("", " ".join(BACKQUOTED.findall(text)))
-    return IDENTIFIER.findall(backquoted) + [f"{name}()" for name in QUOTED_CALL.findall(text)]
+    calls = [f"{name}()" for name in QUOTED_CALL.findall(text)]
+    return IDENTIFIER.findall(backquoted) + calls + AS_CODE.findall(text)
 
 
 def _is_other_code(file):
