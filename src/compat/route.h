@@ -8,6 +8,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/when_all.h"
 #include "compat/json_body.h"
 #include "http/admin.h"
 #include "http/arguments.h"
@@ -104,40 +105,35 @@ struct Call {
 };
 
 // MergedObject: builds one JSON object from the results of concurrent verbs.
-class MergedObject : public std::enable_shared_from_this<MergedObject> {
+class MergedObject {
  public:
   using Done = UniqueFunction<void(std::string_view object)>;
-  MergedObject() { json_.begin_object(); }
+  MergedObject() { json().begin_object(); }
 
   // Returns the callback for one verb. `write(result, json)` adds its fields; the result may be an
   // error.
   template <class Write>
   [[nodiscard]] auto add(Write write) {
-    ++pending_;
-    return [self = shared_from_this(), write](const auto& result, const AnswerOrigin&) {
-      write(result, self->json_);
-      self->finish_part();
-    };
+    return all_.add([write](std::unique_ptr<Text>& text, const auto& result, const AnswerOrigin&) {
+      write(result, text->json);
+    });
   }
   // Calls `done` when all verbs have ended. No add() may follow.
   void finish(Done done) {
-    done_ = std::move(done);
-    finish_part();
+    all_.then([done = std::move(done)](std::unique_ptr<Text>& text) mutable {
+      text->json.end_object();
+      done(text->bytes);
+    });
   }
-  [[nodiscard]] JsonWriter& json() { return json_; }
+  [[nodiscard]] JsonWriter& json() { return all_.total()->json; }
 
  private:
-  void finish_part() {
-    if (--pending_ == 0) {
-      json_.end_object();
-      done_(text_);
-    }
-  }
+  struct Text {
+    std::string bytes;
+    JsonWriter json{bytes};
+  };
 
-  std::string text_;
-  JsonWriter json_{text_};
-  size_t pending_ = 1;  // finish() counts as one
-  Done done_;
+  WhenAll<std::unique_ptr<Text>> all_{std::make_unique<Text>()};
 };
 
 // Responds with any JSON text.

@@ -9,6 +9,7 @@
 #include <set>
 #include <utility>
 
+#include "base/when_all.h"
 #include "login/budget.h"
 #include "meta/state.h"
 #include "meta/topology.h"
@@ -387,26 +388,11 @@ http::ClusterStatus NodeAdmin::status() {
 }
 
 void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus&)> done) {
-  struct StatusConfirmation {
-    http::ClusterStatus status;
-    UniqueFunction<void(const http::ClusterStatus&)> done;
-    std::set<NodeId> badly_connected;
-    size_t pending = 1;
-
-    void count_down() {
-      if (--pending == 0) {
-        mark_must_run_nodes(status, badly_connected);
-        done(status);
-      }
-    }
-  };
-  const auto fan_out = std::make_shared<StatusConfirmation>(
-      StatusConfirmation{status(), std::move(done), find_badly_connected(deps_.node)});
-  for (http::NodeStatus& node : fan_out->status.nodes) {
+  WhenAll<http::ClusterStatus> all(status());
+  for (http::NodeStatus& node : all.total().nodes) {
     if (!node.alive || node.id == deps_.node.id()) {
       continue;
     }
-    ++fan_out->pending;
     const NodeSample* const latest =
         metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(node.id);
     SampleRequest request;
@@ -415,17 +401,20 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
     }
     deps_.node.dispatcher().query_node(
         node.id, encode(request), kConfirmTimeout + node.round_trip.value_or(Duration()),
-        [fan_out, &node](const Status&, std::string_view bytes) {
+        all.add([&node](http::ClusterStatus&, const Status&, std::string_view bytes) {
           const Result<NodeSample> sample = decode_sample(bytes);
           node.not_ready_reason = sample.ok() ? sample->unready_reason : kNoResponse;
           node.ready = node.not_ready_reason.empty();
           if (sample.ok()) {
             node.version = sample->version;
           }
-          fan_out->count_down();
-        });
+        }));
   }
-  fan_out->count_down();
+  all.then([badly_connected = find_badly_connected(deps_.node),
+            done = std::move(done)](http::ClusterStatus& confirmed) mutable {
+    mark_must_run_nodes(confirmed, badly_connected);
+    done(confirmed);
+  });
 }
 
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/when_all.h"
 #include "server/set_metric.h"
 #include "verb/bytes.h"
 
@@ -37,38 +38,25 @@ std::string handle_usage_request(const node::Node& node, std::string_view reques
 
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
                    service::cache::Caches::UsageCallback done) {
-  struct CacheUsageFanOut {
-    std::vector<RegionUsageStats> usages;
-    size_t pending;
-    service::cache::Caches::UsageCallback done;
-  };
-  const auto fan_out = std::make_shared<CacheUsageFanOut>(
-      CacheUsageFanOut{{local_usage(node, region)}, peers.size() + 1, std::move(done)});
-  const auto finish_one = [fan_out] {
-    if (--fan_out->pending == 0) {
-      std::sort(fan_out->usages.begin(), fan_out->usages.end(),
-                [](const RegionUsageStats& usage, const RegionUsageStats& other) {
-                  return usage.node < other.node;
-                });
-      fan_out->done(std::move(fan_out->usages));
-    }
-  };
+  using Usages = std::vector<RegionUsageStats>;
   std::string request;
   Writer writer(request);
   writer.u8(kCacheStatsRequestTag);
   writer.id(region);
+  WhenAll<Usages> all({local_usage(node, region)});
   for (const NodeId peer : peers) {
     node.dispatcher().query_node(
         peer, request, kUsageTimeout,
-        [fan_out, finish_one](const Status& status, std::string_view answer) {
-          RegionUsageStats usage;
-          if (status.ok() && verb::read_value(answer, usage)) {
-            fan_out->usages.push_back(usage);
+        all.add([](Usages& usages, const Status& status, std::string_view answer) {
+          if (RegionUsageStats usage; status.ok() && verb::read_value(answer, usage)) {
+            usages.push_back(usage);
           }
-          finish_one();
-        });
+        }));
   }
-  finish_one();
+  all.then([done = std::move(done)](Usages& usages) mutable {
+    std::ranges::sort(usages, {}, &RegionUsageStats::node);
+    done(std::move(usages));
+  });
 }
 
 void collect_cache_metrics(const coherence::NodeCacheApi& front, Metrics& metrics) {

@@ -13,6 +13,7 @@
 #include <set>
 
 #include "base/text.h"
+#include "base/when_all.h"
 #include "meta/grant_parser.h"
 #include "meta/state.h"
 #include "redis/messages.h"
@@ -337,26 +338,22 @@ void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
           const std::string_view words[] = {"_set", name, value};
           redis::append_command(words, commands);
         }
-        const std::vector<GroupId> groups = deps_.kv.raft_groups_of(id);
-        const auto fan_out = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
-        const auto on_answer = [this, fan_out](const Result<kv::RedisBatchResult>& result,
-                                               const state::AnswerOrigin&) {
-          auto& [groups_left, failure] = *fan_out;
+        const auto collect = [](Status& failure, const Result<kv::RedisBatchResult>& result,
+                                const state::AnswerOrigin&) {
           if (!result.ok()) {
             failure = result.status();
           } else if (const size_t at = result->replies.find('-'); at != std::string_view::npos) {
             const std::string_view error = result->replies.substr(at + 1);
             failure = Status(Code::kUnavailable, std::string(error.substr(0, error.find('\r'))));
           }
-          if (--groups_left == 0) {
-            end_step(failure);
-          }
         };
-        for (const GroupId group : groups) {
+        WhenAll<Status> all;
+        for (const GroupId group : deps_.kv.raft_groups_of(id)) {
           deps_.kv.propose_redis_batch(
               group, {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
-              {}, on_answer);
+              {}, all.add(collect));
         }
+        all.then([this](Status& failure) { end_step(failure); });
       });
 }
 

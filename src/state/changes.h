@@ -6,9 +6,14 @@
 // clients wait for, such as the hash of a queue's name. A collision only wakes a client in vain.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <iterator>
+#include <string>
+#include <string_view>
+#include <utility>
 #include <vector>
 
 namespace quorate::state {
@@ -16,9 +21,15 @@ namespace quorate::state {
 enum class ServiceId : uint8_t;
 
 struct ChangeTag {
+  // Returns the beginning of an object's name, as far as a tag has it.
+  [[nodiscard]] static std::string_view shorten(std::string_view name) {
+    return name.substr(0, 64);
+  }
+
   uint64_t number = 0;
   // Zero, or an outcome that saves a node without a replica the query, such as a granted token.
   std::array<uint64_t, 2> outcome = {};
+  std::string name = {};  // for clients that watch a prefix: the changed object, shortened
 };
 
 struct GroupChanges {
@@ -44,27 +55,31 @@ struct GroupChanges {
 // Collects the tags of a state machine until the node takes them.
 class ChangeTags {
  public:
-  static constexpr size_t kTagsMax = 1'024;
+  static constexpr size_t kTagsMax = 2'048;
 
-  void add(const ChangeTag& tag) {
-    if (!tags_.empty() && tags_.back().number == tag.number) {
-      tags_.back() = tag;
-    } else if (tags_.size() <= kTagsMax) {
-      tags_.push_back(tag);
+  void add(ChangeTag tag) {
+    if (!tags_.empty() && tags_.back().number == tag.number && tags_.back().name == tag.name) {
+      tags_.back().outcome = tag.outcome;
+    } else if (tags_.size() < kTagsMax) {
+      tags_.push_back(std::move(tag));
+    } else {
+      add_all();
     }
   }
-  // Moves the tags to the end of `out`. Returns false instead if there were too many.
+  // Records a change that may concern every client.
+  void add_all() { is_complete_ = false; }
+  // Moves the tags to the end of `out`. Returns false instead if they do not describe all changes.
   [[nodiscard]] bool move_tags_to(std::vector<ChangeTag>& out) {
-    const bool is_complete = tags_.size() <= kTagsMax;
-    if (is_complete) {
-      out.insert(out.end(), tags_.begin(), tags_.end());
+    if (is_complete_) {
+      std::ranges::move(tags_, std::back_inserter(out));
     }
     tags_.clear();
-    return is_complete;
+    return std::exchange(is_complete_, true);
   }
 
  private:
   std::vector<ChangeTag> tags_;
+  bool is_complete_ = true;
 };
 
 }  // namespace quorate::state

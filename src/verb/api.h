@@ -419,6 +419,15 @@ template <class V>
   }
 }
 
+template <class M, class V>
+[[nodiscard]] uint64_t tag_of_wait(const V& verb) {
+  if constexpr (requires { M::tag_of(std::string_view()); }) {
+    return M::tag_of(subject_of_wait(verb));
+  } else {
+    return hash64(first_resource_name(verb));
+  }
+}
+
 template <class M>
 template <class V>
 struct Api<M>::RetainedCall {
@@ -519,7 +528,7 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
   }
   return {.group = group,
           .subject = subject_of_wait(*retained->verb),
-          .tag = hash64(first_resource_name(*retained->verb)),
+          .tag = tag_of_wait<M>(*retained->verb),
           .items_max = items_max,
           .is_consume_only = is_consume_only,
           .deadline = retained->options.wait_until,

@@ -357,25 +357,24 @@ void Waiters::on_applied(GroupId id, const state::GroupChanges& changes) {
   if (has_recovered || changes.affects_all_of(service_)) {
     group.unchecked_subjects = group.queues.size();
   } else if (changes.affects(service_)) {
-    for (const auto& [tag, outcome] : changes.tags) {
-      for (auto at = group.subjects_by_tag.lower_bound({tag, {}});
-           at != group.subjects_by_tag.end() && at->first == tag; ++at) {
+    for (const state::ChangeTag& tag : changes.tags) {
+      for (auto at = group.subjects_by_tag.lower_bound({tag.number, {}});
+           at != group.subjects_by_tag.end() && at->first == tag.number; ++at) {
         group.changed_subjects.insert(at->second);
       }
     }
   }
-  if (changes.empty() && !group.queues.empty() && proposer_.observe(id, service_).is_lost()) {
+  if (changes.empty() && (!group.queues.empty() || group.attempts_in_flight != 0) &&
+      proposer_.observe(id, service_).is_lost()) {
     end_lost_waits(id);
   }
   scan(id);
 }
 
-// Returns true if all groups that could serve the client are lost. A client with an attempt in
-// flight must wait for its outcome.
+// Returns true if all groups that could serve the client are lost.
 bool Waiters::is_lost(const BlockedClient& blocked) {
   const auto is_group_lost = [this](const BlockedClient& each) {
-    return !each.is_attempt_in_flight && !each.wait.group.none() &&
-           proposer_.observe(each.wait.group, service_).is_lost();
+    return !each.wait.group.none() && proposer_.observe(each.wait.group, service_).is_lost();
   };
   if (blocked.alternatives == nullptr) {
     return is_group_lost(blocked);
@@ -384,17 +383,28 @@ bool Waiters::is_lost(const BlockedClient& blocked) {
                              [&](uint64_t id) { return is_group_lost(*waits_.at(id)); });
 }
 
+// An attempt in flight is abandoned, like that of a client that has disconnected.
 void Waiters::end_lost_waits(GroupId group) {
   std::vector<uint64_t> ids;
-  for (const auto& [subject, wait_queue] : groups_[group].queues) {
-    ids.insert(ids.end(), wait_queue.idle.begin(), wait_queue.idle.end());
+  for (const auto& [id, blocked] : waits_) {
+    if (blocked->wait.group == group && blocked->wait.deadline != Instant()) {
+      ids.push_back(id);
+    }
   }
   for (const uint64_t id : ids) {
-    if (const auto found = waits_.find(id); found != waits_.end() && is_lost(*found->second)) {
-      const std::shared_ptr<BlockedClient> blocked = found->second;
-      remove_wait(id);
-      blocked->wait.expire(state::lost_group_error());
+    const auto found = waits_.find(id);
+    if (found == waits_.end() || found->second->is_cancelled || !is_lost(*found->second)) {
+      continue;
     }
+    const std::shared_ptr<BlockedClient> blocked = found->second;
+    if (blocked->alternatives != nullptr && blocked->alternatives->is_attempt_in_flight &&
+        !blocked->is_attempt_in_flight) {
+      continue;  // the client ends with the wait that has the attempt
+    }
+    const bool may_have_effect = blocked->is_attempt_in_flight && blocked->wait.items_max != 0;
+    cancel(id);
+    blocked->wait.expire(
+        state::lost_group_error(may_have_effect ? Code::kUnknownOutcome : Code::kUnavailable));
   }
 }
 

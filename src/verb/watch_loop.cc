@@ -109,7 +109,15 @@ void WatchLoop::stop(uint64_t id) {
 void WatchLoop::on_applied(GroupId group, const state::GroupChanges& changes) {
   if ((changes.empty() || changes.affects(service_)) && watch_counts_.contains(group)) {
     const auto [reported, is_new] = reported_groups_.try_emplace(group);
-    reported->second = reported->second || !changes.empty();
+    GroupReport& report = reported->second;
+    report.has_changed |= !changes.empty();
+    report.is_periodic |= changes.empty();
+    report.affects_all |= changes.affects_all_of(service_);
+    for (const state::ChangeTag& tag : changes.tags) {
+      if (!tag.name.empty()) {
+        report.names.insert(tag.name);
+      }
+    }
     if (is_new) {
       wake();
     }
@@ -180,11 +188,11 @@ void WatchLoop::poll(Instant now) {
   } else if (now >= check_at_) {
     check_next_batch();
   }
-  for (const auto& [group, has_changed] : std::exchange(reported_groups_, {})) {
+  for (const auto& [group, report] : std::exchange(reported_groups_, {})) {
     if (observe(group).is_lost()) {
       end_watches_of(group);
     } else if (watch_counts_.contains(group)) {
-      resume_subscribers(group, has_changed);
+      resume_subscribers(group, report);
     }
   }
   while (!timers_.empty() && timers_.begin()->first <= now) {
@@ -224,14 +232,19 @@ void WatchLoop::end_watches_of(GroupId group) {
   }
 }
 
-void WatchLoop::resume_subscribers(GroupId group, bool has_changed) {
+void WatchLoop::resume_subscribers(GroupId group, const GroupReport& report) {
   const LocalReadView& view = observe(group);
   std::erase_if(subscribers_[group], [&](const WatchGroupKey& key) {
     const std::shared_ptr<Watch> watch = key.watch.lock();
     if (watch == nullptr) {
       return true;
     }
-    watch->schedules_[key.group_index].is_stale |= has_changed;
+    const bool is_affected =
+        report.has_changed && (report.affects_all || watch->is_affected_by(report.names));
+    if (!is_affected && !report.is_periodic) {
+      return false;
+    }
+    watch->schedules_[key.group_index].is_stale |= is_affected;
     if (watch->try_park(key.group_index, view)) {
       watch->schedules_[key.group_index].is_subscribed = false;
       return true;
@@ -240,7 +253,7 @@ void WatchLoop::resume_subscribers(GroupId group, bool has_changed) {
     return false;
   });
   if (scanner_) {
-    scanner_(group, view, has_changed);
+    scanner_(group, view, report.has_changed);
   }
 }
 

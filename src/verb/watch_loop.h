@@ -33,6 +33,8 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <set>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -70,6 +72,8 @@ class WatchClient {
   virtual void on_end(const Status& status) = 0;
 };
 
+using ChangedNames = std::set<std::string, std::less<>>;
+
 // Watch: the service's side of a watch. It keeps a position in each watched group. The argument
 // `group_index` of its methods is the index of that group in `groups`.
 class Watch : public std::enable_shared_from_this<Watch> {
@@ -90,6 +94,9 @@ class Watch : public std::enable_shared_from_this<Watch> {
   [[nodiscard]] virtual bool try_park(size_t /*group_index*/, const LocalReadView&) {
     return false;
   }
+  // Returns false if the changes of the objects with these names (ChangeTag::name) cannot concern
+  // the watch.
+  [[nodiscard]] virtual bool is_affected_by(const ChangedNames&) const { return true; }
   // Called once in each round, before a heartbeat.
   virtual void on_check() {}
 
@@ -164,9 +171,16 @@ class WatchLoop final : public Polled, private AppliedListener {
     std::weak_ptr<Watch> watch;
     size_t group_index = 0;
   };
+  // The node's reports on a group since the last poll.
+  struct GroupReport {
+    bool has_changed = false;
+    bool affects_all = false;
+    bool is_periodic = false;
+    ChangedNames names = {};
+  };
 
   void on_applied(GroupId group, const state::GroupChanges& changes) override;
-  void resume_subscribers(GroupId group, bool has_changed);
+  void resume_subscribers(GroupId group, const GroupReport& report);
   void end_watches_of(GroupId group);
   void send_heartbeat(Watch& watch);
   void begin_round();
@@ -186,8 +200,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
   std::map<GroupId, std::vector<WatchGroupKey>> subscribers_;
   std::map<GroupId, size_t> watch_counts_;
-  // The groups on which the node has reported since the last poll; true if they have changed.
-  std::map<GroupId, bool> reported_groups_;
+  std::map<GroupId, GroupReport> reported_groups_;
   std::deque<WatchGroupKey> ready_;
   std::multimap<Instant, WatchGroupKey> timers_;
   std::map<GroupId, state::ObservedGroup> observed_groups_;  // cached during one poll

@@ -30,12 +30,16 @@ def send(node, *words):
     return connection
 
 
-def watch(node, path):
+def get_stream(node, path):
     link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=120)
     link.request("GET", path)
     response = link.getresponse()
     assert response.status == 200
-    events = (json.loads(line) for line in response)
+    return (json.loads(line) for line in response if line.strip())
+
+
+def watch(node, path):
+    events = get_stream(node, path)
     assert next(event for event in events if event["type"] != "lock")["type"] == "ready"
     return events
 
@@ -151,8 +155,11 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
     client = connect(own_nodes["leader"])
     client.set("old", "value")
     client.execute_command("LOCK.ACQUIRE", "lock", "EXCLUSIVE", "holder", "LEASE", 600_000)
-    watches, closed, failed = [], [], []
+    http_client = own_nodes["leader"].client(60)
+    assert http_client.post("/v1/runs/run/tasks", {"tasks": [{"name": "task"}]}).ok
+    watches, closed, failed, runs = [], [], [], []
     for node in survivors:
+        runs.append(get_stream(node, "/v1/runs/run/follow"))
         watches += [watch(node, "/v1/kv:watch"), watch(node, "/v1/locks:watch?name=other")]
         tracking = send(node, "CLIENT", "TRACKING", "ON")
         assert tracking.read_response() == b"OK"
@@ -160,7 +167,6 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
                    send(node, "XREAD", "BLOCK", 0, "STREAMS", "stream", "$")]
         failed += [send(node, "QUEUE.CONSUME", name_in(KEYS_GROUP), "WAIT", 600_000),
                    send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", node.number, "WAIT", 600_000)]
-    http_client = own_nodes["leader"].client(60)
     wait_until(lambda: http_client.get("/v1/locks/lock").json()["waiter_count"] == 2)
     time.sleep(1)
     for node in own_nodes.values():
@@ -168,7 +174,7 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
     # One at a time, so that the survivor has no majority in any group.
     for at, node in enumerate(survivors):
         node.resume()
-        for events in watches[2 * at:2 * at + 2]:
+        for events in [*watches[2 * at:2 * at + 2], runs[at]]:
             assert next(event for event in events if "error" in event)["error"]["retry"] == "safe"
         for connection in closed[3 * at:3 * at + 3]:
             with pytest.raises(redis.ConnectionError):
@@ -226,4 +232,4 @@ def test_idle_waiters_cost_little_at_a_node_without_a_replica_and_at_the_leader(
     idle = shares(seconds)
     print(len(waiters), "waiters: idle", idle, "beside writes", shares(0.005))
     assert not any(waiter.can_read() for waiter in waiters if hasattr(waiter, "can_read"))
-    assert max(share - empty for share, empty in zip(idle, base)) <= 0.02
+    assert max(idle) <= 0.02

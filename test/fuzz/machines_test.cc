@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Fuzz targets for the state machines, with arbitrary commands, queries and time steps. A replica
 // restored from a snapshot gets the same entries from then on, and must stay equal.
+#include <algorithm>
+#include <map>
 #include <memory>
 #include <string>
 
@@ -15,6 +17,7 @@
 #include "service/task/state.h"
 #include "state/group_machine.h"
 #include "test/fuzz/any_verb_test.h"
+#include "verb/api.h"
 #include "verb/bytes.h"
 
 namespace quorate::fuzz {
@@ -47,12 +50,16 @@ Status restore(GroupMachine& machine, std::string_view image, size_t piece) {
   return machine.restore_end();
 }
 
+// What blocked clients wait for: the tag of each subject (verb/waiters.h).
+using Subjects = std::map<std::string, uint64_t>;
+
 class Replicas final : private state::AnswerSink {
  public:
   explicit Replicas(ServiceId service)
       : service_(service), group_(service == ServiceId::kMeta ? 0 : 1) {}
 
   [[nodiscard]] Stamp now() const { return now_; }
+  [[nodiscard]] Subjects& subjects() { return subjects_; }
 
   void apply(std::string_view body, state::IdempotencyKey key = {}) {
     state::BatchWriter batch;
@@ -103,8 +110,16 @@ class Replicas final : private state::AnswerSink {
   void apply(state::BatchWriter& batch) {
     const std::string payload = batch.build();
     const state::ApplyContext context{now_, ++index_};
+    Subjects idle = subjects_;
+    std::erase_if(idle, [this](const auto& subject) { return is_ready(subject.first); });
     answers_.clear();
     ASSERT(first_.apply(payload, context, this).ok());
+    const state::GroupChanges changes = first_.take_changes();
+    for (const auto& [subject, tag] : idle) {
+      ASSERT(!is_ready(subject) || changes.affects_all_of(service_) ||
+                 std::ranges::count(changes.tags, tag, &state::ChangeTag::number) != 0,
+             "a change that lets a blocked client continue has its tag");
+    }
     ASSERT(first_.work_max() <= state::kCommandWorkMax, "every command keeps to the budget");
     if (second_ != nullptr) {
       const std::string answers = std::exchange(answers_, {});
@@ -112,6 +127,9 @@ class Replicas final : private state::AnswerSink {
       ASSERT(second_->digest() == first_.digest(), "a restored replica stays equal");
       ASSERT(answers_ == answers, "a restored replica gives the same answers");
     }
+  }
+  [[nodiscard]] bool is_ready(std::string_view subject) const {
+    return first_.service(service_)->ready_count(subject) != 0;
   }
   void on_answer(size_t, const Status&, std::string_view answer) override {
     answers_.append(answer);
@@ -124,31 +142,40 @@ class Replicas final : private state::AnswerSink {
   Stamp now_ = Stamp::from_millis(1'700'000'000'000);
   Index index_;
   std::string answers_;
+  Subjects subjects_;
 };
 
 // Generates the encoded commands and queries of one service.
 struct Speaker {
   ServiceId service;
-  std::string (*command)(Input& input, Stamp now);
-  std::string (*query)(Input& input, Stamp now);
+  std::string (*command)(Input& input, Replicas& replicas);
+  std::string (*query)(Input& input, Replicas& replicas);
 };
 
-template <class Variant>
-std::string any_bytes(Input& input, Stamp now) {
-  AnyVerb any(input, now);
+template <class State, class Variant>
+std::string any_bytes(Input& input, Replicas& replicas) {
+  AnyVerb any(input, replicas.now());
+  const Variant made = any.make<Variant>();
+  std::visit(
+      [&]<class V>(const V& each) {
+        if constexpr (verb::MayBlock<V>) {
+          replicas.subjects()[verb::subject_of_wait(each)] = verb::tag_of_wait<State>(each);
+        }
+      },
+      made);
   std::string bytes;
-  (void)verb::write_verb<Variant>(any.make<Variant>(), bytes);
+  (void)verb::write_verb<Variant>(made, bytes);
   return bytes;
 }
 
 // Skips undecodable commands: they would halt the replica, and no node proposes them.
 template <class State>
-std::string any_command(Input& input, Stamp now) {
-  const std::string bytes = any_bytes<typename State::Command>(input, now);
+std::string any_command(Input& input, Replicas& replicas) {
+  const std::string bytes = any_bytes<State, typename State::Command>(input, replicas);
   return State::decode_command(bytes).status().code() == Code::kCorrupted ? "" : bytes;
 }
 
-std::string any_place(Input& input, Stamp) {
+std::string any_place(Input& input, Replicas&) {
   using coherence::RegionEpoch;
   return coherence::State::encode_command(
       input.flag()
@@ -161,7 +188,7 @@ std::string any_place(Input& input, Stamp) {
 
 template <class State>
 constexpr Speaker speaker_of(ServiceId service) {
-  return {service, any_command<State>, any_bytes<typename State::Query>};
+  return {service, any_command<State>, any_bytes<State, typename State::Query>};
 }
 constexpr Speaker kSpeakers[] = {speaker_of<kv::State>(ServiceId::kKv),
                                  speaker_of<service::lock::State>(ServiceId::kLock),
@@ -182,11 +209,11 @@ void drive(const Speaker& speaker, Input& input, Replicas& replicas) {
     if (step < 11) {
       const auto key =
           step == 10 ? state::IdempotencyKey::of(input.text()) : state::IdempotencyKey();
-      if (const std::string body = speaker.command(input, replicas.now()); !body.empty()) {
+      if (const std::string body = speaker.command(input, replicas); !body.empty()) {
         replicas.apply(body, key);
       }
     } else if (step < 13) {
-      replicas.query(speaker.query(input, replicas.now()));
+      replicas.query(speaker.query(input, replicas));
     } else if (step < 15) {
       replicas.pass(input.one_of(kPauses));
     } else {

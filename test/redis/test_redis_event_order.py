@@ -97,3 +97,14 @@ def test_events_have_the_order_that_they_have_in_redis(ports, scenario, role):
         links = Link(port), Link(port)
         return {scenario(*links, f"{scenario.__name__}-{role}-{n}") for n in range(rounds)}
     assert outcomes(ports[role], ROUNDS) == outcomes(ports["redis"], 5)
+
+
+@pytest.mark.parametrize("role", ["follower", "without"])
+@pytest.mark.parametrize("command", ["CACHE.PUT default {} 1", "FLUSHDB", "KV.MPUT 1 {} 1",
+                                     "KV.TXN THEN 3 SET {} 1"])
+def test_every_kind_of_write_is_invalidated_with_its_reply(ports, command, role):
+    client = Link(ports[role])
+    for number in range(50):
+        key = f"{command.split()[0]}-{role}-{number}"
+        client.ask(f"CLIENT TRACKING ON\r\nSET {key} old\r\nGET {key}", b"old\r\n")
+        assert is_invalidated(key, client.ask(f"{command.format(key)}\r\nECHO end", b"end\r\n"))

@@ -13,6 +13,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
+#include "base/when_all.h"
 #include "state/batch.h"
 #include "verb/gathered.h"
 
@@ -218,54 +219,43 @@ bool has_complete_hash_tag(std::string_view prefix) {
   return close != std::string_view::npos && close > open + 1;
 }
 
-}  // namespace
-
-// Collects the answers to a command that was split across groups, and calls `done` after the last.
-// If only some groups succeeded, the error tells the client that the command was partly applied.
-template <class Verb>
-struct Api::FanOut {
-  using T = typename Verb::Answer;
-
-  void on_part(const Result<T>& part, const AnswerOrigin& part_origin) {
+// The sum of the answers to a request that was split across groups.
+template <class T>
+struct SplitResult {
+  static void add(SplitResult& total, const Result<T>& part, const AnswerOrigin& origin) {
     const Status& status = part.status();
-    ASSERT(groups_left > 0);
     if (status.ok()) {
-      ++succeeded;
-      add_to_total(*part, sum);
-      if (failure.ok()) {
-        merge_origin(part_origin, origin);
+      total.has_success = true;
+      add_to_total(*part, total.sum);
+      if (total.failure.ok()) {
+        merge_origin(origin, total.origin);
       }
-    } else if (failure.ok() || info_of(failure.code()).retry == RetrySafety::kNo ||
+    } else if (total.failure.ok() || info_of(total.failure.code()).retry == RetrySafety::kNo ||
                status.code() == Code::kUnknownOutcome) {
-      failure = status;
-      origin = part_origin;
+      total.failure = status;
+      total.origin = origin;
     }
-    if (--groups_left > 0) {
-      return;
-    }
-    if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
-      // The batch was partly applied. A permanent error keeps its code, since a retry would fail
-      // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
-      const bool is_permanent = info_of(failure.code()).retry == RetrySafety::kNo;
-      if (is_permanent) {
-        failure =
-            failure.with_message(failure.message() + "; the batch was applied in only some groups");
-      } else {
-        failure = with_code(failure, Code::kUnknownOutcome,
-                            "only part of the batch was applied: " +
-                                std::string(info_of(failure.code()).name) + ": ");
-      }
-    }
-    done(value_or_failure(failure, sum), origin);
   }
 
-  DoneOf<Verb> done;
-  size_t groups_left = 0;
-  size_t succeeded = 0;
-  Status failure;
-  T sum;
-  AnswerOrigin origin;
+  bool has_success = false;
+  Status failure = {};
+  T sum = {};
+  AnswerOrigin origin = {};
 };
+
+// Returns the error for a batch that was applied in only some groups. A permanent error keeps its
+// code, since a retry would fail again. Any other becomes kUnknownOutcome, since a retry can
+// complete the batch.
+Status partial_batch_error(const Status& failure) {
+  if (info_of(failure.code()).retry == RetrySafety::kNo) {
+    return failure.with_message(failure.message() + "; the batch was applied in only some groups");
+  }
+  return with_code(
+      failure, Code::kUnknownOutcome,
+      "only part of the batch was applied: " + std::string(info_of(failure.code()).name) + ": ");
+}
+
+}  // namespace
 
 template <class Verb>
 void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
@@ -292,15 +282,17 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
       }
     }
   }
-  auto fan_out = std::make_shared<FanOut<Verb>>();
-  fan_out->done = std::move(done);
-  fan_out->groups_left = parts.size();
+  using Total = SplitResult<typename Verb::Answer>;
+  WhenAll<Total> all;
   for (const auto& [group, part] : parts) {
-    propose(group, as_validated(part), part_options,
-            [fan_out](const auto& answer, const AnswerOrigin& origin) {
-              fan_out->on_part(answer, origin);
-            });
+    propose(group, as_validated(part), part_options, all.add(Total::add));
   }
+  all.then([done = std::move(done)](Total& total) mutable {
+    if (!total.failure.ok() && total.has_success) {
+      total.failure = partial_batch_error(total.failure);
+    }
+    done(value_or_failure(total.failure, total.sum), total.origin);
+  });
 }
 
 void Api::send_unless_growing(GroupId group, Validated<Put> put, const EncodedCommand& command,
@@ -584,16 +576,14 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
   if (!checked) {
     return;
   }
-  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto fan_out = std::make_shared<FanOut<Stats>>();
-  fan_out->done = std::move(done);
-  fan_out->groups_left = groups.size();
-  for (const GroupId group : groups) {
-    send_query(group, *checked, options,
-               [fan_out](const Result<KeyspaceUsage>& usage, const AnswerOrigin& origin) {
-                 fan_out->on_part(usage, origin);
-               });
+  using Total = SplitResult<KeyspaceUsage>;
+  WhenAll<Total> all;
+  for (const GroupId group : groups_of(query.keyspace, {})) {
+    send_query(group, *checked, options, all.add(Total::add));
   }
+  all.then([done = std::move(done)](Total& total) mutable {
+    done(value_or_failure(total.failure, total.sum), total.origin);
+  });
 }
 
 void Api::stats_of(GroupId group, const Stats& query, const ReadOptions& options,

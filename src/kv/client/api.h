@@ -482,8 +482,6 @@ class Api {
   template <class Verb>
   void split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
   template <class Verb>
-  struct FanOut;
-  template <class Verb>
   void split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
                    DoneOf<Verb> done);
 

@@ -7,6 +7,7 @@
 #include "base/codec.h"
 #include "base/limits.h"
 #include "base/text.h"
+#include "base/when_all.h"
 #include "meta/state.h"
 
 namespace quorate::kv {
@@ -586,26 +587,11 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const SharedCallback& done
 // Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
 void Keyspaces::broadcast_command(const Keyspace& keyspace, const Command& command,
                                   UniqueFunction<void(const Status&)> done) {
-  struct FanOut {
-    size_t groups_left = 0;
-    Status failure;
-    UniqueFunction<void(const Status&)> done;
-  };
-  const std::vector<GroupId> groups = api_.raft_groups_of(keyspace.id);
-  const auto fan_out = std::make_shared<FanOut>();
-  fan_out->groups_left = groups.size();
-  fan_out->done = std::move(done);
-  for (const GroupId group : groups) {
-    api_.send_internal_command(group, command, {},
-                               [fan_out](const Result<AdminResult>& result, const AnswerOrigin&) {
-                                 if (!result.ok() && fan_out->failure.ok()) {
-                                   fan_out->failure = result.status();
-                                 }
-                                 if (--fan_out->groups_left == 0) {
-                                   fan_out->done(fan_out->failure);
-                                 }
-                               });
+  WhenAll<Status> all;
+  for (const GroupId group : api_.raft_groups_of(keyspace.id)) {
+    api_.send_internal_command(group, command, {}, all.add(keep_first_error));
   }
+  all.then(std::move(done));
 }
 
 }  // namespace quorate::kv

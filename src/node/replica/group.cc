@@ -736,9 +736,9 @@ void Group::process_volatile(Instant now) {
   if (!volatile_replica_->is_current()) {
     used_volatile_revision_ = volatile_replica_->last_revision();
     std::exchange(volatile_replica_, nullptr)->reroute_requests();
-    scheduler_.note_volatile_changed(*this);
+    scheduler_.note_volatile_changed(*this, state::GroupChanges::all());
   } else if (volatile_replica_->process_pending(now)) {
-    scheduler_.note_volatile_changed(*this);
+    scheduler_.note_volatile_changed(*this, volatile_replica_->take_changes());
   }
 }
 

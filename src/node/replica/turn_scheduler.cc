@@ -62,8 +62,8 @@ void TurnScheduler::note_restored(Group& group) {
   mark_dirty(group);
 }
 
-void TurnScheduler::note_volatile_changed(const Group& group) {
-  deps_.listeners.note_applied(state::volatile_group_of(group.id()), state::GroupChanges::all());
+void TurnScheduler::note_volatile_changed(const Group& group, state::GroupChanges changes) {
+  deps_.listeners.note_applied(state::volatile_group_of(group.id()), std::move(changes));
 }
 
 // A loop may be iterating over processing_groups_, applying_groups_ or redirtied_. So the group is

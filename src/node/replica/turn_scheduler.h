@@ -138,7 +138,7 @@ class TurnScheduler {
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
   // Notifies the listeners of a change of the group's volatile group.
-  void note_volatile_changed(const Group& group);
+  void note_volatile_changed(const Group& group, state::GroupChanges changes);
   // Drops all pointers to the group. Must be called when a group is destroyed.
   void remove_group(Group& group);
   // Calls process_pending() and apply_committed() of all groups that mark_dirty() has scheduled. If

@@ -52,6 +52,7 @@ class VolatileReplica {
   // Proposes and applies entries, and serves reads, for one time slice. Returns true if it has
   // applied an entry.
   [[nodiscard]] bool process_pending(Instant now);
+  [[nodiscard]] state::GroupChanges take_changes() { return state_.machine().take_changes(); }
   void on_read_index(const raft::ReadIndexResult& result);
   // Called when the Raft group has applied entries, which may have changed the settings.
   void on_durable_applied();

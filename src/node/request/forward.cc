@@ -280,7 +280,7 @@ void TargetSelector::record_leader_hint(GroupId group, NodeId target, NodeId lea
   }
 }
 
-void Forwarder::start(std::unique_ptr<ForwardedRequest> request) {
+void OrderedForwarder::start(std::unique_ptr<ForwardedRequest> request) {
   if (waiting_count() >= limits::kPendingRequestsMax && !request->is_internal) {
     fail_request(*request,
                  Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
@@ -293,7 +293,7 @@ void Forwarder::start(std::unique_ptr<ForwardedRequest> request) {
   }
 }
 
-void Forwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool to_front) {
+void OrderedForwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool to_front) {
   const GroupId group = request->group;
   enqueue_for_retry(std::move(request), to_front);
   if (!to_front) {
@@ -301,7 +301,8 @@ void Forwarder::requeue(std::unique_ptr<ForwardedRequest> request, bool to_front
   }
 }
 
-Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedRequest>& request) {
+OrderedForwarder::AttemptResult OrderedForwarder::attempt_once(
+    std::unique_ptr<ForwardedRequest>& request) {
   ++request->attempts;
   // The command of a peer has only waited here so that the peer gets its refusals in order.
   const Status status =
@@ -337,7 +338,7 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedReques
   return AttemptResult::kSent;
 }
 
-void Forwarder::attempt(std::unique_ptr<ForwardedRequest> request) {
+void OrderedForwarder::attempt(std::unique_ptr<ForwardedRequest> request) {
   switch (attempt_once(request)) {
     case AttemptResult::kHandledLocally:
       if (end_probe(*request)) {
@@ -349,8 +350,8 @@ void Forwarder::attempt(std::unique_ptr<ForwardedRequest> request) {
   }
 }
 
-void Forwarder::on_answer(std::unique_ptr<ForwardedRequest> request, NodeId target,
-                          const Status& status, std::string_view bytes) {
+void OrderedForwarder::on_answer(std::unique_ptr<ForwardedRequest> request, NodeId target,
+                                 const Status& status, std::string_view bytes) {
   const bool was_overtaken = timed_out_probes_.erase(request->probe_id) > 0;
   if (!status.ok()) {
     targets_.clear_leader_hint(request->group);
@@ -399,7 +400,7 @@ void Forwarder::on_answer(std::unique_ptr<ForwardedRequest> request, NodeId targ
   }
 }
 
-void Forwarder::park(std::unique_ptr<ForwardedRequest> request) {
+void OrderedForwarder::park(std::unique_ptr<ForwardedRequest> request) {
   if (request->kind != ForwardKind::kCommand) {
     parked_.push_back(std::move(request));
   } else {
@@ -410,7 +411,7 @@ void Forwarder::park(std::unique_ptr<ForwardedRequest> request) {
 }
 
 // Adds the request to its group's retry queue: at the head if `to_front` is set, else at the tail.
-void Forwarder::enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool to_front) {
+void OrderedForwarder::enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, bool to_front) {
   ASSERT(request->kind == ForwardKind::kCommand);
   RetryQueue& retry_queue = retry_queues_[request->group];
   ++queued_count_;
@@ -421,7 +422,7 @@ void Forwarder::enqueue_for_retry(std::unique_ptr<ForwardedRequest> request, boo
   }
 }
 
-void Forwarder::send_probe(GroupId group) {
+void OrderedForwarder::send_probe(GroupId group) {
   const auto at = retry_queues_.find(group);
   if (at == retry_queues_.end() || at->second.probe_id != 0) {
     return;
@@ -443,7 +444,7 @@ void Forwarder::send_probe(GroupId group) {
   attempt(std::move(probe));
 }
 
-bool Forwarder::should_pause(GroupId group, RetryQueue& retry_queue) {
+bool OrderedForwarder::should_pause(GroupId group, RetryQueue& retry_queue) {
   if (!delegate_.has_unresolved_proposals(group)) {
     retry_queue.paused_since = Instant::never();
     return false;
@@ -455,7 +456,7 @@ bool Forwarder::should_pause(GroupId group, RetryQueue& retry_queue) {
 // Sends the rest of the group's retry queue, once a leader has accepted the first queued command.
 // The queue is removed only after its last request is sent, so that a new request cannot overtake
 // the queued requests.
-void Forwarder::drain_retry_queue(GroupId group) {
+void OrderedForwarder::drain_retry_queue(GroupId group) {
   const auto at = retry_queues_.find(group);
   ASSERT(at != retry_queues_.end() && at->second.probe_id == 0);
   at->second.probe_id = ++last_probe_id_;  // blocks send_probe() during the loop
@@ -472,7 +473,7 @@ void Forwarder::drain_retry_queue(GroupId group) {
   }
 }
 
-void Forwarder::fail_all(const Status& status) {
+void OrderedForwarder::fail_all(const Status& status) {
   Requests all = std::move(parked_);
   parked_.clear();
   for (auto& [group, retry_queue] : retry_queues_) {
@@ -486,7 +487,7 @@ void Forwarder::fail_all(const Status& status) {
   }
 }
 
-void Forwarder::tick(Instant now) {
+void OrderedForwarder::tick(Instant now) {
   if ((parked_.empty() && retry_queues_.empty()) || now < retry_at_) {
     return;
   }
@@ -508,7 +509,7 @@ void Forwarder::tick(Instant now) {
 
 // Fails the timed-out requests in the group's queue, and retries the first remaining request. The
 // callback of a failed request may submit new requests, which must go to the end of the queue.
-void Forwarder::tick_retry_queue(GroupId group, Instant now) {
+void OrderedForwarder::tick_retry_queue(GroupId group, Instant now) {
   const auto at = retry_queues_.find(group);
   if (at == retry_queues_.end()) {
     return;
@@ -531,7 +532,7 @@ void Forwarder::tick_retry_queue(GroupId group, Instant now) {
   send_probe(group);
 }
 
-Duration Forwarder::retry_timeout(GroupId group, const RetryQueue& retry_queue) {
+Duration OrderedForwarder::retry_timeout(GroupId group, const RetryQueue& retry_queue) {
   const NodeId leader = delegate_.leader_of(group);
   const bool is_misdirected =
       !retry_queue.guessed_leader.none() && !leader.none() && leader != retry_queue.guessed_leader;
@@ -541,13 +542,13 @@ Duration Forwarder::retry_timeout(GroupId group, const RetryQueue& retry_queue) 
   return probe_timeout(delegate_);
 }
 
-bool Forwarder::is_probe(const ForwardedRequest& request) const {
+bool OrderedForwarder::is_probe(const ForwardedRequest& request) const {
   const auto at = retry_queues_.find(request.group);
   return request.probe_id != 0 && at != retry_queues_.end() &&
          at->second.probe_id == request.probe_id;
 }
 
-bool Forwarder::end_probe(const ForwardedRequest& request) {
+bool OrderedForwarder::end_probe(const ForwardedRequest& request) {
   if (!is_probe(request)) {
     return false;
   }
@@ -556,7 +557,7 @@ bool Forwarder::end_probe(const ForwardedRequest& request) {
 }
 
 // Fails the requests whose deadline has passed. The others keep their order.
-void Forwarder::fail_expired(Requests& requests, Instant now) {
+void OrderedForwarder::fail_expired(Requests& requests, Instant now) {
   Requests expired;
   Requests remaining;
   for (std::unique_ptr<ForwardedRequest>& request : requests) {
@@ -572,7 +573,7 @@ void Forwarder::fail_expired(Requests& requests, Instant now) {
 // Fails the request. A group's retry queue sends one command ahead (the probe) to test whether the
 // group has a leader. If the failed request was the probe, the next queued command becomes the
 // probe, and the other commands keep waiting.
-void Forwarder::fail_request(ForwardedRequest& request, const Status& status) {
+void OrderedForwarder::fail_request(ForwardedRequest& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::AnswerOrigin{group, {}, {}, self_});
   if (end_probe(request)) {
@@ -602,7 +603,7 @@ bool is_cancellation(const ForwardedRequest& request) {
 
 }  // namespace
 
-void Retrier::start(std::unique_ptr<ForwardedRequest> request) {
+void SessionForwarder::start(std::unique_ptr<ForwardedRequest> request) {
   if (free_slots_.empty() && slots_.size() == state::SessionSlot::kSlotsMax) {
     return request->done(
         Status(Code::kResourceExhausted, "too many commands are waiting for a leader"), {},
@@ -624,7 +625,7 @@ void Retrier::start(std::unique_ptr<ForwardedRequest> request) {
   send(slot_index);
 }
 
-void Retrier::send(uint32_t slot_index) {
+void SessionForwarder::send(uint32_t slot_index) {
   RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.request != nullptr);
   ASSERT(slot.attempt_id == 0, "only one attempt of a command may count at a time");
@@ -671,7 +672,8 @@ void Retrier::send(uint32_t slot_index) {
                  });
 }
 
-void Retrier::on_rpc_reply(uint32_t slot_index, const Status& status, std::string_view bytes) {
+void SessionForwarder::on_rpc_reply(uint32_t slot_index, const Status& status,
+                                    std::string_view bytes) {
   if (status.code() == Code::kUnknownOutcome) {
     return abandon_attempt(slot_index, true);
   }
@@ -687,7 +689,7 @@ void Retrier::on_rpc_reply(uint32_t slot_index, const Status& status, std::strin
   }
 }
 
-void Retrier::on_answer(uint32_t slot_index, const ForwardAnswer& answer) {
+void SessionForwarder::on_answer(uint32_t slot_index, const ForwardAnswer& answer) {
   RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.attempt_id != 0);
   const ForwardedRequest& request = *slot.request;
@@ -717,7 +719,7 @@ void Retrier::on_answer(uint32_t slot_index, const ForwardAnswer& answer) {
   }
 }
 
-void Retrier::abandon_attempt(uint32_t slot_index, bool is_target_lost) {
+void SessionForwarder::abandon_attempt(uint32_t slot_index, bool is_target_lost) {
   RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.attempt_id != 0);
   ForwardedRequest& request = *slot.request;
@@ -746,7 +748,7 @@ void Retrier::abandon_attempt(uint32_t slot_index, bool is_target_lost) {
   ++counters_.commands_resent;
 }
 
-void Retrier::tick(Instant now) {
+void SessionForwarder::tick(Instant now) {
   if (is_idle() || now < next_check_at_) {
     return;
   }
@@ -770,7 +772,7 @@ void Retrier::tick(Instant now) {
   }
 }
 
-void Retrier::fail_waiting(const Status& status) {
+void SessionForwarder::fail_waiting(const Status& status) {
   for (uint32_t slot_index = 0; slot_index < slots_.size(); ++slot_index) {
     if (slots_[slot_index].request != nullptr && slots_[slot_index].attempt_id == 0) {
       fail_command(slot_index, status);
@@ -778,14 +780,14 @@ void Retrier::fail_waiting(const Status& status) {
   }
 }
 
-void Retrier::fail_command(uint32_t slot_index, const Status& status) {
+void SessionForwarder::fail_command(uint32_t slot_index, const Status& status) {
   const ForwardedRequest& request = *slots_[slot_index].request;
   const Status outcome =
       request.in_doubt ? state::with_code(status, Code::kUnknownOutcome) : status;
   finish(slot_index, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 
-void Retrier::finish(uint32_t slot_index, const ForwardAnswer& answer) {
+void SessionForwarder::finish(uint32_t slot_index, const ForwardAnswer& answer) {
   RetrySlot& slot = slots_[slot_index];
   ASSERT(slot.request != nullptr, "a command must complete only once");
   state::Done done = std::move(slot.done);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Forwarder and Retrier: send requests to the node that can serve them, and retry on failure.
+// OrderedForwarder and SessionForwarder: send requests to the node that can serve them, and retry
+// on failure.
 //
 // Any node accepts any request. If another node leads the group, the request is forwarded in one
 // hop: a receiver that is not the leader responds with kNotLeader and a leader hint, and the sender
@@ -31,7 +32,7 @@
 // the group deduplicates it. Groups remember keys only for a limited time, so the retry carries the
 // command's age. If the retry is rejected, the first attempt may still have been applied, so the
 // caller gets kUnknownOutcome and not the rejection. A command that carries a node's session id is
-// retried only by that node (see Retrier).
+// retried only by that node (see SessionForwarder).
 #pragma once
 
 #include <cstdint>
@@ -120,7 +121,7 @@ struct ForwardAnswer {
 // malformed, or if the request is addressed to a group.
 [[nodiscard]] std::optional<std::string_view> decode_node_query(std::string_view bytes);
 
-// The interface through which Forwarder and Retrier call back into the local node.
+// The interface through which OrderedForwarder and SessionForwarder call back into the local node.
 class ForwarderDelegate {
  public:
   virtual ~ForwarderDelegate() = default;
@@ -171,12 +172,12 @@ class TargetSelector {
   std::unordered_map<GroupId, NodeId> leader_hints_;
 };
 
-class Forwarder {
+class OrderedForwarder {
  public:
-  Forwarder(ForwarderDelegate& delegate, NodeId self)
+  OrderedForwarder(ForwarderDelegate& delegate, NodeId self)
       : delegate_(delegate), self_(self), targets_(delegate, self) {}
-  Forwarder(const Forwarder&) = delete;
-  Forwarder& operator=(const Forwarder&) = delete;
+  OrderedForwarder(const OrderedForwarder&) = delete;
+  OrderedForwarder& operator=(const OrderedForwarder&) = delete;
 
   void start(std::unique_ptr<ForwardedRequest> request);
   // Queues a command that this node accepted as the leader but can no longer commit. The command is
@@ -250,9 +251,9 @@ class Forwarder {
   ObjectLifetime lifetime_;
 };
 
-// Retrier: forwards the commands that carry this node's session id (kOwnSession), and retries them
-// after failures. The group uses the session id to detect duplicates, so a retry never applies a
-// command twice. A client of this node therefore sees a leader failover only as a delay.
+// SessionForwarder: forwards the commands that carry this node's session id (kOwnSession), and
+// retries them after failures. The group uses the session id to detect duplicates, so a retry never
+// applies a command twice. A client of this node therefore sees a leader failover only as a delay.
 //
 //   start() --> a slot (state/slots.h) --> sent --> answered: the slot is free
 //                       ^                    |
@@ -260,32 +261,32 @@ class Forwarder {
 //                                            +-- in doubt: the link broke, the node is silent, or
 //                                                the leader has changed
 //
-// Only the response to the latest attempt counts. A node that receives a command from a Retrier
-// never forwards that command further. The commands need not stay in order, so Retrier, unlike
-// Forwarder, has no queue. A command fails with kUnknownOutcome
+// Only the response to the latest attempt counts. A node that receives a command from a
+// SessionForwarder never forwards that command further. The commands need not stay in order, so
+// SessionForwarder, unlike OrderedForwarder, has no queue. A command fails with kUnknownOutcome
 //   - if it is in doubt at its deadline;
 //   - if it is in doubt in a volatile group, once the leader has promised not to apply it later;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
 //   - if two leaders died while executing it before replication, as they do with a Lua script.
 //     The command may have caused the crashes.
 
-class Retrier {
+class SessionForwarder {
  public:
   struct SessionIdentity {
     NodeId node;
     SessionId session;  // unique across all nodes and all their restarts
   };
 
-  // The references must outlive the Retrier.
-  Retrier(ForwarderDelegate& delegate, const state::Registry& registry, Counters& counters,
-          SessionIdentity self)
+  // The references must outlive the SessionForwarder.
+  SessionForwarder(ForwarderDelegate& delegate, const state::Registry& registry, Counters& counters,
+                   SessionIdentity self)
       : delegate_(delegate),
         registry_(registry),
         counters_(counters),
         self_(self),
         targets_(delegate, self.node) {}
-  Retrier(const Retrier&) = delete;
-  Retrier& operator=(const Retrier&) = delete;
+  SessionForwarder(const SessionForwarder&) = delete;
+  SessionForwarder& operator=(const SessionForwarder&) = delete;
 
   void start(std::unique_ptr<ForwardedRequest> request);
   // Called when a group has elected or lost a leader, so that the next tick checks which commands

@@ -192,7 +192,7 @@ class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
   Duration deadline_after = Duration::millis(500);
   std::string heard;
   std::string served;
-  Forwarder forwarder{*this, NodeId(1)};
+  OrderedForwarder forwarder{*this, NodeId(1)};
 };
 
 TEST_F(ForwarderTest, a_request_goes_to_the_leader_and_returns_its_response) {

@@ -39,6 +39,7 @@ std::string encode_notification(Index previous_index, Index index,
     for (const uint64_t value : {tag.number, tag.outcome[0], tag.outcome[1]}) {
       writer.varint(value);
     }
+    writer.bytes(tag.name);
   }
   return bytes;
 }
@@ -51,7 +52,8 @@ std::optional<Notification> decode_notification(std::string_view bytes) {
   notification.changes.services = static_cast<uint32_t>(reader.varint());
   notification.changes.untagged_services = static_cast<uint32_t>(reader.varint());
   for (uint64_t left = reader.varint(); left > 0 && reader.ok(); --left) {
-    notification.changes.tags.push_back({reader.varint(), {reader.varint(), reader.varint()}});
+    notification.changes.tags.push_back(
+        {reader.varint(), {reader.varint(), reader.varint()}, std::string(reader.bytes())});
   }
   return reader.done() ? std::optional(std::move(notification)) : std::nullopt;
 }

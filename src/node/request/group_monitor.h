@@ -22,7 +22,7 @@
 // older, whose subscriptions end with the first entry.
 //
 //   notification = previous index, index, services, untagged services, tag count, and the three
-//                  numbers of each tag; all are varints
+//                  numbers and the name of each tag; the numbers are varints
 #pragma once
 
 #include <map>

@@ -26,10 +26,11 @@ RequestDispatcher::RequestDispatcher(const Environment& environment, Context& co
       bootstrapper_(deps.bootstrapper),
       outbox_(deps.outboxes.ordered()),
       rpc_(environment.clock, environment.timer, outbox_),
-      forwarder_(*this, context.options.id),
-      retrier_(*this, environment.registry, context.counters,
-               {context.options.id,
-                state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
+      ordered_forwarder_(*this, context.options.id),
+      session_forwarder_(
+          *this, environment.registry, context.counters,
+          {context.options.id,
+           state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
       monitor_(context, {*this, deps.replicas, deps.scheduler, deps.listeners}) {
   rpc_.set_handler(
@@ -49,7 +50,7 @@ void RequestDispatcher::propose(const state::Command& command, state::Done&& don
     return group->write_path().add(command, std::move(done), context_.now + command.timeout);
   }
   if (VolatileReplica* const replica = local_volatile_replica(command.group);
-      replica != nullptr && !forwarder_.has_retry_queue(command.group)) {
+      replica != nullptr && !ordered_forwarder_.has_retry_queue(command.group)) {
     return replica->propose(command, std::move(done), context_.now + command.timeout);
   }
   forward(make_forwarded(command, now() + command.timeout, std::move(done)));
@@ -58,7 +59,7 @@ void RequestDispatcher::propose(const state::Command& command, state::Done&& don
 void RequestDispatcher::query(const state::Query& query, state::Done done) {
   recheck_rights_on_completion(query, done);
   if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
-    forwarder_.start(
+    ordered_forwarder_.start(
         make_forwarded(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
   }
 }
@@ -103,7 +104,7 @@ void RequestDispatcher::resume_request(std::unique_ptr<ForwardedRequest> request
     return refuse_client(request->group, request->done);
   }
   if (request->kind != ForwardKind::kCommand) {
-    return request->origin_node.none() ? forwarder_.start(std::move(request))
+    return request->origin_node.none() ? ordered_forwarder_.start(std::move(request))
                                        : serve_or_redirect(*request);
   }
   const state::Command command = command_of(*request, context_.now);
@@ -121,7 +122,7 @@ Group* RequestDispatcher::local_proposer_for(const state::Command& command) cons
   Group* const group = replicas_.find(command.group);
   const bool can_propose =
       group != nullptr && group->is_leader() && failure_.ok() &&
-      (command.session == state::kOwnSession || !forwarder_.has_retry_queue(command.group));
+      (command.session == state::kOwnSession || !ordered_forwarder_.has_retry_queue(command.group));
   return can_propose ? group : nullptr;
 }
 
@@ -144,9 +145,9 @@ void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
   }
   watch_for_timeout(*command);
   if (command->session == state::kOwnSession && command->origin_node.none()) {
-    retrier_.start(std::move(command));
+    session_forwarder_.start(std::move(command));
   } else {
-    forwarder_.start(std::move(command));
+    ordered_forwarder_.start(std::move(command));
   }
 }
 
@@ -201,7 +202,7 @@ void RequestDispatcher::read(ForwardKind kind, const state::Query& query, state:
   if (kind != ForwardKind::kUnloggedWrite) {
     recheck_rights_on_completion(query, done);
   }
-  forwarder_.start(make_forwarded(kind, query, now() + query.timeout, std::move(done)));
+  ordered_forwarder_.start(make_forwarded(kind, query, now() + query.timeout, std::move(done)));
 }
 
 // A read can wait in the local replica until the node has reconnected, and then return new data.
@@ -229,17 +230,18 @@ void RequestDispatcher::reroute_command(const state::Command& command, state::Do
   const bool is_local = command.origin_node.none();
   if (is_local && command.session == state::kOwnSession) {
     ++context_.counters.forwarded;
-    return retrier_.start(make_forwarded(command, options.deadline, std::move(done)));
+    return session_forwarder_.start(make_forwarded(command, options.deadline, std::move(done)));
   }
-  // A session deduplicates the retries of the Retrier that sent the command, on this node or
-  // another. Only that Retrier may send the command again.
+  // A session deduplicates the retries of the SessionForwarder that sent the command, on this node
+  // or another. Only that SessionForwarder may send the command again.
   if (!command.session.none()) {
     return done(kDeposedError, {}, {command.group, {}, {}, context_.options.id});
   }
   if (is_local) {
     ++context_.counters.forwarded;
   }
-  forwarder_.requeue(make_forwarded(command, options.deadline, std::move(done)), options.to_front);
+  ordered_forwarder_.requeue(make_forwarded(command, options.deadline, std::move(done)),
+                             options.to_front);
 }
 
 // The read counts as internal, because the callback of a client's read already includes

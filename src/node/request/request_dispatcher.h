@@ -3,8 +3,9 @@
 // another. Requests first pass the LargeRequestPacer, which throttles large ones.
 //
 //   a client of this node --\                        /--> this node can serve it: its Group
-//                            >-> LargeRequestPacer -+---> a command with kOwnSession: Retrier
-//   another node -----------/                        \--> any other request: Forwarder
+//                            >-> LargeRequestPacer -+---> a command with kOwnSession:
+//                            SessionForwarder
+//   another node -----------/                        \--> any other request: OrderedForwarder
 #pragma once
 
 #include <memory>
@@ -85,7 +86,7 @@ class RequestDispatcher final : public RequestRerouter,
   void reroute_command(const state::Command& command, state::Done done,
                        RerouteOptions options) override;
   void forward_read(GroupId id, WaitingRead waiting) override;
-  void on_proposals_resolved(GroupId id) override { forwarder_.resume(id); }
+  void on_proposals_resolved(GroupId id) override { ordered_forwarder_.resume(id); }
   [[nodiscard]] Term leader_term(GroupId id) const override;
   [[nodiscard]] ResponseWindows::LinkProgress link_progress(NodeId peer) override {
     return outbox_.send_progress(peer);
@@ -111,21 +112,21 @@ class RequestDispatcher final : public RequestRerouter,
   void on_link(NodeId peer, bool up);
   void on_leader_changed(GroupId id) {
     monitor_.on_replica_changed(id);
-    forwarder_.on_leader_changed();
-    retrier_.on_leader_changed();
+    ordered_forwarder_.on_leader_changed();
+    session_forwarder_.on_leader_changed();
   }
   void tick() {
-    forwarder_.tick(context_.now);
-    retrier_.tick(context_.now);
+    ordered_forwarder_.tick(context_.now);
+    session_forwarder_.tick(context_.now);
   }
   // Fails the requests that wait for a leader.
   void fail_waiting(const Status& status) {
-    forwarder_.fail_all(status);
-    retrier_.fail_waiting(status);
+    ordered_forwarder_.fail_all(status);
+    session_forwarder_.fail_waiting(status);
   }
   // True if no request is waiting, so that tick() has nothing to do.
   [[nodiscard]] bool is_idle() const {
-    return forwarder_.waiting_count() == 0 && retrier_.is_idle();
+    return ordered_forwarder_.waiting_count() == 0 && session_forwarder_.is_idle();
   }
 
  private:
@@ -185,8 +186,8 @@ class RequestDispatcher final : public RequestRerouter,
   rpc::Outbox& outbox_;
   ResponseWindows response_windows_{ResponseWindows::kNodeWindowBytes};
   rpc::RpcEndpoint rpc_;
-  Forwarder forwarder_;
-  Retrier retrier_;
+  OrderedForwarder ordered_forwarder_;
+  SessionForwarder session_forwarder_;
   LargeRequestPacer pacer_;
   GroupMonitor monitor_;
   Instant serves_clients_until_ = Instant::never();

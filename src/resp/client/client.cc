@@ -8,6 +8,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/when_all.h"
 #include "redis/messages.h"
 
 namespace quorate::resp {
@@ -692,33 +693,28 @@ void Client::run_in_groups(const std::vector<GroupId>& groups, Arguments words,
   std::string error;
   const redis::Command* const command = redis::find_command(words, error);
   ASSERT(command != nullptr);
-  struct FanOut {
-    size_t groups_left;
-    ResponseCallback done;
+  struct Total {
     Status failure = {};
     std::string reply = {};
   };
-  const auto fan_out = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
+  const auto collect = [](Total& total, const Status& status, const kv::RedisBatchResult& result) {
+    // The client gets one error for all groups. Once a group's outcome is unknown, keep that error:
+    // a definite failure would suggest that the command had no effect.
+    if (!status.ok() && !is_outcome_unknown(total.failure) &&
+        total.failure.code() != Code::kUnknownOutcome) {
+      total.failure = status;
+    }
+    if (!total.reply.starts_with('-')) {
+      total.reply = result.replies;
+    }
+  };
+  WhenAll<Total> all;
   for (const GroupId group : groups) {
     CommandBatch batch;
     batch.add(*command, words);
-    start(group, std::move(batch),
-          [fan_out](const Status& status, const kv::RedisBatchResult& result) {
-            // The client gets one error for all groups. Once a group's outcome is unknown, keep
-            // that error: a definite failure would suggest that the command had no effect.
-            if (!status.ok() && !is_outcome_unknown(fan_out->failure) &&
-                fan_out->failure.code() != Code::kUnknownOutcome) {
-              fan_out->failure = status;
-            }
-            if (!fan_out->reply.starts_with('-')) {
-              fan_out->reply = result.replies;
-            }
-            ASSERT(fan_out->groups_left > 0);
-            if (--fan_out->groups_left == 0) {
-              fan_out->done(fan_out->failure, fan_out->reply);
-            }
-          });
+    start(group, std::move(batch), all.add(collect));
   }
+  all.then([done = std::move(done)](Total& total) mutable { done(total.failure, total.reply); });
 }
 
 // Implements SCRIPT KILL and FUNCTION KILL. They stop whichever script runs in a group, and several
@@ -732,36 +728,31 @@ void Client::stop_scripts(ReplyTicket ticket) {
       reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
     });
   }
-  const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
-  const auto groups_left = std::make_shared<size_t>(groups.size());
   // Reply OK as soon as any group has stopped a script, and NOTBUSY only if all groups have said
   // that they run none. finish() does nothing if the reply is already OK.
-  const auto on_answer = [groups_left, failure = std::make_shared<Status>(), ticket,
-                          connection = connection_.shared_from_this()](const Status& status,
-                                                                       std::string_view answer,
-                                                                       const state::AnswerOrigin&) {
+  const auto connection = connection_.shared_from_this();
+  const auto collect = [connection, ticket](Status& failure, const Status& status,
+                                            std::string_view answer, const state::AnswerOrigin&) {
     if (!status.ok()) {
-      *failure = status;
+      failure = status;
     } else if (state::code_of(answer) == Code::kOk) {
       connection->finish(ticket, [](ReplyWriter& reply) { reply.ok(); });
     }
-    if (--*groups_left == 0) {
-      connection->finish(ticket, [&failure](ReplyWriter& reply) {
-        if (failure->ok()) {
-          reply.error("NOTBUSY No scripts in execution right now.");
-        } else {
-          write_redis_error(*failure, reply);
-        }
-      });
-    }
   };
-  for (const GroupId group : groups) {
-    context_.kv.proposer().query({.group = group,
-                                  .service = state::ServiceId::kKv,
-                                  .mode = {},
-                                  .body = state::kStopSpeculationQuery},
-                                 on_answer);
+  WhenAll<Status> all;
+  for (const GroupId group : context_.kv.groups_of(keyspace(), {})) {
+    context_.kv.proposer().query({group, state::ServiceId::kKv, {}, state::kStopSpeculationQuery},
+                                 all.add(collect));
   }
+  all.then([connection, ticket](Status& failure) {
+    connection->finish(ticket, [&failure](ReplyWriter& reply) {
+      if (failure.ok()) {
+        reply.error("NOTBUSY No scripts in execution right now.");
+      } else {
+        write_redis_error(failure, reply);
+      }
+    });
+  });
 }
 
 void Client::start(GroupId group, CommandBatch batch, CommandBatch::Done done) {

@@ -20,6 +20,8 @@ struct ReplyTarget {
   void finish(Write&& write) const {
     connection->finish(ticket, std::forward<Write>(write));
   }
+  // Must precede finish() if the command may have changed keys, and has not reported the revisions.
+  void record_write() const { client().context().tracking.record_write(connection->id()); }
   void fail(std::string_view error) const {
     finish([error](ReplyWriter& reply) { reply.error(error); });
   }

@@ -6,6 +6,7 @@
 
 #include "base/codec.h"
 #include "base/limits.h"
+#include "base/when_all.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -549,32 +550,19 @@ std::vector<NodeId> kill_or_unblock_targets(Client& client, const KillFilter& fi
   return nodes;
 }
 
-// A CLIENT KILL or UNBLOCK may be forwarded to other nodes. KillOrUnblockReply adds up how many
-// clients each node has killed or unblocked, and replies with the total.
-struct KillOrUnblockReply {
-  ReplyTarget target;
-  bool has_old_syntax;
-  size_t pending_nodes;
-  uint64_t total = 0;
-  bool is_confirmed = true;
-
-  void add(std::optional<uint64_t> count) {
-    total += count.value_or(0);
-    is_confirmed = is_confirmed && count.has_value();
-    if (--pending_nodes > 0) {
-      return;
-    }
-    if (!is_confirmed) {
-      target.fail("UNKNOWN another node has not confirmed the command; repeat it");
-    } else if (!has_old_syntax) {
-      target.finish([this](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(total)); });
-    } else if (total == 0) {
-      target.fail("ERR No such client");
-    } else {
-      target.finish([](ReplyWriter& reply) { reply.ok(); });
-    }
+// `total` is the number of clients that all nodes have killed or unblocked, if all have confirmed.
+void finish_kill_or_unblock(const ReplyTarget& target, bool has_old_syntax,
+                            std::optional<uint64_t> total) {
+  if (!total.has_value()) {
+    target.fail("UNKNOWN another node has not confirmed the command; repeat it");
+  } else if (!has_old_syntax) {
+    target.finish([&](ReplyWriter& reply) { reply.integer(static_cast<int64_t>(*total)); });
+  } else if (total == 0) {
+    target.fail("ERR No such client");
+  } else {
+    target.finish([](ReplyWriter& reply) { reply.ok(); });
   }
-};
+}
 
 void start_kill_or_unblock(Client& client, Arguments arguments, ReplyTicket ticket) {
   // Limit the command's size, because it is copied for each process to which it is forwarded. Real
@@ -594,13 +582,18 @@ void start_kill_or_unblock(Client& client, Arguments arguments, ReplyTicket tick
   if (command.size() > kForwardedBytesMax) {
     return target.fail("ERR the filters must not be longer than 64 KiB");
   }
-  const auto reply = std::make_shared<KillOrUnblockReply>(
-      KillOrUnblockReply{target, arguments.size() == 3 && !filter.unblock_error, nodes.size() + 1});
+  using Count = std::optional<uint64_t>;
+  const auto collect = [](Count& total, Count count) {
+    total = total && count ? Count(*total + *count) : std::nullopt;
+  };
+  WhenAll<Count> all(0);
   for (const NodeId node : nodes) {
-    context.topology.kill_or_unblock_clients(
-        node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });
+    context.topology.kill_or_unblock_clients(node, command, all.add(collect));
   }
-  reply->add(kill_or_unblock_locally(context, filter, &client.connection()));
+  collect(all.total(), kill_or_unblock_locally(context, filter, &client.connection()));
+  all.then([target, has_old_syntax = arguments.size() == 3 && !filter.unblock_error](Count& total) {
+    finish_kill_or_unblock(target, has_old_syntax, total);
+  });
 }
 
 // ---- CLIENT LIST --------------------------------------------------------------------------------
@@ -610,7 +603,6 @@ struct ClientListRequest {
   std::vector<uint64_t> ids;
   std::string user_filter;  // a text that each line must contain; empty for an administrator
   std::string text;
-  size_t pending_nodes = 1;
 
   std::string parse(Arguments arguments) {
     if (arguments.size() == 4 && equals_ignore_case(arguments[2], "type")) {
@@ -648,8 +640,9 @@ struct ClientListRequest {
 
 void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
-  const auto list = std::make_shared<ClientListRequest>();
-  if (const std::string error = list->parse(arguments); !error.empty()) {
+  WhenAll<ClientListRequest> all;
+  ClientListRequest& list = all.total();
+  if (const std::string error = list.parse(arguments); !error.empty()) {
     return reply_target_of(client, ticket).fail(error);
   }
   if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
@@ -660,28 +653,22 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   if (client.login().is_admin()) {
     client.audit("client|list", "asked");
   } else {
-    list->user_filter = " user=" + client.caller()->name() + " ";
+    list.user_filter = " user=" + client.caller()->name() + " ";
   }
   for (const std::shared_ptr<Connection>& connection : context.server.all_connections()) {
-    if (list->ids.empty() || std::ranges::binary_search(list->ids, connection->id())) {
-      list->add(client_info_line(*connection, context.clock.now()));
+    if (list.ids.empty() || std::ranges::binary_search(list.ids, connection->id())) {
+      list.add(client_info_line(*connection, context.clock.now()));
     }
   }
-  const auto on_node_reply = [list,
-                              target = reply_target_of(client, ticket)](std::string_view lines) {
-    list->add(lines);
-    if (--list->pending_nodes == 0) {
-      target.finish([&](ReplyWriter& reply) { reply.verbatim(list->text); });
-    }
-  };
   const ClusterView view = context.topology.view();
   for (const NodeView& node : view.nodes) {
-    if (list->ids.empty() && node.id != view.self && node.alive && !node.host.empty()) {
-      ++list->pending_nodes;
-      context.topology.request_client_list(node.id, on_node_reply);
+    if (list.ids.empty() && node.id != view.self && node.alive && !node.host.empty()) {
+      context.topology.request_client_list(node.id, all.add(std::mem_fn(&ClientListRequest::add)));
     }
   }
-  on_node_reply("");
+  all.then([target = reply_target_of(client, ticket)](ClientListRequest& total) {
+    target.finish([&](ReplyWriter& reply) { reply.verbatim(total.text); });
+  });
 }
 
 void run_client_info(Client& client, Arguments, ReplyWriter& reply) {

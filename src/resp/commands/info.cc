@@ -5,6 +5,7 @@
 #include <array>
 #include <unordered_set>
 
+#include "base/when_all.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -316,21 +317,6 @@ bool is_section_requested(const InfoSection& section, const std::vector<std::str
   });
 }
 
-// An INFO or MEMORY STATS command in progress. It queries the Raft groups for the key counts and
-// the eviction policy, and replies when all responses have arrived.
-struct PendingInfoCommand {
-  ReplyTarget target;
-  InfoSources sources;
-  std::function<void(const InfoSources&, ReplyWriter&)> write;
-  size_t pending_count = 1;
-
-  void on_part_done() {
-    if (--pending_count == 0) {
-      target.finish([this](ReplyWriter& reply) { write(sources, reply); });
-    }
-  }
-};
-
 // Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
 // are left out if there is no leader, or if the user may not read all keys.
 void collect_and_reply(const ReplyTarget& target, bool counts_keys,
@@ -340,26 +326,25 @@ void collect_and_reply(const ReplyTarget& target, bool counts_keys,
   const InfoSources sources{context, context.is_cluster(client.keyspace()),
                             context.has_majority(client.keyspace()),
                             context.kv.is_volatile(client.keyspace()), client.connection().port()};
-  const auto info = std::make_shared<PendingInfoCommand>(target, sources, std::move(write));
+  WhenAll<InfoSources> all(sources);
   counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {
-    ++info->pending_count;
     read_setting(client, redis::kEvictionPolicySetting,
-                 [info](const Status& status, std::string_view value) {
-                   info->sources.eviction_policy = status.ok() ? value : "";
-                   info->on_part_done();
-                 });
+                 all.add([](InfoSources& info, const Status& status, std::string_view value) {
+                   info.eviction_policy = status.ok() ? value : "";
+                 }));
   }
   counts_keys = counts_keys && client.login().has_rights(rights::kRead, "");
   for (redis::DbIndex db = 0; counts_keys && db < redis::kDatabaseCount; ++db) {
-    ++info->pending_count;
-    context.kv.stats({.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
-                     [info, db](const Result<kv::KeyspaceUsage>& usage, const auto&) {
-                       info->sources.usage[db] = usage.ok() ? *usage : kv::KeyspaceUsage();
-                       info->on_part_done();
-                     });
+    context.kv.stats(
+        {.keyspace = kv::keyspace_of(client.keyspace(), db)}, {},
+        all.add([db](InfoSources& info, const Result<kv::KeyspaceUsage>& usage, const auto&) {
+          info.usage[db] = usage.ok() ? *usage : kv::KeyspaceUsage();
+        }));
   }
-  info->on_part_done();
+  all.then([target, write = std::move(write)](InfoSources& info) {
+    target.finish([&](ReplyWriter& reply) { write(info, reply); });
+  });
 }
 
 void write_memory_stats(const InfoSources& sources, ReplyWriter& reply) {

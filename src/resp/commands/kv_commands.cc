@@ -365,8 +365,13 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
   const auto write = [](const typename Verb::Answer& answer, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
-  (client.context().kv.*send)(batch, client.write_options(),
-                              reply_callback(client, *ticket, write));
+  (client.context().kv.*send)(
+      batch, client.write_options(),
+      [target = reply_target_of(client, *ticket), reply = reply_callback(client, *ticket, write)](
+          const Result<typename Verb::Answer>& answer, const state::AnswerOrigin& origin) {
+        target.record_write();
+        reply(answer, origin);
+      });
   return AcceptResult::kAccepted;
 }
 

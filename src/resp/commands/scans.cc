@@ -6,6 +6,7 @@
 #include "base/codec.h"
 #include "base/glob.h"
 #include "base/limits.h"
+#include "base/when_all.h"
 #include "resp/client/large_replies.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
@@ -445,56 +446,43 @@ void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
 
 constexpr Duration kFlushRetryPause = Duration::millis(2);
 
-// One synchronous FLUSHDB or FLUSHALL. The databases are flushed concurrently, so they share log
-// entries.
-struct FlushCall {
-  ReplyTarget target;
-  size_t databases_left;
-  Status failure = {};
-
-  void on_database_done(const Status& status) {
-    if (failure.ok()) {
-      failure = status;
-    }
-    if (--databases_left > 0) {
-      return;
-    }
-    if (!failure.ok()) {
-      return target.fail(failure);
-    }
-    target.finish([](ReplyWriter& reply) { reply.ok(); });
+void finish_flush(const ReplyTarget& target, const Status& status) {
+  target.record_write();
+  if (!status.ok()) {
+    return target.fail(status);
   }
-};
+  target.finish([](ReplyWriter& reply) { reply.ok(); });
+}
 
 // Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too. The
 // caller's rights are checked only for the first batch; for the others, `caller` is null.
-void flush_in_batches(const std::shared_ptr<FlushCall>& call, redis::DbIndex db,
-                      const Caller* caller) {
-  Client& client = call->target.client();
+void flush_in_batches(const ReplyTarget& target, redis::DbIndex db, const Caller* caller,
+                      const std::function<void(const Status&)>& done) {
+  Client& client = target.client();
   client.context().kv.delete_range(
       {.keyspace = kv::keyspace_of(client.keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
-      [call, db](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
-        const ReplyTarget& target = call->target;
+      [target, db, done](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
         if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
           target.client().context().run_after(kFlushRetryPause,
-                                              [call, db] { flush_in_batches(call, db, nullptr); });
+                                              [=] { flush_in_batches(target, db, nullptr, done); });
         } else if (result.ok() && result->more) {
-          flush_in_batches(call, db, nullptr);
+          flush_in_batches(target, db, nullptr, done);
         } else {
-          call->on_database_done(result.status());
+          done(result.status());
         }
       });
 }
 
+// The databases are flushed concurrently, so they share log entries.
 void flush_sync(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
-  const auto call = std::make_shared<FlushCall>(
-      FlushCall{target, command.include_all_databases ? redis::kDatabaseCount : size_t{1}});
+  WhenAll<Status> all;
   for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
     if (command.include_all_databases || db == kv::db_of(command.keyspace)) {
-      flush_in_batches(call, db, caller);
+      flush_in_batches(target, db, caller, all.add(keep_first_error));
     }
   }
+  all.then([target](Status& status) { finish_flush(target, status); });
 }
 
 // Deletes the keys of each group at once. A database with an index must be flushed in steps.
@@ -505,12 +493,10 @@ void flush_async(const ReplyTarget& target, const kv::Flush& command, const Call
         if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
           target.client().context().run_after(
               kFlushRetryPause, [target, command] { flush_async(target, command, nullptr); });
-        } else if (!result.ok()) {
-          target.fail(result.status());
-        } else if (result->more) {
+        } else if (result.ok() && result->more) {
           flush_sync(target, command, nullptr);
         } else {
-          target.finish([](ReplyWriter& reply) { reply.ok(); });
+          finish_flush(target, result.status());
         }
       });
 }

@@ -129,10 +129,11 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
       options.wait_until = client.context().clock.now() + wait;
     }
   }
+  const bool may_change_keys = command.service == state::ServiceId::kCache && !verb.is_query;
   const auto outcome = std::make_shared<std::optional<Code>>();
   const uint64_t call_id =
       api.call(verb, source, options,
-               [target, outcome, &verb, blocks = options.wait_until != Instant()](
+               [target, outcome, &verb, may_change_keys, blocks = options.wait_until != Instant()](
                    const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
                  *outcome = response.status().code();
                  if (!blocks) {
@@ -140,6 +141,9 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
                  }
                  if (verb.may_wait) {
                    target.end_wait();
+                 }
+                 if (may_change_keys) {
+                   target.record_write();
                  }
                  write_answer(target, verb, response);
                });

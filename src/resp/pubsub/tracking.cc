@@ -5,6 +5,7 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
+#include "base/when_all.h"
 
 namespace quorate::resp {
 namespace {
@@ -206,41 +207,28 @@ void ClientTrackingState::send(Invalidations invalidations, const Subscribers& s
 
 void TrackingTable::start(Connection& connection, LoginState& login,
                           ClientTrackingState::Options options, LoginState::Done done) {
-  struct FanOut {
-    std::shared_ptr<Connection> connection;
-    ClientTrackingState::Options options;
-    LoginState::Done done;
-    size_t groups_left;
-    Status status = {};
-  };
-  const std::vector<GroupId> groups = backend_.kv.groups_of(login.keyspace(), {});
-  const auto fan_out = std::make_shared<FanOut>(connection.shared_from_this(), std::move(options),
-                                                std::move(done), groups.size());
-  const auto on_group_done = [this, fan_out, &login] {
-    ASSERT(fan_out->groups_left > 0 && pending_starts_ > 0);
-    if (--fan_out->groups_left > 0) {
-      return;
-    }
-    --pending_starts_;
-    if (fan_out->status.ok() && fan_out->connection->is_open()) {
-      add(*fan_out->connection, login, std::move(fan_out->options));
-    }
-    fan_out->done(fan_out->status);
-  };
   ++pending_starts_;
+  WhenAll<Status> all;
   // Ask each group's leader for its current revision, and follow the changes from there on.
-  for (const GroupId group : groups) {
-    const auto on_usage = [this, fan_out, on_group_done, group](
+  for (const GroupId group : backend_.kv.groups_of(login.keyspace(), {})) {
+    const auto on_usage = [this, group, on_following = all.add(keep_first_error)](
                               const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
       if (!usage.ok()) {
-        fan_out->status = usage.status();
-        return on_group_done();
+        return on_following(usage.status());
       }
       followed_groups_.insert(group);
-      feed_.wait_for_revision(group, usage->revision, *this, on_group_done);
+      feed_.wait_for_revision(group, usage->revision, *this, [=] { on_following(Status()); });
     };
     backend_.kv.stats_of(group, {.keyspace = login.keyspace()}, {}, lifetime_.guard(on_usage));
   }
+  all.then([this, &login, owner = connection.shared_from_this(), options = std::move(options),
+            done = std::move(done)](Status& status) mutable {
+    --pending_starts_;
+    if (status.ok() && owner->is_open()) {
+      add(*owner, login, std::move(options));
+    }
+    done(status);
+  });
   if (!std::exchange(has_timer_, true)) {
     backend_.run_after(kTrackingTick, [this] { tick(); });
   }
@@ -345,27 +333,51 @@ void TrackingTable::record_write(uint64_t connection, const Backend::WrittenRevi
     return;
   }
   tracker->record_write(write);
-  if (tracker->options().is_noloop || !followed_groups_.contains(write.group) ||
-      MUTANT(own_writes_are_invalidated_late)) {
+  if (!tracker->options().is_noloop && followed_groups_.contains(write.group) &&
+      !MUTANT(own_writes_are_invalidated_late)) {
+    hold_replies(tracker->connection(), write.group)(write.last);
+  }
+}
+
+void TrackingTable::record_write(uint64_t connection) {
+  const ClientTrackingState* const tracker = find(connection);
+  if (tracker == nullptr) {
     return;
   }
-  // The feed or the timer ends the hold, whichever comes first.
-  const auto holder =
-      std::make_shared<std::weak_ptr<Connection>>(tracker->connection().weak_from_this());
-  const auto release = [this, holder, hold = tracker->connection().hold_replies()](bool is_late) {
+  for (const GroupId group : backend_.kv.groups_of(tracker->keyspace(), {})) {
+    auto on_usage = [release_at = hold_replies(tracker->connection(), group)](
+                        const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
+      if (usage.ok()) {
+        release_at(usage->revision);
+      }
+    };
+    backend_.kv.stats_of(group, {.keyspace = tracker->keyspace()}, {},
+                         lifetime_.guard(std::move(on_usage)));
+  }
+}
+
+// The feed or the timer ends the hold, whichever comes first.
+std::function<void(Revision)> TrackingTable::hold_replies(Connection& connection, GroupId group) {
+  const auto holder = std::make_shared<std::weak_ptr<Connection>>(connection.weak_from_this());
+  const auto release = [this, holder, hold = connection.hold_replies()](bool is_late) {
     if (const std::shared_ptr<Connection> held = std::exchange(*holder, {}).lock()) {
       release_replies(*held, hold, is_late);
     }
   };
   const env::TimerId timer = backend_.run_after(
       kOwnWriteTimeout + backend_.kv.proposer().round_trip() * 2, [release] { release(true); });
-  feed_.wait_for_revision(write.group, write.last, *this, [this, holder, release, timer] {
-    if (!holder->expired()) {
-      backend_.timer.cancel(timer);
-      release(false);
+  return [this, group, holder, release, timer](Revision revision) {
+    if (!followed_groups_.contains(group)) {
+      return;
     }
-  });
-  feed_.expedite(write.group, write.last);
+    feed_.wait_for_revision(group, revision, *this, [this, holder, release, timer] {
+      if (!holder->expired()) {
+        backend_.timer.cancel(timer);
+        release(false);
+      }
+    });
+    feed_.expedite(group, revision);
+  };
 }
 
 void TrackingTable::release_replies(Connection& connection, ReplyTicket hold, bool is_feed_late) {

@@ -25,6 +25,7 @@
 #pragma once
 
 #include <deque>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -172,6 +173,8 @@ class TrackingTable final : private ChangeFeed::Listener {
   void resume(uint64_t connection);
   // Must be called before the reply to a write is finished.
   void record_write(uint64_t connection, const Backend::WrittenRevisions& write);
+  // The same for a write whose response has no revisions. It costs a query to each group.
+  void record_write(uint64_t connection);
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
   // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
@@ -192,6 +195,8 @@ class TrackingTable final : private ChangeFeed::Listener {
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
   void on_lost(GroupId group) override;
+  // Holds the connection's replies. The result takes the revision that the feed must reach.
+  [[nodiscard]] std::function<void(Revision)> hold_replies(Connection& connection, GroupId group);
   void release_replies(Connection& connection, ReplyTicket hold, bool is_feed_late);
   void add(Connection& connection, LoginState& login, ClientTrackingState::Options options);
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/when_all.h"
 #include "server/console/sample.h"
 #include "server/quorum_risks.h"
 #include "server/set_metric.h"
@@ -191,12 +192,6 @@ void Backups::find_position(bool is_survivor, const Cutoffs& cutoffs,
 
 void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoffs& cutoffs,
                                        UniqueFunction<void(Result<ClusterLogPosition>)> done) {
-  struct FanOut {
-    ClusterLogPosition position;
-    UniqueFunction<void(Result<ClusterLogPosition>)> done;
-    size_t pending = 0;
-    Status failure = {};
-  };
   for (const auto& [group, cutoff] : cutoffs) {
     for (const NodeId node : replicas_of(group)) {
       if (is_down(node)) {
@@ -204,28 +199,31 @@ void Backups::fetch_data_group_indexes(ClusterLogPosition position, const Cutoff
       }
     }
   }
-  const auto fan_out =
-      std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), deps_.node.groups()});
-  const auto finish = [fan_out](Result<Index> meta_index) {
-    if (meta_index.ok() && *meta_index != fan_out->position.indexes[0]) {
-      meta_index = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
-    }
-    const Status failure = fan_out->failure.ok() ? meta_index.status() : fan_out->failure;
-    fan_out->done(failure.ok() ? Result<ClusterLogPosition>(fan_out->position)
-                               : Result<ClusterLogPosition>(failure));
-  };
+  using Total = std::pair<ClusterLogPosition, Status>;
+  WhenAll<Total> all({std::move(position), Status()});
   for (uint32_t number = 1; number <= deps_.node.groups(); ++number) {
     fetch_index(GroupId(number), cutoffs,
-                [this, fan_out, number, cutoffs, finish](Result<Index> index) {
-                  fan_out->position.indexes[number] = index.ok() ? *index : Index();
-                  if (!index.ok()) {
-                    fan_out->failure = index.status();
-                  }
-                  if (--fan_out->pending == 0) {
-                    fetch_index(meta::kMetaGroup, cutoffs, finish);
-                  }
-                });
+                all.add([number](Total& total, const Result<Index>& index) {
+                  total.first.indexes[number] = index.ok() ? *index : Index();
+                  keep_first_error(total.second, index);
+                }));
   }
+  all.then([this, cutoffs, done = std::move(done)](Total& total) mutable {
+    if (!total.second.ok()) {
+      return done(total.second);
+    }
+    fetch_index(
+        meta::kMetaGroup, cutoffs,
+        [found = total.first, done = std::move(done)](Result<Index> meta_index) mutable {
+          if (!meta_index.ok()) {
+            done(meta_index.status());
+          } else if (*meta_index != found.indexes[0]) {
+            done(Status(Code::kUnavailable, "the cluster's metadata is changing; try again"));
+          } else {
+            done(found);
+          }
+        });
+  });
 }
 
 // Asks the replicas in turn whether the backup may end before `cutoff`.

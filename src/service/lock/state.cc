@@ -600,9 +600,15 @@ void State::remove_hold(Owner& owner, Lock& lock, Stamp now) {
   const bool erased = table_.erase(TableKey(owner.domain, owner.name, lock.name).view());
   ASSERT(erased);
   touch(lock);
+  tag_change(lock);
+}
+
+void State::tag_change(const Lock& lock) {
+  change_tags_.add({.name = std::string(state::ChangeTag::shorten(lock.name))});
 }
 
 void State::save(const Lock& lock, const Hold& hold) {
+  tag_change(lock);
   record_buffer_.clear();
   encode_hold(lock, hold, record_buffer_);
   table_.put(TableKey(lock.domain, hold.owner->name, lock.name).view(), record_buffer_);
@@ -625,19 +631,23 @@ void State::dequeue(Owner& owner) {
     const size_t removed = item.lock->queue.erase(key);
     ASSERT(removed == 1);
     item.lock->exclusive_waiters.erase(key);
+    tag_change(*item.lock);
   }
 }
 
 void State::register_wait(Owner& owner) {
   waiting_.emplace(owner.wait.ticket, &owner);
   waiting_by_name_.emplace(std::pair(owner.name, owner.domain), &owner);
+  for (const WaitItem& item : owner.wait.items) {
+    tag_change(*item.lock);
+  }
 }
 
 void State::unregister_wait(const Owner& owner) {
   waiting_.erase(owner.wait.ticket);
   waiting_by_name_.erase({owner.name, owner.domain});
   ++wake_count_;
-  ended_tickets_.add({owner.wait.ticket.value()});
+  change_tags_.add({owner.wait.ticket.value()});
 }
 
 // Ends the owner's wait. If the owner was created implicitly by Acquire (it is "transient"), its
@@ -712,8 +722,8 @@ void State::grant_wait(Owner& owner, Stamp now) {
     ++counters_.grants;
   }
   save(owner);
-  ended_tickets_.add({owner.wait.ticket.value(),
-                      {owner.wait.token.value(), static_cast<uint64_t>(owner.lease_end.micros())}});
+  change_tags_.add({owner.wait.ticket.value(),
+                    {owner.wait.token.value(), static_cast<uint64_t>(owner.lease_end.micros())}});
 }
 
 void State::touch(Lock& lock) {

@@ -62,9 +62,9 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] bool get_wait_status(const OwnerRef& owner, WaitStatus& status) const;
   // Returns a counter that increases whenever a wait ends. It is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
-  // The tickets of the waits that have ended. The outcome of a grant is its token, and the end of
-  // its owner's lease in microseconds.
-  [[nodiscard]] state::ChangeTags& change_tags() { return ended_tickets_; }
+  // The names of the locks that have changed, and the tickets of the waits that have ended. The
+  // outcome of a grant is its token, and the end of its owner's lease in microseconds.
+  [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
 
   // Describes the most recent deadlock, for diagnostics. It is not replicated.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
@@ -180,6 +180,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] static bool can_grant_all_items(Owner& owner);
   void grant_wait(Owner& owner, Stamp now);
   void touch(Lock& lock);
+  void tag_change(const Lock& lock);
   void drop_if_unused(const Lock& lock);
   void grant_waiters(const ApplyContext& context);
   void grant_waiters(Lock& lock, const ApplyContext& context);
@@ -225,7 +226,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
-  state::ChangeTags ended_tickets_;
+  state::ChangeTags change_tags_;
   std::vector<Lock*> touched_locks_;  // locks whose waiters the current command may have unblocked
   // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
   // if the lock does not exist yet.

@@ -32,6 +32,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/when_all.h"
 #include "service/queue/partition_verbs.h"
 #include "verb/bytes.h"
 #include "verb/call.h"
@@ -611,48 +612,39 @@ template <class Api>
 template <class V>
 void PartitionRouter<Api>::query_all_partitions(const V& verb, uint64_t partitions,
                                                 const CallOptions& options, DoneOf<V> done) {
-  struct FanOut {
-    OwnedVerb<V> verb;
-    DoneOf<V> done;
-    size_t pending;
-    std::vector<std::optional<std::pair<OwnedVerb<typename V::Answer>, AnswerOrigin>>> answers;
-    Status failure;
+  using Reply = typename V::Answer;
+  struct Parts {
+    std::vector<std::optional<std::pair<OwnedVerb<Reply>, AnswerOrigin>>> answers;
+    bool has_some = false;
+    Status failure = {};
+    AnswerOrigin failed_origin = {};
   };
-  const auto fan_out = std::make_shared<FanOut>(
-      FanOut{OwnedVerb<V>(verb), std::move(done), partitions, {}, Status::success()});
-  fan_out->answers.resize(partitions);
-  for (uint64_t partition = 0; partition < partitions; ++partition) {
+  WhenAll<Parts> all;
+  all.total().answers.resize(partitions);
+  for (uint64_t at = 0; at < partitions; ++at) {
     api_.template read_from<V>(
-        group_of(verb.queue, partition), verb, options,
-        [fan_out, partition](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
+        group_of(verb.queue, at), verb, options,
+        all.add([at](Parts& parts, const Result<Reply>& answer, const AnswerOrigin& origin) {
           if (answer.ok()) {
-            fan_out->answers[partition].emplace(OwnedVerb<typename V::Answer>(*answer), origin);
-          } else {
-            const bool is_more_specific = answer.status().code() != Code::kNotFound;
-            if (is_more_specific || fan_out->failure.ok()) {
-              fan_out->failure = answer.status();
-            }
+            parts.answers[at].emplace(OwnedVerb<Reply>(*answer), origin);
+            parts.has_some = true;
+          } else if (answer.status().code() != Code::kNotFound || parts.failure.ok()) {
+            parts.failure = answer.status();
+            parts.failed_origin = origin;
           }
-          if (--fan_out->pending != 0) {
-            return;
-          }
-          if (!fan_out->failure.ok()) {
-            const bool has_some_partitions =
-                std::any_of(fan_out->answers.begin(), fan_out->answers.end(),
-                            [](const auto& each) { return each.has_value(); });
-            fan_out->done(Result<typename V::Answer>(
-                              explain_missing_partitions(fan_out->failure, has_some_partitions)),
-                          origin);
-            return;
-          }
-          typename V::Answer total = {};
-          for (auto& each : fan_out->answers) {
-            merge_into(*each->first, each->second, total);
-          }
-          finalize_merged(*fan_out->verb, fan_out->answers, total);
-          fan_out->done(Result<typename V::Answer>(total), fan_out->answers.front()->second);
-        });
+        }));
   }
+  all.then([owned = OwnedVerb<V>(verb), done = std::move(done)](Parts& parts) mutable {
+    if (!parts.failure.ok()) {
+      return done(explain_missing_partitions(parts.failure, parts.has_some), parts.failed_origin);
+    }
+    Reply total = {};
+    for (auto& each : parts.answers) {
+      merge_into(*each->first, each->second, total);
+    }
+    finalize_merged(*owned, parts.answers, total);
+    done(total, parts.answers.front()->second);
+  });
 }
 
 // ---- batches of messages, split by partition ----------------------------------------------------
@@ -788,8 +780,7 @@ struct PartitionRouter<Api>::BatchFanOut {
   }
 
   std::vector<BatchPart> parts = {};
-  size_t pending = 0;
-  DoneOf<V> done;
+  AnswerOrigin origin = {};
 };
 
 template <class Api>
@@ -804,10 +795,9 @@ void PartitionRouter<Api>::send_batches(std::vector<PartitionBatch<V>> batches, 
         std::move(done));
   }
   using FanOut = BatchFanOut<V>;
-  const auto fan_out =
-      std::make_shared<FanOut>(FanOut{.pending = batches.size(), .done = std::move(done)});
+  WhenAll<FanOut> all;
   for (PartitionBatch<V>& batch : batches) {
-    auto& part = fan_out->parts.emplace_back();
+    auto& part = all.total().parts.emplace_back();
     part.original_indexes = std::move(batch.original_indexes);
     if constexpr (requires { batch.verb.receipts; }) {
       part.receipts = batch.verb.receipts;
@@ -818,13 +808,15 @@ void PartitionRouter<Api>::send_batches(std::vector<PartitionBatch<V>> batches, 
     const GroupId group = group_of(batch.verb.queue, batch.partition);
     api_.template propose_to<V>(
         group, Partitioned{batch.partition, partitions, std::move(batch.verb)}, options,
-        [fan_out, at](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
-          fan_out->parts[at].answer = answer;
-          if (--fan_out->pending == 0) {
-            fan_out->done(fan_out->merged_result(), origin);
-          }
-        });
+        all.add([at](FanOut& total, const Result<typename V::Answer>& answer,
+                     const AnswerOrigin& origin) {
+          total.parts[at].answer = answer;
+          total.origin = origin;
+        }));
   }
+  all.then([done = std::move(done)](FanOut& total) mutable {
+    done(total.merged_result(), total.origin);
+  });
 }
 
 // ---- consuming ----------------------------------------------------------------------------------

@@ -148,6 +148,7 @@ void State::update_indexes(std::string_view key, const JobRecord& job, bool add)
                  std::pair(job.queue_position, std::string(scoped_name.name)));
     if (add) {
       ++wake_count_;
+      change_tags_.add({tag_of(scoped_name.pool)});
     }
   } else if (job.job_status.state == JobState::kWaiting && add) {
     timers_.add(job.job_status.resume_at, key);

@@ -20,6 +20,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/status.h"
 #include "service/stream/limits.h"
 #include "service/stream/record.h"
@@ -59,6 +60,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A counter that increases when a job starts to wait for a worker. A change tells the node that a
   // blocked worker may now get a job. The counter is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
+  [[nodiscard]] static uint64_t tag_of(std::string_view pool) { return hash64(pool); }
+  [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
 
   [[nodiscard]] Stamp next_due() const { return timers_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
@@ -157,6 +160,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> jobs_by_worker_;
   uint64_t wake_count_ = 0;
+  state::ChangeTags change_tags_;
 };
 
 [[nodiscard]] Status no_such_job();

@@ -4,6 +4,7 @@
 #include <charconv>
 
 #include "base/codec.h"
+#include "base/hash.h"
 
 namespace quorate::service::task {
 
@@ -39,6 +40,10 @@ std::string make_wait_key(char kind, std::string_view pool, std::string_view nam
   writer.bytes(name);
   writer.id(after);
   return subject;
+}
+
+uint64_t change_tag_of(std::string_view pool, std::string_view name) {
+  return hash64(name, hash64(pool));
 }
 
 }  // namespace quorate::service::task

@@ -114,6 +114,8 @@ inline constexpr char kAwaitEvents = 'e';         // events of a run after the s
 inline constexpr char kAwaitTaskEndEvents = 'f';  // like kAwaitEvents, but only for tasks that end
 [[nodiscard]] std::string make_wait_key(char kind, std::string_view pool, std::string_view name,
                                         Sequence after = {});
+// Returns the tag (state/changes.h) of a run or a worker. Without a name, it is that of the pool.
+[[nodiscard]] uint64_t change_tag_of(std::string_view pool, std::string_view name = {});
 
 }  // namespace quorate::service::task
 

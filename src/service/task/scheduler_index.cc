@@ -383,6 +383,7 @@ Worker& SchedulerIndex::find_or_create_worker(std::string_view pool, std::string
 void SchedulerIndex::remove(Run& run) {
   table_.erase(run_key(RecordKind::kRun, run.number));
   std::erase(dirty_runs_, &run);
+  tag_change(*run.pool, run.record->name);
   subtract(run.summed_counts, task_counts_);
   ended_runs_.erase({run.record->ended_at, run.number});
   Pool& pool = *run.pool;
@@ -395,12 +396,24 @@ void SchedulerIndex::remove(Worker& worker) {
   Pool& pool = *worker.pool;
   table_.erase(worker_key(pool.name, worker.name));
   std::erase(dirty_workers_, &worker);
+  tag_change(pool, worker.name);
+  tag_change(pool, {});
   pool.push_workers.erase(worker.capacity_key());
   pool.cpu -= worker.record->cpu;
   pool.workers.erase(pool.workers.find(worker.name));
   --worker_count_;
   ++pool.change_count;
   erase_if_unused(pool);
+}
+
+void SchedulerIndex::tag_change(const Pool& pool, std::string_view name) {
+  change_tags_.add({change_tag_of(pool.name, name)});
+}
+
+void SchedulerIndex::tag_waiting_tasks(std::string_view name) {
+  if (const Pool* const pool = find_pool(name); pool != nullptr && !pool->run_queue.empty()) {
+    tag_change(*pool, {});
+  }
 }
 
 void SchedulerIndex::mark_dirty(Run& run) {
@@ -419,10 +432,12 @@ void SchedulerIndex::save_dirty(std::string_view eviction_cursor) {
   for (Run* const run : dirty_runs_) {
     run->is_dirty = false;
     update_summary(*run);
+    tag_change(*run->pool, run->record->name);
     table_.put(run_key(RecordKind::kRun, run->number), encode_record(*run->record));
   }
   for (Worker* const worker : dirty_workers_) {
     worker->is_dirty = false;
+    tag_change(*worker->pool, worker->name);
     table_.put(worker_key(worker->pool->name, worker->name), encode_record(*worker->record));
   }
   if (std::exchange(are_totals_dirty_, false)) {

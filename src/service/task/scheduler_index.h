@@ -327,6 +327,9 @@ class SchedulerIndex {
   // Updates task_counts() and oldest_ended_run() after a change of the run. save_dirty() calls it.
   void update_summary(Run& run);
   void bump_wake_count() { ++wake_count_; }
+  // Must be called after each change of a pool, which may let an idle worker take a task.
+  void tag_waiting_tasks(std::string_view pool);
+  [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
 
   void clear();
   void restore(const GroupCounters& totals);
@@ -387,6 +390,7 @@ class SchedulerIndex {
  private:
   [[nodiscard]] Pool& find_or_create_pool(std::string_view name);
   void erase_if_unused(Pool& pool);
+  void tag_change(const Pool& pool, std::string_view name);
   [[nodiscard]] Run& add_run(RunNumber number, const RunRecord& record);
   [[nodiscard]] bool restore_run(RunNumber number, std::string_view record);
 
@@ -401,6 +405,7 @@ class SchedulerIndex {
   GroupCounters totals_;
   size_t worker_count_ = 0;
   uint64_t wake_count_ = 0;
+  state::ChangeTags change_tags_;
   // This and the next two members list what save_dirty() must write.
   bool are_totals_dirty_ = false;
   std::vector<Run*> dirty_runs_;

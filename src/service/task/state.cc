@@ -38,11 +38,13 @@ Answer State::run(const V& command, const ApplyContext& context) {
   if (!std::holds_alternative<Status>(answer)) {
     worker_commands_.push_tasks(command.pool, context);
   }
+  scheduler_.tag_waiting_tasks(command.pool);
   return answer;
 }
 
 Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
   const Result<NewLeases> leases = worker_commands_.lease_tasks(command, context);
+  scheduler_.tag_waiting_tasks(command.pool);
   RETURN_IF_ERROR(leases);
   scheduler_.save_dirty(
       suites_.eviction_cursor());  // write first: a later write would invalidate the result's views
@@ -58,7 +60,9 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
   for (; result.count < command.limit && runs_.has_steps_left() && worker_commands_.may_search() &&
          timers_.next() <= through;
        ++result.count) {
-    worker_commands_.push_tasks(fire_earliest_timer(renewed, context), context);
+    const std::string pool = fire_earliest_timer(renewed, context);
+    worker_commands_.push_tasks(pool, context);
+    scheduler_.tag_waiting_tasks(pool);
   }
   return result;
 }
@@ -616,6 +620,14 @@ Answer State::query(const Query& query, Stamp) const {
     }
   };
   return std::visit(answer_one, query);
+}
+
+// Any worker that asks for tasks may be the one to get a task of its pool.
+uint64_t State::tag_of(std::string_view subject) {
+  Reader reader(subject);
+  const auto kind = static_cast<char>(reader.u8());
+  const std::string_view pool = reader.bytes();
+  return change_tag_of(pool, kind == kAwaitTasks ? std::string_view() : reader.bytes());
 }
 
 // Returns nonzero if a client that waits on `subject` (a run or a worker) should be woken. A

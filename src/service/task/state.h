@@ -67,6 +67,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return scheduler_.wake_count(); }
+  [[nodiscard]] static uint64_t tag_of(std::string_view subject);
+  [[nodiscard]] state::ChangeTags& change_tags() { return scheduler_.change_tags(); }
   [[nodiscard]] const LostWorkerStats& lost_workers() const {
     return worker_commands_.lost_workers();
   }

@@ -100,6 +100,7 @@ AcceptResult send_write(Client& client, const V& verb, const std::vector<std::st
                          [target = reply_target_of(client, *ticket)](
                              const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
                            target.report_if_timed_out(answer, origin, RequestKind::kCache);
+                           target.record_write();
                            target.finish([&](ReplyWriter& reply) {
                              if (answer.ok()) {
                                ReplyFieldSink::write(verb::AnyAnswerRef(*answer),

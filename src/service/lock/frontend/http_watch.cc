@@ -39,7 +39,7 @@ class LockEventStream final : public EventStream<verb::WatchClient> {
   }
 };
 
-// A watch on locks. After each change of the lock service, a scan reads all watched locks, page by
+// A watch on locks. After each change of such a lock, a scan reads all watched locks, page by
 // page, and sends those that have changed since the last scan.
 class LockWatches::LockWatch final : public verb::Watch {
  public:
@@ -65,6 +65,11 @@ class LockWatches::LockWatch final : public verb::Watch {
 
   [[nodiscard]] Status permit(const Caller* caller) const override {
     return verb::permit(caller, state::ServiceId::kLock, scope_.query());
+  }
+  [[nodiscard]] bool is_affected_by(const verb::ChangedNames& names) const override {
+    const std::string_view name = state::ChangeTag::shorten(scope_.name);
+    const auto next = names.lower_bound(name);
+    return next != names.end() && (scope_.is_single_lock ? *next == name : next->starts_with(name));
   }
   [[nodiscard]] bool has_changes(size_t, const state::LocalReadView&) const override {
     return !is_query_in_flight_ && (!page_cursor_.empty() || is_stale(0));
