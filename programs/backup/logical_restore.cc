@@ -440,7 +440,8 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
     RETURN_IF_ERROR(settings);
     if (object.name == kv::kDefaultKeyspace) {
       parents.front().settings = *settings;
-    } else if (settings->stage != kv::KeyspaceSettings::LifecycleStage::kDropping) {
+    } else if (settings->stage != kv::KeyspaceSettings::LifecycleStage::kDropping &&
+               settings->backing == kv::BackingMode::kNone) {  // copy_caches() creates the others
       parents.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)), object.id,
                          object.partitions, *settings});
     }
@@ -800,13 +801,21 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
   for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kCache)) {
     const Result<cache::Settings> settings = cache::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
-    if (settings->is_dropping ||
-        std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) == 0) {
+    // Only release 0.2 and older had a backing store behind a keyspace that is restored here.
+    const bool has_keyspace = std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) != 0;
+    const bool has_backing = settings->backing_mode() != kv::BackingMode::kNone;
+    if (has_keyspace && has_backing) {
+      context_.io().error("warning: the region " + escape_for_terminal(object.name) +
+                          " is of an older release, and is restored without its backing\n");
+    }
+    if (has_keyspace == has_backing) {
       continue;
     }
     const Result<client::HttpResponse> existing =
         context_.call({.target = "/v1/caches/" + percent_encode(object.name)});
-    RETURN_IF_ERROR(existing);
+    if (existing.status().code() != Code::kNotFound) {
+      RETURN_IF_ERROR(existing);
+    }
     cache::Configure configure{.region = object.name,
                                .entries_max = settings->entries_max,
                                .bytes_max = settings->bytes_max,
@@ -820,7 +829,10 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
     if (!settings->redis_url.empty()) {
       configure.redis_url = settings->redis_url;
     }
-    if (!get_flag(response_object(existing), "configured")) {
+    if (!settings->backing_keyspace.empty()) {
+      configure.backing_keyspace = settings->backing_keyspace;
+    }
+    if (!existing.ok() || !get_flag(response_object(existing), "configured")) {
       RETURN_IF_ERROR(call_verb(context_, configure).status());
     }
   }

@@ -15,7 +15,6 @@
 #include "programs/backup/backup_job.h"
 #include "programs/backup/logical_restore.h"
 #include "programs/cli/requests.h"
-#include "service/cache/backing.h"
 #include "service/stream/state.h"
 #include "verb/bytes.h"
 
@@ -186,36 +185,13 @@ Status raise_revision(CommandContext& context, uint32_t number, RebuiltState& gr
   return Status::success();
 }
 
-// Cache regions fence their backing stores with numbers that begin with the Raft term. The terms of
-// the target cluster are unrelated to those of the backup, so its regions must start without
-// fences.
-class CacheFenceReset {
- public:
-  // The names of the fences in a Redis server contain the creation time of their region.
-  void apply_to_catalogue(RebuiltState& group) {
-    const auto& catalogue = group.service<meta::State>(state::ServiceId::kMeta);
-    const_cast<meta::State&>(catalogue).set_creation_times(
-        state::ServiceId::kCache, Stamp::from_millis(static_cast<int64_t>(now_millis())));
-    for (const meta::CatalogObject& keyspace : catalogue.objects(state::ServiceId::kKv)) {
-      keyspaces_.emplace_back(static_cast<uint32_t>(keyspace.id));
-    }
-  }
-
-  // Any keyspace may have the fence of write-back, because it outlasts the settings of a region.
-  // REQUIRES: apply_to_catalogue() has been called.
-  void apply_to_keys(RebuiltState& group) const {
-    for (const kv::KeyspaceId keyspace : keyspaces_) {
-      std::string command;
-      kv::encode(kv::Command(kv::ResetFence{keyspace, service::cache::KeyspaceBacking::kFenceLock,
-                                            kv::kCacheFenceDomain.value()}),
-                 command);
-      (void)group.apply(state::ServiceId::kKv, command, group.stamp);
-    }
-  }
-
- private:
-  std::vector<kv::KeyspaceId> keyspaces_ = {kv::KeyspaceId()};  // begins with the default keyspace
-};
+// The names of the fences in a Redis server contain the creation time of their region. With new
+// times, the restored cluster does not fence off the original, which may still be running.
+void rename_cache_fences(RebuiltState& group) {
+  const_cast<meta::State&>(group.service<meta::State>(state::ServiceId::kMeta))
+      .set_creation_times(state::ServiceId::kCache,
+                          Stamp::from_millis(static_cast<int64_t>(now_millis())));
+}
 
 // Removes all users and tokens from the backup's metadata. This is used when restoring into the
 // cluster that the backup came from. Any user or token missing there has been revoked since the
@@ -273,17 +249,15 @@ Status install_group_images(CommandContext& context, const RestorePlan& plan,
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     RETURN_IF_ERROR(uploader.begin(group, false));
   }
-  CacheFenceReset cache_fences;
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     Result<RebuiltState> rebuilt = plan.rebuild(group, progress);
     RETURN_IF_ERROR(rebuilt);
     if (group != 0) {
       list_queues(*rebuilt, restored.queues);
       restored.jobs += cancel_jobs(*rebuilt);
-      cache_fences.apply_to_keys(*rebuilt);
       RETURN_IF_ERROR(raise_revision(context, group, *rebuilt));
     } else {
-      cache_fences.apply_to_catalogue(*rebuilt);
+      rename_cache_fences(*rebuilt);
       if (options.is_same_cluster) {
         remove_principals(*rebuilt);
       }

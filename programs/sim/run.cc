@@ -19,7 +19,6 @@
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/workloads/stream_workload.h"
 #include "programs/sim/workloads/task_workload.h"
-#include "programs/sim/workloads/unlogged_cache_workload.h"
 #include "programs/sim/workloads/volatile_workload.h"
 #include "programs/sim/workloads/waiter_workload.h"
 #include "programs/sim/workloads/write_back_workload.h"
@@ -50,7 +49,6 @@ class Simulation {
         task_workload_(cluster_),
         index_workload_(cluster_),
         kv_workload_(cluster_),
-        unlogged_workload_(cluster_),
         write_back_workload_(cluster_),
         redis_keyspace_(cluster_, "main", 0),
         redis_cache_keyspace_(cluster_, "cache", RedisCacheWorkload::kBytesMax),
@@ -227,7 +225,6 @@ class Simulation {
   TaskWorkload task_workload_;
   IndexWorkload index_workload_;
   KvWorkload kv_workload_;
-  UnloggedCacheWorkload unlogged_workload_;
   WriteBackWorkload write_back_workload_;
   RedisKeyspace redis_keyspace_;
   RedisKeyspace redis_cache_keyspace_;
@@ -238,7 +235,7 @@ class Simulation {
   QueueAdminWorkload queue_admin_workload_;
   VolatileWorkload volatile_workload_;
   WaiterWorkload waiter_workload_;
-  const ActiveWorkload workloads_[18] = {
+  const ActiveWorkload workloads_[17] = {
       {register_workload_, "does not answer"},
       {lock_workload_, "does not release its locks"},
       {queue_workload_, "does not empty its queues"},
@@ -246,7 +243,6 @@ class Simulation {
       {task_workload_, "does not finish its task runs"},
       {index_workload_, "does not serve its index reads and watches"},
       {kv_workload_, "does not respond to its key-value clients"},
-      {unlogged_workload_, "leaves cached values unwritten"},
       {write_back_workload_, "leaves cached values unsaved"},
       {redis_keyspace_, ""},
       {redis_cache_keyspace_, ""},

@@ -5,13 +5,15 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <string>
+#include <vector>
 
 #include "base/function.h"
-#include "coherence/home_store.h"
 #include "coherence/lines.h"
 #include "coherence/stats.h"
 #include "state/proposer.h"
+#include "state/write_buffer.h"
 
 namespace quorate::coherence {
 
@@ -33,16 +35,14 @@ class NodeCacheApi {
   // use read(). Any thread may call try_read_cached() if the cache is protected by a lock (see
   // CacheMutex), as in an embedded node.
   [[nodiscard]] virtual bool try_read_cached(const CacheableRead& read, std::string& answer) = 0;
-  // Asks the group's leader to change a value that lives only in its memory, not in the Raft log.
-  // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call
-  // read() with the service kCache.
-  virtual void write_unlogged(const state::Query& request, state::Done done) = 0;
-  // Returns the store for cache values that are not written to the Raft log. It holds such values
-  // for the groups that this node leads.
-  [[nodiscard]] virtual HomeStore& store() = 0;
-  // Registers `on_dirty`, which is called whenever store() may have new dirty values to write back
-  // to a backing store.
-  virtual void set_dirty_callback(UniqueFunction<void()> on_dirty) = 0;
+  // The buffers of the volatile groups that this node leads, and those with unsaved writes of
+  // earlier terms.
+  [[nodiscard]] virtual const std::vector<std::shared_ptr<state::WriteBuffer>>& write_buffers()
+      const = 0;
+  virtual void set_write_buffer_delegate(state::WriteBuffer::Delegate* delegate) = 0;
+  // Wakes the clients at all nodes that wait for `tag` in the keys of a volatile group.
+  virtual void report_change(GroupId group, const state::ChangeTag& tag) = 0;
+  virtual void count_lost_writes(uint64_t count) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
   // Returns true if this node has a cached response for the key that `line` identifies, and may
   // serve it now.

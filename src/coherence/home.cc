@@ -58,9 +58,10 @@ void CacheHome::end_leadership(GroupId id, Instant now) {
 
 // ---- reads --------------------------------------------------------------------------------------
 
-std::optional<FillHeader> CacheHome::register_holder(GroupId id, LineId line, NodeId reader,
-                                                     Instant now, ValueKind kind) {
+std::optional<FillHeader> CacheHome::register_holder(GroupId id, const CacheableResponse& response,
+                                                     NodeId reader, Instant now, ValueKind kind) {
   GroupDirectory& group = *find_group(id);
+  const LineId line = response.line;
   const bool has_unapplied_write =
       group.unapplied_writes.contains(line) && !MUTANT(cache_keeps_during_a_write);
   const std::optional<size_t> peer_index = peer_index_of(reader);
@@ -77,6 +78,10 @@ std::optional<FillHeader> CacheHome::register_holder(GroupId id, LineId line, No
   }
   group.all_holders |= bit_of(*peer_index);
   LineHolders& holders = group.holders[line];
+  if (response.backed_region != 0 && holders.backed_region == 0) {
+    holders.backed_region = response.backed_region;
+    ++group.backed_lines[response.backed_region];
+  }
   holders.nodes |= bit_of(*peer_index);
   holders.last_fill_sequence = next_sequence_++;
   if (has_unapplied_write) {
@@ -227,6 +232,7 @@ void CacheHome::finish_write(GroupDirectory& group, const PendingWrite& write) {
       // This write has invalidated all keys of the group. All nodes have acknowledged that, and
       // caching was blocked meanwhile, so no node has any of these keys cached now.
       group.holders.clear();
+      group.backed_lines.clear();
     }
   }
 }
@@ -291,6 +297,9 @@ void CacheHome::mark_acknowledged(GroupDirectory& group, PendingWrite& write, si
     const bool is_refilled = holders->second.last_fill_sequence > write.ticket &&
                              !MUTANT(cache_acknowledgements_hide_fills);  // [24]
     if (!is_refilled && (holders->second.nodes &= ~bit_of(peer_index)) == 0) {
+      if (holders->second.backed_region != 0) {
+        --group.backed_lines[holders->second.backed_region];
+      }
       group.holders.erase(holders);
     }
   }
@@ -449,6 +458,9 @@ HomeStats CacheHome::stats() const {
   HomeStats stats = stats_;
   for (const GroupId id : cached_groups_) {
     stats.lines += find_group(id)->holders.size();
+    for (const auto& [region, count] : find_group(id)->backed_lines) {
+      stats.backed_lines[region] += count;
+    }
   }
   return stats;
 }

@@ -70,7 +70,7 @@ class CacheHome {
     NodeId to;
     AppliedNotification notification;
   };
-  // Logged values are in every replica of their group. Unlogged ones are only in the HomeStore.
+  // Logged values are in every replica of their group. Unlogged ones are volatile.
   enum class ValueKind : uint8_t { kUnlogged, kLogged };
   // Identifies a write that begin_write() has registered. The invalidation messages for the write
   // carry the same number. The ticket is zero if the write affects no cacheable data.
@@ -101,12 +101,13 @@ class CacheHome {
   }
 
   // ---- reads ------------------------------------------------------------------------------------
-  // Records that the node `reader` is about to cache the response with the id `line`. Returns the
+  // Records that the node `reader` is about to cache the response. Returns the
   // header for the response, without its times, or nothing if the response must not be cached.
   // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
   // certain that it is still the leader.
-  [[nodiscard]] std::optional<FillHeader> register_holder(GroupId group, LineId line, NodeId reader,
-                                                          Instant now,
+  [[nodiscard]] std::optional<FillHeader> register_holder(GroupId group,
+                                                          const CacheableResponse& response,
+                                                          NodeId reader, Instant now,
                                                           ValueKind kind = ValueKind::kUnlogged);
 
   // ---- writes; only for groups for which is_tracking() is true ----------------------------------
@@ -156,12 +157,14 @@ class CacheHome {
   struct LineHolders {
     PeerMask nodes = 0;
     uint64_t last_fill_sequence = 0;  // the number of the newest fill
+    uint32_t backed_region = 0;
   };
   struct GroupDirectory {
     bool is_leader = false;
     Instant writes_allowed_at;
     Instant last_fill_at;  // when a node was last allowed to cache a response of this group
     std::unordered_map<LineId, LineHolders, LineHash> holders;
+    std::map<uint32_t, uint64_t> backed_lines;  // see HomeStats
     // For each line, the number of unapplied writes.
     std::unordered_map<LineId, uint32_t, LineHash> unapplied_writes;
     uint32_t unapplied_group_writes = 0;  // unapplied writes that may change every line

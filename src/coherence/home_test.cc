@@ -29,7 +29,7 @@ class HomeTest : public ::testing::Test, protected LeadershipCheck {
 
   // Gives the node the line and a lease. Returns true if it may cache the line.
   bool read(NodeId node, GroupId group = kLed) {
-    const bool is_kept = home.register_holder(group, kHeld, node, now).has_value();
+    const bool is_kept = home.register_holder(group, {kHeld}, node, now).has_value();
     return renew(node) != 0 && is_kept;
   }
   // Renews the node's lease. Returns its session, or 0 if no lease is granted.
@@ -89,7 +89,7 @@ TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
   EXPECT_FALSE(read(kFirst));
   home.on_applied(kLed, Index(6));
   EXPECT_FALSE(read(kFirst));
-  EXPECT_TRUE(home.register_holder(kLed, LineId(6), kFirst, now).has_value())
+  EXPECT_TRUE(home.register_holder(kLed, {LineId(6)}, kFirst, now).has_value())
       << "another line may be";
   home.on_applied(kLed, Index(7));
   EXPECT_TRUE(read(kFirst));
@@ -185,11 +185,11 @@ TEST_F(HomeTest, a_reelected_leader_starts_new_cache_sessions) {
 
 TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the_group) {
   ASSERT_TRUE(read(kFirst));
-  ASSERT_TRUE(home.register_holder(kLed, LineId(6), kSecond, now).has_value());
+  ASSERT_TRUE(home.register_holder(kLed, {LineId(6)}, kSecond, now).has_value());
   ASSERT_NE(renew(kSecond), 0u);
   const CacheHome::Ticket ticket = home.begin_write(kLed, {.all_lines = true}, now);
   EXPECT_EQ(notified_nodes(), (Nodes{kFirst, kSecond}));
-  EXPECT_FALSE(home.register_holder(kLed, LineId(7), kFirst, now).has_value());
+  EXPECT_FALSE(home.register_holder(kLed, {LineId(7)}, kFirst, now).has_value());
   home.on_invalidation_ack(kFirst, {ticket, kLed});
   home.on_invalidation_ack(kSecond, {ticket, kLed});
   EXPECT_TRUE(may_propose(ticket));
@@ -233,13 +233,13 @@ TEST_F(HomeTest, a_group_with_too_many_cache_lines_is_invalidated_as_a_whole) {
   CacheHome small({.lease = kGranted, .lines_max = 2});
   small.begin_leadership(kLed, Instant());
   ASSERT_TRUE(small.renew(kFirst, {now}, now, *this).has_value());
-  EXPECT_TRUE(small.register_holder(kLed, LineId(1), kFirst, now).has_value());
-  EXPECT_TRUE(small.register_holder(kLed, LineId(2), kFirst, now).has_value());
-  EXPECT_FALSE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
+  EXPECT_TRUE(small.register_holder(kLed, {LineId(1)}, kFirst, now).has_value());
+  EXPECT_TRUE(small.register_holder(kLed, {LineId(2)}, kFirst, now).has_value());
+  EXPECT_FALSE(small.register_holder(kLed, {LineId(3)}, kFirst, now).has_value());
   const std::vector<CacheHome::OutgoingInvalidation> sent = small.take_invalidations();
   ASSERT_EQ(sent.size(), 1u);
   small.on_invalidation_ack(kFirst, {sent.front().invalidation.sequence, kLed});
-  EXPECT_TRUE(small.register_holder(kLed, LineId(3), kFirst, now).has_value());
+  EXPECT_TRUE(small.register_holder(kLed, {LineId(3)}, kFirst, now).has_value());
 }
 
 TEST_F(HomeTest, a_group_without_new_reads_for_a_minute_is_invalidated) {

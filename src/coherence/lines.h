@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string_view>
 #include <vector>
 
 #include "base/hash.h"
@@ -16,6 +17,11 @@ namespace quorate::coherence {
 // Identifies a cache line (a cached query response). The id is a hash of the key or other name that
 // the query reads. A hash collision is harmless: it only causes extra invalidations.
 using LineId = StrongInteger<struct LineTag, uint64_t>;
+
+// Returns the id under which nodes cache the value of a key.
+[[nodiscard]] inline LineId line_of_key(uint32_t region, std::string_view key) {
+  return LineId(hash64(key, region));
+}
 
 // The hash function for maps that are keyed by LineId. It uses a secret, so that clients cannot
 // choose keys that all fall into one bucket (hash flooding).
@@ -38,6 +44,7 @@ struct CacheableResponse {
 
   LineId line;
   Duration remaining_ttl = kForever;  // the remaining TTL of the data
+  uint32_t backed_region = 0;         // the keyspace if it has a backing store; for the statistics
 };
 
 // CacheMutex: a lock that protects a node's cache. It is needed when the node is embedded in an

@@ -28,7 +28,7 @@ class RefreshTest : public ::testing::Test, private LeadershipCheck {
   }
 
   FillHeader make_fill() {
-    FillHeader fill = *home.register_holder(kReplicated, key.line, kFollower, now, kLogged);
+    FillHeader fill = *home.register_holder(kReplicated, {key.line}, kFollower, now, kLogged);
     fill.group_time = kFillTime;
     return fill;
   }

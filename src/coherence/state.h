@@ -6,14 +6,8 @@
 // delays its first write by the recorded lease duration, after which all old leases have expired. A
 // leader logs this duration before it allows any caching, so every later leader knows it.
 //
-// The log also records, for each cache region, whether its values are stored in the log or in the
-// leader's memory. Nodes route requests by their own copy of the region's settings, which may be
-// stale. The group therefore rejects a request that is based on other settings than the recorded
-// ones (state/routing.h).
-//
-// The stages of a region (RegionEpoch::RegionStage), and where its values are:
-//
-//   initially (log) --> open (memory) --> closing (dirty values are saved) --> closed (log)
+// Release 0.2 and older also log an epoch for each region whose values are in the leader's memory
+// (state/routing.h). This release only replays those commands.
 //
 // The encodings of commands and of the snapshot ("image"):
 //

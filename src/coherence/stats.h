@@ -22,8 +22,7 @@ struct RegionOptions {
 struct RegionStats {
   uint64_t entries = 0;
   // The number of entries in each MESI state; the remaining entries are invalid. Modified and
-  // exclusive entries exist only on a group's leader, and only for caches whose values are not
-  // written to the Raft log.
+  // exclusive entries exist only on a group's leader, and only for backed keyspaces.
   uint64_t modified = 0;   // not yet saved to the backing store
   uint64_t exclusive = 0;  // saved, and cached by no other node
   uint64_t shared = 0;     // valid, and possibly cached by other nodes too
@@ -44,7 +43,9 @@ struct HomeStats {
   uint64_t invalidations = 0;   // messages sent, including repeats
   uint64_t sessions_reset = 0;  // lease sessions ended because a node did not acknowledge in time
   uint64_t delayed_writes = 0;  // writes that had to wait for a node's acknowledgement
-  Duration longest_wait = {};   // an upper bound on how long any write waited for a node
+  // For each backed keyspace, its part of `lines`.
+  std::map<uint32_t, uint64_t> backed_lines = {};
+  Duration longest_wait = {};  // an upper bound on how long any write waited for a node
 };
 
 // Sums over all regions, which are available without a walk over them.
@@ -53,6 +54,7 @@ struct CacheTotals {
   uint64_t hits = 0;
   uint64_t misses = 0;
   uint64_t delayed_writes = 0;
+  uint64_t lost_writes = 0;
 };
 
 struct NodeCacheStats {

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Walks one key through its states on a home and three holders, and counts the messages. This is
-// the textbook example for cache coherence protocols. If the value is in the log, a line is Shared
-// or Invalid. Without a log, the home owns the value.
+// the textbook example for cache coherence protocols. examples/mesi_walk.py adds the states of a
+// backed keyspace.
 #include <gtest/gtest.h>
 
 #include <array>
-#include <map>
 #include <string>
 
 #include "coherence/holder.h"
 #include "coherence/home.h"
-#include "coherence/home_store.h"
 
 namespace quorate::coherence {
 namespace {
@@ -35,7 +33,7 @@ class Trio : private LeadershipCheck {
     }
     const CacheHolder::Miss miss = holder(node).register_miss(kKey, node, now_);
     const std::optional<FillHeader> fill =
-        home_.register_holder(kWalked, kKey.line, NodeId(node), now_);
+        home_.register_holder(kWalked, {kKey.line}, NodeId(node), now_);
     (void)holder(node).on_fill(miss.request, kHomeNode, *fill, value_, now_);
     messages_ += 2;
     return value_;
@@ -86,92 +84,6 @@ TEST(cache_line_states, a_replicated_key_is_shared_and_invalidated_across_three_
   EXPECT_EQ(nodes.states(), "I I I 4");
   EXPECT_EQ(nodes.read(1), "b");
   EXPECT_EQ(nodes.states(), "S I I 2");
-}
-
-// Node 2 is the home of a key that is not in any log. Writes are saved later (write-behind).
-class Owned : private LeadershipCheck {
- public:
-  Owned() {
-    home_.begin_leadership(kWalked, Instant());
-    store_.begin_leadership(kWalked, 1, Stamp());
-  }
-  void write(const std::string& value) {
-    const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
-    for (const CacheHome::OutgoingInvalidation& sending : home_.take_invalidations()) {
-      holders_.at(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
-      home_.on_invalidation_ack(sending.to, {sending.invalidation.sequence, kWalked});
-    }
-    EXPECT_TRUE(home_.may_propose(kWalked, ticket, now_));
-    (void)store_.apply(kWalked,
-                       {.verb = HomeRequest::Verb::kPut,
-                        .region = 1,
-                        .key = "k",
-                        .value = value,
-                        .write_back_region = "r"},
-                       stamp_);
-    home_.cancel_write(kWalked, ticket);
-  }
-  void save() {
-    for (const HomeStore::DirtyValue& write : store_.take_unsaved(1, stamp_, 10)) {
-      store_.on_save_result(write, HomeStore::WriteBackOutcome::kSaved);
-    }
-  }
-  std::string read(uint32_t node) {
-    const HomeRequest request{.region = 1, .key = "k"};
-    const std::string value(store_.get(kWalked, request, stamp_).value);
-    CacheHolder& holder = holders_.at(node);
-    const CacheHolder::Miss miss = holder.register_miss(kKey, 1, now_);
-    (void)home_.renew(NodeId(node), {now_}, now_, *this);
-    const std::optional<FillHeader> fill =
-        home_.register_holder(kWalked, kKey.line, NodeId(node), now_);
-    store_.mark_shared(kWalked, request);
-    (void)holder.on_fill(
-        miss.request, kHomeNode,
-        {.is_cacheable = true, .session = fill->session, .lease = Duration::millis(150)}, value,
-        now_);
-    return value;
-  }
-  // Shows the states of nodes 1 to 3.
-  std::string states() {
-    std::map<uint32_t, RegionStats> stats;
-    store_.add_stats(stats);
-    const RegionStats& home = stats[1];
-    const auto state_of = [&](uint32_t node) {
-      return holders_.at(node).is_cached(kKey.line, now_) ? "S" : "I";
-    };
-    return std::string(state_of(1)) +
-           (home.modified != 0    ? " M "
-            : home.exclusive != 0 ? " E "
-            : home.shared != 0    ? " S "
-                                  : " I ") +
-           state_of(3);
-  }
-
- private:
-  bool has_leader_lease(GroupId) override { return true; }
-
-  CacheHome home_{{}};
-  HomeStore store_;
-  std::array<CacheHolder, 4> holders_;
-  Instant now_ = Instant() + Duration::seconds(1);
-  Stamp stamp_ = Stamp::from_millis(1'000);
-};
-
-TEST(cache_line_states, a_write_back_key_passes_through_all_mesi_states) {
-  Owned nodes;
-  EXPECT_EQ(nodes.states(), "I I I");
-  nodes.write("a");
-  EXPECT_EQ(nodes.states(), "I M I");
-  nodes.save();
-  EXPECT_EQ(nodes.states(), "I E I");
-  EXPECT_EQ(nodes.read(1), "a");
-  EXPECT_EQ(nodes.states(), "S S I");
-  nodes.write("b");  // on behalf of node 3
-  EXPECT_EQ(nodes.states(), "I M I");
-  EXPECT_EQ(nodes.read(1), "b");
-  EXPECT_EQ(nodes.states(), "S M I");
-  nodes.save();
-  EXPECT_EQ(nodes.states(), "S S I");
 }
 
 }  // namespace

@@ -538,6 +538,9 @@ state::LocalReadView Node::peek(GroupId id, state::ServiceId service) {
 }
 
 state::LocalReadView Node::read_if_leader(GroupId id, state::ServiceId service) {
+  if (state::is_volatile(id)) {
+    return peek(id, service);
+  }
   const Group* const local_group = group(id);
   if (local_group == nullptr || !local_group->is_leader()) {
     return state::LocalReadView{};

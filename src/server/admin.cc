@@ -882,7 +882,7 @@ void NodeAdmin::collect_metrics() {
       .set(static_cast<int64_t>(wal.segments));
   collect_net(deps_.net.counters(), metrics);
   deps_.services.collect_metrics(metrics);
-  collect_cache_metrics(deps_.node.cache(), metrics);
+  collect_cache_metrics(deps_.node, metrics);
   metrics
       .gauge("quorate_node_clock_behind_ms",
              "How far the system clock is ahead of the cluster's common time, in milliseconds.")

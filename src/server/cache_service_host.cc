@@ -17,15 +17,15 @@ using service::cache::RegionUsageStats;
 
 constexpr Duration kUsageTimeout = Duration::seconds(1);
 
-RegionUsageStats local_usage(const node::Node& node, kv::KeyspaceId region) {
-  RegionUsageStats usage = service::cache::usage_of(node.cache(), region);
+RegionUsageStats local_usage(node::Node& node, kv::KeyspaceId region) {
+  RegionUsageStats usage = service::cache::usage_of(node, node.cache(), region);
   usage.node = node.id().value();
   return usage;
 }
 
 }  // namespace
 
-std::string handle_usage_request(const node::Node& node, std::string_view request) {
+std::string handle_usage_request(node::Node& node, std::string_view request) {
   Reader reader(request);
   (void)reader.u8();  // skip kCacheStatsRequestTag
   const auto region = reader.id<kv::KeyspaceId>();
@@ -59,8 +59,8 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
   });
 }
 
-void collect_cache_metrics(const coherence::NodeCacheApi& front, Metrics& metrics) {
-  const coherence::NodeCacheStats stats = front.stats();
+void collect_cache_metrics(node::Node& node, Metrics& metrics) {
+  const coherence::NodeCacheStats stats = service::cache::stats_of(node, node.cache());
   coherence::RegionStats sum;
   for (const auto& [number, region] : stats.regions) {
     sum.entries += region.entries;
@@ -108,7 +108,7 @@ CacheServiceHost::CacheServiceHost(service::cache::Caches& caches, node::Node& n
                                    std::function<std::vector<NodeId>()> peers)
     : caches_(caches), redis_(environment), keyspace_binder_(node, caches.kv_api()) {
   caches_.set_front(node.cache());
-  caches_.set_backing(service::cache::BackingKind::kRedis, redis_);
+  caches_.set_redis_store(redis_);
   caches_.set_stats_collector(
       [&node, peers = std::move(peers)](kv::KeyspaceId region,
                                         service::cache::Caches::UsageCallback done) {

@@ -27,7 +27,7 @@ namespace quorate::server {
 // tags of the other node-to-node requests, which are defined in server/console/sample.h.
 inline constexpr uint8_t kCacheStatsRequestTag = 4;
 // Returns this node's memory usage for a cache, in response to another node's gather_usages().
-[[nodiscard]] std::string handle_usage_request(const node::Node& node, std::string_view request);
+[[nodiscard]] std::string handle_usage_request(node::Node& node, std::string_view request);
 // Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
 // sorted by node id.
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
@@ -35,7 +35,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
 
 // Exports the statistics of this node's cache as metrics.
 
-void collect_cache_metrics(const coherence::NodeCacheApi& front, Metrics& metrics);
+void collect_cache_metrics(node::Node& node, Metrics& metrics);
 
 class CacheServiceHost {
  public:
@@ -49,7 +49,7 @@ class CacheServiceHost {
   // Starts to save the write-back values that only this node has. A stopping node calls this,
   // because the next leader would not have them.
   void flush_write_back() { caches_.expedite_flush(); }
-  [[nodiscard]] bool is_flushed() const { return caches_.is_flushed(); }
+  [[nodiscard]] size_t unsaved_count() const { return caches_.unsaved_count(); }
 
  private:
   service::cache::Caches& caches_;

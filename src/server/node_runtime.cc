@@ -808,7 +808,7 @@ void NodeRuntime::poll_memory(Instant now) {
 }
 
 void NodeRuntime::log_lost_writes() {
-  const uint64_t lost = node_->cache().store().lost_writes();
+  const uint64_t lost = node_->cache().totals().lost_writes;
   if (lost != lost_writes_logged_) {
     log_.warning(
         "cache",
@@ -827,7 +827,8 @@ void NodeRuntime::report_emptied_keyspaces() {
     const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
     const auto count = std::ranges::count_if(
         object.partitions, [&groups](GroupId group) { return groups.contains(group); });
-    if (!settings.ok() || !settings->is_volatile || count == 0) {
+    if (!settings.ok() || !settings->is_volatile || count == 0 ||
+        settings->backing != kv::BackingMode::kNone) {
       continue;
     }
     const std::string message =
@@ -909,7 +910,7 @@ bool NodeRuntime::can_transfer_leadership() const {
 void NodeRuntime::finish_stop(Instant deadline) {
   // Save the unsaved values of write-back caches before transferring the leaderships. Only this
   // node has those values, so the next leader could not save them.
-  const bool is_saving = !caches_->is_flushed() && clock_.now() < write_back_deadline_;
+  const bool is_saving = caches_->unsaved_count() != 0 && clock_.now() < write_back_deadline_;
   if (is_saving || (can_transfer_leadership() && clock_.now() < deadline)) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
     if (!is_saving) {
@@ -920,7 +921,7 @@ void NodeRuntime::finish_stop(Instant deadline) {
   }
   keep_transferring_leadership();
   const auto on_drained = [this] {
-    if (const uint64_t unsaved = node_->cache().store().unsaved_count(); unsaved != 0) {
+    if (const uint64_t unsaved = caches_->unsaved_count(); unsaved != 0) {
       log_.error(
           "cache",
           {{"lost_writes", unsaved},

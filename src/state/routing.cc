@@ -13,17 +13,6 @@ constexpr uint8_t kRoutingHeaderTag = 0xfe;
 
 }  // namespace
 
-void append_routing_header(const RoutingHeader& routing, std::string& out) {
-  if (routing.none()) {
-    return;
-  }
-  Writer writer(out);
-  writer.u8(kRoutingHeaderTag);
-  writer.u8(static_cast<uint8_t>(routing.owner));
-  writer.varint(routing.subject);
-  writer.varint(routing.epoch);
-}
-
 RoutingHeader consume_routing(std::string_view& body) {
   if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutingHeaderTag) [[likely]] {
     return {};

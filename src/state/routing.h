@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// RoutingHeader: a request prefix that lets a group detect requests routed with outdated settings.
-// It holds the version (epoch) of the settings that the sending node used.
-//
-// Each node has its own copy of the catalogue, which may be stale. So a request that depends on
-// settings carries their epoch, and the group rejects it unless its own epoch is the same. The
-// group's epoch changes through a log entry, so every request is ordered before or after the
-// change.
+// RoutingHeader: a request prefix with which the cache of release 0.2 and older lets a group detect
+// requests that were routed with outdated settings. The group rejects the request unless its own
+// epoch is the same. This release sends no such prefix, but must apply old logs with the same
+// result.
 //
 // A request with the prefix is encoded as follows; struct RoutingHeader explains the fields.
 //
@@ -29,10 +26,6 @@ struct RoutingHeader {
   [[nodiscard]] bool none() const { return owner == ServiceId::kNode; }
   bool operator==(const RoutingHeader&) const = default;
 };
-
-// Appends the prefix that says which version of the settings was used to route a request. Appends
-// nothing if routing.none().
-void append_routing_header(const RoutingHeader& routing, std::string& out);
 
 // Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
 [[nodiscard]] RoutingHeader consume_routing(std::string_view& body);

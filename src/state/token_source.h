@@ -6,15 +6,13 @@
 // cluster, whose log starts again at a low term and index. So every number includes a floor: the
 // time of the restore in microseconds, which exceeds all numbers of earlier clusters and has fewer
 // than 53 bits. Tidy rejects a token that is made from a term or an index in another way.
-//
-// Numbers of unlogged values begin with the term, and have no room for this floor. A restore
-// discards the fences that hold them instead (docs/decisions/fences.md).
 #pragma once
 
 #include <algorithm>
 #include <cstdint>
 
 #include "state/machine.h"
+#include "state/volatile_group.h"
 
 namespace quorate::state {
 
@@ -28,6 +26,11 @@ class TokenSource {
   template <class Number>
   [[nodiscard]] Number entry_token() const {
     return Number(entry_);
+  }
+  // Returns the number from which a volatile machine counts its revisions in `term`. Clients only
+  // test these for equality, so the floor need not make them larger than those of another cluster.
+  [[nodiscard]] uint64_t first_revision_of(Term term) const {
+    return (term.value() << kTermShift) + floor_;
   }
   // Raises a stored counter to the floor. A machine must call this before it increments the
   // counter.

@@ -19,10 +19,16 @@
 #include "base/limits.h"
 #include "state/batch.h"
 #include "state/machine.h"
+#include "state/write_buffer.h"
 
 namespace quorate::state {
 
 inline constexpr uint8_t kVolatileLevel = 3;  // the format level that has introduced them
+inline constexpr uint8_t kBackingLevel = 4;   // the same for their backing stores
+
+// The indexes and revisions of a volatile group have the leader's term above this many bits. At
+// 50,000 writes per second, the lower bits last for a term of eight months.
+inline constexpr int kTermShift = 40;
 
 [[nodiscard]] constexpr bool is_volatile(GroupId id) { return id.value() > limits::kGroupsMax; }
 
@@ -42,10 +48,11 @@ struct VolatileRules {
   ServiceId service = {};
   // Returns an empty machine. Its revisions must be larger than `first_revision`, so that no
   // revision of an earlier leader is used again.
-  std::function<std::unique_ptr<AnyMachine>(uint64_t first_revision)> make_machine;
+  std::function<std::unique_ptr<AnyMachine>(uint64_t first_revision, std::shared_ptr<WriteBuffer>)>
+      make_machine;
   // Returns the largest revision that such a machine has used.
   uint64_t (*last_revision)(const AnyMachine& machine) = nullptr;
-  // Returns the number of objects that have a partition in the volatile group.
+  // Returns the number of objects whose partition in the volatile group a new leader would lose.
   size_t (*count_partitions)(const AnyMachine& durable) = nullptr;
   // Returns a number that changes whenever the settings of those objects may have changed.
   uint64_t (*settings_version)(const AnyMachine& durable) = nullptr;

@@ -14,11 +14,11 @@ def raise_terms(cluster, count):
 
 
 def write_caches(http, store, value):
-    for region in "plain", "saved", "outside":
+    for region in "plain", "later", "outside":
         assert http.put(f"/v1/caches/{region}/key", content=value).is_success, region
         assert http.get(f"/v1/caches/{region}/key").text == value
     assert store.client.get("key") == value.encode()
-    wait_until(lambda: http.get("/v1/kv/key?keyspace=saved").text == value)
+    wait_until(lambda: http.get("/v1/kv/key?keyspace=later.saved").text == value)
 
 
 def take_tokens(http, name):
@@ -64,7 +64,7 @@ def test_every_service_takes_writes_after_a_restore_from_higher_terms(directory,
             with http_to(cluster.start()) as http:
                 if number == 0:
                     call(http, "PUT /v1/caches/plain", backing="none")
-                    call(http, "PUT /v1/caches/saved", write_back="10ms")
+                    call(http, "PUT /v1/caches/later", write_back="10ms")
                     call(http, "PUT /v1/caches/outside", backing="redis",
                          redis=f"redis://127.0.0.1:{server.port}")
                 else:

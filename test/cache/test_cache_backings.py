@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Cache regions whose values are not in the Raft log: memory only, backed by a real Redis, or
-written behind."""
+"""Cache regions in volatile keyspaces: without a backing store, backed by a real Redis, or by a
+durable keyspace."""
 import shutil
 import socketserver
 import subprocess
@@ -258,6 +258,32 @@ def test_a_leadership_transfer_flushes_dirty_values(steady):
         assert answer.ok, answer
         wait_until(lambda: steady.leader(group) is not leader)
     assert cache.get_many(values) == values
+
+
+def test_only_cache_commands_can_use_a_backed_keyspace(shared):
+    region(shared, "private", backing_keyspace="public").put("k", "1")
+    node = shared.nodes[2]
+    assert node.client().get("/v1/kv/k?keyspace=public").body == b"1"
+    for refused in (node.client().get("/v1/kv/k?keyspace=private"),
+                    node.client().put("/v1/kv/k?keyspace=private", "2"),
+                    node.client().call("DELETE", "/v1/keyspaces/private")):
+        assert refused.status in (409, 412) and b"cache" in refused.body, refused
+    with redis.Redis(port=node.resp) as client, pytest.raises(redis.ResponseError, match="cache"):
+        client.execute_command("KV.USE", "private")
+
+
+def test_leaders_are_balanced_in_spite_of_unsaved_values(tmp_path):
+    with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
+        cluster.start().wait_settled()
+        cache = region(cluster, "later", write_back="1h")
+        returning = cluster.leader(1)
+        returning.stop()
+        values = {b"k%d" % number: b"%d" % number for number in range(500)}
+        cache.put_many(values)
+        returning.start()
+        wait_until(lambda: any(cluster.leader(group) is returning
+                               for group in range(1, GROUPS + 1)), within=120)
+        assert cache.get_many(values) == values
 
 
 def test_wrong_settings_are_refused(shared):

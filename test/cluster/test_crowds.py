@@ -381,7 +381,7 @@ def cancelling_tasks_on_which_many_others_depend(api):
 
 
 @scenario
-def cache_writes_behind_thousands_that_wait_for_room(api):
+def thousands_of_cache_writes_that_are_saved_later(api):
     api.call("PUT", "caches/r", write_back="1h", entries_max=1)
     client = redis.Redis(port=api.node.resp)
     client.execute_command("cache.put", "r", "{t}0", "v")

@@ -6,7 +6,6 @@
 #include <vector>
 
 #include "base/text.h"
-#include "coherence/home_store.h"
 #include "coherence/messages.h"
 #include "http/credentials.h"
 #include "http/encoding.h"
@@ -192,8 +191,6 @@ void run_frames(Input& input) {
     (void)node::decode_request(bytes, Instant::from_nanos(1'000'000'000));
     (void)node::decode_answer(bytes);
     (void)coherence::decode_message(bytes);
-    (void)coherence::decode_home_request(bytes);
-    (void)coherence::decode_home_answer(bytes);
     (void)server::decode_sample(bytes);
     (void)coherence::consume_fill_header(bytes);
   }

@@ -10,13 +10,13 @@ import argparse
 import contextlib
 import pathlib
 import random
+import re
 import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -24,6 +24,7 @@ sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis", "cl
 
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
+from locking import nodes_of, quorate
 from redis_random import ONE_GROUP, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
@@ -33,6 +34,8 @@ PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.
 SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB"}
+# An election would lose unsaved values.
+STEADY = {"consensus.election_timeout_min": "2s", "consensus.election_timeout_max": "3s"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 FINALIZE = "quorate cluster upgrade finalize"
 A_PENDING_ENTRY = "XADD k 1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >"
@@ -173,6 +176,43 @@ class Writer(threading.Thread):
         return sum(len(set(self.acknowledged) - set(numbers)) for numbers in stored)
 
 
+class OldRegion:
+    """A write-back region of release 0.2 or older, which later releases refuse."""
+
+    def __init__(self, cluster, name):
+        self.cluster, self.name, self.values = cluster, name, {}
+        self.cache = quorate.Cache(name, nodes_of(cluster), timeout=30)
+        self.cache.configure(write_back="1h")
+
+    def write(self, round_number):
+        self.values = {b"key%d" % number: b"%d" % round_number for number in range(200)}
+        self.cache.put_many(self.values)
+        assert self.cache.get_many(self.values) == self.values
+
+    def replace(self, binary, finalize_output):
+        """Runs the commands that `finalize` has printed, and returns the new region's values."""
+        commands = re.findall(r"'quorate (cache [^']+)'", finalize_output)
+        assert len(commands) == 2, finalize_output
+        for command in commands:
+            subprocess.run([binary, *command.replace("NEW_NAME", "new").split(), "--node",
+                            nodes_of(self.cluster)[0]], check=True, stdout=subprocess.DEVNULL)
+        with quorate.Cache("new", nodes_of(self.cluster), timeout=30) as cache:
+            return cache.get_many(self.values)
+
+
+def check_graceful_upgrade_of_old_region(old):
+    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=STEADY) as cluster:
+        upgrades = Upgrades(cluster, old, BINARY)
+        cluster.wait_settled()
+        upgrades.region.write(1)
+        for node in upgrades.nodes:
+            upgrades.restart(node, upgrades.new, kills=False)
+        cluster.wait(lambda: "" if (upgrades.finalize()).returncode == 0 else "not finalized")
+        values = upgrades.region.replace(upgrades.new, upgrades.finalize().stdout)
+        assert values == upgrades.region.values, f"only {len(values)} unsaved values are left"
+    print("a graceful upgrade has kept the unsaved values of a write-back region", flush=True)
+
+
 class Upgrades:
     def __init__(self, cluster, old, new):
         self.cluster, self.old, self.new = cluster, str(old), str(new)
@@ -182,8 +222,7 @@ class Upgrades:
             node.binary = self.old
         cluster.start()
         self.new_commands = COMMANDS_ABOVE_LEVEL[self.nodes[0].status(30)["format_level"]]
-        run_all(self.nodes[0].resp, [line.split() for line in (
-            b"CACHE.SET drafts BACKING none", b"KV.USE drafts", b"SET key durable")])
+        self.region = OldRegion(cluster, "drafts")
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
     def restart(self, node, binary, kills):
@@ -200,7 +239,6 @@ class Upgrades:
         for node in random.sample(self.nodes, len(self.nodes)):
             self.restart(node, binary, kills=random.random() < 0.5)
             self.check_new_commands_are_refused()
-            self.check_old_region()
             if random.random() < 0.3:
                 victim = random.choice(self.nodes)
                 self.restart(victim, victim.binary, kills=True)
@@ -216,16 +254,6 @@ class Upgrades:
             for reply in map(str, try_commands(node, self.new_commands)):
                 assert reply.startswith("-ERR"), reply
                 assert (FINALIZE in reply) == (node.binary == self.new), reply
-
-    def check_old_region(self):
-        """An old region with the backing `none` is apart from its durable keyspace."""
-        for node in self.nodes:
-            value = uuid.uuid4().hex.encode()
-            replies = run_all(node.resp, [line.split() for line in (
-                b"CACHE.PUT drafts key " + value, b"CACHE.GET drafts key", b"KV.USE drafts",
-                b"GET key")])
-            # A change of leader may have lost the cached value.
-            assert parsed(replies[1]) in (value, None) and parsed(replies[3]) == b"durable", replies
 
     def upgrade_for_good(self):
         first, last = self.nodes[0], self.nodes[-1]
@@ -243,7 +271,7 @@ class Upgrades:
                               else "the new level is not active")
             replies = try_commands(node, self.new_commands)
             assert replies == [reply for _, reply in self.new_commands.values()], replies
-        self.check_old_region()
+        self.region.replace(self.new, done.stdout)
         self.check_refused_downgrade(last)
 
     def check_refused_downgrade(self, node):
@@ -270,6 +298,7 @@ class Upgrades:
                 self.roll(binary)
                 if aged:
                     aged.check_after_roll()
+            self.region.write(cycle)  # a rollback has brought it back
             print(f"cycle {cycle} of {cycles}: {self.summary()}", flush=True)
         self.upgrade_for_good()
         for writer in self.writers:
@@ -302,6 +331,7 @@ def main():
     old = find_old_server(options)
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)
+    check_graceful_upgrade_of_old_region(old)
     settings = AGED_SETTINGS if options.aged else SETTINGS
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=settings) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)

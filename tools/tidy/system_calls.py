@@ -19,9 +19,7 @@ RULES = [
     (r'\{"ms", \d', "parse_duration()", ("src/base/parse.cc",)),
     (r"\b(address|node|host)\w*\.rfind\(':'\)", "parse_address()", ("src/base/parse.cc",)),
     (r"\btoken_floor\b|\b(Token|Sequence|DeliveryNumber)[({][^;]*\b(index|term)(\b|_)",
-     "state::TokenSource", ("src/state/", "src/service/cache/backing.cc")),
-    (r"\bfirst_version_of\(", "state::TokenSource, or let a restore discard the stored number",
-     ("src/coherence/", "src/node/cache/", "src/node/replica/volatile_", "programs/sim/")),
+     "state::TokenSource", ("src/state/",)),
 ]
 
 

@@ -104,6 +104,6 @@ class Cache(Connected):
 
     def configure(self, **settings: Any) -> bool:
         """Sets entries_max, bytes_max, eviction ("s3-fifo" or "lru"), ttl ("10m"), backing
-        ("keyspace", "none" or "redis"), redis or write_back ("1s"); returns whether the region is
-        new."""
+        ("keyspace", "none" or "redis"), backing_keyspace, redis or write_back ("1s"); returns
+        whether the region is new."""
         return self._transport.ask(self._region.configure(settings))

@@ -138,6 +138,8 @@ std::string describe_backing(const cache::RegionInfo& region) {
     text = "values are only in the memory of the nodes";
   } else if (region.backing == Kind::kRedis) {
     text = "values are in the Redis server " + std::string(region.redis_address);
+  } else if (!region.backing_keyspace.empty()) {
+    text = "values are in the keyspace " + std::string(region.backing_keyspace);
   }
   return text + (delay == Duration()
                      ? "\n"
@@ -220,8 +222,9 @@ ExitCode list_regions(CommandContext& context) {
       {"REGION", "BACKING", "SETTINGS", "VALUES", "BYTES", "HITS", "MISSES", "HIT RATE"}};
   for (const std::string& name : names) {
     const auto answer = call_verb(context, cache::Info{name});
-    // Ignore not_found: the keyspace was dropped after it had been listed.
-    if (!answer.ok() && answer.status().code() != Code::kNotFound) {
+    if (answer.status().code() == Code::kPreconditionFailed) {
+      context.io().error(answer.status().message() + "\n");
+    } else if (!answer.ok() && answer.status().code() != Code::kNotFound) {  // dropped meanwhile
       return context.fail(answer.status());
     }
     if (!context.json() && answer.ok()) {
@@ -311,6 +314,17 @@ constexpr std::string_view kCacheIntro =
     "A coherent cache: every node serves values from its own memory, and never a stale one.";
 
 }  // namespace
+
+std::string describe_old_regions(CommandContext& context) {
+  std::string text;
+  (void)for_each_keyspace(context, [&](const json::object& keyspace) {
+    const Status status = call_verb(context, cache::Info{get_bytes(keyspace, "name")}).status();
+    if (status.code() == Code::kPreconditionFailed && !keyspace.contains("database")) {
+      text += status.message() + "\n";
+    }
+  });
+  return text;
+}
 
 std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {

@@ -12,7 +12,7 @@
 #include "redis/wire/reply_element.h"
 #include "resp/commands/families.h"
 #include "resp/frontend.h"
-#include "service/cache/caching_proposer.h"
+#include "service/cache/caches.h"
 
 namespace quorate::sim {
 namespace {
@@ -35,7 +35,7 @@ class RedisFrontend final : public Frontend,
  public:
   explicit RedisFrontend(const Dependencies& deps)
       : node_(deps.node),
-        caching_proposer_(node_),
+        caches_(node_),
         kv_(node_),
         keyspaces_(kv_, node_),
         frontend_({.loop = listener::EventLoop(deps.timer),
@@ -53,8 +53,8 @@ class RedisFrontend final : public Frontend,
       groups.emplace_back(number);
     }
     kv_.set_partitions({}, groups);
-    caching_proposer_.set_front(node_.cache());
-    kv_.set_caching_proposer(caching_proposer_);
+    caches_.set_front(node_.cache());
+    kv_.set_caching_proposer(caches_.kv_api().proposer());
   }
 
   void close_connections() override { frontend_.close_connections(); }
@@ -97,7 +97,7 @@ class RedisFrontend final : public Frontend,
   void audit(std::string_view, std::string_view, std::string_view, std::string_view) override {}
 
   node::Node& node_;
-  service::cache::CachingProposer caching_proposer_;
+  service::cache::Caches caches_;
   kv::Api kv_;
   kv::Keyspaces keyspaces_;
   resp::Frontend frontend_;

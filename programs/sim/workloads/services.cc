@@ -85,7 +85,7 @@ constexpr ServiceDefinition kSimulatedServices[] = {
      .open_frontend = open_frontend<VolatileFrontend>},
     {.is_used =
          [](const SimulationPlan& plan) {
-           return plan.volatile_clients + plan.redis_volatile != 0;
+           return plan.volatile_clients + plan.redis_volatile + plan.write_back_clients != 0;
          },
      .add_node_rules =
          [](node::Options& options) {

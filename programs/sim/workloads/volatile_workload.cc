@@ -3,7 +3,6 @@
 
 #include <algorithm>
 
-#include "coherence/home_store.h"
 #include "node/node.h"
 #include "redis/command.h"
 #include "state/slots.h"
@@ -22,14 +21,14 @@ std::string volatile_key_name(size_t key) { return "page-" + std::to_string(key)
 bool may_be_deleted(size_t key) { return key % 3 == 0; }
 
 uint64_t epoch_start(uint64_t revision) {
-  return coherence::first_version_of(coherence::term_of_version(revision));
+  return revision >> state::kTermShift << state::kTermShift;
 }
 
 }  // namespace
 
-VolatileFrontend::VolatileFrontend(node::Node& node) : caching_proposer_(node), api_(node) {
-  caching_proposer_.set_front(node.cache());
-  api_.set_caching_proposer(caching_proposer_);
+VolatileFrontend::VolatileFrontend(node::Node& node) : caches_(node), api_(node) {
+  caches_.set_front(node.cache());
+  api_.set_caching_proposer(caches_.kv_api().proposer());
   for (uint32_t group = 1; group <= node.groups(); ++group) {
     api_.set_partitions(volatile_keyspace_of(group), {state::volatile_group_of(GroupId(group))});
   }
@@ -202,7 +201,7 @@ void VolatileWorkload::on_missing(const Operation& operation) {
     world_.count("volatile_emptied");
     partition.min_revision =
         std::max(partition.min_revision,
-                 epoch_start(operation.newest_revision + coherence::first_version_of(Term(1))));
+                 epoch_start(operation.newest_revision + (uint64_t{1} << state::kTermShift)));
   }
 }
 

@@ -20,7 +20,7 @@
 #include "kv/client/api.h"
 #include "programs/sim/world/cluster.h"
 #include "programs/sim/world/workload.h"
-#include "service/cache/caching_proposer.h"
+#include "service/cache/caches.h"
 
 namespace quorate::sim {
 
@@ -31,7 +31,7 @@ class VolatileFrontend final : public Frontend {
   [[nodiscard]] kv::Api& api() { return api_; }
 
  private:
-  service::cache::CachingProposer caching_proposer_;
+  service::cache::Caches caches_;
   kv::Api api_;
 };
 

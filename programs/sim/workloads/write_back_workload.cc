@@ -4,19 +4,22 @@
 #include <algorithm>
 #include <cstdlib>
 
-#include "coherence/home_store.h"
-
 namespace quorate::sim {
 namespace {
 
-constexpr std::string_view kWriteBackRegion = "saved-later";
 constexpr uint64_t kWriteBackEntriesMax = 4;
 constexpr Duration kWriteBackDelay = Duration::millis(50);
 constexpr Duration kWriteBackRequestTimeout = Duration::seconds(2);
 constexpr uint64_t kWriteBackReadsPercent = 70;
-constexpr service::cache::Configure kWriteBackSettings = {.region = kWriteBackRegion,
-                                                          .entries_max = kWriteBackEntriesMax,
-                                                          .write_back_delay = kWriteBackDelay};
+constexpr uint64_t kWriteBackEvictionsPercent = 10;
+// Clients with even numbers use the first region.
+constexpr service::cache::Configure kBackedRegions[] = {
+    {.region = "saved-later",
+     .entries_max = kWriteBackEntriesMax,
+     .write_back_delay = kWriteBackDelay},
+    {.region = "saved-at-once", .entries_max = kWriteBackEntriesMax, .backing_keyspace = "store"}};
+
+std::string_view backed_region_of(uint32_t client) { return kBackedRegions[client % 2].region; }
 
 }  // namespace
 
@@ -30,50 +33,52 @@ WriteBackWorkload::WriteBackWorkload(Cluster& cluster)
 
 void WriteBackWorkload::start() {
   if (!clients_.empty()) {
-    configure();
+    configure(0);
   }
 }
 
-// Creates the cache region, retrying until that succeeds. The clients start only afterwards.
-void WriteBackWorkload::configure() {
-  if (is_configured_ || stopped_) {
+// Creates the regions, retrying until that succeeds. The clients start only afterwards.
+void WriteBackWorkload::configure(size_t region) {
+  if (configured_regions_ != region || stopped_) {
     return;
   }
-  world_.schedule_after(Duration::millis(300), [this] { configure(); });
+  world_.schedule_after(Duration::millis(300), [this, region] { configure(region); });
   const NodeId id = cluster_.random_entry_node(prng_);
   if (!cluster_.is_running(id) || cluster_.is_paused(id)) {
     return;
   }
-  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, id] {
+  const auto on_done = [this, region](const auto& done, const state::AnswerOrigin&) {
+    if (!done.ok() || configured_regions_ != region) {
+      return;
+    }
+    if (++configured_regions_ < std::size(kBackedRegions)) {
+      return configure(configured_regions_);
+    }
+    for (Client& client : clients_) {
+      schedule_next(client);
+    }
+    toggle_region_settings();
+  };
+  world_.schedule_after(cluster_.incarnation(id), Duration(), [this, id, region, on_done] {
     bootstrap_meta_group(id);  // it stores the settings of a region
-    cluster_.frontend<CacheFrontend>(id)->api().call(
-        kWriteBackSettings, {},
-        [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
-          if (done.ok() && !std::exchange(is_configured_, true)) {
-            for (Client& client : clients_) {
-              schedule_next(client);
-            }
-            toggle_region_settings();
-          }
-        });
+    cluster_.frontend<CacheFrontend>(id)->api().call(kBackedRegions[region], {}, on_done);
   });
 }
 
-// Simulates an administrator who keeps dropping and recreating the cache region's settings through
-// random nodes, without waiting for the outcome. Each change switches the region between keeping
-// new values in the leaders' memory (write-back) and writing them to the Raft log.
+// Simulates an administrator who keeps removing and recreating the regions through random nodes,
+// without waiting for the outcome. Their backing keyspaces stay.
 void WriteBackWorkload::toggle_region_settings() {
   if (stopped_) {
     return;
   }
-  world_.schedule_after(world_.random_between(kWriteBackDelay, kWriteBackRequestTimeout),
+  world_.schedule_after(world_.random_between(kWriteBackDelay, kWriteBackDelay * 10),
                         [this] { toggle_region_settings(); });
   const NodeId id = cluster_.random_entry_node(prng_);
   if (!cluster_.is_running(id)) {
     return;
   }
   world_.schedule_after(
-      cluster_.incarnation(id), Duration(), [this, id, removes = prng_.bernoulli(1, 3)] {
+      cluster_.incarnation(id), Duration(), [this, id, removes = prng_.bernoulli(1, 8)] {
         if (!cluster_.is_alive(id)) {
           return;
         }
@@ -81,10 +86,12 @@ void WriteBackWorkload::toggle_region_settings() {
           world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
         };
         auto& api = cluster_.frontend<CacheFrontend>(id)->api();
-        if (removes) {
-          api.call(service::cache::Drop{kWriteBackRegion}, {}, count_outcome);
-        } else {
-          api.call(kWriteBackSettings, {}, count_outcome);
+        for (const service::cache::Configure& settings : kBackedRegions) {
+          if (removes) {
+            api.call(service::cache::Drop{settings.region}, {}, count_outcome);
+          } else {
+            api.call(settings, {}, count_outcome);
+          }
         }
       });
 }
@@ -112,7 +119,9 @@ void WriteBackWorkload::begin_operation(Client& client) {
   const uint64_t step = ++client.step;
   world_.schedule_after(cluster_.incarnation(id), Duration(), [this, &client, id, step, is_read] {
     if (client.step == step && cluster_.is_alive(id)) {
-      if (is_read) {
+      if (is_read && prng_.bernoulli(kWriteBackEvictionsPercent, 100)) {
+        evict(client, *cluster_.frontend<CacheFrontend>(id));
+      } else if (is_read) {
         read(client, *cluster_.frontend<CacheFrontend>(id));
       } else {
         write(client, *cluster_.frontend<CacheFrontend>(id));
@@ -133,16 +142,17 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.last_written);
   frontend.api().call(
-      service::cache::Put{.region = kWriteBackRegion, .key = key, .value = value},
+      service::cache::Put{.region = backed_region_of(client.number), .key = key, .value = value},
       {.timeout = cluster_.plan().attempt_timeout},
       [this, &client, step = client.step](const Result<service::cache::PutResult>& written,
-                                          const state::AnswerOrigin&) {
+                                          const state::AnswerOrigin& origin) {
         if (client.step != step) {
           return;
         }
         if (written.ok()) {
           world_.count("saved_later_written");
-          client.min_values[coherence::term_of_version(written->version)] = client.last_written;
+          client.min_values[leader_of(client, origin.group, written->version)] =
+              client.last_written;
         } else if (info_of(written.status().code()).retry != RetrySafety::kSafe) {
           client = Client{client.number, client.step, client.key_generation + 1};
         }
@@ -153,44 +163,58 @@ void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
 void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
-  frontend.api().call(service::cache::Get{.region = kWriteBackRegion, .key = key},
+  frontend.api().call(
+      service::cache::Get{.region = backed_region_of(owner.number), .key = key},
+      {.timeout = cluster_.plan().attempt_timeout},
+      [this, &client, step = client.step, &owner, key_generation = owner.key_generation,
+       min_values = owner.min_values](const Result<service::cache::Entry>& entry,
+                                      const state::AnswerOrigin& origin) {
+        if (client.step != step) {
+          return;
+        }
+        if (entry.ok()) {
+          const Leader leader = leader_of(owner, origin.group, entry->version);
+          const uint64_t value = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
+          check_read(owner, min_values, leader, value);
+          if (owner.key_generation == key_generation) {
+            owner.min_values[leader] = std::max(owner.min_values[leader], value);
+          }
+          world_.count("saved_later_read");
+        } else if (entry.status().reason() == Reason::kNoSuchKey) {
+          check_read(owner, min_values, leader_of(owner, origin.group, origin.index.value()), 0);
+          world_.count("saved_later_missing");
+        }
+        schedule_next(client);
+      });
+}
+
+void WriteBackWorkload::evict(Client& client, CacheFrontend& frontend) {
+  frontend.api().call(service::cache::Invalidate{backed_region_of(client.number), "count-"},
                       {.timeout = cluster_.plan().attempt_timeout},
-                      [this, &client, step = client.step, &owner,
-                       key_generation = owner.key_generation, min_values = owner.min_values](
-                          const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
-                        if (client.step != step) {
-                          return;
+                      [this, &client, step = client.step](const auto&, const state::AnswerOrigin&) {
+                        if (client.step == step) {
+                          schedule_next(client);
                         }
-                        if (entry.ok()) {
-                          const Term term = coherence::term_of_version(entry->version);
-                          const uint64_t read_value =
-                              std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
-                          check_read(owner, min_values, term, read_value);
-                          if (owner.key_generation == key_generation) {
-                            owner.min_values[term] = std::max(owner.min_values[term], read_value);
-                          }
-                        }
-                        if (entry.status().code() == Code::kNotFound) {
-                          check_read(owner, min_values, Term(), 0);
-                        }
-                        world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
-                        schedule_next(client);
                       });
 }
 
-// Checks that a read is not stale. `min_values` has the smallest allowed value for each term. A
-// value that was only in a leader's memory may be lost with that leader, so reads in another term
-// may return less. A value that reached the Raft log is recorded under term zero, and no read in
-// any term may return less.
-void WriteBackWorkload::check_read(const Client& owner, const MinValueByTerm& min_values, Term term,
+WriteBackWorkload::Leader WriteBackWorkload::leader_of(const Client& owner, GroupId group,
+                                                       uint64_t number) const {
+  if (!kBackedRegions[owner.number % 2].write_back_delay.has_value() ||
+      cluster_.plan().write_back_is_lossless != 0) {
+    return {};
+  }
+  return {group, number >> state::kTermShift};
+}
+
+void WriteBackWorkload::check_read(const Client& owner, const MinValues& min_values, Leader leader,
                                    uint64_t read_value) {
-  for (const auto& [floor_term, floor] : min_values) {
-    if ((floor_term == term || floor_term.none()) && read_value < floor) {
-      report_violation("stale read of a write-back cache value: " + std::to_string(read_value) +
-                       " was read from the key of client " + std::to_string(owner.number) +
-                       ", expected at least " + std::to_string(floor) + ", in term " +
-                       std::to_string(term.value()));
-    }
+  const auto floor = min_values.find(leader);
+  if (floor != min_values.end() && read_value < floor->second) {
+    report_violation("stale read in the region " + std::string(backed_region_of(owner.number)) +
+                     ": " + std::to_string(read_value) + " was read from the key of client " +
+                     std::to_string(owner.number) + ", expected at least " +
+                     std::to_string(floor->second) + ", in term " + std::to_string(leader.second));
   }
 }
 

@@ -50,7 +50,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"reads_percent", &plan.reads_percent},
       {"cached_percent", &plan.cached_percent},
       {"cache_lines", &plan.cache_capacity},
-      {"unlogged_clients", &plan.unlogged_clients},
+      {"write_back_is_lossless", &plan.write_back_is_lossless},
       {"volatile_clients", &plan.volatile_clients},
       {"write_back_clients", &plan.write_back_clients},
       {"idle_percent", &plan.idle_percent},

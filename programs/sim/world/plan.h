@@ -60,7 +60,7 @@ struct SimulationPlan {
   uint64_t cache_capacity = 100'000;  // the capacity of each node's cache for those reads
   uint64_t idle_percent = 0;          // share of the time in which all clients are idle
   // The number of clients for each workload in workloads/. Zero disables the workload.
-  uint64_t unlogged_clients = 0;  // needs cached_percent
+  uint64_t write_back_is_lossless = 0;  // 1: leaders change only by transfers, which lose no write
   uint64_t volatile_clients = 0;
   uint64_t write_back_clients = 0;
   uint64_t lock_clients = 0;

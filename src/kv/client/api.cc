@@ -66,7 +66,6 @@ template <class Verb>
 void send_gather_query(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
                        const GatheredAnswersPtr& gathered, GatherTarget part) {
   std::string body;
-  append_routing_header(options.routing, body);
   encode(Query(*query), body);
   verb::gather(proposer,
                {.group = part.group,
@@ -317,18 +316,6 @@ void Api::send_unless_growing(GroupId group, Validated<Put> put, const EncodedCo
   if (!try_serve_locally(group, *get, read_options, on_item)) {
     send_query(group, *get, read_options, std::move(on_item));
   }
-}
-
-// A request that the cache service sends carries the version of the cache settings by which it was
-// routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
-// REQUIRES: that replica may serve reads.
-bool Api::is_routing_current(GroupId group, const RoutingHeader& routing) {
-  if (state::is_volatile(group)) {
-    return routing.epoch == 0;  // its values never move
-  }
-  const AnyMachine* const owner =
-      proposer_.read_local(group, routing.owner, {Consistency::kEventual, {}}).machine;
-  return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
 }
 
 void Api::put_many(const PutMany& command, const WriteOptions& options, DoneOf<PutMany> done) {
@@ -652,15 +639,15 @@ bool Api::has_absolute_expiry(const PutMany& command) {
   });
 }
 
-void Api::insert_fingerprint(RedisBatch batch, size_t at, std::string& body) {
+void Api::insert_fingerprint(RedisBatch batch, std::string& body) {
   batch.level = state::kBaselineLevel;
   batch.is_clock_skewed = false;
-  std::string original = body.substr(at);
+  std::string original = body;
   encode(batch, original);
   state::BatchCommand command;
   command.service = ServiceId::kKv;
   command.body = original;
-  body.insert(at, state::begin_substitute(command));
+  body.insert(0, state::begin_substitute(command));
 }
 
 void Api::send_internal_command(GroupId group, const Command& command, const WriteOptions& options,

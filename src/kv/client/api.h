@@ -51,10 +51,6 @@ struct WriteOptions {
   // The client whose rights are checked, or null to allow everything. The rights are checked before
   // the Api function returns.
   const Caller* caller = nullptr;
-  // The version of the cache region's settings that the sender used to route the request. The group
-  // rejects the request if that version is stale (state/routing.h). Only the cache service sets
-  // this field.
-  RoutingHeader routing = {};
   bool is_internal = false;  // see state::Command::is_internal
 };
 
@@ -62,7 +58,6 @@ struct ReadOptions {
   ReadMode mode = {};
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // see WriteOptions
-  RoutingHeader routing = {};      // see WriteOptions
 };
 
 // Decodes the answer of a group. Returns kCorrupted if it is not of type T.
@@ -287,8 +282,7 @@ class Api {
   bool try_serve_locally(GroupId group, Validated<Get> query, const ReadOptions& options, F& done) {
     const LocalReadView view = proposer_.read_local(group, ServiceId::kKv, options.mode);
     const State* const state = machine_cast<State>(view.machine);
-    if (state == nullptr ||
-        (!options.routing.none() && !is_routing_current(group, options.routing))) {
+    if (state == nullptr || state->is_backed(query->keyspace)) {
       return false;
     }
     (void)state->take_observed_expiry();
@@ -347,8 +341,6 @@ class Api {
     // function.
     std::string body = std::exchange(scratch_, {});
     body.clear();
-    append_routing_header(options.routing, body);
-    const size_t routing_bytes = body.size();
     if (!options.fence.none()) {
       Status status = state::is_volatile(group) ? volatile_keyspace_error("fences")
                                                 : append_fence_prefix<V>(options, body);
@@ -359,7 +351,7 @@ class Api {
     if constexpr (std::is_same_v<V, RedisBatch>) {
       if ((command.level != state::kBaselineLevel || command.is_clock_skewed) &&
           !options.key.none()) {
-        insert_fingerprint(command, routing_bytes, body);
+        insert_fingerprint(command, body);
       }
     }
     uint8_t level = 0;
@@ -378,10 +370,10 @@ class Api {
   }
   // A group checks that a retry with an idempotency key equals the original request. But the node
   // may set RedisBatch::level and RedisBatch::is_clock_skewed differently in a retry. So this
-  // inserts a hash of the other fields of `batch` into `body` at offset `at`, and the group
-  // compares that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the routing and
-  // fence prefixes, but not yet the encoded RedisBatch.
-  static void insert_fingerprint(RedisBatch batch, size_t at, std::string& body);
+  // inserts a hash of the other fields of `batch` at the front of `body`, and the group
+  // compares that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the
+  // fence prefix, but not yet the encoded RedisBatch.
+  static void insert_fingerprint(RedisBatch batch, std::string& body);
   // True for commands that add only a little data. A node that is short of memory has a reserve for
   // such commands, and rejects them only when the reserve is used up. A command with a fencing
   // token needs the reserve too (see propose()), because the group stores the token.
@@ -398,7 +390,6 @@ class Api {
   }
   [[nodiscard]] static bool has_absolute_expiry(const PutMany& command);
   [[nodiscard]] static bool has_absolute_expiry(const auto&) { return false; }
-  [[nodiscard]] bool is_routing_current(GroupId group, const RoutingHeader& routing);
   struct EncodedCommand {
     std::string_view bytes;
     uint8_t level;  // the format version that every replica must support to decode it
@@ -439,7 +430,7 @@ class Api {
     }
     RETURN_IF_ERROR(check(options.fence));
     RETURN_IF_ERROR(permit_fence(options.caller, options.fence));
-    if (options.fence.domain == kCacheFenceDomain && options.routing.none()) {
+    if (options.fence.domain == kCacheFenceDomain && !options.is_internal) {
       return Status(Code::kInvalidArgument, "there is no such lock domain");
     }
     begin_fenced(options.fence, out);
@@ -449,7 +440,6 @@ class Api {
   void send_query(GroupId group, Validated<Verb> query, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
     std::string body;
-    append_routing_header(options.routing, body);
     Proposer* proposer = &proposer_;
     if constexpr (std::is_same_v<Verb, Get>) {
       encode(*query, body);

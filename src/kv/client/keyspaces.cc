@@ -18,6 +18,7 @@ constexpr uint8_t kVersionWithoutFlags = 2;
 constexpr uint8_t kSettingsVersion = 3;
 constexpr uint8_t kVolatileFlag = 1;
 constexpr uint8_t kLocalReadsFlag = 2;
+constexpr int kBackingFlagShift = 2;  // the mode has two bits
 
 Status not_found_error(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
@@ -26,6 +27,12 @@ Status not_found_error(const std::string& name) {
 Status has_cache_region_error(const std::string& name) {
   return Status(Code::kPreconditionFailed,
                 "the keyspace has cache settings; remove them first: quorate cache rm " + name);
+}
+
+Status backed_keyspace_error(const std::string& name) {
+  return Status(
+      Code::kPreconditionFailed,
+      "the keyspace '" + name + "' has a backing store, so only cache commands can use it");
 }
 
 Status database_name_error(const std::string& name) {
@@ -92,6 +99,7 @@ void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& 
   settings.compress_above = requested.compress_above.value_or(settings.compress_above);
   settings.has_local_reads = requested.has_local_reads.value_or(settings.has_local_reads);
   settings.is_volatile = requested.is_volatile.value_or(settings.is_volatile);
+  settings.backing = requested.backing.value_or(settings.backing);
 }
 
 Status volatility_change_error(const Keyspace& keyspace) {
@@ -150,8 +158,10 @@ std::string parent_name(std::string_view name) {
 std::string encode(const KeyspaceSettings& settings) {
   std::string bytes;
   Writer writer(bytes);
-  const auto flags = static_cast<uint8_t>((settings.is_volatile ? kVolatileFlag : 0) |
-                                          (settings.has_local_reads ? kLocalReadsFlag : 0));
+  const auto flags =
+      static_cast<uint8_t>((settings.is_volatile ? kVolatileFlag : 0) |
+                           (settings.has_local_reads ? kLocalReadsFlag : 0) |
+                           static_cast<uint8_t>(settings.backing) << kBackingFlagShift);
   writer.u8(flags == 0 ? kVersionWithoutFlags : kSettingsVersion);
   writer.u8(static_cast<uint8_t>(settings.stage));
   writer.varint(settings.revision);
@@ -179,8 +189,9 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   const uint8_t flags = version >= kSettingsVersion ? reader.u8() : 0;
   settings.is_volatile = (flags & kVolatileFlag) != 0;
   settings.has_local_reads = (flags & kLocalReadsFlag) != 0;
+  settings.backing = static_cast<BackingMode>(flags >> kBackingFlagShift);
   if (!reader.done() || version == 0 || version > kSettingsVersion ||
-      flags > (kVolatileFlag | kLocalReadsFlag) ||
+      settings.backing > BackingMode::kClosed ||
       stage > static_cast<uint8_t>(KeyspaceSettings::LifecycleStage::kDropping)) {
     return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
   }
@@ -214,7 +225,8 @@ std::optional<KeyspaceId> Keyspaces::resolve_locally(const std::string& name) {
     return keyspace_of(KeyspaceId(), db);
   }
   const std::optional<Keyspace> local = find_locally(parent);
-  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kReady) {
+  if (!local.has_value() || local->settings.stage != KeyspaceSettings::LifecycleStage::kReady ||
+      is_refused(*local)) {
     return std::nullopt;
   }
   register_keyspace(*local);
@@ -227,7 +239,15 @@ void Keyspaces::refresh_default_keyspace() {
   }
 }
 
+BackingMode Keyspaces::backing_of(KeyspaceId keyspace) const {
+  const auto found = backing_modes_.find(keyspace);
+  return found == backing_modes_.end() ? BackingMode::kNone : found->second;
+}
+
 void Keyspaces::register_keyspace(const Keyspace& keyspace) {
+  if (keyspace.settings.backing != BackingMode::kNone) {
+    backing_modes_[keyspace.id] = keyspace.settings.backing;
+  }
   api_.set_partitions(keyspace.id, keyspace.partitions);
   api_.set_local_reads(keyspace.id, keyspace.settings.has_local_reads);
   if (keyspace.settings.has_local_reads && local_reads_observer_) {
@@ -252,7 +272,9 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
         if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kPropagating) {
           found.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
         }
-        if (status.ok()) {
+        if (status.ok() && is_refused(found)) {
+          (*finish)(backed_keyspace_error(found.name), {});
+        } else if (status.ok()) {
           finish_resolve(found, finish);
         } else {
           (*finish)(status, {});
@@ -479,7 +501,8 @@ void Keyspaces::apply_settings(const Keyspace& keyspace, const SharedCallback& d
                             .revision = keyspace.settings.revision,
                             .keys_max = quota_per_group(keyspace.settings.keys_max, groups),
                             .bytes_max = quota_per_group(keyspace.settings.bytes_max, groups),
-                            .is_volatile = keyspace.settings.is_volatile};
+                            .is_volatile = keyspace.settings.is_volatile,
+                            .backing = keyspace.settings.backing};
   const SetCompression compression{.keyspace = keyspace.id,
                                    .revision = keyspace.settings.revision,
                                    .threshold_bytes = keyspace.settings.compress_above};

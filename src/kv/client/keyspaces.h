@@ -16,6 +16,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -63,6 +64,8 @@ struct KeyspaceSettings {
   // Plain reads use the coherent cache. Nodes need not agree on this, because every write
   // invalidates the copies that exist.
   bool has_local_reads = false;
+  // Only the cache sets this, for a volatile keyspace. The only change is to kClosed.
+  BackingMode backing = BackingMode::kNone;
   bool operator==(const KeyspaceSettings&) const = default;
 };
 
@@ -92,6 +95,7 @@ class Keyspaces {
     std::optional<uint64_t> compress_above = {};
     std::optional<bool> has_local_reads = {};
     std::optional<bool> is_volatile = {};  // update() accepts only the current value
+    std::optional<BackingMode> backing = {};
   };
   struct CreateRequest {
     std::string name;
@@ -116,6 +120,9 @@ class Keyspaces {
   [[nodiscard]] std::optional<KeyspaceId> resolve_locally(const std::string& name);
   // REQUIRES: the keyspace has been resolved.
   [[nodiscard]] bool is_volatile(KeyspaceId keyspace) const { return api_.is_volatile(keyspace); }
+  [[nodiscard]] BackingMode backing_of(KeyspaceId keyspace) const;
+  // Lets resolve() find backed keyspaces, which only the cache may use.
+  void allow_backed_keyspaces() { allows_backed_ = true; }
   // Tells the Api the settings of the default keyspace, for which resolve() does not look. Should
   // be called several times a second.
   void refresh_default_keyspace();
@@ -139,6 +146,9 @@ class Keyspaces {
   [[nodiscard]] std::optional<Keyspace> find_locally(const std::string& name) const;
   void find_in_catalog(const std::string& name, Done<Keyspace> done, bool is_internal = false);
   void register_keyspace(const Keyspace& keyspace);
+  [[nodiscard]] bool is_refused(const Keyspace& keyspace) const {
+    return keyspace.settings.backing != BackingMode::kNone && !allows_backed_;
+  }
   [[nodiscard]] Status check_format_level(const SettingsUpdate& requested) const;
   void finish_resolve(const Keyspace& found, const SharedCallback& done);
   void apply_settings(const Keyspace& keyspace, const SharedCallback& done);
@@ -155,6 +165,8 @@ class Keyspaces {
   Proposer& proposer_;
   meta::Api meta_;
   UniqueFunction<void(const std::string&)> local_reads_observer_;
+  bool allows_backed_ = false;
+  std::map<KeyspaceId, BackingMode> backing_modes_;  // of the backed keyspaces
 };
 
 }  // namespace quorate::kv

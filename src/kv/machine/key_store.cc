@@ -11,6 +11,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "kv/machine/compression.h"
+#include "kv/verbs/markers.h"
 #include "redis/collection.h"
 
 namespace quorate::kv {
@@ -241,6 +242,14 @@ Status KeyStore::check_write(const KeyHandle& handle, std::string_view value, St
 
 // ---- writing ------------------------------------------------------------------------------------
 
+inline void KeyStore::tag_if_marker(const KeyHandle& handle) {
+  if (handle.stored_value.size() == kMarkerBytes && marker_of(handle.stored_value) != Marker::kNone)
+      [[unlikely]] {
+    change_tags_.add({marker_tag(handle.name)});
+    sequencer_.bump_wake_count();
+  }
+}
+
 // This function must not read the old value after it calls table_.put(), which may move or
 // overwrite that value.
 void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
@@ -257,6 +266,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
     sequencer_.bump_wake_count();
   }
+  tag_if_marker(handle);
   charge_write(handle, is_string ? value.size() : collection_header.payload.size());
   const uint64_t version = before.version + 1;
   const bool is_compressed = is_string && may_compress && try_compress(handle.keyspace, value);
@@ -391,6 +401,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   }
   const redis::CollectionHeader collection_header = collection_header_of(handle);
   const bool was_string = !handle.item.is_collection();
+  tag_if_marker(handle);
   if (handle.item.type == redis::Type::kStream) {
     sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
@@ -439,6 +450,7 @@ uint64_t KeyStore::flush(KeyspaceId database) {
   const uint64_t count = keyspaces_.usage(database).keys;
   if (count > 0) {
     sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
+    change_tags_.add_all();
     sequencer_.record_change(database, {.kind = Change::Kind::kFlush});
     keyspaces_.put_flush(database, keyspaces_.plan_flush(database, sequencer_.revision()));
   }

@@ -123,6 +123,8 @@ class KeyStore {
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
   // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
+  // The keys that have lost a marker (markers.h), for which clients may wait.
+  [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
   // Deletes all keys of a database in constant time, and returns their number.
   // REQUIRES: the database has no index.
   uint64_t flush(KeyspaceId database);
@@ -239,6 +241,7 @@ class KeyStore {
   [[nodiscard]] bool locate(KeyHandle& handle) const;
   void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
   void erase_record(KeyHandle& handle);
+  void tag_if_marker(const KeyHandle& handle);
   void reset_handle(KeyHandle& handle) const;
   void purge_expired_keys(KeyspaceId keyspace, Stamp at);
   void charge_write(const KeyHandle& handle, uint64_t new_bytes);
@@ -265,6 +268,7 @@ class KeyStore {
   DeadlineQueue expiry_queue_;
   DeadlineQueue field_expiry_queue_;
   redis::CardinalityCache cardinalities_;
+  state::ChangeTags change_tags_;
 };
 
 }  // namespace quorate::kv

@@ -29,6 +29,7 @@ Answer KeyspaceExecutor::run(const SetKeyspace& command, const ApplyContext&) {
   record.keys_max = command.keys_max;
   record.bytes_max = command.bytes_max;
   record.is_volatile = command.is_volatile;
+  record.backing = command.backing;
   return store_settings(command.keyspace, record, command.revision);
 }
 

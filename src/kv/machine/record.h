@@ -445,6 +445,7 @@ struct KeyspaceRecord {
   uint64_t compress_revision = 0;                                 // 0 if never configured
   uint64_t compress_above = limits::kKvCompressThresholdDefault;  // 0: never
   bool is_volatile = false;  // its keys are in the volatile group (volatile_rules.h)
+  BackingMode backing = BackingMode::kNone;
 };
 inline constexpr std::string_view kSettingsRecordName = "quota";
 inline constexpr std::string_view kFlushRecordName = "flush";
@@ -453,14 +454,17 @@ inline constexpr std::string_view kRemovedRecordName = "removed";
 inline constexpr char kFenceTag = 0;
 inline constexpr uint8_t kHasCompressionSetting = 4;
 inline constexpr uint8_t kIsVolatileKeyspace = 8;
+inline constexpr int kBackingModeShift = 4;  // the mode has two bits
 
 [[nodiscard]] inline std::string encode_keyspace_record(const KeyspaceRecord& keyspace_record) {
   std::string bytes;
   Writer writer(bytes);
   const bool has_compression = keyspace_record.compress_revision > 0;
-  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(keyspace_record.drop_state) |
-                                 (has_compression ? kHasCompressionSetting : 0) |
-                                 (keyspace_record.is_volatile ? kIsVolatileKeyspace : 0)));
+  writer.u8(
+      static_cast<uint8_t>(static_cast<uint8_t>(keyspace_record.drop_state) |
+                           (has_compression ? kHasCompressionSetting : 0) |
+                           (keyspace_record.is_volatile ? kIsVolatileKeyspace : 0) |
+                           static_cast<uint8_t>(keyspace_record.backing) << kBackingModeShift));
   writer.varint(keyspace_record.revision);
   writer.varint(keyspace_record.keys_max);
   writer.varint(keyspace_record.bytes_max);
@@ -480,7 +484,9 @@ inline constexpr uint8_t kIsVolatileKeyspace = 8;
   Reader reader(record);
   const uint8_t flags = reader.u8();
   const uint8_t drop_state =
-      flags & static_cast<uint8_t>(~(kHasCompressionSetting | kIsVolatileKeyspace));
+      flags & static_cast<uint8_t>(
+                  ~(kHasCompressionSetting | kIsVolatileKeyspace | 3 << kBackingModeShift));
+  keyspace_record.backing = static_cast<BackingMode>(flags >> kBackingModeShift & 3);
   keyspace_record.is_volatile = (flags & kIsVolatileKeyspace) != 0;
   keyspace_record.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
   keyspace_record.revision = reader.varint();

@@ -48,6 +48,7 @@ class AnswerPrinter {
 
   std::string show_one(const Status& status) const { return status.to_string(); }
   std::string show_one(const GetResult& found) const { return show(found.item); }
+  std::string show_one(const PendingItem& pending) const { return "pending " + show(pending.item); }
   std::string show_one(const PutResult& written) const {
     return "revision " + text(written.revision.value()) + ", version " + text(written.version) +
            ", " + text(written.value_bytes) + " bytes" + previous(written.previous);

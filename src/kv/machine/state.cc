@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "kv/machine/redis_executor.h"
+#include "kv/verbs/markers.h"
 #include "redis/messages.h"
 
 namespace quorate::kv {
@@ -30,6 +31,7 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 State::State(const Options& options)
     : table_(redis::kRowKeyPrefix),
       sequencer_(options.history_bytes_max),
+      backed_(keys_, sequencer_, key_commands_, queries_, options.write_buffer),
       redis_(std::make_unique<RedisExecutor>(
           keys_, sequencer_, rows_, undo_,
           RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
@@ -81,6 +83,16 @@ Answer State::run(const V& command, const ApplyContext& context) {
     Answer answer = redis_->run(command, context);
     yieldable_work_ += table_.work() - work;
     return answer;
+  } else if constexpr (std::is_same_v<V, Put> || std::is_same_v<V, PutMany>) {
+    if (is_backed(command.keyspace)) {
+      return backed_.run(command, context);
+    }
+    return key_commands_.run(command, context);
+  } else if constexpr (std::is_same_v<V, SetKeyspace> || std::is_same_v<V, DropKeyspace>) {
+    Answer answer = keyspace_commands_.run(command, context);
+    backed_.on_settings_changed(command.keyspace);
+    keys_.change_tags().add_all();
+    return answer;
   } else if constexpr (requires { redis_->run(command, context); }) {
     return redis_->run(command, context);
   } else if constexpr (requires { keyspace_commands_.run(command, context); }) {
@@ -102,7 +114,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 bool State::try_fast_apply(std::string_view bytes, const ApplyContext& context,
                            std::string* answer) {
   Put put;
-  if (!decode(bytes, put)) {
+  if (!decode(bytes, put) || is_backed(put.keyspace)) {
     return false;
   }
   PutResult put_result;
@@ -125,11 +137,31 @@ Answer State::query(const Query& query, Stamp now) const {
       return redis_->run_query(fields, now);
     } else if constexpr (std::is_same_v<V, RenewSubscriptions>) {
       return AdminResult{rows_.subscriptions_of(fields.listener)};
+    } else if constexpr (std::is_same_v<V, CheckSaved>) {
+      return backed_.answer(fields);
     } else {
+      if constexpr (std::is_same_v<V, Get>) {
+        if (is_backed(fields.keyspace)) {
+          return backed_.answer(fields, now);
+        }
+      }
       return queries_.answer(fields, now);
     }
   };
   return std::visit(answer, query);
+}
+
+uint64_t State::ready_count(std::string_view subject) const {
+  Reader reader(subject);
+  const auto marker = static_cast<Marker>(reader.u8());
+  const auto keyspace = reader.id<KeyspaceId>();
+  if (marker == Marker::kNone) {
+    const Answer answer = backed_.answer(CheckSaved{keyspace, reader.id<Index>()});
+    const auto* const saved = std::get_if<AdminResult>(&answer);
+    return saved == nullptr ? 1 : saved->steps;
+  }
+  const KeyRecord record = keys_.read(keyspace, reader.rest(), sequencer_.command_time());
+  return is_live(keyspace) && marker_of(record.item.value) == marker ? 0 : 1;
 }
 
 // ---- Redis --------------------------------------------------------------------------------------
@@ -292,7 +324,7 @@ void State::check_invariants() const {
 size_t State::memory_bytes() const {
   return table_.memory_bytes() + history().memory_bytes() + pubsub_history().memory_bytes() +
          rows_.memory_bytes() + keys_.memory_bytes() + key_commands_.memory_bytes() +
-         redis_->memory_bytes();
+         redis_->memory_bytes() + backed_.memory_bytes();
 }
 
 // Returns the memory usage. The change history and the Pub/Sub history each count as at most
@@ -306,7 +338,7 @@ State::MemoryStats State::memory_stats() const {
     flushed_keys += static_cast<uint64_t>(flush.remaining_usage.keys);
   }
   return {
-      .used_bytes = records + rows_.memory_bytes() +
+      .used_bytes = records + rows_.memory_bytes() + backed_.memory_bytes() +
                     std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
                     std::min(pubsub_history().memory_bytes(), limits::kKvHistoryBytesMax),
       .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),

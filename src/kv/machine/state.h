@@ -6,6 +6,7 @@
 // dispatches each command or query to one of them. A component only depends on those listed below
 // it:
 //
+//   BackedKeys                        keyspaces with a backing store
 //   KeyCommandExecutor  KeyspaceExecutor  KeyQueryExecutor  RedisExecutor
 //   UndoLog                           rolls changes back
 //   KeyStore                          changes and expires keys
@@ -31,6 +32,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "kv/machine/backed_keys.h"
 #include "kv/machine/key_command_executor.h"
 #include "kv/machine/key_query_executor.h"
 #include "kv/machine/key_store.h"
@@ -63,6 +65,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     LargeReplyStore* large_replies = nullptr;  // if null, reads have the reply limit of writes
     // If set, this is the machine of a volatile group (volatile_rules.h), and its first revision.
     Revision volatile_first_revision = {};
+    std::shared_ptr<state::WriteBuffer> write_buffer = {};  // set for such a machine
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
@@ -149,6 +152,11 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
   // command such as BLPOP.
   [[nodiscard]] uint64_t wake_count() const { return sequencer_.wake_count(); }
+  // Returns 1 if the wait of a client of the cache is over. markers.h describes the subjects.
+  [[nodiscard]] uint64_t ready_count(std::string_view subject) const;
+  [[nodiscard]] state::ChangeTags& change_tags() { return keys_.change_tags(); }
+  // If true, get() does not know the keys of the keyspace, and the caller must use query().
+  [[nodiscard]] bool is_backed(KeyspaceId keyspace) const { return backed_.contains(keyspace); }
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
@@ -209,6 +217,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   KeyCommandExecutor key_commands_{keys_};
   KeyspaceExecutor keyspace_commands_{keys_, sequencer_, rows_, keyspaces_, indexes_};
   KeyQueryExecutor queries_{keys_};
+  BackedKeys backed_;
   std::unique_ptr<RedisExecutor> redis_;
   // work() counts the table lookups and cursor steps that block the event loop. This is the number
   // that it leaves out, because they were made by commands that can yield to the loop.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv/machine/volatile_rules.h"
 
+#include <algorithm>
 #include <string>
 #include <string_view>
 
@@ -18,8 +19,8 @@ const State& state_of(const AnyMachine& machine) { return *machine_cast<State>(&
 
 void add_to_batch(const Command& command, state::BatchWriter& batch) {
   std::string body;
-  encode(command, body);
-  batch.add({.service = ServiceId::kKv, .body = body, .level = state::kVolatileLevel});
+  const uint8_t level = std::max(encode(command, body), state::kVolatileLevel);
+  batch.add({.service = ServiceId::kKv, .body = body, .level = level});
 }
 
 void copy_redis_settings(const State& durable, const State& target, KeyspaceId keyspace,
@@ -51,7 +52,8 @@ void copy_settings(const AnyMachine& durable_machine, const AnyMachine& target_m
     const KeyspaceRecord& wanted = durable.keyspaces().record(keyspace);
     const KeyspaceRecord& current = target.keyspaces().record(keyspace);
     if (wanted.revision != current.revision) {
-      add_to_batch(SetKeyspace{keyspace, wanted.revision, wanted.keys_max, wanted.bytes_max, true},
+      add_to_batch(SetKeyspace{keyspace, wanted.revision, wanted.keys_max, wanted.bytes_max, true,
+                               wanted.backing},
                    batch);
     }
     if (wanted.compress_revision != current.compress_revision) {
@@ -67,22 +69,27 @@ void copy_settings(const AnyMachine& durable_machine, const AnyMachine& target_m
   }
 }
 
+size_t count_unbacked_keyspaces(const AnyMachine& durable) {
+  const KeyspaceTable& keyspaces = state_of(durable).keyspaces();
+  return static_cast<size_t>(std::ranges::count_if(keyspaces.volatile_keyspaces(), [&](auto id) {
+    return keyspaces.record(id).backing == BackingMode::kNone;
+  }));
+}
+
 }  // namespace
 
 state::VolatileRules volatile_rules(const State::Options& options) {
   return {.service = ServiceId::kKv,
           .make_machine =
-              [options](uint64_t first_revision) {
+              [options](uint64_t first_revision, std::shared_ptr<state::WriteBuffer> buffer) {
                 State::Options volatile_options = options;
                 volatile_options.volatile_first_revision = Revision(first_revision);
+                volatile_options.write_buffer = std::move(buffer);
                 return make_machine_adapter<State>(volatile_options);
               },
           .last_revision =
               [](const AnyMachine& machine) { return state_of(machine).revision().value(); },
-          .count_partitions =
-              [](const AnyMachine& durable) {
-                return state_of(durable).keyspaces().volatile_keyspaces().size();
-              },
+          .count_partitions = count_unbacked_keyspaces,
           .settings_version =
               [](const AnyMachine& durable) { return state_of(durable).settings_version(); },
           .copy_settings = copy_settings};

@@ -33,7 +33,7 @@ class VolatileRulesTest : public ::testing::Test, private state::AnswerSink {
     return std::make_unique<state::GroupMachine>(registry, GroupId(1));
   }
   std::unique_ptr<state::GroupMachine> make_volatile_group() {
-    return make_group([this] { return rules_.make_machine(kFirstRevision); });
+    return make_group([this] { return rules_.make_machine(kFirstRevision, nullptr); });
   }
   static const AnyMachine& keys_of(const state::GroupMachine& group) {
     return *group.service(ServiceId::kKv);

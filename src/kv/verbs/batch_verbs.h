@@ -213,8 +213,11 @@ inline constexpr Rule kSettingsRevision = {.min = 1};
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.
 struct SetKeyspace {
   using Answer = AdminResult;
-  static constexpr Verb kInternal = {
-      .name = {}, .text = {}, .version = 1, .levels = {0, state::kVolatileLevel}};
+  static constexpr Verb kInternal = {.name = {},
+                                     .text = {},
+                                     .version = 2,
+                                     .levels = {0, state::kVolatileLevel, state::kBackingLevel}};
+  static constexpr Rule kAddedInVersion2 = {.since = 2};
   KeyspaceId keyspace = {};
   // The version of the settings. A group that already has this version or a newer one ignores the
   // command.
@@ -222,12 +225,14 @@ struct SetKeyspace {
   uint64_t keys_max = 0;     // 0 means no quota
   uint64_t bytes_max = 0;    // of keys and values; 0 means no quota
   bool is_volatile = false;  // the same in every version of the settings
+  BackingMode backing = BackingMode::kNone;
   static void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kParentKeyspace);
     io("revision", self.revision);
     io("keys_max", self.keys_max);
     io("bytes_max", self.bytes_max);
     io("volatile", self.is_volatile, kAddedInVersion1);
+    io("backing", self.backing, kAddedInVersion2);
   }
   bool operator==(const SetKeyspace&) const = default;
 };

@@ -28,10 +28,8 @@
 
 namespace quorate::kv {
 
-// A write-back cache uses fencing tokens so that a keyspace rejects late writes of a former leader.
-// This lock domain is reserved for those tokens. A write may use this domain only together with
-// WriteOptions::routing (api.h). Only the cache service sets that field, so clients cannot forge
-// such a token.
+// The lock domain of the tokens with which a backing keyspace rejects the writes of a former
+// leader. Only internal writes may use it, so clients cannot forge such a token.
 inline constexpr DomainId kCacheFenceDomain{UINT32_MAX};
 
 // The advice in an error about fences that fill the memory.

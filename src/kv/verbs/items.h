@@ -18,6 +18,14 @@ namespace quorate::kv {
 
 using KeyspaceId = StrongInteger<struct KeyspaceTag, uint32_t>;
 
+// Says whether a volatile keyspace has a backing store, and when writes are saved there.
+enum class BackingMode : uint8_t {
+  kNone = 0,
+  kWriteThrough = 1,
+  kWriteBack = 2,
+  kClosed = 3,  // the keyspace is being removed: it saves its last writes, and accepts no more
+};
+
 inline constexpr Rule kNotForClients = {.internal = true};
 inline constexpr Rule kExpiry = {.remaining_field = "ttl"};
 
@@ -164,6 +172,21 @@ struct ExpireResult {
   bool operator==(const ExpireResult&) const = default;
 };
 
+enum class PendingReason : uint8_t { kUnknown = 0, kFetching = 1, kUnsaved = 2 };
+
+// The answer to a Get in a backed keyspace, if the client must wait for the backing store.
+struct PendingItem {
+  PendingReason reason = PendingReason::kUnknown;
+  std::string_view key = {};
+  Item item = {};  // for kUnsaved: the result, once it is saved
+  static void fields(auto& self, auto& io) {
+    io("reason", self.reason);
+    io("key", self.key);
+    io("item", self.item);
+  }
+  bool operator==(const PendingItem&) const = default;
+};
+
 struct AdminResult {   // the answer to administrative and background commands
   uint64_t steps = 0;  // steps performed; 0 if nothing changed
   static void fields(auto& self, auto& io) { io("steps", self.steps); }
@@ -252,6 +275,12 @@ struct ChangeFeedPage {  // the answer to trail: one page of a group's changes
 }  // namespace quorate::kv
 
 namespace quorate::verb {
+template <>
+inline constexpr std::array<std::string_view, 4> kNamesOf<kv::BackingMode> = {
+    "none", "write_through", "write_back", "closed"};
+template <>
+inline constexpr std::array<std::string_view, 3> kNamesOf<kv::PendingReason> = {
+    "unknown", "fetching", "unsaved"};
 template <>
 inline constexpr std::array<std::string_view, 12> kNamesOf<kv::Change::Kind> = {
     "put",   "delete",  "expire",  "touch",         "settle",    "drop",

@@ -101,6 +101,19 @@ struct Get {
   bool operator==(const Get&) const = default;
 };
 
+// Asks whether a backed keyspace has saved the writes of its volatile group up to an entry. The
+// answer has one step if so. It is an error if the writes are lost, or cannot be saved now.
+struct CheckSaved {
+  using Answer = AdminResult;
+  KeyspaceId keyspace = {};
+  Index index = {};
+  static void fields(auto& self, auto& io) {
+    io("keyspace", self.keyspace);
+    io("index", self.index);
+  }
+  bool operator==(const CheckSaved&) const = default;
+};
+
 struct GetMany {
   using Answer = GetManyResult;
   using Response = ItemsResponse;

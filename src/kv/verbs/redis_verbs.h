@@ -218,7 +218,7 @@ struct SetEvictionTarget {
 // When a RedisBatch is sent as a query, it cannot write. Execution stops before the first Redis
 // command that needs to write, and the answer reports that in RedisBatchResult::outcome.
 using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, RedisBatch,
-                           ReadChangeFeed, RenewSubscriptions>;
+                           ReadChangeFeed, RenewSubscriptions, CheckSaved>;
 
 }  // namespace quorate::kv
 

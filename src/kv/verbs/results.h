@@ -208,7 +208,12 @@ struct RateLimitResult {
 using Answer =
     std::variant<Status, GetResult, PutResult, DeleteResult, PutManyResult, GetManyResult, ScanPage,
                  RateLimitResult, ChangeList, KeyspaceUsage, ExpireResult, AdminResult, FindResult,
-                 IndexList, RedisBatchResult, ChangeFeedPage>;
+                 IndexList, RedisBatchResult, ChangeFeedPage, PendingItem>;
+
+// Returns the answer to a Get that has found `item`.
+[[nodiscard]] inline Answer final_answer(const Item& item) {
+  return item.found() ? Answer(GetResult{item}) : Answer(Status(Reason::kNoSuchKey));
+}
 
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.

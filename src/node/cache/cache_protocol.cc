@@ -8,8 +8,6 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "coherence/state.h"
-#include "node/serving/upcalls.h"
 
 namespace quorate::node {
 
@@ -21,23 +19,12 @@ CacheProtocol::CacheProtocol(CacheProtocolHost& host, state::Proposer& proposer,
       holder_(settings.self),
       home_({.lease = settings.lease,
              .ack_timeout = settings.heartbeat_interval,
-             .first_sequence = mix64(settings.incarnation)}),
-      home_calls_(host, home_, settings.self,
-                  [this](GroupId group, const coherence::CacheableResponse& answer, NodeId reader) {
-                    if (!may_cache(reader)) {
-                      return coherence::FillHeader();
-                    }
-                    return make_fill_header(group, answer, reader,
-                                            coherence::CacheHome::ValueKind::kUnlogged);
-                  }) {}
+             .first_sequence = mix64(settings.incarnation)}) {}
 
 // ---- reads --------------------------------------------------------------------------------------
 
 void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done) {
   if (bypasses_cache(read.query.group)) {
-    if (read.query.service == coherence::State::kService) {
-      return read_unlogged(read.query, std::move(done));
-    }
     state::Query query = read.query;
     query.mode = {};
     proposer_.query(query, std::move(done));
@@ -127,35 +114,6 @@ bool CacheProtocol::try_read_cached(const coherence::CacheableRead& read, std::s
   return line != nullptr;
 }
 
-// Reads a cache value that is not replicated and exists only in the memory of the group's leader.
-// The read bypasses this node's own cache.
-void CacheProtocol::read_unlogged(const state::Query& query, state::Done done) {
-  if (!settings_.is_enabled) {
-    return reject_as_disabled(query.group, std::move(done));
-  }
-  host_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
-                                              const state::AnswerOrigin& origin) mutable {
-    const Result<coherence::FillHeader> fill = status.ok() ? coherence::consume_fill_header(answer)
-                                                           : Result<coherence::FillHeader>(status);
-    done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
-  });
-}
-
-void CacheProtocol::reject_as_disabled(GroupId group, state::Done done) {
-  done(Status(Code::kPreconditionFailed,
-              "memory-only, write_back and Redis-backed caches need consensus.lease_reads, which "
-              "is off"),
-       {}, state::AnswerOrigin{group, {}, {}, settings_.self});
-}
-
-void CacheProtocol::write_unlogged(const state::Query& request, state::Done done) {
-  if (settings_.is_enabled) {
-    host_.forward_write(request, std::move(done));
-  } else {
-    reject_as_disabled(request.group, std::move(done));
-  }
-}
-
 void CacheProtocol::on_miss(coherence::CacheHolder::ReaderId id) {
   {
     const coherence::CacheLockGuard lock(settings_.mutex);
@@ -168,8 +126,7 @@ void CacheProtocol::fetch_from_leader(coherence::CacheHolder::ReaderId id) {
   const WaitingReader& reader = readers_.at(id);
   state::Query query = reader.query();
   coherence::CacheHolder::LineQuery line = reader.line();
-  line.is_refreshable =
-      query.service != coherence::State::kService && host_.applied_index(query.group).has_value();
+  line.is_refreshable = host_.applied_index(query.group).has_value();
   const Instant now = host_.now();
   coherence::CacheHolder::Miss miss;
   {
@@ -242,7 +199,7 @@ coherence::FillHeader CacheProtocol::make_fill_header(GroupId group,
     lease = grant.has_value() ? grant->lease : Duration();
   }
   std::optional<coherence::FillHeader> fill =
-      home_.register_holder(group, answer.line, reader, now, kind);
+      home_.register_holder(group, answer, reader, now, kind);
   if (!fill.has_value()) {
     return {};
   }
@@ -270,42 +227,17 @@ state::Done CacheProtocol::mark_uncacheable(state::Done done) {
   };
 }
 
-// ---- values in the memory of this node ----------------------------------------------------------
-
-void CacheProtocol::serve_unlogged(HomeCall call) {
-  home_calls_.submit(std::move(call));
-  send_invalidations();
-  notify_dirty();
+void CacheProtocol::add_write_buffer(std::shared_ptr<state::WriteBuffer> buffer) {
+  std::erase_if(write_buffers_,
+                [](const auto& each) { return each->is_orphaned && each->backlogs.empty(); });
+  buffer->delegate = write_buffer_delegate_;
+  write_buffers_.push_back(std::move(buffer));
 }
 
-void CacheProtocol::on_leadership_changed(GroupId group, Term term, Instant now) {
-  home_.end_leadership(group, now);
-  for (HomeCall& call : home_calls_.on_leadership_changed(group, term)) {
-    forward_to_leader(std::move(call));
-  }
-  notify_dirty();
-}
-
-void CacheProtocol::forward_to_leader(HomeCall call) {
-  if (call.is_write && call.caching_node != settings_.self) {
-    return call.done(kDeposedError, {}, {call.group, {}, {}, settings_.self});
-  }
-  state::Query query;
-  query.group = call.group;
-  query.service = coherence::State::kService;
-  query.body = call.body;
-  query.timeout = call.deadline - host_.now();
-  if (call.is_write) {
-    return host_.forward_write(query, std::move(call.done));
-  }
-  // Forward the read to the new leader, and mark the response as not cacheable. That leader will
-  // not know which node originally asked, so it could not invalidate a copy cached there.
-  read_unlogged(query, mark_uncacheable(std::move(call.done)));
-}
-
-void CacheProtocol::notify_dirty() {
-  if (on_dirty_ && home_calls_.store().has_unsaved()) {
-    on_dirty_();
+void CacheProtocol::set_write_buffer_delegate(state::WriteBuffer::Delegate* delegate) {
+  write_buffer_delegate_ = delegate;
+  for (const auto& buffer : write_buffers_) {
+    buffer->delegate = delegate;
   }
 }
 
@@ -314,11 +246,6 @@ void CacheProtocol::retry_waiting() {
     for (const WaitingRefresh& waiting : readers) {
       refresh(waiting);
     }
-  }
-  if (!home_calls_.empty()) {
-    home_calls_.retry_all_groups();
-    send_invalidations();
-    notify_dirty();
   }
 }
 
@@ -360,8 +287,6 @@ void CacheProtocol::handle_message(NodeId from, const coherence::Message& messag
   } else if (const auto* const ack = std::get_if<coherence::InvalidationAck>(&message)) {
     home_.on_invalidation_ack(from, *ack);
     host_.retry_blocked_writes(ack->group);
-    home_calls_.retry_group(ack->group);
-    notify_dirty();
   }
 }
 
@@ -396,7 +321,7 @@ void CacheProtocol::send_invalidations() {
 coherence::CacheTotals CacheProtocol::totals() const {
   const coherence::CacheLockGuard lock(settings_.mutex);
   coherence::CacheTotals totals = holder_.totals();
-  totals.entries += home_calls_.store().entry_count();
+  totals.lost_writes = lost_writes_;
   totals.delayed_writes = home_.stats().delayed_writes;
   return totals;
 }
@@ -407,11 +332,10 @@ coherence::NodeCacheStats CacheProtocol::stats() const {
     const coherence::CacheLockGuard lock(settings_.mutex);
     stats.regions = holder_.stats(host_.now());
   }
-  home_calls_.store().add_stats(stats.regions);
   stats.home = home_.stats();
   stats.acknowledgements = invalidation_ack_count_;
   stats.refreshes = refresh_count_;
-  stats.lost_writes = home_calls_.store().lost_writes();
+  stats.lost_writes = lost_writes_;
   return stats;
 }
 

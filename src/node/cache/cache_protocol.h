@@ -12,12 +12,13 @@
 //   done <-- Holder <------------- Fill header + response <----+
 //
 // A group's leader asks its CacheHome to invalidate cached copies before it proposes a write
-// (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
-// only in the memory of their group's leader (home_call_queue.h).
+// (cache_gate.h).
 #pragma once
 
 #include <cstdint>
 #include <map>
+#include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -31,10 +32,32 @@
 #include "coherence/home.h"
 #include "coherence/lines.h"
 #include "coherence/messages.h"
-#include "node/cache/home_call_queue.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
+
+// The interface through which CacheProtocol calls its node. NodeCache and tests implement it.
+class CacheProtocolHost : public coherence::LeadershipCheck {
+ public:
+  virtual void send(NodeId peer, const coherence::Message& message) = 0;
+  // Sends a cacheable read to the group's leader. The response starts with a header
+  // (coherence::FillHeader) that says whether, and for how long, it may be cached.
+  virtual void fetch(const state::Query& query, state::Done done) = 0;
+  virtual void report_change(GroupId group, const state::ChangeTag& tag) = 0;
+  // A log entry may be held back until cached copies of its keys are invalidated (cache_gate.h).
+  // This function retries such entries of the group.
+  virtual void retry_blocked_writes(GroupId group) = 0;
+  // See RequestDispatcher::refuses_clients().
+  [[nodiscard]] virtual bool refuses_clients() const { return false; }
+  [[nodiscard]] virtual bool is_leader_of(GroupId group) const = 0;
+  // Returns the applied index of this node's replica, or nothing if it has no usable replica.
+  [[nodiscard]] virtual std::optional<Index> applied_index(GroupId group) const = 0;
+  // Runs a cacheable query on that replica. Returns nothing if that is not possible now, as in the
+  // middle of a log entry. REQUIRES: applied_index() has a value.
+  [[nodiscard]] virtual std::optional<coherence::CacheHolder::ReplicaResponse> read_replica(
+      const state::Query& query) const = 0;
+  [[nodiscard]] virtual Instant now() const = 0;
+};
 
 class CacheProtocol final : public coherence::NodeCacheApi {
  public:
@@ -60,11 +83,15 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   void read(const coherence::CacheableRead& read, state::Done done) override;
   [[nodiscard]] bool try_read_cached(const coherence::CacheableRead& read,
                                      std::string& answer) override;
-  void write_unlogged(const state::Query& request, state::Done done) override;
-  [[nodiscard]] coherence::HomeStore& store() override { return home_calls_.store(); }
-  void set_dirty_callback(UniqueFunction<void()> callback) override {
-    on_dirty_ = std::move(callback);
+  [[nodiscard]] const std::vector<std::shared_ptr<state::WriteBuffer>>& write_buffers()
+      const override {
+    return write_buffers_;
   }
+  void set_write_buffer_delegate(state::WriteBuffer::Delegate* delegate) override;
+  void report_change(GroupId group, const state::ChangeTag& tag) override {
+    host_.report_change(group, tag);
+  }
+  void count_lost_writes(uint64_t count) override { lost_writes_ += count; }
   void set_region(uint32_t region, const coherence::RegionOptions& options) override {
     const coherence::CacheLockGuard lock(settings_.mutex);
     holder_.set_region(region, options);
@@ -102,16 +129,10 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   [[nodiscard]] static state::Done mark_uncacheable(state::Done done);
   // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
-  // Serves a request for a cache value that is not replicated and exists only in this node's
-  // memory. REQUIRES: this node leads the group.
-  void serve_unlogged(HomeCall call);
-  // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
-  // has lost the leadership.
-  void on_leadership_changed(GroupId group, Term term, Instant now);
-  // Retries the requests that serve_unlogged() could not finish yet, and the reads of stale lines.
-  // Called on every tick, because their waits also end with time.
+  void add_write_buffer(std::shared_ptr<state::WriteBuffer> buffer);
+  // Retries the reads of stale lines. Called on every tick, because their waits also end with time.
   void retry_waiting();
-  [[nodiscard]] bool has_waiting() const { return !home_calls_.empty() || !refreshes_.empty(); }
+  [[nodiscard]] bool has_waiting() const { return !refreshes_.empty(); }
   // Renews this node's cache leases with the leaders from which it has cached responses. Called
   // once per heartbeat interval.
   void renew_leases();
@@ -146,10 +167,6 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   }
   void handle_message(NodeId from, const coherence::Message& message);
   void send(NodeId to, const coherence::Message& message);
-  void notify_dirty();
-  void forward_to_leader(HomeCall call);
-  void read_unlogged(const state::Query& query, state::Done done);
-  void reject_as_disabled(GroupId group, state::Done done);
   // Serves the reader from this node's replica, queues it in refreshes_, or asks the leader.
   void refresh(const WaitingRefresh& waiting);
   void on_miss(coherence::CacheHolder::ReaderId id);
@@ -162,8 +179,9 @@ class CacheProtocol final : public coherence::NodeCacheApi {
   const Settings settings_;
   coherence::CacheHolder holder_;
   coherence::CacheHome home_;
-  HomeCallQueue home_calls_;
-  UniqueFunction<void()> on_dirty_;
+  std::vector<std::shared_ptr<state::WriteBuffer>> write_buffers_;
+  state::WriteBuffer::Delegate* write_buffer_delegate_ = nullptr;
+  uint64_t lost_writes_ = 0;
   std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
   std::map<GroupId, std::vector<WaitingRefresh>> refreshes_;  // no vector is empty
   coherence::CacheHolder::ReaderId next_reader_ = 1;

@@ -12,9 +12,6 @@
 namespace quorate::node {
 namespace {
 
-using coherence::HomeRequest;
-using Verb = HomeRequest::Verb;
-
 constexpr GroupId kCachedGroup(2);
 constexpr NodeId kSelf(1);
 constexpr NodeId kOther(2);
@@ -24,7 +21,7 @@ class FrontPorts final : public CacheProtocolHost {
   bool has_leader_lease(GroupId) override { return true; }
   void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
   void fetch(const state::Query&, state::Done done) override { fetched.push_back(std::move(done)); }
-  void forward_write(const state::Query&, state::Done) override {}
+  void report_change(GroupId, const state::ChangeTag&) override {}
   void retry_blocked_writes(GroupId) override {}
   bool is_leader_of(GroupId) const override { return is_leader; }
   std::optional<Index> applied_index(GroupId) const override { return replica; }
@@ -32,11 +29,7 @@ class FrontPorts final : public CacheProtocolHost {
       const state::Query&) const override {
     return coherence::CacheHolder::ReplicaResponse{"replica", replica};
   }
-  bool knows_prior_leases(GroupId) override { return true; }
-  coherence::RegionEpoch region_epoch(GroupId, uint32_t) const override { return {}; }
-  bool is_cacheable(GroupId) override { return true; }
   Instant now() const override { return clock; }
-  Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }
 
   bool is_leader = true;
   Index replica{1};
@@ -58,16 +51,6 @@ class NoProposer final : public state::Proposer {
 
 class CacheProtocolTest : public ::testing::Test {
  protected:
-  void send_request(const HomeRequest& request) {
-    HomeCall call{.group = kCachedGroup,
-                  .body = {},
-                  .is_write = request.is_write(),
-                  .deadline = ports.clock + Duration::seconds(1),
-                  .caching_node = kOther,
-                  .done = [](const Status&, std::string_view, const state::AnswerOrigin&) {}};
-    coherence::encode(request, call.body);
-    caching.serve_unlogged(std::move(call));
-  }
   void read(Duration timeout) {
     coherence::CacheableRead read;
     read.query.group = kCachedGroup;
@@ -112,25 +95,6 @@ class CacheProtocolTest : public ::testing::Test {
                          .is_enabled = true}};
   std::string printed;
 };
-
-TEST_F(CacheProtocolTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
-  int announced = 0;
-  caching.set_dirty_callback([&announced] { ++announced; });
-  caching.on_leadership_changed(kCachedGroup, Term(1), ports.clock);
-  caching.home().begin_leadership(kCachedGroup, Instant());
-  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
-  send_request({.verb = Verb::kGet, .region = 1, .key = "k"});
-  send_request(
-      {.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .write_back_region = "region"});
-  EXPECT_EQ(announced, 0) << "the other node holds the old value";
-  ASSERT_EQ(ports.sent.size(), 1u);
-  const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
-  std::string bytes;
-  coherence::encode(
-      coherence::Message(coherence::InvalidationAck{invalidation.sequence, kCachedGroup}), bytes);
-  EXPECT_TRUE(caching.on_message(kOther, bytes));
-  EXPECT_EQ(announced, 1);
-}
 
 // The second read may have started after a write that the first read's result does not include.
 TEST_F(CacheProtocolTest, a_coalesced_read_that_times_out_does_not_get_a_stale_response) {

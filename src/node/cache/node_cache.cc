@@ -20,6 +20,10 @@ namespace {
 // Before it grants cache leases, a leader records their length in the log; see
 // propose_lease_duration(). That command may be lost, so it is proposed again after this time.
 constexpr Duration kLeaseProposalTimeout = Duration::seconds(1);
+// A leadership transfer waits this long for the writes of backed keyspaces to be saved.
+constexpr Duration kDrainTimeout = Duration::seconds(2);
+// The pause after such a timeout. It is long because each attempt blocks the volatile writes.
+constexpr Duration kDrainRetryDelay = Duration::seconds(30);
 
 coherence::CacheHome::ValueKind value_kind_of(GroupId id) {
   using ValueKind = coherence::CacheHome::ValueKind;
@@ -134,6 +138,8 @@ bool EntryInvalidator::ensure_tracking(Index applied, Index last_index) {
   return applied >= untracked_through_;
 }
 
+class VolatileGroupGate;
+
 class GroupCacheGate final : public CacheGate {
  public:
   GroupCacheGate(Context& context, CacheProtocol& protocol, Group& group)
@@ -151,17 +157,14 @@ class GroupCacheGate final : public CacheGate {
   bool take_blocked_flag() override { return std::exchange(term_state_.has_blocked_entry, false); }
   void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
   void forbid_caching(WaitingRead& read) override;
-  bool is_caching_enabled() const override { return protocol_.is_enabled(); }
-  void serve_unlogged(HomeCall call) override { protocol_.serve_unlogged(std::move(call)); }
-  std::unique_ptr<VolatileCacheGate> make_volatile_gate(const GroupState& state) override;
+  std::unique_ptr<VolatileCacheGate> make_volatile_gate(
+      const GroupState& state, std::shared_ptr<state::WriteBuffer> buffer) override;
   void on_leadership_changed(Instant now) override;
-  void close(Instant now) override { protocol_.on_leadership_changed(group_.id(), Term(), now); }
+  void close(Instant now) override { protocol_.home().end_leadership(group_.id(), now); }
   Result<bool> prepare_transfer(NodeId target, Instant now) override;
-  void on_transfer() override;
   void tick(Instant now) override;
-  bool wants_ticks() const override { return protocol_.store().is_transferring(group_.id()); }
   bool is_blocking() const override {
-    return term_state_.has_blocked_entry || transfer_flush_.is_saving();
+    return term_state_.has_blocked_entry || !term_state_.transferee.none();
   }
 
   // Other nodes may still serve cached values under leases from earlier leaders. Returns true once
@@ -174,6 +177,7 @@ class GroupCacheGate final : public CacheGate {
   [[nodiscard]] bool ensure_lease_duration_logged(Instant now);
   // Makes the next take_blocked_flag() return true.
   void mark_blocked() { term_state_.has_blocked_entry = true; }
+  void on_volatile_gate_closed() { volatile_gate_ = nullptr; }
 
  private:
   // The state of one term of leadership.
@@ -183,6 +187,8 @@ class GroupCacheGate final : public CacheGate {
     bool has_blocked_entry = false;  // may_propose() has blocked an entry; see take_blocked_flag()
     Instant leader_since;
     Instant lease_proposed_at;  // when the length of the cache lease was last proposed to the log
+    NodeId transferee;          // the next leader, while the write buffer is being drained
+    Instant drain_deadline;
   };
 
   void propose_lease_duration(Instant now);
@@ -192,13 +198,12 @@ class GroupCacheGate final : public CacheGate {
   Group& group_;
   EntryInvalidator invalidator_;
   TermState term_state_;
-  PreTransferFlush transfer_flush_;
+  VolatileGroupGate* volatile_gate_ = nullptr;  // until it is closed
+  Instant next_drain_at_;
 };
 
 void GroupCacheGate::on_leadership_changed(Instant now) {
-  transfer_flush_.cancel();
-  protocol_.on_leadership_changed(group_.id(), group_.is_leader() ? group_.raft().term() : Term(),
-                                  now);
+  protocol_.home().end_leadership(group_.id(), now);
   term_state_ = TermState();
   invalidator_.reset();
   // Record when this node became the leader. An earlier leader may have granted cache leases until
@@ -295,50 +300,26 @@ void GroupCacheGate::forbid_caching(WaitingRead& read) {
   }
 }
 
-Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
-  const PreTransferFlush::FlushState flush_state =
-      transfer_flush_.begin(protocol_.store(), group_.id(), target, now);
-  if (flush_state == PreTransferFlush::FlushState::kRefused) {
-    return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
-  }
-  return flush_state == PreTransferFlush::FlushState::kReady;
-}
-
-void GroupCacheGate::on_transfer() {
-  transfer_flush_.cancel();
-  protocol_.store().set_transferring(group_.id(), true);
-}
-
-void GroupCacheGate::tick(Instant now) {
-  coherence::HomeStore& store = protocol_.store();
-  if (!store.is_transferring(group_.id())) {
-    return;
-  }
-  if (const NodeId transferee = transfer_flush_.tick(store, group_.id(), now); !transferee.none()) {
-    (void)group_.transfer_without_flush(transferee);
-  }
-  // During a leadership transfer and its preparation, write-back caches accept no new dirty values.
-  // If the transfer has failed, this call lets them accept dirty values again.
-  store.set_transferring(group_.id(),
-                         transfer_flush_.is_saving() || group_.raft().is_transferring());
-}
-
 // The home tracks a volatile group apart from its Raft group, so that the writes of one never wait
 // for the holders of the other. Only the length of the lease is shared, because it is in the log.
 class VolatileGroupGate final : public VolatileCacheGate {
  public:
-  VolatileGroupGate(const GateHost& host, GroupCacheGate& durable_gate, const GroupState& state)
+  VolatileGroupGate(const GateHost& host, GroupCacheGate& durable_gate, const GroupState& state,
+                    std::shared_ptr<state::WriteBuffer> buffer)
       : host_(host),
         durable_gate_(durable_gate),
         state_(state),
         id_(state.origin().group),
+        buffer_(std::move(buffer)),
         invalidator_(host, id_) {}
 
   bool may_serve(Instant now) override {
     return durable_gate_.learn_prior_leases() && (home().may_serve(host_.group.id(), now) ||
                                                   MUTANT(volatile_leader_ignores_cache_leases));
   }
-  bool must_check_proposals() const override { return invalidator_.is_tracking(); }
+  bool must_check_proposals() const override {
+    return invalidator_.is_tracking() || buffer_->is_draining;
+  }
   bool may_propose(EntrySource source, std::string_view payload, Instant now) override;
   void on_proposed(EntrySource source, const Result<Index>& index) override;
   void on_applied() override {
@@ -349,23 +330,43 @@ class VolatileGroupGate final : public VolatileCacheGate {
   void close(Instant now) override {
     invalidator_.reset();
     home().end_leadership(id_, now);
+    durable_gate_.on_volatile_gate_closed();
+    buffer_->is_orphaned = true;
+    wake_worker();
   }
   void write_fill_header(const WaitingRead& read, Stamp time, std::string& answer) override;
   void forbid_caching(WaitingRead& read) override { durable_gate_.forbid_caching(read); }
 
+  // While the buffer is draining, its writes are saved at once, and new ones wait.
+  void set_draining(bool is_draining) {
+    buffer_->is_draining = is_draining;
+    wake_worker();
+  }
+  [[nodiscard]] bool is_drained() const {
+    return buffer_->unsaved_count() == 0 &&
+           (state_.applied() >= last_index_ || buffer_->backlogs.empty());
+  }
+
  private:
+  void wake_worker() const {
+    if (buffer_->delegate != nullptr && !buffer_->backlogs.empty()) {
+      buffer_->delegate->on_work(true);
+    }
+  }
   [[nodiscard]] coherence::CacheHome& home() const { return host_.protocol.home(); }
 
   const GateHost host_;
   GroupCacheGate& durable_gate_;
   const GroupState& state_;
   const GroupId id_;
+  const std::shared_ptr<state::WriteBuffer> buffer_;
   EntryInvalidator invalidator_;
   Index last_index_;
 };
 
 bool VolatileGroupGate::may_propose(EntrySource source, std::string_view payload, Instant now) {
-  if (invalidator_.may_propose(source, payload, now)) {
+  if ((!buffer_->is_draining || source != EntrySource::kBatch) &&
+      invalidator_.may_propose(source, payload, now)) {
     return true;
   }
   durable_gate_.mark_blocked();
@@ -388,12 +389,49 @@ void VolatileGroupGate::write_fill_header(const WaitingRead& read, Stamp time,
   coherence::encode(fill_header_for(read, state_, time, host_, may_cache), answer);
 }
 
-std::unique_ptr<VolatileCacheGate> GroupCacheGate::make_volatile_gate(const GroupState& state) {
-  return std::make_unique<VolatileGroupGate>(GateHost{context_, protocol_, group_}, *this, state);
+std::unique_ptr<VolatileCacheGate> GroupCacheGate::make_volatile_gate(
+    const GroupState& state, std::shared_ptr<state::WriteBuffer> buffer) {
+  protocol_.add_write_buffer(buffer);
+  auto gate = std::make_unique<VolatileGroupGate>(GateHost{context_, protocol_, group_}, *this,
+                                                  state, std::move(buffer));
+  volatile_gate_ = gate.get();
+  return gate;
 }
 
-// The cast is safe because every gate comes from NodeCache::make_gate().
-GroupCacheGate& gate_of(Group& group) { return static_cast<GroupCacheGate&>(group.cache_gate()); }
+Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
+  if (!term_state_.transferee.none()) {
+    return false;
+  }
+  if (volatile_gate_ == nullptr || volatile_gate_->is_drained() ||
+      MUTANT(cache_transfers_skip_the_flush)) {  // [29]
+    return true;
+  }
+  if (now < next_drain_at_) {
+    return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
+  }
+  term_state_.transferee = target;
+  term_state_.drain_deadline = now + kDrainTimeout;
+  volatile_gate_->set_draining(true);
+  return false;
+}
+
+// During the transfer itself, the write path accepts no writes anyway.
+void GroupCacheGate::tick(Instant now) {
+  if (term_state_.transferee.none()) {
+    return;
+  }
+  if (volatile_gate_ == nullptr || volatile_gate_->is_drained()) {
+    (void)group_.transfer_without_flush(term_state_.transferee);
+  } else if (now >= term_state_.drain_deadline) {
+    next_drain_at_ = now + kDrainRetryDelay;
+  } else {
+    return;
+  }
+  term_state_.transferee = {};
+  if (volatile_gate_ != nullptr) {
+    volatile_gate_->set_draining(false);
+  }
+}
 
 CacheProtocol::Settings caching_settings(const Options& options, const state::Registry& registry,
                                          uint64_t incarnation) {
@@ -435,13 +473,15 @@ void NodeCache::send(NodeId peer, const coherence::Message& message) {
 }
 
 void NodeCache::fetch(const state::Query& query, state::Done done) {
-  const bool is_unlogged = query.service == coherence::State::kService;
-  deps_.requests.read(is_unlogged ? ForwardKind::kUnloggedRead : ForwardKind::kCacheFetch, query,
-                      std::move(done));
+  deps_.requests.read(ForwardKind::kCacheFetch, query, std::move(done));
 }
 
-void NodeCache::forward_write(const state::Query& request, state::Done done) {
-  deps_.requests.read(ForwardKind::kUnloggedWrite, request, std::move(done));
+void NodeCache::report_change(GroupId id, const state::ChangeTag& tag) {
+  if (const Group* const group = deps_.replicas.find(state::raft_group_of(id)); group != nullptr) {
+    const uint32_t service = state::GroupChanges::bit_of(context_.options.volatile_rules->service);
+    deps_.scheduler.note_volatile_changed(*group, {.services = service, .tags = {tag}});
+    deps_.scheduler.schedule();
+  }
 }
 
 void NodeCache::retry_blocked_writes(GroupId id) {
@@ -488,22 +528,6 @@ std::optional<coherence::CacheHolder::ReplicaResponse> NodeCache::read_replica(
       {}, group.applied(), time + cacheable->remaining_ttl};
   machine->query(body, time, response.answer);
   return response;
-}
-
-bool NodeCache::knows_prior_leases(GroupId id) {
-  Group* const group = deps_.replicas.find(id);
-  return group != nullptr && gate_of(*group).learn_prior_leases();
-}
-
-bool NodeCache::is_cacheable(GroupId id) {
-  Group* const group = deps_.replicas.find(id);
-  return group != nullptr && gate_of(*group).is_cacheable(now());
-}
-
-coherence::RegionEpoch NodeCache::region_epoch(GroupId id, uint32_t region) const {
-  const state::AnyMachine* const machine =
-      deps_.replicas.find(id)->machine().service(coherence::State::kService);
-  return state::machine_cast<coherence::State>(machine)->region_epoch(region);
 }
 
 }  // namespace quorate::node

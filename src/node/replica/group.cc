@@ -211,7 +211,6 @@ Status Group::transfer_leadership(NodeId target) {
 }
 
 Status Group::transfer_without_flush(NodeId target) {
-  cache_gate_->on_transfer();
   const Status status = log_.raft().transfer_leadership(target, context_.clock.now());
   mark_dirty();
   return status;
@@ -305,7 +304,7 @@ Instant Group::next_tick(Instant now) const {
 // which makes that entry unnecessary.
 bool Group::wants_ticks() const {
   return !raft().is_quiet() || pending_requests() != 0 ||
-         (is_leader() && expiry_.has_next_expiry()) || cache_gate_->wants_ticks() ||
+         (is_leader() && expiry_.has_next_expiry()) || cache_gate_->is_blocking() ||
          snapshot_taker_.is_requested() || snapshot_taker_.is_behind() ||
          snapshot_taker_.is_queued() || storage_.wal().bytes_of(id()) == UINT64_MAX ||
          wants_compaction() ||

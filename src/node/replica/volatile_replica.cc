@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/mutant.h"
-#include "coherence/home_store.h"
 #include "state/registry.h"
 #include "state/sessions.h"
 
@@ -14,17 +13,19 @@ namespace {
 
 constexpr Duration kExpiryHorizon = Duration::millis(50);
 
-std::unique_ptr<state::GroupMachine> make_empty_machine(const state::VolatileRules& rules,
-                                                        GroupId id, uint64_t first_revision) {
+std::unique_ptr<state::GroupMachine> make_empty_machine(
+    const state::VolatileRules& rules, uint64_t first_revision,
+    const std::shared_ptr<state::WriteBuffer>& buffer) {
   state::Registry registry;
-  registry.add(rules.service,
-               [&rules, first_revision] { return rules.make_machine(first_revision); });
-  return std::make_unique<state::GroupMachine>(registry, id);
+  registry.add(rules.service, [&rules, first_revision, buffer] {
+    return rules.make_machine(first_revision, buffer);
+  });
+  return std::make_unique<state::GroupMachine>(registry, buffer->group);
 }
 
 // All users of one Raft group's ReadIndex requests must number them from different bases.
 uint64_t allocate_read_contexts(Context& context) {
-  return ++context.counters.read_context_ranges << coherence::kVersionCounterBits;
+  return ++context.counters.read_context_ranges << state::kTermShift;
 }
 
 }  // namespace
@@ -42,12 +43,14 @@ VolatileReplica::VolatileReplica(Context& context, RequestRerouter& rerouter,
       id_(state::volatile_group_of(deps.log.id())),
       term_(deps.log.raft().term()),
       created_at_(context.clock.now()),
+      write_buffer_(std::make_shared<state::WriteBuffer>(
+          id_, raft_log_.raft().last_index() + (term_.value() << state::kTermShift))),
       state_(id_, context,
-             make_empty_machine(rules_, id_,
-                                std::max(coherence::first_version_of(term_), used_revision)),
-             {raft_log_.raft().last_index() + coherence::first_version_of(term_),
-              durable_state_.time_at(created_at_)}),
-      gate_(deps.gate.make_volatile_gate(state_)),
+             make_empty_machine(rules_,
+                                std::max(token_source().first_revision_of(term_), used_revision),
+                                write_buffer_),
+             {write_buffer_->first_index, durable_state_.time_at(created_at_)}),
+      gate_(deps.gate.make_volatile_gate(state_, write_buffer_)),
       log_(deps.log, state_, allocate_read_contexts(context)),
       expiry_(state_),
       read_path_(context, rerouter,
@@ -57,6 +60,11 @@ VolatileReplica::VolatileReplica(Context& context, RequestRerouter& rerouter,
   state_.set_rebuilding(true);
   expiry_.leases().begin(created_at_);
   scheduler_.mark_dirty();
+}
+
+state::TokenSource VolatileReplica::token_source() const {
+  return state::TokenSource(durable_state_.machine().sessions().predicted_context(
+      {durable_state_.stamp(), durable_state_.applied()}));
 }
 
 bool VolatileReplica::is_current() const {
@@ -171,7 +179,11 @@ void VolatileReplica::copy_settings() {
 
 bool VolatileReplica::process_pending(Instant now) {
   const Index applied_before = state_.applied();
-  is_serving_ = is_serving_ || gate_->may_serve(context_.clock.now());
+  if (!is_serving_ && gate_->may_serve(context_.clock.now())) {
+    is_serving_ = true;
+    // The Raft group has applied an entry of this term, so no earlier leader had such an index.
+    write_buffer_->fencing_token = token_source().entry_token<uint64_t>();
+  }
   if (is_serving_) {
     block_if_settings_stale();
     write_path_.propose_batches(now);

@@ -24,6 +24,7 @@
 #include "node/serving/write_path.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
+#include "state/token_source.h"
 #include "state/volatile_group.h"
 
 namespace quorate::node {
@@ -76,6 +77,7 @@ class VolatileReplica {
   // Applies committed entries for one time slice. Returns true if some are left.
   [[nodiscard]] bool apply_committed(Instant now);
   [[nodiscard]] bool has_stale_settings() const;
+  [[nodiscard]] state::TokenSource token_source() const;
   // Blocks reads and new batches until the settings have been copied, if they have changed.
   void block_if_settings_stale();
   void copy_settings();
@@ -93,6 +95,7 @@ class VolatileReplica {
   const GroupId id_;
   const Term term_;
   const Instant created_at_;
+  const std::shared_ptr<state::WriteBuffer> write_buffer_;
   GroupState state_;  // it counts as being rebuilt while invariant 2 or 3 forbids serving
   const std::unique_ptr<VolatileCacheGate> gate_;
   MemoryEntryLog log_;

@@ -46,9 +46,7 @@ Duration probe_timeout(const ForwarderDelegate& delegate) {
 // True for errors that guarantee that nothing was done, so a retry is safe.
 bool is_retryable(Code code) { return code == Code::kNotLeader || code == Code::kUnavailable; }
 
-bool is_write(const ForwardedRequest& request) {
-  return request.kind == ForwardKind::kCommand || request.kind == ForwardKind::kUnloggedWrite;
-}
+bool is_write(const ForwardedRequest& request) { return request.kind == ForwardKind::kCommand; }
 
 // True if the group recognises a retry of the request by its idempotency key.
 bool is_deduplicated(const ForwardedRequest& request) {

@@ -61,10 +61,10 @@ enum class ForwardKind : uint8_t {
   kCommand = 1,
   kQuery = 2,
   kHeartbeat = 3,
-  kCacheFetch = 5,     // a linearizable query with a cacheable response (cache_gate.h)
-  kUnloggedRead = 6,   // a cacheable read of an unreplicated cache entry (home_call_queue.h)
-  kUnloggedWrite = 7,  // a write of an unreplicated cache entry, which bypasses the log
-  kNotification = 8,   // the changes of a group (group_monitor.h); never retried
+  kCacheFetch = 5,    // a linearizable query with a cacheable response (cache_gate.h)
+  kOldCacheRead = 6,  // only release 0.2 and older send these two, which are refused
+  kOldCacheWrite = 7,
+  kNotification = 8,  // the changes of a group (group_monitor.h); never retried
 };
 
 // A request that is being forwarded. It owns its bytes, because it may have to be sent again.

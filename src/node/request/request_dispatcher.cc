@@ -199,9 +199,7 @@ Term RequestDispatcher::leader_term(GroupId id) const { return replicas_.leader_
 bool RequestDispatcher::is_leader(GroupId id) const { return !leader_term(id).none(); }
 
 void RequestDispatcher::read(ForwardKind kind, const state::Query& query, state::Done done) {
-  if (kind != ForwardKind::kUnloggedWrite) {
-    recheck_rights_on_completion(query, done);
-  }
+  recheck_rights_on_completion(query, done);
   ordered_forwarder_.start(make_forwarded(kind, query, now() + query.timeout, std::move(done)));
 }
 
@@ -319,8 +317,12 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
     }
     return !status.ok();
   }
-  if (request.kind == ForwardKind::kUnloggedRead || request.kind == ForwardKind::kUnloggedWrite) {
-    return group->is_leader() && serve_unlogged(group->cache_gate(), request);
+  if (request.kind == ForwardKind::kOldCacheRead || request.kind == ForwardKind::kOldCacheWrite) {
+    std::exchange(request.done, {})(
+        Status(Code::kPreconditionFailed,
+               "the region is unavailable until the upgrade is finalized"),
+        {}, {request.group, {}, {}, context_.options.id});
+    return true;
   }
   if (request.kind == ForwardKind::kCommand) {
     if (!group->is_leader()) {
@@ -380,17 +382,6 @@ WaitingRead RequestDispatcher::take_as_waiting_read(ForwardedRequest& request) {
     read.caching_node = request.origin_node.none() ? context_.options.id : request.origin_node;
   }
   return read;
-}
-
-bool RequestDispatcher::serve_unlogged(CacheGate& gate, ForwardedRequest& request) const {
-  if (!gate.is_caching_enabled()) {
-    return false;
-  }
-  gate.serve_unlogged({request.group, std::move(request.body),
-                       request.kind == ForwardKind::kUnloggedWrite, request.deadline,
-                       request.origin_node.none() ? context_.options.id : request.origin_node,
-                       std::move(request.done)});
-  return true;
 }
 
 bool RequestDispatcher::has_unresolved_proposals(GroupId id) {

@@ -158,7 +158,6 @@ class RequestDispatcher final : public RequestRerouter,
   // Moves the body and the callback of a request that this node will serve into a read.
   [[nodiscard]] WaitingRead take_as_waiting_read(ForwardedRequest& request);
   // Like try_serve_locally(), for a cache value that exists only in the leader's memory.
-  [[nodiscard]] bool serve_unlogged(CacheGate& gate, ForwardedRequest& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::RpcEndpoint::ResponseHandle answer);
   void forward(std::unique_ptr<ForwardedRequest> command);
   // True if refuses_clients() applies to a read, because the group may have newer data than this

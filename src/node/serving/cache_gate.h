@@ -16,19 +16,9 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "node/serving/read_index_queue.h"
+#include "state/write_buffer.h"
 
 namespace quorate::node {
-
-// A request (coherence::HomeRequest) for a cache value that is not in the Raft log and exists only
-// in the memory of the group's leader.
-struct HomeCall {
-  GroupId group;
-  std::string body;
-  bool is_write = false;  // false for a read, whose response starts with a coherence::FillHeader
-  Instant deadline;
-  NodeId caching_node;  // the node that has sent it, and may cache the response to a read
-  state::Done done;
-};
 
 class GroupState;
 
@@ -83,28 +73,21 @@ class CacheGate : public WriteGate {
   // group should then try again to propose that entry.
   [[nodiscard]] virtual bool take_blocked_flag() = 0;
 
-  // ---- requests from other caches ---------------------------------------------------------------
-  [[nodiscard]] virtual bool is_caching_enabled() const = 0;
-  // REQUIRES: is_caching_enabled(), and this replica is the leader.
-  virtual void serve_unlogged(HomeCall call) = 0;
-  // `state` is that of the group's volatile replica. It and this gate must outlive the result.
+  // `state` and `buffer` are those of the group's volatile replica. `state` and this gate must
+  // outlive the result.
   [[nodiscard]] virtual std::unique_ptr<VolatileCacheGate> make_volatile_gate(
-      const GroupState& state) = 0;
+      const GroupState& state, std::shared_ptr<state::WriteBuffer> buffer) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------
   // Called when the replica has gained or lost the leadership.
   virtual void on_leadership_changed(Instant now) = 0;
-  // Returns true if the leadership may be transferred now. Returns false while a write-back cache
-  // has unsaved values, because no other node has them. In that case, tick() starts the transfer
+  // Returns true if the leadership may be transferred now. Returns false while a backed keyspace
+  // has unsaved writes, because no other node has them. In that case, tick() starts the transfer
   // once the values are saved. Returns an error if a recent attempt to save the values has failed.
   [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
-  // Called when a leadership transfer begins.
-  virtual void on_transfer() = 0;
 
   // ---- time -------------------------------------------------------------------------------------
   virtual void tick(Instant now) = 0;
-  // An idle group normally gets no ticks. Returns true if the cache protocol needs them anyway.
-  [[nodiscard]] virtual bool wants_ticks() const = 0;
   // True if a log entry or a leadership transfer is waiting for the cache protocol. The group must
   // then get every tick, so that it notices at once when the wait is over.
   [[nodiscard]] virtual bool is_blocking() const = 0;

@@ -137,7 +137,7 @@ constexpr sim::ServiceDefinition kTallyService[] = {
          [](Options& options) {
            options.volatile_rules = {
                .service = kTally,
-               .make_machine = [](uint64_t) { return std::make_unique<Tally>(); },
+               .make_machine = [](uint64_t, auto) { return std::make_unique<Tally>(); },
                .last_revision = [](const state::AnyMachine&) { return uint64_t{0}; },
                .count_partitions = [](const state::AnyMachine&) { return size_t{0}; },
                .settings_version = [](const state::AnyMachine&) { return uint64_t{0}; },

@@ -177,6 +177,16 @@ auto reply_callback(Client& client, ReplyTicket ticket, Write write_reply) {
   };
 }
 
+// The same for a write whose answer lacks its revisions.
+template <class Write>
+auto write_reply_callback(Client& client, ReplyTicket ticket, Write write) {
+  return [target = reply_target_of(client, ticket), reply = reply_callback(client, ticket, write)](
+             const auto& answer, const state::AnswerOrigin& origin) {
+    target.record_write();
+    reply(answer, origin);
+  };
+}
+
 // A command, and the keys that it names.
 struct CommandWithKeys {
   const redis::Command& command;
@@ -365,13 +375,8 @@ AcceptResult send_batch(Client& client, const CommandWithKeys& command, const Ve
   const auto write = [](const typename Verb::Answer& answer, ReplyWriter& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
-  (client.context().kv.*send)(
-      batch, client.write_options(),
-      [target = reply_target_of(client, *ticket), reply = reply_callback(client, *ticket, write)](
-          const Result<typename Verb::Answer>& answer, const state::AnswerOrigin& origin) {
-        target.record_write();
-        reply(answer, origin);
-      });
+  (client.context().kv.*send)(batch, client.write_options(),
+                              write_reply_callback(client, *ticket, write));
   return AcceptResult::kAccepted;
 }
 
@@ -703,7 +708,7 @@ AcceptResult limit(Client& client, Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   client.context().kv.write(command, client.write_options(),
-                            reply_callback(client, *ticket, write_limit_result));
+                            write_reply_callback(client, *ticket, write_limit_result));
   return AcceptResult::kAccepted;
 }
 

@@ -17,7 +17,7 @@ namespace quorate::service::cache {
 
 // The backing store of a region (a named cache). The nodes cache that store's values in memory.
 enum class BackingKind : uint8_t {
-  kKeyspace = 0,  // the keyspace of the same name
+  kKeyspace = 0,  // a durable keyspace: that of the region, or its backing keyspace
   kNone = 1,
   kRedis = 2,  // a Redis server
 };
@@ -41,11 +41,6 @@ using LoadAttemptId = StrongInteger<struct LoadTag, uint64_t>;
 
 inline constexpr const char* kStaleLoadError =
     "the key has changed since load, or the lease has expired: load again";
-
-// While a client loads a missing value, the key holds this placeholder, with the client's lease as
-// its TTL. The loaded value is stored only if the placeholder is still there, so any other write to
-// the key revokes the client's right to store it.
-inline constexpr std::string_view kLoadingPlaceholder("\x00\xffload!\x01", 8);
 
 inline constexpr Rule kExpires = {.remaining_field = "ttl"};
 inline constexpr Rule kOmitIfDefault = {.omit_default = true};
@@ -190,6 +185,7 @@ struct RegionSettings {
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis_address = {};  // the URL of the Redis server, including its password
   Duration write_back_delay = {};
+  std::string_view backing_keyspace = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region);
     io("entries_max", self.entries_max);
@@ -199,6 +195,7 @@ struct RegionSettings {
     io("backing", self.backing);
     io("redis", self.redis_address, kOmitIfDefault);
     io("write_back", self.write_back_delay);
+    io("backing_keyspace", self.backing_keyspace, kOmitIfDefault);
   }
   bool operator==(const RegionSettings&) const = default;
 };
@@ -221,6 +218,7 @@ struct RegionInfo {
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis_address = {};  // host, port and number of the database
   Duration write_back_delay = {};
+  std::string_view backing_keyspace = {};
   bool configured = false;  // false for a keyspace with default settings
   std::vector<RegionUsageStats> nodes = {};
   static void fields(auto& self, auto& io) {
@@ -231,6 +229,7 @@ struct RegionInfo {
     io("backing", self.backing);
     io("redis", self.redis_address, kOmitIfDefault);
     io("write_back", self.write_back_delay);
+    io("backing_keyspace", self.backing_keyspace, kOmitIfDefault);
     io("configured", self.configured);
     io("nodes", self.nodes);
   }

@@ -6,92 +6,93 @@
 #include <utility>
 
 #include "base/mutant.h"
-#include "coherence/home_store.h"
 
 namespace quorate::service::cache {
 namespace {
 
-Fence fence_for(uint64_t fencing_token) {
-  if (MUTANT(cache_stores_take_late_writes)) {
-    return {};
+std::string lock_name_of(GroupId group) { return "cache-" + std::to_string(group.value()); }
+
+kv::WriteOptions fenced_options(std::string_view lock, uint64_t fencing_token) {
+  if (MUTANT(cache_stores_take_late_writes)) {  // [19]
+    return {.is_internal = true};
   }
-  return {.domain = kv::kCacheFenceDomain,
-          .lock = KeyspaceBacking::kFenceLock,
-          .token = Token(coherence::term_of_version(fencing_token).value())};
+  return {.fence = {kv::kCacheFenceDomain, lock, Token(fencing_token)}, .is_internal = true};
 }
 
 }  // namespace
 
-void KeyspaceBacking::load(const StoreRequest& request, LoadCallback done) {
-  const Fence fence = fence_for(request.fencing_token);
-  const std::pair partition(request.region.keyspace, request.group);
-  if (sent_fence_tokens_[partition] >= fence.token.value()) {
-    read(request.region.keyspace, request.key, std::move(done));
-    return;
+Result<kv::KeyspaceId> KeyspaceBacking::find_keyspace(const Region& region) {
+  const std::string& name = region.settings.backing_keyspace;
+  const std::optional<kv::KeyspaceId> keyspace = keyspaces_.resolve_locally(name);
+  if (!keyspace.has_value()) {
+    return Status(Code::kUnavailable,
+                  "the backing keyspace '" + name + "' is missing, or its settings are changing");
   }
-  // An earlier leader may still be writing its cached values back to the keyspace, which would make
-  // the value read here stale. So first make the keyspace record this leader's fencing token. The
-  // token is attached to a dummy delete, whose condition is never true.
-  kv_.write(kv::Delete{.keyspace = request.region.keyspace,
-                       .key = request.key,
-                       .condition = {kv::WriteCondition::Kind::kVersion, UINT64_MAX}},
-            {.fence = fence, .routing = request.region.routing()},
-            [this, partition, key = std::string(request.key), token = fence.token.value(),
-             done = std::move(done)](const Result<kv::DeleteResult>& removed,
-                                     const AnswerOrigin&) mutable {
-              const bool is_fence_recorded = removed.ok() ||
-                                             removed.status().code() == Code::kNotFound ||
-                                             removed.status().code() == Code::kPreconditionFailed;
-              if (!is_fence_recorded) {
-                done(with_code(removed.status(), Code::kUnavailable), {});
-                return;
-              }
-              sent_fence_tokens_[partition] = token;
-              read(partition.first, key, std::move(done));
-            });
+  return *keyspace;
 }
 
+void KeyspaceBacking::load(const StoreRequest& request, LoadCallback done) {
+  const Result<kv::KeyspaceId> keyspace = find_keyspace(request.region);
+  if (!keyspace.ok()) {
+    return done(keyspace.status(), {});
+  }
+  const std::tuple partition(*keyspace, kv_.group_of(*keyspace, request.key), request.group);
+  if (recorded_tokens_[partition] >= request.fencing_token) {
+    return read(*keyspace, request.key, std::move(done));
+  }
+  // A former leader may still be saving, which would make the value stale. So the keyspace first
+  // records this leader's token, by a write whose condition is never true.
+  kv_.write(
+      kv::Delete{.keyspace = *keyspace,
+                 .key = request.key,
+                 .condition = {kv::WriteCondition::Kind::kVersion, UINT64_MAX}},
+      fenced_options(lock_name_of(request.group), request.fencing_token),
+      lifetime_.guard([this, partition, key = std::string(request.key),
+                       token = request.fencing_token, done = std::move(done)](
+                          const Result<kv::DeleteResult>& removed, const AnswerOrigin&) mutable {
+        if (!removed.ok() && removed.status().code() != Code::kPreconditionFailed) {
+          return done(removed.status(), {});
+        }
+        recorded_tokens_[partition] = std::max(recorded_tokens_[partition], token);
+        read(std::get<kv::KeyspaceId>(partition), key, std::move(done));
+      }));
+}
+
+// A follower read is linearizable, and leaves no copy that the next save would have to invalidate.
 void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, LoadCallback done) {
-  kv_.get({keyspace, key}, {},
-          [this, done = std::move(done)](const Result<kv::GetResult>& found,
-                                         const AnswerOrigin&) mutable {
-            if (!found.ok()) {
-              done(found.status().code() == Code::kNotFound ? Status() : found.status(), {});
-              return;
-            }
-            const Stamp expires = found->item.expires;
-            Duration ttl;
-            if (expires != Stamp::never()) {
-              ttl = std::max(expires - regions_.now(), Duration::millis(1));
-            }
-            done(Status(), {true, found->item.value, ttl});
-          });
+  kv_.get(
+      {keyspace, key}, {.mode = {Consistency::kFollower, {}}},
+      lifetime_.guard([this, done = std::move(done)](const Result<kv::GetResult>& found,
+                                                     const AnswerOrigin&) mutable {
+        if (!found.ok()) {
+          const bool is_absent = found.status().reason() == Reason::kNoSuchKey;
+          return done(is_absent ? Status() : found.status(), {});
+        }
+        Duration ttl;
+        if (found->item.expires != Stamp::never()) {
+          ttl = Duration::millis(std::clamp<int64_t>(
+              found->item.expires.millis() - regions_.now().millis(), 1, limits::kTtlMillisMax));
+        }
+        done(Status(), {true, found->item.value, ttl});
+      }));
 }
 
 void KeyspaceBacking::save(const StoreRequest& request, const Value& value, SaveCallback done) {
-  const kv::WriteOptions options{.fence = fence_for(request.fencing_token),
-                                 .routing = request.region.routing(),
-                                 .is_internal = true};
-  if (!value.found) {
-    kv_.write(kv::Delete{.keyspace = request.region.keyspace, .key = request.key}, options,
-              [done = std::move(done)](const Result<kv::DeleteResult>& removed,
-                                       const AnswerOrigin&) mutable {
-                const bool is_deleted = removed.ok() || removed.status().code() == Code::kNotFound;
-                done(is_deleted ? Status() : removed.status(), removed.ok() && removed->count != 0);
-              });
-    return;
+  const Result<kv::KeyspaceId> keyspace = find_keyspace(request.region);
+  if (!keyspace.ok()) {
+    return done(keyspace.status());
   }
-  const kv::Expiration expiration =
-      value.ttl == Duration() ? kv::Expiration() : kv::Expiration::with_ttl(value.ttl);
-  kv_.write(
-      kv::Put{.keyspace = request.region.keyspace,
-              .key = request.key,
-              .value = value.value,
-              .expiration = expiration},
-      options,
-      [done = std::move(done)](const Result<kv::PutResult>& written, const AnswerOrigin&) mutable {
-        done(written.status(), false);
-      });
+  const std::string lock = lock_name_of(request.group);
+  const kv::WriteOptions options = fenced_options(lock, request.fencing_token);
+  auto on_answer = [done = std::move(done)](const auto& answer, const AnswerOrigin&) mutable {
+    done(answer.status().reason() == Reason::kNoSuchKey ? Status() : answer.status());
+  };
+  if (!value.found) {
+    return kv_.write(kv::Delete{.keyspace = *keyspace, .key = request.key}, options,
+                     std::move(on_answer));
+  }
+  kv_.write(kv::Put{*keyspace, request.key, value.value, expiration_after(value.ttl)}, options,
+            std::move(on_answer));
 }
 
 }  // namespace quorate::service::cache

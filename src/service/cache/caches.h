@@ -2,12 +2,10 @@
 // Caches: the typed interface to the caches of a cluster, for protocols and embedded nodes. It
 // converts the cache requests (verbs.h) to commands and queries on keys:
 //
-//   get, get_many --> kv::Api --> CachingProposer --> this node's memory, or the leader of the
-//   group the others    --> kv::Api ----------------------> the log of the key's group
+//   get, get_many --> kv::Api --> CachingProposer --> this node's memory, or the group's leader
+//   the others    --> kv::Api --> CachingProposer --> the key's group
 //
-// A region is a named cache. Three kinds of region do not write their values to the log at once,
-// and are served by UnloggedRegions instead: regions backed by a Redis server, write-back regions,
-// and those regions without a backing store that are older than volatile keyspaces.
+// A region is a named cache: a keyspace, with settings for its copies and its backing store.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const AnswerOrigin& origin) { ... });
@@ -31,12 +29,11 @@
 #include "kv/client/keyspaces.h"
 #include "kv/verbs/commands.h"
 #include "service/cache/backing.h"
+#include "service/cache/backing_client.h"
+#include "service/cache/backing_worker.h"
 #include "service/cache/caching_proposer.h"
 #include "service/cache/region_catalog.h"
-#include "service/cache/region_migrator.h"
-#include "service/cache/unlogged_regions.h"
 #include "service/cache/verbs.h"
-#include "service/cache/write_back_flusher.h"
 #include "verb/api.h"
 #include "verb/permit.h"
 
@@ -100,8 +97,10 @@ struct Verbs {
                                         "cache"};
 };
 
-// Returns this node's cache statistics for a region.
-[[nodiscard]] RegionUsageStats usage_of(const coherence::NodeCacheApi& front,
+// Return this node's cache statistics. They include the keys of the backed keyspaces that it leads.
+[[nodiscard]] coherence::NodeCacheStats stats_of(Proposer& node,
+                                                 const coherence::NodeCacheApi& front);
+[[nodiscard]] RegionUsageStats usage_of(Proposer& node, const coherence::NodeCacheApi& front,
                                         kv::KeyspaceId region);
 
 class Caches final : public PolledApi {
@@ -121,13 +120,10 @@ class Caches final : public PolledApi {
     front_ = &front;
     caching_proposer_.set_front(front);
     regions_.set_front(front);
-    unlogged_regions_.set_front(front);
-    flusher_.set_front(front);
+    worker_.set_front(front);
   }
-  // Sets the backing store for regions of this kind. `backing` must outlive this object.
-  void set_backing(BackingKind kind, BackingStore& backing) {
-    unlogged_regions_.set_backing(kind, backing);
-  }
+  // `store` must outlive this object.
+  void set_redis_store(BackingStore& store) { worker_.set_redis_store(store); }
 
   template <class V, class F>
   uint64_t call(const V& verb, const CallOptions& options, F done) {
@@ -139,7 +135,7 @@ class Caches final : public PolledApi {
     if constexpr (std::same_as<V, Load>) {
       return load(verb, options, Done<V>(std::move(done)));
     } else if constexpr (std::same_as<V, Configure>) {
-      regions_.configure(verb,
+      regions_.configure(verb, options.caller,
                          [done = std::move(done)](const Status& status, bool created) mutable {
                            done(status.ok() ? Result<ConfigureResult>(ConfigureResult{created})
                                             : Result<ConfigureResult>(status),
@@ -165,13 +161,18 @@ class Caches final : public PolledApi {
   void set_stats_collector(StatsCollector collector) { stats_collector_ = std::move(collector); }
   // A write-back region acknowledges a write from memory and saves it later. This makes all such
   // regions save at once, because the node is stopping.
-  void expedite_flush() { flusher_.expedite(); }
-  [[nodiscard]] bool is_flushed() const { return flusher_.is_flushed(); }
+  void expedite_flush() { worker_.expedite(); }
+  [[nodiscard]] size_t unsaved_count() const { return worker_.unsaved_count(); }
   // Looks up a region (a named cache) and passes it to `done`.
   void find_region(std::string_view name, RegionCatalog::FindCallback done) {
     regions_.find(name, std::move(done));
   }
-  // Reads a logged value from the local replica, if this node leads the key's group under a lease.
+  // False if the region is known to have no backing store.
+  [[nodiscard]] bool may_be_backed(std::string_view name) {
+    const Region* const region = regions_.find_cached(name);
+    return region == nullptr || is_backed(*region);
+  }
+  // Reads a value from the local replica, if this node leads the key's group under a lease.
   // A leader keeps no cache lines of such values, so peek() cannot find them. Never waits.
   [[nodiscard]] PeekResult peek_as_leader(const Get& verb, std::string& value);
   // True if this node has a copy of the key that it may serve now.
@@ -179,7 +180,7 @@ class Caches final : public PolledApi {
     return front_ != nullptr && front_->is_cached(coherence::line_of_key(region.value(), key));
   }
   [[nodiscard]] RegionUsageStats local_usage(kv::KeyspaceId region) const {
-    return front_ == nullptr ? RegionUsageStats() : usage_of(*front_, region);
+    return front_ == nullptr ? RegionUsageStats() : usage_of(cluster_, *front_, region);
   }
   // A key-value API whose reads go through this node's cache.
   [[nodiscard]] kv::Api& kv_api() { return kv_; }
@@ -194,15 +195,15 @@ class Caches final : public PolledApi {
   void cancel_call(uint64_t call) override { waiters_.cancel(call); }
   void poll(Instant now) override {
     waiters_.poll(now);
-    flusher_.poll(now);
+    worker_.poll(now);
   }
   [[nodiscard]] Instant next_poll() const override {
-    return std::min(waiters_.next_poll(), flusher_.next_poll());
+    return std::min(waiters_.next_poll(), worker_.next_poll());
   }
   void set_wake_callback(UniqueFunction<void()> wake) override {
     const auto shared = std::make_shared<UniqueFunction<void()>>(std::move(wake));
     waiters_.set_wake_callback([shared] { (*shared)(); });
-    flusher_.set_wake_callback([shared] { (*shared)(); });
+    worker_.set_wake_callback([shared] { (*shared)(); });
   }
   [[nodiscard]] size_t waiting_count() const override { return waiters_.waiting_count(); }
   [[nodiscard]] Waiters& waiters() { return waiters_; }
@@ -218,117 +219,84 @@ class Caches final : public PolledApi {
     }
     return Validated<V>::of(verb);
   }
-  // Wraps `done` to detect stale region settings. If a group rejects the request because this node
-  // used outdated settings, the wrapper tells regions_ to fetch them again.
-  template <class V, class F>
-  Done<V> with_stale_region_check(const Region& region, F done) {
-    return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
-               const Result<typename V::Answer>& answer, const AnswerOrigin& origin) mutable {
-      if (!answer.ok() && alive) {
-        regions_.invalidate_if_misrouted(keyspace, answer.status());
-      }
-      done(answer, origin);
-    };
-  }
   template <class V, class F>
   uint64_t resolve_region_and_serve(Validated<V> validated, const CallOptions& options, F done) {
     const V& verb = *validated;
     static_assert(!MayBlock<V>,
                   "V must not block: a call cannot be cancelled during region lookup");
     if (const Region* const cached_region = regions_.find_cached(verb.region)) {
-      return serve(verb, Region(*cached_region), options,
-                   with_stale_region_check<V>(*cached_region, std::move(done)));
+      return serve(verb, Region(*cached_region), options, Done<V>(std::move(done)));
     }
     // Copy the Caller: the original is valid only until this function returns, and the region
     // lookup may finish later.
     auto caller = options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller);
-    regions_.find(verb.region, [this, owned_verb = OwnedVerb<V>(verb),
-                                options = CallOptions(options), caller = std::move(caller),
-                                done = std::move(done)](const Status& status,
-                                                        const Region& region) mutable {
-      options.caller = caller.get();
-      if (status.ok()) {
-        serve(*owned_verb, region, options, with_stale_region_check<V>(region, std::move(done)));
-      } else {
-        done(Result<typename V::Answer>(status), AnswerOrigin{});
-      }
-    });
+    regions_.find(verb.region,
+                  [this, owned_verb = OwnedVerb<V>(verb), options = CallOptions(options),
+                   caller = std::move(caller),
+                   done = std::move(done)](const Status& status, const Region& region) mutable {
+                    options.caller = caller.get();
+                    if (status.ok()) {
+                      serve(*owned_verb, region, options, Done<V>(std::move(done)));
+                    } else {
+                      done(Result<typename V::Answer>(status), AnswerOrigin{});
+                    }
+                  });
     return 0;
   }
 
-  // Calls run_unlogged() if the region's values live in the memory of the group leaders, and run()
-  // if they are in the log.
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
-    if constexpr (kIsAlternative<V, UnloggedVerb>) {
+    if constexpr (kHooksOf<V>.need) {
       if (Status status = KeyPermissions::permit(options.caller, region.keyspace, verb);
           !status.ok()) {
         done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
         return 0;
       }
-      if (region.settings.is_unlogged()) {
-        run_unlogged(verb, region, options, std::move(done));
-        return 0;
-      }
     }
-    return run(verb, region, options, std::move(done));
+    run(verb, region, options, std::move(done));
+    return 0;
   }
-  using UnloggedVerb =
-      std::variant<Get, GetMany, Put, PutMany, Delete, Cas, CompleteLoad, Invalidate>;
-  void run_unlogged(const Get& verb, const Region& region, const CallOptions& options,
-                    Done<Get> done);
-  void run_unlogged(const GetMany& verb, const Region& region, const CallOptions& options,
-                    Done<GetMany> done);
-  void run_unlogged(const Put& verb, const Region& region, const CallOptions& options,
-                    Done<Put> done);
-  void run_unlogged(const PutMany& verb, const Region& region, const CallOptions& options,
-                    Done<PutMany> done);
-  void run_unlogged(const Delete& verb, const Region& region, const CallOptions& options,
-                    Done<Delete> done);
-  void run_unlogged(const Cas& verb, const Region& region, const CallOptions& options,
-                    Done<Cas> done);
-  void run_unlogged(const CompleteLoad& verb, const Region& region, const CallOptions& options,
-                    Done<CompleteLoad> done);
-  void run_unlogged(const Invalidate& verb, const Region& region, const CallOptions& options,
-                    Done<Invalidate> done);
+  [[nodiscard]] bool is_backed(const Region& region) const {
+    return keyspaces_.backing_of(region.keyspace) != kv::BackingMode::kNone;
+  }
 
-  // Each run() returns an id with which cancel_call() can cancel the call, or 0 if the call does
-  // not block.
-  uint64_t run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
-  uint64_t run(const Delete& verb, const Region& region, const CallOptions& options,
-               Done<Delete> done);
-  uint64_t run(const Cas& verb, const Region& region, const CallOptions& options, Done<Cas> done);
-  uint64_t run(const PutMany& verb, const Region& region, const CallOptions& options,
-               Done<PutMany> done);
-  uint64_t run(const CasMany& verb, const Region& region, const CallOptions& options,
-               Done<CasMany> done);
-  uint64_t run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
-               Done<CompleteLoad> done);
-  uint64_t run(const Invalidate& verb, const Region& region, const CallOptions& options,
-               Done<Invalidate> done);
-  uint64_t run(const Get& verb, const Region& region, const CallOptions& options, Done<Get> done);
-  uint64_t run(const GetMany& verb, const Region& region, const CallOptions& options,
-               Done<GetMany> done);
-  uint64_t run(const Info& verb, const Region& region, const CallOptions& options, Done<Info> done);
+  void run(const Put& verb, const Region& region, const CallOptions& options, Done<Put> done);
+  void run(const Delete& verb, const Region& region, const CallOptions& options, Done<Delete> done);
+  void run(const Cas& verb, const Region& region, const CallOptions& options, Done<Cas> done);
+  void run(const PutMany& verb, const Region& region, const CallOptions& options,
+           Done<PutMany> done);
+  void run(const CasMany& verb, const Region& region, const CallOptions& options,
+           Done<CasMany> done);
+  void run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+           Done<CompleteLoad> done);
+  void run(const Invalidate& verb, const Region& region, const CallOptions& options,
+           Done<Invalidate> done);
+  void run(const Get& verb, const Region& region, const CallOptions& options, Done<Get> done);
+  void run(const GetMany& verb, const Region& region, const CallOptions& options,
+           Done<GetMany> done);
+  void run(const Info& verb, const Region& region, const CallOptions& options, Done<Info> done);
+  void put(const kv::Put& command, const CallOptions& options, DoneOf<kv::Put> done);
+  void invalidate(kv::KeyspaceId keyspace, const std::string& prefix, const CallOptions& options,
+                  uint64_t count, Done<Invalidate> done);
   uint64_t load(const Load& verb, const CallOptions& options, Done<Load> done);
   struct PendingLoad;
+  [[nodiscard]] Waiters::Wait make_wait(const std::shared_ptr<PendingLoad>& pending_load);
   void find_region(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
   void try_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
   void claim_load(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
-  void load_unlogged(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load);
   void end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& pending_load,
                    const Result<LoadResult>& answer, const AnswerOrigin& origin);
 
+  Proposer& cluster_;
   Waiters waiters_;
   coherence::NodeCacheApi* front_ = nullptr;
+  BackingClient backing_;
   CachingProposer caching_proposer_;
   kv::Api kv_;
   kv::Keyspaces keyspaces_;
-  UnloggedRegions unlogged_regions_;
-  RegionMigrator migrator_;
   RegionCatalog regions_;
   KeyspaceBacking keyspace_backing_;
-  WriteBackFlusher flusher_;
+  BackingWorker worker_;
   StatsCollector stats_collector_;
 };
 

@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "service/cache/home_front_test.h"
+#include "kv/cluster_test.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -16,7 +16,7 @@ namespace {
 TEST(region_settings, a_later_version_is_refused) {
   std::string bytes = encode(Settings());
   EXPECT_TRUE(decode_settings(bytes).ok());
-  ++bytes.front();
+  bytes.front() = 4;
   EXPECT_FALSE(decode_settings(bytes).ok());
 }
 
@@ -53,7 +53,7 @@ class CachesTest : public ::testing::Test {
                [](const PutResult&) { return std::string("stored"); });
   }
 
-  kv::Cluster cluster{{}, with_places()};
+  kv::Cluster cluster;
   Caches caches{cluster};
   LoadAttemptId number;
 };
@@ -220,7 +220,7 @@ TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
             "not_found");
 }
 
-// A region's values may be stored outside its keyspace, so a write to the keyspace would be lost.
+// The settings have the default TTL.
 TEST_F(CachesTest, nothing_is_written_before_the_settings_of_the_region_are_known) {
   cluster.injected_error[meta::kMetaGroup] = Status(Code::kUnavailable, "it has no leader");
   EXPECT_EQ(put("a", "1"), "unavailable");

@@ -6,119 +6,136 @@
 #include <variant>
 #include <vector>
 
-#include "coherence/home_store.h"
+#include "base/limits.h"
 #include "kv/verbs/commands.h"
+#include "kv/verbs/markers.h"
 #include "kv/verbs/results.h"
 #include "service/cache/kv_rule.h"
-#include "state/routing.h"
 
 namespace quorate::service::cache {
-namespace {
 
-coherence::CacheableRead make_cacheable_read(const state::Query& query, const kv::Get& get) {
-  return {query, cache_line_of(get.keyspace, get.key), kv::parent_keyspace(get.keyspace).value()};
-}
-
-// Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
-// combines the results.
-class GetManyFanOut final : public ReadFanOut, public std::enable_shared_from_this<GetManyFanOut> {
+// Runs a GetMany as one Get per key, so that each can be served from this node's cache.
+//
+// A small request could need a huge amount of memory, for example by listing the key of an 8 MiB
+// value ten thousand times. So only a few reads are in flight, and none starts once the results
+// exceed limits::kRequestBytesMax, or once a read has failed.
+class CachingProposer::GetManyFanOut : public std::enable_shared_from_this<GetManyFanOut> {
  public:
-  // REQUIRES: `query` is a GetMany with `key_count` keys.
-  GetManyFanOut(coherence::NodeCacheApi& front, const state::Query& query, size_t key_count,
-                Done done)
-      : ReadFanOut(key_count),
-        front_(front),
+  // REQUIRES: `query` is a GetMany.
+  GetManyFanOut(CachingProposer& proposer, const state::Query& query, Done done)
+      : proposer_(proposer),
         query_(query),
         body_(query.body),
-        done_(std::move(done)) {
-    std::string_view bytes = body_;
-    routing_ = consume_routing(bytes);
-    const Result<kv::Query> decoded = kv::decode_query(bytes);
-    get_many_ = std::get<kv::GetMany>(*decoded);
-    answers_.resize(key_count);
+        get_many_(std::get<kv::GetMany>(*kv::decode_query(body_))),
+        answers_(get_many_.keys.size()),
+        done_(std::move(done)) {}
+
+  // Each completed read calls this function again, possibly from inside start().
+  void start_more_reads() {
+    constexpr size_t kReadsInFlightMax = 16;
+    if (std::exchange(is_starting_, true)) {
+      return;
+    }
+    while (next_ < answers_.size() && in_flight_ < kReadsInFlightMax && failure_.ok()) {
+      ++in_flight_;
+      start(next_++);
+    }
+    is_starting_ = false;
+    if (in_flight_ == 0) {
+      finish();
+    }
   }
 
  private:
-  void start(size_t at) override {
-    const kv::Get key_get{get_many_.keyspace, get_many_.keys[at], get_many_.with_values};
+  void start(size_t at) {
+    const kv::Get get{get_many_.keyspace, get_many_.keys[at], get_many_.with_values};
     std::string body;
-    append_routing_header(routing_, body);
-    kv::encode(key_get, body);
-    state::Query key_query = query_;
-    key_query.body = body;
-    front_.read(make_cacheable_read(key_query, key_get),
-                [self = shared_from_this(), at](const Status& status, std::string_view answer,
-                                                const AnswerOrigin& origin) {
-                  const bool is_misrouted = status.ok() && code_of(answer) == Code::kUnavailable;
-                  if (self->add_result(is_misrouted ? Status(Reason::kSettingsChanged) : status,
-                                       answer.size())) {
-                    self->answers_[at] = answer;
-                    self->origin_ = origin;
-                  }
-                  self->on_read_done();
-                });
+    kv::encode(get, body);
+    query_.body = body;
+    proposer_.read_key(
+        state::Query(query_), get,
+        [self = shared_from_this(), at](const Status& status, std::string_view answer,
+                                        const AnswerOrigin& origin) {
+          self->on_read(at, status, answer, origin);
+        });
   }
-  void finish(const Status& failure) override {
-    if (!failure.ok() && failure.code() != Code::kTooLarge) {
-      done_(failure, {}, origin_);
-      return;
+  void on_read(size_t at, const Status& status, std::string_view answer,
+               const AnswerOrigin& origin) {
+    bytes_ += answer.size();
+    if (failure_.ok()) {
+      const Result<kv::GetResult> found = kv::result_of<kv::GetResult>(status, answer);
+      const Reason reason = found.status().reason();
+      origin_ = origin;
+      if (bytes_ > limits::kRequestBytesMax) {
+        failure_ = Status(Code::kTooLarge, "the values exceed the size limit of a request");
+      } else if (found.ok()) {
+        answers_[at] = answer;
+      } else if (reason != Reason::kNoSuchKey && reason != Reason::kWrongType) {
+        failure_ = found.status();
+      }
+    }
+    --in_flight_;
+    start_more_reads();
+  }
+  void finish() {
+    if (!failure_.ok()) {
+      return done_(failure_, {}, origin_);
     }
     kv::GetManyResult items;
     for (const std::string& answer : answers_) {
-      const kv::Answer key_answer = failure.ok() ? kv::decode_answer(answer) : kv::Answer(Status());
-      const auto* const found = std::get_if<kv::GetResult>(&key_answer);
-      items.items.push_back(found == nullptr ? kv::Item() : found->item);
+      items.items.push_back(answer.empty() ? kv::Item()
+                                           : kv::result_of<kv::GetResult>({}, answer)->item);
     }
-    std::string encoded_answer;
-    kv::encode(failure.ok() ? kv::Answer(std::move(items)) : kv::Answer(failure), encoded_answer);
-    done_(Status(), encoded_answer, origin_);
+    std::string encoded;
+    kv::encode(kv::Answer(std::move(items)), encoded);
+    done_(Status(), encoded, origin_);
   }
 
-  coherence::NodeCacheApi& front_;
+  CachingProposer& proposer_;
   state::Query query_;
   const std::string body_;  // the keys of get_many_ point into it
-  RoutingHeader routing_;
-  kv::GetMany get_many_;
-  std::vector<std::string> answers_;
-  AnswerOrigin origin_;
+  const kv::GetMany get_many_;
+  std::vector<std::string> answers_;  // empty for a missing key
   Done done_;
+  AnswerOrigin origin_;
+  Status failure_;
+  size_t next_ = 0;
+  size_t in_flight_ = 0;
+  size_t bytes_ = 0;
+  bool is_starting_ = false;
 };
 
-}  // namespace
+void CachingProposer::propose(const state::Command& command, Done done) {
+  if (state::is_volatile(command.group)) {
+    return backing_.propose(command, std::move(done));
+  }
+  cluster_.propose(command, std::move(done));
+}
 
+// Every read of a volatile group is linearizable, whatever its mode.
 void CachingProposer::query(const state::Query& query, Done done) {
-  if (front_ == nullptr || query.service != ServiceId::kKv ||
-      query.mode.consistency != Consistency::kLinearizable) {
+  const bool is_linearizable =
+      query.mode.consistency == Consistency::kLinearizable || state::is_volatile(query.group);
+  if (front_ == nullptr || query.service != ServiceId::kKv || !is_linearizable) {
     return cluster_.query(query, std::move(done));
   }
-  const Result<kv::Query> decoded = kv::decode_query(without_routing(query.body));
-  const auto* const get = decoded.ok() ? std::get_if<kv::Get>(&*decoded) : nullptr;
-  if (get != nullptr) {
-    return front_->read(make_cacheable_read(query, *get), std::move(done));
+  const Result<kv::Query> decoded = kv::decode_query(query.body);
+  if (const auto* const get = decoded.ok() ? std::get_if<kv::Get>(&*decoded) : nullptr) {
+    return read_key(query, *get, std::move(done));
   }
-  const auto* const get_many = decoded.ok() ? std::get_if<kv::GetMany>(&*decoded) : nullptr;
-  if (get_many == nullptr) {
+  if (!decoded.ok() || !std::holds_alternative<kv::GetMany>(*decoded)) {
     return cluster_.query(query, std::move(done));
   }
-  std::make_shared<GetManyFanOut>(*front_, query, get_many->keys.size(), std::move(done))
-      ->start_more_reads();
+  std::make_shared<GetManyFanOut>(*this, query, std::move(done))->start_more_reads();
+}
+
+void CachingProposer::read_key(const state::Query& query, const kv::Get& get, Done done) {
+  front_->read(
+      {query, cache_line_of(get.keyspace, get.key), kv::parent_keyspace(get.keyspace).value()},
+      backing_.complete_read(query, get, std::move(done)));
 }
 
 namespace {
-
-using coherence::HomeAnswer;
-
-// A cache value that is not in the Raft log comes from its group's leader (its "home"), as an
-// encoded HomeAnswer. Replaces such a response in `answer` with just the value.
-PeekResult extract_unlogged_value(std::string& answer) {
-  const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
-  if (!found.ok()) {
-    return PeekResult::kNotCached;
-  }
-  const bool has_value = found->state == HomeAnswer::KeyState::kValue;
-  answer.erase(0, answer.size() - found->value.size());
-  return has_value ? PeekResult::kFound : PeekResult::kAbsent;
-}
 
 PeekResult extract_kv_value(std::string& answer) {
   const kv::Answer decoded = kv::decode_answer(answer);
@@ -127,7 +144,8 @@ PeekResult extract_kv_value(std::string& answer) {
   if (error != nullptr && error->code() != Code::kNotFound) {
     return PeekResult::kNotCached;  // e.g. the key is a hash; a normal read reports the error
   }
-  if (found == nullptr || !found->item.found() || found->item.value == kLoadingPlaceholder) {
+  if (found == nullptr || !found->item.found() ||
+      kv::marker_of(found->item.value) == kv::Marker::kLoading) {
     return PeekResult::kAbsent;
   }
   const std::string_view value = found->item.value;
@@ -141,25 +159,15 @@ PeekResult extract_kv_value(std::string& answer) {
 
 PeekResult peek(coherence::NodeCacheApi& front, const Region& region, std::string_view key,
                 std::string& scratch, std::string& value) {
-  const bool is_unlogged = region.settings.is_unlogged();
   const uint32_t region_id = region.keyspace.value();
   scratch.clear();
-  if (is_unlogged) {
-    coherence::encode(
-        coherence::HomeRequest{.region = region_id, .key = key, .epoch = region.epoch()}, scratch);
-  } else {
-    append_routing_header(region.routing(), scratch);
-    kv::encode(kv::Get{region.keyspace, key}, scratch);
-  }
+  kv::encode(kv::Get{region.keyspace, key}, scratch);
   coherence::CacheableRead read;
   read.query.body = scratch;
   read.line = coherence::line_of_key(region_id, key);
   read.region = region_id;
   if (!front.try_read_cached(read, value)) {
     return PeekResult::kNotCached;
-  }
-  if (is_unlogged) {
-    return extract_unlogged_value(value);
   }
   return extract_kv_value(value);
 }

@@ -3,12 +3,11 @@
 // cache, and everything else to the cluster. An API that sends its requests through a
 // CachingProposer needs no caching code of its own:
 //
-//   kv::Api --Get--> CachingProposer --> coherence::NodeCacheApi   from memory, or the group's
-//   leader
-//           --rest-> CachingProposer --> Proposer                unchanged
+//   kv::Api --Get--> CachingProposer --> coherence::NodeCacheApi   from memory, or from the leader
+//           --rest-> CachingProposer --> Proposer                  unchanged
 //
-// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the
-// NodeCacheApi must outlive the CachingProposer.
+// A GetMany becomes one read per key. Requests for backed keyspaces pass through a BackingClient.
+// Everything runs on one loop. The Proposer and the NodeCacheApi must outlive the CachingProposer.
 #pragma once
 
 #include <cstddef>
@@ -16,88 +15,23 @@
 #include <string_view>
 #include <utility>
 
-#include "base/limits.h"
 #include "base/status.h"
 #include "coherence/front.h"
+#include "service/cache/backing_client.h"
 #include "service/cache/region_catalog.h"
 #include "state/proposer.h"
 
 namespace quorate::service::cache {
 
-// ReadFanOut: runs the reads of a multi-key call, with only a few in flight at a time.
-//
-// A small request could need a huge amount of memory, for example by listing the key of an 8 MiB
-// value ten thousand times. So no further read starts once the results exceed
-// limits::kRequestBytesMax, or once a read has failed.
-
-class ReadFanOut {
- public:
-  explicit ReadFanOut(size_t count) : count_(count) {}
-  virtual ~ReadFanOut() = default;
-  ReadFanOut(const ReadFanOut&) = delete;
-  ReadFanOut& operator=(const ReadFanOut&) = delete;
-
-  // Starts reads up to the concurrency limit. Each completed read calls this function again,
-  // possibly from inside start(). is_starting_ makes such a nested call return at once.
-  void start_more_reads() {
-    if (std::exchange(is_starting_, true)) {
-      return;
-    }
-    while (next_ < count_ && in_flight_ < kReadsInFlightMax && failure_.ok()) {
-      ++in_flight_;
-      start(next_++);
-    }
-    is_starting_ = false;
-    if (in_flight_ == 0) {
-      finish(failure_);
-    }
-  }
-
- protected:
-  // Starts read number `at`. The subclass must call on_read_done() when that read completes.
-  virtual void start(size_t at) = 0;
-  // Called once, after the last read has completed.
-  virtual void finish(const Status& failure) = 0;
-
-  // Records the status and size of one read. Returns false if any read has failed so far, or if the
-  // results together exceed the size limit.
-  [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
-    bytes_ += bytes;
-    if (failure_.ok()) {
-      if (bytes_ <= limits::kRequestBytesMax) {
-        failure_ = status;
-      } else {
-        failure_ = Status(Code::kTooLarge, "the values exceed the size limit of a request");
-      }
-    }
-    return failure_.ok();
-  }
-  void on_read_done() {
-    --in_flight_;
-    start_more_reads();
-  }
-
- private:
-  static constexpr size_t kReadsInFlightMax = 16;
-
-  const size_t count_;
-  size_t next_ = 0;
-  size_t in_flight_ = 0;
-  size_t bytes_ = 0;
-  bool is_starting_ = false;
-  Status failure_ = {};
-};
-
 class CachingProposer final : public Proposer {
  public:
-  explicit CachingProposer(Proposer& cluster) : cluster_(cluster) {}
+  CachingProposer(Proposer& cluster, BackingClient& backing)
+      : cluster_(cluster), backing_(backing) {}
 
   // Sets this node's cache. Without a cache, every read goes to the cluster.
   void set_front(coherence::NodeCacheApi& front) { front_ = &front; }
 
-  void propose(const state::Command& command, Done done) override {
-    cluster_.propose(command, std::move(done));
-  }
+  void propose(const state::Command& command, Done done) override;
   void query(const state::Query& query, Done done) override;
   void heartbeat(const state::Query& query, Done done) override {
     cluster_.heartbeat(query, std::move(done));
@@ -129,7 +63,12 @@ class CachingProposer final : public Proposer {
   }
 
  private:
+  class GetManyFanOut;
+
+  void read_key(const state::Query& query, const kv::Get& get, Done done);
+
   Proposer& cluster_;
+  BackingClient& backing_;
   coherence::NodeCacheApi* front_ = nullptr;
 };
 

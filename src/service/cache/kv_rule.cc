@@ -106,13 +106,19 @@ std::optional<CacheableResponse> cacheable_response(const AnyMachine& machine,
   if (state == nullptr || get == nullptr) {
     return std::nullopt;
   }
+  const bool is_backed = state->is_backed(get->keyspace);
+  if (is_backed && (!state->is_live(get->keyspace) ||
+                    std::holds_alternative<kv::PendingItem>(state->query(*query, now)))) {
+    return std::nullopt;
+  }
   const Stamp expires = state->get_additional({get->keyspace, get->key, false}, now).expires;
   // Subtract plain integers: a key may expire in the year 9999, which would overflow a Duration.
   const int64_t ttl_micros = expires.micros() - now.micros();
   const bool never_expires = ttl_micros >= CacheableResponse::kForever.micros();
   return CacheableResponse{
       cache_line_of(get->keyspace, get->key),
-      never_expires ? CacheableResponse::kForever : Duration::micros(ttl_micros)};
+      never_expires ? CacheableResponse::kForever : Duration::micros(ttl_micros),
+      is_backed ? get->keyspace.value() : 0};
 }
 
 }  // namespace

@@ -5,7 +5,6 @@
 
 #include <string_view>
 
-#include "coherence/home_store.h"
 #include "coherence/rules.h"
 #include "kv/verbs/queries.h"
 

@@ -12,7 +12,8 @@
 
 #include "kv/client/api.h"
 #include "kv/machine/state.h"
-#include "service/cache/caching_proposer.h"
+#include "service/cache/caches.h"
+#include "service/cache/cluster_test.h"
 
 namespace quorate::service::cache {
 namespace {
@@ -115,69 +116,30 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
-// A cluster of one group, whose NodeCacheApi records the requests that pass through it.
-class Cluster final : public Proposer, public coherence::NodeCacheApi {
- public:
-  void propose(const state::Command& command, Done done) override {
-    std::string answer;
-    machine->apply(command.body, {Stamp::from_millis(1), Index(++index_)}, &answer);
-    done(Status(), answer, {});
-  }
-  void query(const state::Query& query, Done done) override {
-    std::string answer;
-    machine->query(query.body, Stamp::from_millis(1), answer);
-    done(Status(), answer, {});
-  }
-  LocalReadView read_local(GroupId, ServiceId, ReadMode) override { return {}; }
-  [[nodiscard]] uint32_t groups() const override { return 1; }
-  [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
-
-  void read(const coherence::CacheableRead& read, Done done) override {
-    through_front.push_back(read.line);
-    query(read.query, std::move(done));
-  }
-  [[nodiscard]] bool try_read_cached(const coherence::CacheableRead&, std::string&) override {
-    return false;
-  }
-  void write_unlogged(const state::Query&, Done) override {}
-  [[nodiscard]] coherence::HomeStore& store() override { return store_; }
-  void set_dirty_callback(UniqueFunction<void()>) override {}
-  void set_region(uint32_t, const coherence::RegionOptions&) override {}
-  [[nodiscard]] bool is_cached(LineId) const override { return false; }
-  [[nodiscard]] coherence::NodeCacheStats stats() const override { return {}; }
-  [[nodiscard]] coherence::CacheTotals totals() const override { return {}; }
-
-  std::unique_ptr<AnyMachine> machine = make_machine_adapter<kv::State>();
-  std::vector<LineId> through_front;
-
- private:
-  coherence::HomeStore store_;
-  uint64_t index_ = 0;
-};
-
 TEST(reader, only_linearizable_key_reads_go_through_the_cache) {
-  Cluster cluster;
-  CachingProposer reader(cluster);
-  reader.set_front(cluster);
-  kv::Api keys(reader);
+  VolatileLeader cluster;
+  cluster.durable.reads_here = false;
+  Caches caches(cluster);
+  caches.set_front(cluster);
+  kv::Api& keys = caches.kv_api();
   const auto ignore = [](const auto&, const AnswerOrigin&) {};
   keys.write(kv::Put{.key = "a", .value = "1"}, {}, ignore);
   keys.get({.key = "a"}, {.mode = {Consistency::kEventual, {}}}, ignore);
   keys.scan({}, {}, ignore);
-  EXPECT_TRUE(cluster.through_front.empty());
+  EXPECT_TRUE(cluster.lines_read.empty());
   std::string value;
   keys.get({.key = "a"}, {}, [&](const Result<kv::GetResult>& found, const AnswerOrigin&) {
     value = found->item.value;
   });
   EXPECT_EQ(value, "1");
-  EXPECT_EQ(cluster.through_front, std::vector<LineId>{cache_line_of({}, "a")});
+  EXPECT_EQ(cluster.lines_read, std::vector<LineId>{cache_line_of({}, "a")});
 }
 
 TEST(reader, answers_many_keys_in_their_order) {
-  Cluster cluster;
-  CachingProposer reader(cluster);
-  reader.set_front(cluster);
-  kv::Api keys(reader);
+  VolatileLeader cluster;
+  Caches caches(cluster);
+  caches.set_front(cluster);
+  kv::Api& keys = caches.kv_api();
   keys.write(kv::Put{.key = "b", .value = "2"}, {}, [](const auto&, const AnswerOrigin&) {});
   std::string values;
   const kv::GetMany many{.keys = {"a", "b"}};
@@ -188,7 +150,7 @@ TEST(reader, answers_many_keys_in_their_order) {
     }
   });
   EXPECT_EQ(values, "-2");
-  EXPECT_EQ(cluster.through_front.size(), 2u);
+  EXPECT_EQ(cluster.lines_read.size(), 2u);
 }
 
 }  // namespace

@@ -5,9 +5,9 @@
 #include <memory>
 #include <utility>
 
+#include "base/when_all.h"
 #include "meta/state.h"
 #include "service/cache/redis_address.h"
-#include "service/cache/region_migrator.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {
@@ -17,6 +17,9 @@ constexpr char kDatabaseNotRegionError[] =
     "db1 to db15 are Redis databases, which cannot be cache regions";
 
 constexpr char kSettingsVersion = 2;
+// Version 3 begins with the backing keyspace, and is used only if there is one.
+constexpr char kVersionWithBackingKeyspace = 3;
+constexpr std::string_view kBackingKeyspaceSuffix = ".saved";
 
 Region region_of(const std::string& name, kv::KeyspaceId keyspace,
                  const meta::CatalogObject& object) {
@@ -51,84 +54,92 @@ bool is_same_server(std::string_view left, std::string_view right) {
           first->database == second->database);
 }
 
-// Validates a change of settings. The backing store of an existing region must not change. Nodes
-// cache the settings, and data groups recognize stale settings only by their id, which an update
-// does not change. So a node could keep using the old store unnoticed.
-Status check_backing(const Configure& update, const Settings& current, bool is_new) {
-  if (current.is_dropping) {
-    return Status(Code::kPreconditionFailed,
-                  "the settings of the region are being removed: repeat 'quorate cache rm' first");
-  }
-  const BackingKind backing = update.backing.value_or(current.backing);
-  const Duration write_back_delay = update.write_back_delay.value_or(current.write_back_delay);
-  const bool changes_store =
-      backing != current.backing ||
-      (write_back_delay == Duration()) != (current.write_back_delay == Duration()) ||
-      !is_same_server(update.redis_url.value_or(current.redis_url), current.redis_url);
-  if (!is_new && changes_store) {
-    return Status(Code::kPreconditionFailed,
-                  "cannot change a region's backing store or Redis server, or turn write_back on "
-                  "or off: drop its settings first");
-  }
-  if (backing == BackingKind::kNone && write_back_delay != Duration()) {
+Status check_settings(const Settings& settings) {
+  const bool is_redis = settings.backing == BackingKind::kRedis;
+  if (settings.backing == BackingKind::kNone && settings.write_back_delay != Duration()) {
     return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
   }
-  const std::string_view redis_url = update.redis_url.value_or(current.redis_url);
-  if ((backing == BackingKind::kRedis) == redis_url.empty()) {
-    return Status(Code::kInvalidArgument, redis_url.empty()
-                                              ? "'redis' must name the server"
-                                              : "'redis' requires 'backing' to be redis");
+  if (settings.backing != BackingKind::kKeyspace && !settings.backing_keyspace.empty()) {
+    return Status(Code::kInvalidArgument, "'backing_keyspace' requires 'backing' to be keyspace");
   }
-  if (!redis_url.empty()) {
-    return parse_redis_url(redis_url).status();
+  if (is_redis == settings.redis_url.empty()) {
+    return Status(Code::kInvalidArgument, is_redis ? "'redis' must name the server"
+                                                   : "'redis' requires 'backing' to be redis");
   }
-  return Status();
+  return is_redis ? parse_redis_url(settings.redis_url).status() : Status();
 }
 
-// Converts a request for the region of a volatile keyspace into the form in which it is stored.
-// That region is like a default one, because its keyspace has the values.
-Result<Configure> for_volatile_keyspace(Configure update) {
-  if (update.backing.value_or(BackingKind::kNone) != BackingKind::kNone ||
-      update.write_back_delay.value_or(Duration()) != Duration() ||
-      !update.redis_url.value_or("").empty()) {
-    return Status(Code::kPreconditionFailed,
-                  "the keyspace is volatile, so its region can only have the backing 'none'");
-  }
-  update.backing.reset();
-  return update;
-}
-
-Status durable_keyspace_error(std::string_view name) {
-  return Status(Code::kPreconditionFailed, "the backing 'none' needs a volatile keyspace, but '" +
-                                               std::string(name) +
-                                               "' is durable; choose a new name for the region");
-}
-
-void apply_update(const Configure& update, Settings& settings) {
+Settings updated(Settings settings, const Configure& update) {
   settings.backing = update.backing.value_or(settings.backing);
   settings.redis_url = update.redis_url.value_or(settings.redis_url);
   settings.write_back_delay = update.write_back_delay.value_or(settings.write_back_delay);
+  settings.backing_keyspace = update.backing_keyspace.value_or(settings.backing_keyspace);
   settings.entries_max = update.entries_max.value_or(settings.entries_max);
   settings.bytes_max = update.bytes_max.value_or(settings.bytes_max);
   settings.eviction = update.eviction.value_or(settings.eviction);
   settings.ttl = update.ttl.value_or(settings.ttl);
+  return settings;
+}
+
+// Release 0.2 and older kept the values of such a region beside its durable keyspace.
+Status old_region_error(const Region& region) {
+  const Settings& settings = region.settings;
+  std::string flags = " --backing none";
+  if (settings.backing == BackingKind::kKeyspace) {
+    flags = " --backing-keyspace " + region.name;
+  } else if (settings.backing == BackingKind::kRedis) {
+    flags = " --backing redis --redis URL";
+  }
+  if (settings.write_back_delay != Duration()) {
+    flags += " --write-back " + std::to_string(settings.write_back_delay.millis()) + "ms";
+  }
+  const bool has_values = settings.backing == BackingKind::kKeyspace;
+  return Status(
+      Code::kPreconditionFailed,
+      "the region '" + region.name +
+          "' is of an older release. Once the upgrade is finalized, run 'quorate cache rm " +
+          region.name + "', which makes it an ordinary durable region" +
+          (has_values ? " with all its saved values" : "") +
+          ". For the former behavior, then run 'quorate cache set NEW_NAME" + flags + "'" +
+          (has_values ? "" : ", or drop the keyspace first and keep the name"));
 }
 
 }  // namespace
 
+kv::BackingMode Settings::backing_mode() const {
+  if (write_back_delay != Duration()) {
+    return kv::BackingMode::kWriteBack;
+  }
+  const bool has_backing = backing != BackingKind::kKeyspace || !backing_keyspace.empty();
+  return has_backing ? kv::BackingMode::kWriteThrough : kv::BackingMode::kNone;
+}
+
 std::string encode(const Settings& settings) {
   std::string bytes(1, kSettingsVersion);
+  if (!settings.backing_keyspace.empty()) {
+    bytes.front() = kVersionWithBackingKeyspace;
+    Writer(bytes).bytes(settings.backing_keyspace);
+  }
   write_value(settings, bytes);
   return bytes;
 }
 
 Result<Settings> decode_settings(std::string_view bytes) {
+  Reader reader(bytes);
+  const uint8_t version = reader.u8();
+  const std::string_view keyspace =
+      version == kVersionWithBackingKeyspace ? reader.bytes() : std::string_view();
   Settings settings;
-  if (bytes.empty() || bytes.front() != kSettingsVersion ||
-      !read_value(bytes.substr(1), settings)) {
+  if (!reader.ok() || (version != kSettingsVersion && keyspace.empty()) ||
+      !read_value(reader.rest(), settings)) {
     return Status(Code::kCorrupted, "cannot decode the settings of a region");
   }
+  settings.backing_keyspace = keyspace;
   return settings;
+}
+
+Status reserved_value_error() {
+  return Status(Code::kInvalidArgument, "the cache reserves this value for its own use");
 }
 
 // ---- reading ------------------------------------------------------------------------------------
@@ -137,12 +148,32 @@ LocalReadView RegionCatalog::read_local_catalog() const {
   return cluster_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
 }
 
-const Region* RegionCatalog::find_cached(std::string_view name) {
+void RegionCatalog::clear_cache_if_outdated() {
   const Index index = read_local_catalog().origin.index;
   if (index != cache_index_) {
     cache_.clear();
+    backed_regions_.clear();
     cache_index_ = index;
   }
+}
+
+const Region* RegionCatalog::find_backed(kv::KeyspaceId keyspace) {
+  clear_cache_if_outdated();
+  const auto* const state = machine_cast<meta::State>(read_local_catalog().machine);
+  if (backed_regions_.empty() && state != nullptr) {
+    for (const meta::CatalogObject& object : state->objects(ServiceId::kCache)) {
+      if (const auto own = state->object(ServiceId::kKv, object.name); own.has_value()) {
+        const kv::KeyspaceId id(static_cast<uint32_t>(own->id));
+        backed_regions_.emplace(id, region_of(object.name, id, object));
+      }
+    }
+  }
+  const auto found = backed_regions_.find(keyspace);
+  return found == backed_regions_.end() ? nullptr : &found->second;
+}
+
+const Region* RegionCatalog::find_cached(std::string_view name) {
+  clear_cache_if_outdated();
   const auto found = cache_.find(name);
   if (found == cache_.end()) {
     return nullptr;
@@ -201,175 +232,216 @@ void RegionCatalog::find(std::string_view name, FindCallback done) {
     if (!status.ok()) {
       return done(status, {});
     }
-    // The local replica of the meta group may lag, so ask its leader when in doubt. The local
-    // settings are used only if they exist, are not being removed, and have not been rejected as
-    // stale by a data group.
+    // The local replica of the meta group may lag, so ask its leader when in doubt.
     const Region region = read_local_region(region_name, keyspace);
-    if (region.settings_id != 0 && !region.settings.is_dropping &&
-        !stale_regions_.contains(keyspace)) {
+    if (region.settings_id != 0 && check_usable(region).ok()) {
       cache_region(region);
       return done({}, region);
     }
     std::vector<FindCallback>& waiters = pending_lookups_[region_name];
     waiters.push_back(std::move(done));
-    if (waiters.size() == 1) {
-      refresh(region_name, keyspace);
+    if (waiters.size() > 1) {
+      return;
     }
+    fetch(region_name, keyspace, [this, region_name](Status outcome, const Region& fetched) {
+      if (outcome.ok()) {
+        outcome = check_usable(fetched);
+      }
+      if (outcome.ok()) {
+        cache_region(fetched);
+      }
+      auto lookups = pending_lookups_.extract(region_name);
+      for (FindCallback& each : lookups.mapped()) {
+        each(outcome, fetched);
+      }
+    });
   });
 }
 
-// Reads the settings from the meta group's leader. If their creation or removal was interrupted,
-// for example by a crash, this node completes it.
-void RegionCatalog::refresh(const std::string& name, kv::KeyspaceId keyspace) {
-  fetch(name, keyspace, [this, name](const Status& status, const Region& region) {
-    if (status.ok() && region.settings.is_dropping) {
-      remove(region, false,
-             [this, name, keyspace = region.keyspace](const Status& remove_status, bool) {
-               if (remove_status.ok()) {
-                 refresh(name, keyspace);
-               } else {
-                 complete_lookups(name, with_code(remove_status, Code::kUnavailable), {});
-               }
-             });
-    } else if (status.ok() && region.epoch() != 0 && stale_regions_.contains(region.keyspace)) {
-      migrator_.open(region, [this, region](const Status& open_status) {
-        complete_lookups(
-            region.name,
-            open_status.ok() ? open_status : with_code(open_status, Code::kUnavailable), region);
-      });
-    } else {
-      complete_lookups(name, status, region);
-    }
-  });
+Status RegionCatalog::check_usable(const Region& region) const {
+  const bool is_backed = keyspaces_.backing_of(region.keyspace) != kv::BackingMode::kNone;
+  if (is_backed == (region.settings.backing_mode() != kv::BackingMode::kNone)) {
+    return Status::success();
+  }
+  if (!is_backed) {
+    return old_region_error(region);
+  }
+  return Status(Code::kUnavailable, "the region '" + region.name +
+                                        "' is being created or removed; if that was interrupted, "
+                                        "repeat 'quorate cache set' or 'quorate cache rm'");
 }
 
-void RegionCatalog::complete_lookups(const std::string& name, const Status& status,
-                                     const Region& region) {
-  if (status.ok()) {
-    stale_regions_.erase(region.keyspace);
-    cache_region(region);
-  }
-  auto waiters = pending_lookups_.extract(name);
-  for (FindCallback& done : waiters.mapped()) {
-    done(status, region);
-  }
-}
-
-void RegionCatalog::find_with_min_epoch(const std::string& name, uint64_t epoch,
-                                        FindCallback done) {
-  keyspaces_.resolve(
-      name,
-      [this, name, epoch, done = std::move(done)](const Status& status,
-                                                  kv::KeyspaceId keyspace) mutable {
-        const Region region = status.ok() ? read_local_region(name, keyspace) : Region();
-        if (!status.ok() || region.settings_id >= epoch) {
-          return done(status, region);
-        }
-        fetch(name, keyspace, std::move(done), /*is_internal=*/true);
-      },
-      /*is_internal=*/true);
+void RegionCatalog::confirm(const Region& region, UniqueFunction<void(const Status&)> done) {
+  auto on_fetched = [id = region.settings_id, done = std::move(done)](
+                        const Status& status, const Region& current) mutable {
+    const bool is_removed = status.ok() && current.settings_id != id;
+    done(is_removed ? Status(Code::kNotFound, "the region has been removed") : status);
+  };
+  fetch(region.name, region.keyspace, std::move(on_fetched), /*is_internal=*/true);
 }
 
 // ---- settings -----------------------------------------------------------------------------------
 
-void RegionCatalog::configure(const Configure& verb, ConfigureCallback done) {
+// Each step is idempotent, so a repeated call completes an interrupted one.
+struct RegionCatalog::Configuration {
+  OwnedVerb<Configure> update;
+  std::unique_ptr<Caller> caller;  // null: no access control
+  ConfigureCallback done;
+  bool has_keyspace = false;
+  Region current = {};
+  Settings settings = {};
+};
+
+void RegionCatalog::configure(const Configure& verb, const Caller* caller, ConfigureCallback done) {
   if (kv::parse_database_name(verb.region) != 0) {
     return done(Status(Code::kInvalidArgument, kDatabaseNotRegionError), false);
   }
-  const auto update = std::make_shared<const OwnedVerb<Configure>>(verb);
-  const std::string name(verb.region);
-  keyspaces_.resolve(name, [this, name, update, done = std::move(done)](
-                               const Status& status, kv::KeyspaceId keyspace) mutable {
+  read_current_settings(std::make_shared<Configuration>(
+      OwnedVerb<Configure>(verb), caller == nullptr ? nullptr : std::make_unique<Caller>(*caller),
+      std::move(done)));
+}
+
+void RegionCatalog::read_current_settings(const ConfigurationRef& configuration) {
+  const std::string name(configuration->update->region);
+  const auto on_fetched = [this, configuration](Status status, const Region& current) {
+    configuration->current = current;
+    if (status.ok()) {
+      status = plan_settings(*configuration);
+    }
+    if (!status.ok()) {
+      return configuration->done(status, false);
+    }
+    create_backing_keyspace(configuration);
+  };
+  keyspaces_.resolve(name, [=, this](const Status& status, kv::KeyspaceId keyspace) {
+    configuration->has_keyspace = status.ok();
+    if (status.ok()) {
+      return fetch(name, keyspace, on_fetched);
+    }
+    on_fetched(status.code() == Code::kNotFound ? Status() : status, {.name = name});
+  });
+}
+
+Status RegionCatalog::plan_settings(Configuration& configuration) const {
+  const Region& current = configuration.current;
+  const bool is_new = current.settings_id == 0;
+  if (!is_new) {
+    RETURN_IF_ERROR(check_usable(current));
+  }
+  Settings& settings = configuration.settings;
+  settings = updated(current.settings, *configuration.update);
+  RETURN_IF_ERROR(check_settings(settings));
+  if (is_new && settings.backing == BackingKind::kKeyspace && settings.backing_keyspace.empty() &&
+      settings.write_back_delay != Duration()) {
+    settings.backing_keyspace = current.name + std::string(kBackingKeyspaceSuffix);
+  }
+  // A volatile keyspace without a backing store has the settings of an ordinary region.
+  const bool is_unbacked = settings.backing == BackingKind::kNone;
+  if (is_unbacked) {
+    settings.backing = BackingKind::kKeyspace;
+  }
+  const kv::BackingMode mode = settings.backing_mode();
+  if (mode != kv::BackingMode::kNone && cluster_.active_level() < state::kBackingLevel) {
+    return Status(Code::kPreconditionFailed,
+                  state::not_finalized_error("a backing store", state::kBackingLevel));
+  }
+  if (settings.backing_keyspace == current.name) {
+    return Status(Code::kInvalidArgument, "a region cannot be its own backing keyspace");
+  }
+  if (!configuration.has_keyspace) {
+    return Status::success();
+  }
+  const kv::BackingMode current_mode = keyspaces_.backing_of(current.keyspace);
+  if (current_mode == kv::BackingMode::kClosed) {
+    return Status(Code::kPreconditionFailed,
+                  "the region is being removed: repeat 'quorate cache rm' first");
+  }
+  const bool has_other_store = settings.backing != current.settings.backing ||
+                               settings.backing_keyspace != current.settings.backing_keyspace ||
+                               !is_same_server(settings.redis_url, current.settings.redis_url);
+  const bool has_other_volatility = configuration.update->backing.has_value() &&
+                                    mode == kv::BackingMode::kNone &&
+                                    is_unbacked != keyspaces_.is_volatile(current.keyspace);
+  if (mode != current_mode || (!is_new && has_other_store) || has_other_volatility) {
+    const std::string kind = keyspaces_.is_volatile(current.keyspace) ? "volatile" : "durable";
+    return Status(Code::kPreconditionFailed,
+                  "the " + kind + " keyspace '" + current.name +
+                      "' exists, so its backing cannot change, and write_back cannot be turned on "
+                      "or off; choose a new name for the region");
+  }
+  return Status::success();
+}
+
+void RegionCatalog::create_backing_keyspace(const ConfigurationRef& configuration) {
+  const std::string& name = configuration->settings.backing_keyspace;
+  if (name.empty() || configuration->current.settings_id != 0) {
+    return create_keyspace(configuration);
+  }
+  const auto on_found = [this, configuration, name](Status status, kv::KeyspaceId keyspace) {
+    const Caller* const caller = configuration->caller.get();
+    const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+    if (status.ok() && keyspaces_.is_volatile(keyspace)) {
+      status = Status(Code::kPreconditionFailed, "the backing keyspace must be durable");
+    } else if (status.ok() && caller != nullptr &&
+               !caller->is_allowed(rights::kRead | rights::kWrite, scope, "")) {
+      status = permission_error(*caller, Configure::kVerb.name, name);
+    }
+    if (!status.ok()) {
+      return configuration->done(status, false);
+    }
+    create_keyspace(configuration);
+  };
+  keyspaces_.resolve(name, [=, this](const Status& status, kv::KeyspaceId keyspace) {
     if (status.code() != Code::kNotFound) {
-      if (status.ok()) {
-        update_settings(update, keyspace, std::move(done));
-      } else {
-        done(status, false);
-      }
-      return;
+      return on_found(status, keyspace);
     }
-    if (const Status error = check_backing(**update, Settings(), true); !error.ok()) {
-      done(error, false);
-      return;
-    }
-    // A volatile keyspace has one partition, so that it pins only one leader.
-    const bool is_volatile = needs_volatile_keyspace(**update);
-    keyspaces_.create({.name = name,
-                       .partitions = is_volatile ? 1 : cluster_.groups(),
-                       .requested = {.is_volatile = is_volatile}},
-                      [this, update, done = std::move(done)](
-                          const Status& create_status, const kv::Keyspace& new_keyspace) mutable {
-                        // Another client has just created the keyspace, so start again and use it.
-                        if (create_status.code() == Code::kAlreadyExists) {
-                          return configure(**update, std::move(done));
-                        }
-                        if (create_status.ok()) {
-                          update_settings(update, new_keyspace.id, std::move(done));
+    keyspaces_.create({.name = name, .partitions = cluster_.groups()},
+                      [=, this](const Status& created, const kv::Keyspace&) {
+                        if (created.ok()) {
+                          create_keyspace(configuration);
+                        } else if (created.code() == Code::kAlreadyExists) {
+                          read_current_settings(configuration);
                         } else {
-                          done(create_status, false);
+                          configuration->done(created, false);
                         }
                       });
   });
 }
 
-// Until an upgrade is finalized, such a region keeps its values in the HomeStore, as in 0.1.0.
-bool RegionCatalog::needs_volatile_keyspace(const Configure& update) const {
-  return update.backing == BackingKind::kNone && cluster_.active_level() >= state::kVolatileLevel;
-}
-
-void RegionCatalog::update_settings(SettingsUpdate update, kv::KeyspaceId keyspace,
-                                    ConfigureCallback done) {
-  if (keyspaces_.is_volatile(keyspace)) {
-    const Result<Configure> stored = for_volatile_keyspace(**update);
-    if (!stored.ok()) {
-      return done(stored.status(), false);
-    }
-    update = std::make_shared<const OwnedVerb<Configure>>(*stored);
+void RegionCatalog::create_keyspace(const ConfigurationRef& configuration) {
+  if (configuration->has_keyspace) {
+    return store_settings(configuration);
   }
-  fetch(std::string((*update)->region), keyspace,
-        [this, update, done = std::move(done)](const Status& read_status,
-                                               const Region& current) mutable {
-          const bool is_new = current.settings_id == 0;
-          const Status status =
-              read_status.ok() ? check_backing(**update, current.settings, is_new) : read_status;
-          if (!status.ok()) {
-            return done(status, false);
-          }
-          if (is_new && needs_volatile_keyspace(**update)) {
-            return done(durable_keyspace_error(current.name), false);
-          }
-          Settings settings = current.settings;
-          apply_update(**update, settings);
-          store_settings(current, settings,
-                         [this, is_new, done = std::move(done)](const Status& write_status,
-                                                                const Region& region) mutable {
-                           if (!write_status.ok() || region.epoch() == 0) {
-                             return done(write_status, is_new);
-                           }
-                           migrator_.open(region, [is_new, done = std::move(done)](
-                                                      const Status& open_status) mutable {
-                             done(open_status, is_new);
-                           });
-                         });
-        });
+  // A volatile keyspace without a backing store has one partition, so that it pins only one leader.
+  const bool is_unbacked = configuration->update->backing == BackingKind::kNone;
+  const kv::BackingMode mode = configuration->settings.backing_mode();
+  keyspaces_.create({.name = configuration->current.name,
+                     .partitions = is_unbacked ? 1 : cluster_.groups(),
+                     .requested = {.is_volatile = is_unbacked || mode != kv::BackingMode::kNone,
+                                   .backing = mode}},
+                    [this, configuration](const Status& status, const kv::Keyspace&) {
+                      if (status.ok()) {
+                        store_settings(configuration);
+                      } else if (status.code() == Code::kAlreadyExists) {
+                        read_current_settings(configuration);  // another client has just created it
+                      } else {
+                        configuration->done(status, false);
+                      }
+                    });
 }
 
-void RegionCatalog::store_settings(const Region& current, const Settings& settings,
-                                   FindCallback done) {
+// Fails if another client has changed the settings since they were read.
+void RegionCatalog::store_settings(const ConfigurationRef& configuration) {
+  const Region& current = configuration->current;
+  const bool is_new = current.settings_id == 0;
   meta::ChangeObject change = make_change_command(current);
-  change.options = encode(settings);
-  const meta::Command command =
-      current.settings_id == 0
-          ? meta::Command(meta::CreateObject{ServiceId::kCache, current.name, 1, change.options})
-          : meta::Command(change);
-  meta_.apply(command, [current, alive = lifetime_.observe(), done = std::move(done)](
-                           const meta::Answer& answer, const AnswerOrigin&) mutable {
-    const meta::CatalogObject* const object = object_from_answer(answer);
-    if (alive) {
-      done(answer.status(),
-           object == nullptr ? Region() : region_of(current.name, current.keyspace, *object));
-    }
-  });
+  change.options = encode(configuration->settings);
+  meta_.apply(
+      is_new ? meta::Command(meta::CreateObject{change.kind, current.name, 1, change.options})
+             : meta::Command(change),
+      lifetime_.guard([configuration, is_new](const meta::Answer& answer, const AnswerOrigin&) {
+        configuration->done(answer.status(), is_new);
+      }));
 }
 
 void RegionCatalog::list(const ListSettings& verb, ReadMode mode, ListCallback done) {
@@ -392,14 +464,16 @@ void RegionCatalog::list(const ListSettings& verb, ReadMode mode, ListCallback d
                     return;
                   }
                   if (const auto keyspace = keyspaces_.resolve_locally(object.name);
-                      keyspace.has_value() && keyspaces_.is_volatile(*keyspace)) {
+                      keyspace.has_value() && keyspaces_.is_volatile(*keyspace) &&
+                      settings->backing_mode() == kv::BackingMode::kNone) {
                     settings->backing = BackingKind::kNone;
                   }
                   const Settings& region_settings = all_settings.emplace_back(*std::move(settings));
                   page.regions.push_back(
                       {object.name, region_settings.entries_max, region_settings.bytes_max,
                        region_settings.eviction, region_settings.ttl, region_settings.backing,
-                       region_settings.redis_url, region_settings.write_back_delay});
+                       region_settings.redis_url, region_settings.write_back_delay,
+                       region_settings.backing_keyspace});
                 }
                 done(page, origin);
               });
@@ -408,24 +482,20 @@ void RegionCatalog::list(const ListSettings& verb, ReadMode mode, ListCallback d
 void RegionCatalog::drop(const Drop& verb, ConfigureCallback done) {
   FindCallback on_fetched = [this, force = verb.force, done = std::move(done)](
                                 const Status& status, const Region& region) mutable {
-    if (!status.ok() || region.settings_id == 0) {
-      return done(status.ok() ? Status(Code::kNotFound, "the region has no settings") : status,
-                  false);
+    if (!status.ok()) {
+      return done(status, false);
     }
-    if (region.epoch() == 0 || region.settings.is_dropping) {
-      return remove(region, force, std::move(done));
+    if (keyspaces_.backing_of(region.keyspace) != kv::BackingMode::kNone) {
+      return close_backing(region, force, std::move(done));
     }
-    Settings settings = region.settings;
-    settings.is_dropping = true;
-    store_settings(region, settings,
-                   [this, force, done = std::move(done)](const Status& write_status,
-                                                         const Region& dropping_region) mutable {
-                     if (write_status.ok()) {
-                       remove(dropping_region, force, std::move(done));
-                     } else {
-                       done(write_status, false);
-                     }
-                   });
+    if (region.settings_id == 0) {
+      return done(Status(Code::kNotFound, "the region has no settings"), false);
+    }
+    // A node of the older release may still have unsaved values of the region.
+    if (!check_usable(region).ok() && cluster_.active_level() < state::kBackingLevel) {
+      return done(check_usable(region), false);
+    }
+    remove_settings(region, std::move(done));
   };
   const std::string name(verb.region);
   keyspaces_.resolve(name, [this, name, on_fetched = std::move(on_fetched)](
@@ -438,35 +508,50 @@ void RegionCatalog::drop(const Drop& verb, ConfigureCallback done) {
   });
 }
 
-// Deletes the settings of a region. If the region keeps its values in the memory of the group
-// leaders (epoch() is not 0), it is closed there first. The caller must then have stored
-// `is_dropping` in the settings, so that any node can finish an interrupted removal.
-void RegionCatalog::remove(const Region& region, bool force, ConfigureCallback done) {
-  auto delete_settings = [this, region,
-                          done = std::move(done)](const Status& close_status) mutable {
-    if (!close_status.ok()) {
-      return done(close_status, false);
+// Stops the writes, waits until the earlier ones are saved, and then removes the region.
+void RegionCatalog::close_backing(const Region& region, bool force, ConfigureCallback done) {
+  auto on_closed = [this, region, force, done = std::move(done)](
+                       const Status& status, const kv::Keyspace& keyspace) mutable {
+    if (!status.ok()) {
+      return done(status, false);
     }
-    meta::ChangeObject change = make_change_command(region);
-    change.remove = true;
-    meta_.apply(change,
-                [is_dropping = region.settings.is_dropping, alive = lifetime_.observe(),
-                 done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
-                  // Any node may finish the removal. If another node was faster, that counts as
-                  // success.
-                  const Code code = answer.status().code();
-                  const bool is_already_removed =
-                      is_dropping && (code == Code::kNotFound || code == Code::kPreconditionFailed);
-                  if (alive) {
-                    done(is_already_removed ? Status() : answer.status(), false);
-                  }
-                });
+    WhenAll<Status> all;
+    for (const GroupId group : force ? std::vector<GroupId>() : keyspace.partitions) {
+      backing_.await_save(group, keyspace.id, Index(UINT64_MAX), all.add(keep_first_error));
+    }
+    all.then([this, region, done = std::move(done)](Status& failure) mutable {
+      if (failure.ok()) {
+        return remove_settings(region, std::move(done));
+      }
+      done(Status(Code::kUnavailable,
+                  "the region is being removed, and some of its values are not saved yet (" +
+                      failure.message() + "); retry, or discard them: quorate cache rm --force " +
+                      region.name),
+           false);
+    });
   };
-  if (region.epoch() == 0) {
-    delete_settings(Status());
-  } else {
-    migrator_.close(region, force, std::move(delete_settings));
+  keyspaces_.update(region.name, {.backing = kv::BackingMode::kClosed}, std::move(on_closed));
+}
+
+void RegionCatalog::remove_settings(const Region& region, ConfigureCallback done) {
+  auto on_removed = [this, region, done = std::move(done)](const Status& status) mutable {
+    if (!status.ok() || keyspaces_.backing_of(region.keyspace) == kv::BackingMode::kNone) {
+      return done(status, false);
+    }
+    keyspaces_.drop(region.name,
+                    [done = std::move(done)](const Status& dropped, const kv::Keyspace&) mutable {
+                      done(dropped, false);
+                    });
+  };
+  if (region.settings_id == 0) {
+    return on_removed(Status());
   }
+  meta::ChangeObject change = make_change_command(region);
+  change.remove = true;
+  meta_.apply(change, lifetime_.guard([on_removed = std::move(on_removed)](
+                                          const meta::Answer& answer, const AnswerOrigin&) mutable {
+    on_removed(answer.status());
+  }));
 }
 
 }  // namespace quorate::service::cache

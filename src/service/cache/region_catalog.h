@@ -5,14 +5,12 @@
 // keyspace without such an object acts as a region with the default settings. When a region's
 // settings change, each node applies them to its cache the next time it uses the region.
 //
-// The local replica may lag, so each data group checks that a request was routed by the current
-// settings (region_migrator.h). A node whose request is rejected asks the meta group's leader for
-// the settings, and completes any change to them that was interrupted.
+// A region has a backing store from the creation of its keyspace to its removal. So a node with
+// outdated settings cannot look for a value in the wrong place.
 #pragma once
 
 #include <map>
 #include <memory>
-#include <set>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -23,9 +21,9 @@
 #include "coherence/front.h"
 #include "kv/client/keyspaces.h"
 #include "meta/api.h"
+#include "service/cache/backing_client.h"
 #include "service/cache/verbs.h"
 #include "state/proposer.h"
-#include "state/routing.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {
@@ -36,17 +34,15 @@ struct Settings {
   uint64_t bytes_max = coherence::RegionOptions().bytes_max;
   coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};  // zero means no expiry
-  // Only regions from before format level 3 store kNone. Later ones have a volatile keyspace.
+  // Only regions of release 0.1 store kNone. Later ones have a volatile keyspace.
   BackingKind backing = BackingKind::kKeyspace;
-  std::string redis_url = {};      // the address of the server
-  Duration write_back_delay = {};  // zero: write-through
-  bool is_dropping = false;        // the settings are being removed, and never change again
+  std::string redis_url = {};         // the address of the server
+  Duration write_back_delay = {};     // zero: write-through
+  bool is_dropping = false;           // only release 0.2 and older set this
+  std::string backing_keyspace = {};  // encode() stores it apart from the fields below
 
-  // Returns true if the values live in the memory of their group's leader (their "home"), and are
-  // written to a Raft log only later or never.
-  [[nodiscard]] bool is_unlogged() const {
-    return backing != BackingKind::kKeyspace || write_back_delay != Duration();
-  }
+  // Returns the mode that the region's keyspace must have.
+  [[nodiscard]] kv::BackingMode backing_mode() const;
   static void fields(auto& self, auto& io) {
     io("entries_max", self.entries_max);
     io("bytes_max", self.bytes_max);
@@ -68,26 +64,23 @@ struct Region {
   std::string name = {};
   uint64_t created_at_micros = 0;  // when its settings were created or restored
   uint64_t settings_id = 0;        // the id of its settings in the catalogue; never reused
-
-  // Returns the id of the settings. Each request carries this id, so that the group can detect a
-  // sender with stale settings. Stale settings only matter if they point to the wrong storage, so
-  // all regions whose writes go directly through the Raft log use zero.
-  [[nodiscard]] uint64_t epoch() const { return settings.is_unlogged() ? settings_id : 0; }
-  [[nodiscard]] RoutingHeader routing() const {
-    return {ServiceId::kCache, keyspace.value(), epoch()};
-  }
 };
 
-class RegionMigrator;
+// A zero `ttl` means no expiry.
+[[nodiscard]] inline kv::Expiration expiration_after(Duration ttl) {
+  return ttl == Duration() ? kv::Expiration() : kv::Expiration::with_ttl(ttl);
+}
+// The error for a value that looks like a marker (kv/verbs/markers.h).
+[[nodiscard]] Status reserved_value_error();
 
 class RegionCatalog {
  public:
   using FindCallback = UniqueFunction<void(const Status&, const Region&)>;
   using ConfigureCallback = UniqueFunction<void(const Status&, bool created)>;
 
-  // `cluster`, `keyspaces` and `migrator` must outlive this object and every call.
-  RegionCatalog(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& migrator)
-      : cluster_(cluster), keyspaces_(keyspaces), migrator_(migrator), meta_(cluster) {}
+  // The arguments must outlive this object and every call.
+  RegionCatalog(Proposer& cluster, kv::Keyspaces& keyspaces, BackingClient& backing)
+      : cluster_(cluster), keyspaces_(keyspaces), backing_(backing), meta_(cluster) {}
   RegionCatalog(const RegionCatalog&) = delete;
   RegionCatalog& operator=(const RegionCatalog&) = delete;
 
@@ -101,30 +94,22 @@ class RegionCatalog {
   // Returns the region if its settings are available on this node. If the result is null, the
   // caller must use the asynchronous find().
   [[nodiscard]] const Region* find_cached(std::string_view name);
-  // Finds the region to which an unsaved write-back value belongs. Its settings must be at least as
-  // new as `epoch`, under which the value was written (see Region::epoch()). Unlike find(), this
-  // also returns settings that are being removed.
-  void find_with_min_epoch(const std::string& name, uint64_t epoch, FindCallback done);
-  // Must be called with the outcome of each request for this region. If a group has rejected the
-  // settings as stale, the next lookup fetches them from the meta group's leader.
-  void invalidate_if_misrouted(kv::KeyspaceId keyspace, const Status& outcome) {
-    if (!outcome.ok() && is_misrouted(outcome)) {
-      stale_regions_.insert(keyspace);
-      cache_.clear();
-    }
-  }
+  // Returns the region of a backed keyspace, or null if this node's catalogue lacks it.
+  [[nodiscard]] const Region* find_backed(kv::KeyspaceId keyspace);
+  // Asks the leader of the meta group whether the region still exists.
+  void confirm(const Region& region, UniqueFunction<void(const Status&)> done);
 
   // Returns the current time, as reported by a local read of the meta group.
   [[nodiscard]] Stamp now() const { return read_local_catalog().now; }
 
-  // Creates or changes the region's settings. Also creates the region's keyspace if that is
-  // missing: a volatile one for the backing 'none', and otherwise one with a partition in each
-  // group.
-  void configure(const Configure& verb, ConfigureCallback done);
+  // Creates or changes the region's settings. Also creates its keyspace and its backing keyspace if
+  // they are missing. The caller must have all rights over a backing keyspace that exists.
+  void configure(const Configure& verb, const Caller* caller, ConfigureCallback done);
   // Returns the regions that have settings. The page is valid while `done` runs.
   using ListCallback = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
   void list(const ListSettings& verb, ReadMode mode, ListCallback done);
-  // Removes the region's settings. Fails with kNotFound if it has none.
+  // Removes the region's settings. Fails with kNotFound if it has none. A backed keyspace first
+  // saves its writes, and is then dropped.
   void drop(const Drop& verb, ConfigureCallback done);
 
  private:
@@ -138,28 +123,33 @@ class RegionCatalog {
   // Reads the settings from the meta group.
   void fetch(const std::string& name, kv::KeyspaceId keyspace, FindCallback done,
              bool is_internal = false);
-  void refresh(const std::string& name, kv::KeyspaceId keyspace);
-  void complete_lookups(const std::string& name, const Status& status, const Region& region);
+  [[nodiscard]] Status check_usable(const Region& region) const;
   void cache_region(const Region& region);
-  using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
-  [[nodiscard]] bool needs_volatile_keyspace(const Configure& update) const;
-  void update_settings(SettingsUpdate update, kv::KeyspaceId keyspace, ConfigureCallback done);
-  // Stores `settings` if the region's current settings are still those in `current`
-  // (compare-and-swap).
-  void store_settings(const Region& current, const Settings& settings, FindCallback done);
-  void remove(const Region& region, bool force, ConfigureCallback done);
+  void clear_cache_if_outdated();
+
+  // The steps of configure(), in their order.
+  struct Configuration;
+  using ConfigurationRef = std::shared_ptr<Configuration>;
+  void read_current_settings(const ConfigurationRef& configuration);
+  [[nodiscard]] Status plan_settings(Configuration& configuration) const;
+  void create_backing_keyspace(const ConfigurationRef& configuration);
+  void create_keyspace(const ConfigurationRef& configuration);
+  void store_settings(const ConfigurationRef& configuration);
+
+  void close_backing(const Region& region, bool force, ConfigureCallback done);
+  void remove_settings(const Region& region, ConfigureCallback done);
 
   Proposer& cluster_;
   coherence::NodeCacheApi* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
-  RegionMigrator& migrator_;
+  BackingClient& backing_;
   meta::Api meta_;
   // The regions looked up so far, by name. Their settings come from the meta group, so the map is
   // cleared when that group's local replica advances beyond the index cache_index_.
   std::unordered_map<std::string, Region, NameHash, std::equal_to<>> cache_;
   Index cache_index_;
-  std::set<kv::KeyspaceId> stale_regions_;  // regions whose settings a group has rejected as stale
-  // Callers that wait for refresh().
+  std::map<kv::KeyspaceId, Region> backed_regions_;  // a second cache, for find_backed()
+  // Callers that wait for the settings from the meta group's leader.
   std::map<std::string, std::vector<FindCallback>> pending_lookups_;
   ObjectLifetime lifetime_;
 };

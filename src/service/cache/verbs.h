@@ -366,9 +366,8 @@ struct Configure {
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
-          "Where the values are stored: keyspace (replicated), none (a new volatile keyspace, "
-          "which is only in "
-          "memory), or redis. Cannot change once the region has settings.",
+          "Where the values are stored: keyspace (replicated), none (only in memory), or redis. "
+          "The last two create a volatile keyspace. Cannot change.",
       .example = R"("redis")"};
   static constexpr Rule kRedis = {
       .max = 1'000,
@@ -381,6 +380,12 @@ struct Configure {
           "crash loses unsaved writes. The default, 0, saves each write before acknowledging it.",
       .example = R"("1s")",
       .resp_name = "writeback"};
+  static constexpr Rule kBackingKeyspace = {
+      .min = 1,
+      .max = limits::kNameBytesMax,
+      .text = "The durable keyspace behind a new region (default with write_back: REGION.saved).",
+      .example = R"("users")",
+      .resp_name = "keyspace"};
   std::string_view region = {};
   std::optional<uint64_t> entries_max = {};
   std::optional<uint64_t> bytes_max = {};
@@ -389,6 +394,7 @@ struct Configure {
   std::optional<BackingKind> backing = {};
   std::optional<std::string_view> redis_url = {};
   std::optional<Duration> write_back_delay = {};
+  std::optional<std::string_view> backing_keyspace = {};
   static void fields(auto& self, auto& io) {
     io("region", self.region, kRegionResource);
     io("entries_max", self.entries_max, kEntries);
@@ -398,6 +404,7 @@ struct Configure {
     io("backing", self.backing, kBacking);
     io("redis", self.redis_url, kRedis);
     io("write_back", self.write_back_delay, kWriteBack);
+    io("backing_keyspace", self.backing_keyspace, kBackingKeyspace);
   }
   void need(auto& needs) const { need_all_regions(needs); }
   bool operator==(const Configure&) const = default;
@@ -407,7 +414,8 @@ struct Drop {
   using Answer = RemoveResult;
   static constexpr Verb kVerb = {
       .name = "drop",
-      .text = "Remove the settings of a region. Its keyspace and its saved values are kept.",
+      .text =
+          "Remove the settings of a region. Its keyspace is kept, unless it has a backing store.",
       .rights = rights::kAdmin,
       .http = "DELETE /v1/caches/{region}",
       .reply_field = "ok",

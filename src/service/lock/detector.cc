@@ -363,9 +363,13 @@ void DeadlockDetector::update_schedule(GroupId group, const State& state, Instan
   // A wait has ended, which changes the wait-for graph and may reveal a cycle. So the waits that
   // were already checked for deadlocks are checked again soon.
   if (std::exchange(schedule.wake_count, state.wake_count()) != state.wake_count()) {
-    for (auto& [due, ticket] : schedule.checked) {
-      due = std::min(due, now + options_.quick_recheck_delay);
-    }
+    recheck_by(schedule, now + options_.quick_recheck_delay);
+  }
+}
+
+void DeadlockDetector::recheck_by(SearchSchedule& schedule, Instant latest) {
+  for (auto& [due, ticket] : schedule.checked) {
+    due = std::min(due, latest);
   }
 }
 
@@ -392,12 +396,15 @@ void DeadlockDetector::collect_due_waits(GroupId group, const State& state, Inst
       add_origin(ticket);
     }
   }
+  const Duration interval =
+      std::max(options_.recheck_interval,
+               options_.recheck_interval_per_wait * static_cast<int64_t>(state.waiting().size()));
   for (auto* const queue : {&schedule.unchecked, &schedule.checked}) {
     while (!queue->empty() && queue->front().first <= now && has_capacity(kOriginsMax)) {
       const Ticket ticket = queue->front().second;
       queue->pop_front();
       if (add_origin(ticket)) {
-        schedule.checked.emplace_back(now + options_.recheck_interval, ticket);
+        schedule.checked.emplace_back(now + interval, ticket);
       }
     }
   }
@@ -451,6 +458,9 @@ void DeadlockDetector::expand_search() {
 void DeadlockDetector::mark_incomplete() {
   if (!search_->is_incomplete) {
     ++counts_.incomplete_searches;
+    for (auto& [id, schedule] : schedules_) {
+      recheck_by(schedule, now_ + options_.recheck_interval);
+    }
   }
   search_->is_incomplete = true;
 }
@@ -522,9 +532,7 @@ bool DeadlockDetector::record_response(uint64_t search_id, GroupId group, bool i
   // cycle. So check all previously checked waits again now.
   if (std::exchange(latency.is_skipped, false)) {
     for (auto& [id, schedule] : schedules_) {
-      for (auto& [due, ticket] : schedule.checked) {
-        due = std::min(due, now_);
-      }
+      recheck_by(schedule, now_);
     }
   }
   return search_ != nullptr && search_->id == search_id &&

@@ -148,6 +148,8 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
     Duration first_check_delay = Duration::millis(20);
     // The interval between further deadlock checks while the request still waits.
     Duration recheck_interval = Duration::millis(500);
+    // If there are many waits, the interval is this long for each of them, to bound the idle work.
+    Duration recheck_interval_per_wait = Duration::millis(5);
     // When any wait in a group ends, the group's remaining waits are rechecked within this time.
     Duration quick_recheck_delay = Duration::millis(40);
     // A deadlock search asks each Raft group for its blocked requests. This is the timeout of one
@@ -250,6 +252,7 @@ class DeadlockDetector final : public BackgroundTask, private AppliedListener {
   void expand_search();
   void query_groups(const std::set<std::string>& names);
   void mark_incomplete();
+  static void recheck_by(SearchSchedule& schedule, Instant latest);
   // Records the response of a group. Returns true if the current search was waiting for it.
   [[nodiscard]] bool record_response(uint64_t search_id, GroupId group, bool is_answered);
   void skip_slow_groups();

@@ -33,6 +33,7 @@ interface Info {
   /** Where the values are that no node has in its memory. */
   backing?: 'keyspace' | 'none' | 'redis'
   redis?: string
+  backing_keyspace?: string
   write_back_ms?: number
   nodes: Usage[]
 }
@@ -119,8 +120,8 @@ function AllRegions() {
   )
 }
 
-const storeOf = ({ backing, redis, write_back_ms: writeBack }: Info) =>
-  backing === 'none' ? 'memory only' : `${backing === 'redis' ? `Redis ${redis}` : 'keyspace'}${writeBack ? `, every ${duration(writeBack)}` : ''}`
+const storeOf = ({ backing, redis, backing_keyspace: keyspace, write_back_ms: writeBack }: Info) =>
+  backing === 'none' ? 'memory only' : `${backing === 'redis' ? `Redis ${redis}` : `keyspace ${keyspace ?? ''}`.trim()}${writeBack ? `, every ${duration(writeBack)}` : ''}`
 
 const perSecond = ({ perSecond: value }: Recent) => count(value)
 

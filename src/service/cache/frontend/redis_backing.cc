@@ -5,7 +5,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/hash.h"
 #include "base/limits.h"
 #include "base/text.h"
 
@@ -33,13 +32,14 @@ constexpr std::string_view kSaveScript = R"(
 local seen = redis.call('GET', KEYS[2])
 if seen and seen > ARGV[1] then return {'late'} end
 redis.call('SET', KEYS[2], ARGV[1], 'PX', 604800000)
-if ARGV[2] == 'remove' then return {'done', tostring(redis.call('DEL', KEYS[1]))} end
-if ARGV[4] == '0' then
+if ARGV[2] == 'remove' then
+  redis.call('DEL', KEYS[1])
+elseif ARGV[4] == '0' then
   redis.call('SET', KEYS[1], ARGV[3])
 else
   redis.call('SET', KEYS[1], ARGV[3], 'PX', ARGV[4])
 end
-return {'done', '0'}
+return {'done'}
 )";
 
 std::string zero_padded(uint64_t number) {
@@ -50,7 +50,7 @@ std::string zero_padded(uint64_t number) {
 
 std::string fence_key_of(const BackingStore::StoreRequest& request) {
   return "quorate:fence:" + std::to_string(request.region.created_at_micros) + ":" +
-         std::to_string(slot_of(request.key));
+         std::to_string(state::raft_group_of(request.group).value());
 }
 
 // Turns the reply of a script, or a connection error, into a Status.
@@ -66,7 +66,7 @@ Status status_of(const Status& status, const RedisReply& reply) {
     first_item = reply.items.front();
   }
   if (first_item == "late") {
-    return {Code::kPreconditionFailed, "a later access to the key has superseded this write"};
+    return {Code::kPreconditionFailed, "a later leader has accessed the Redis server"};
   }
   if (first_item == "long") {
     return {Code::kTooLarge, "the value in the Redis server is longer than 8 MiB"};
@@ -107,29 +107,25 @@ Status RedisBacking::check_ready(const Region& region) {
   return connection->check_ready();
 }
 
+// A call that has timed out may still arrive, after the later calls of a new connection.
+std::string RedisBacking::next_token(const StoreRequest& request) {
+  return zero_padded(request.fencing_token) + zero_padded(++call_count_);
+}
+
 void RedisBacking::load(const StoreRequest& request, LoadCallback done) {
   if (const Status status = check_ready(request.region); !status.ok()) {
     done(status, {});
     return;
   }
   const std::string fence_key = fence_key_of(request);
-  const std::string fencing_token = zero_padded(request.fencing_token);
+  const std::string fencing_token = next_token(request);
   const std::string value_bytes_max = std::to_string(limits::kValueBytesMax);
   connection_for(request.region)
       ->call({"EVAL", kLoadScript, "2", request.key, fence_key, fencing_token, value_bytes_max},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
                const Status outcome = status_of(status, reply);
                if (!outcome.ok()) {
-                 // A load changes no value, so even after a broken connection it is safe to retry.
-                 const Code code = outcome.code();
-                 const bool is_permanent =
-                     code == Code::kTooLarge || code == Code::kPreconditionFailed;
-                 if (is_permanent) {
-                   done(outcome, {});
-                 } else {
-                   done(Status(Code::kUnavailable, outcome.message()), {});
-                 }
-                 return;
+                 return done(outcome, {});
                }
                int64_t ttl_millis = 0;
                const bool found =
@@ -143,19 +139,18 @@ void RedisBacking::load(const StoreRequest& request, LoadCallback done) {
 
 void RedisBacking::save(const StoreRequest& request, const Value& value, SaveCallback done) {
   if (const Status status = check_ready(request.region); !status.ok()) {
-    done(status, false);
+    done(status);
     return;
   }
   const std::string fence_key = fence_key_of(request);
-  const std::string fencing_token = zero_padded(request.fencing_token);
+  const std::string fencing_token = next_token(request);
   const std::string ttl =
       std::to_string(value.ttl == Duration() ? 0 : std::max<int64_t>(value.ttl.millis(), 1));
   connection_for(request.region)
       ->call({"EVAL", kSaveScript, "2", request.key, fence_key, fencing_token,
               value.found ? "set" : "remove", value.value, ttl},
              [done = std::move(done)](const Status& status, const RedisReply& reply) mutable {
-               const Status outcome = status_of(status, reply);
-               done(outcome, outcome.ok() && reply.items.size() == 2 && reply.items[1] == "1");
+               done(status_of(status, reply));
              });
 }
 

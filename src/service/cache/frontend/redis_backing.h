@@ -4,7 +4,7 @@
 //
 // A delayed write must not take effect after a newer access. So every access carries a fencing
 // token and runs as a Lua script, which rejects the access if it has seen a larger token for the
-// same hash slot. The largest token of each slot is stored in the keys quorate:fence:*.
+// same group. The largest token of each group is stored in the keys quorate:fence:*.
 #pragma once
 
 #include <map>
@@ -31,7 +31,9 @@ class RedisBacking final : public service::cache::BackingStore {
   // Returns the connection to the region's server. It is null only for an invalid address, which
   // RegionCatalog::configure() does not accept.
   [[nodiscard]] RedisLink* connection_for(const service::cache::Region& region);
+  [[nodiscard]] std::string next_token(const StoreRequest& request);
 
+  uint64_t call_count_ = 0;
   const RedisLink::Environment environment_;
   std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> connections_;  // by address
 };

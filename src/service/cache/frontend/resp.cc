@@ -92,7 +92,11 @@ AcceptResult get_many(Client& client, Arguments arguments) {
 
 template <class V>
 AcceptResult send_write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
-  const std::optional<ReplyTicket> ticket = client.begin_write({}, keys);
+  // A write that may first read the backing store runs alone, or later writes could overtake it.
+  const bool may_read_first = !std::same_as<V, cache::Put> && !std::same_as<V, cache::PutMany> &&
+                              caches_of(client).may_be_backed(verb.region);
+  const std::optional<ReplyTicket> ticket =
+      client.begin_write({}, keys, may_read_first ? SIZE_MAX : 0);
   if (!ticket.has_value()) {
     return AcceptResult::kDeferred;
   }
