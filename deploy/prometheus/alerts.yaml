@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "The job {{ $labels.name }} has dropped {{ $value }} late or malformed rows in ten minutes"
           action: "Run quorate stream status {{ $labels.name }}. If 'late' grows, increase the watermark delay of the table. If 'skipped' grows, a producer writes lines that do not match the table."
+      - alert: QuorateJobTimeAhead
+        expr: quorate_stream_job_watermark_ahead_ms > 60000
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The event time of the job {{ $labels.name }} is ahead of the clock, so events with a correct time are late"
+          action: "quorate stream status {{ $labels.name }} shows the partitions. Check the clocks and time zones of their producers."
       - alert: QuorateCheckpointLate
         expr: quorate_stream_job_checkpoint_age_ms > 60000 and quorate_stream_job_running == 1
         for: 1m

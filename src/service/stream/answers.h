@@ -239,7 +239,7 @@ struct SavepointResult {
 };
 
 // A complete checkpoint of a job. A small state is stored inline in `state`. A large one is in a
-// file, and `location` is its path or URL.
+// file: `location` is its path or URL, and `state` only describes the steps of the job.
 struct Checkpoint {
   static constexpr Rule kOwner = {.internal = true};
   uint64_t number = 0;  // 0: there is none
@@ -259,6 +259,7 @@ struct Checkpoint {
 
 // A job that a worker has to run.
 struct Assignment {
+  static constexpr Rule kDropState = {.since = 1, .omit_default = true};
   std::string_view job = {};
   Token token = {};  // the fencing token: the log index of this assignment
   uint64_t attempt = 0;
@@ -268,6 +269,7 @@ struct Assignment {
   std::string_view runner = {};
   Checkpoint checkpoint = {};
   Stamp submitted_at = {};  // tells this job apart from earlier jobs with the same name
+  std::string_view drop_state = {};
   static void fields(auto& self, auto& io) {
     io("job", self.job);
     io("token", self.token);
@@ -278,11 +280,13 @@ struct Assignment {
     io("runner", self.runner, kOmitIfDefault);
     io("checkpoint", self.checkpoint);
     io("submitted_at", self.submitted_at);
+    io("drop_state", self.drop_state, kDropState);
   }
   bool operator==(const Assignment&) const = default;
 };
 
 struct LeasedJobs {
+  static constexpr Verb kInternal = {.name = "leased_jobs", .text = {}, .version = 1};
   std::vector<Assignment> jobs = {};  // at most one
   static void fields(auto& self, auto& io) { io("jobs", self.jobs); }
   bool operator==(const LeasedJobs&) const = default;

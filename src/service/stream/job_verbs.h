@@ -34,8 +34,12 @@ inline constexpr Rule kParallel = {
     .text = "How many threads read the sources of the job (default: 1).",
     .example = "4"};
 
+// The format level from which a submission can replace a running job, and can be taken back.
+inline constexpr uint8_t kEditLevel = 4;
+
 // Submits a job. The name of a job that has ended may be reused. The new job starts with empty
-// state unless `from_job` names a job whose state it takes over.
+// state unless `from_job` names a job whose state it takes over. A job that continues from its own
+// newest checkpoint need not have ended.
 //
 // A script can do anything that the workers of the pool can do (docs/guide/streams.md), so
 // submitting requires the right to write to the pool. It also requires the right to read
@@ -49,12 +53,13 @@ struct Submit {
       .http = "POST /v1/jobs/{job...}/submit",
       .reply_field = "ok",
       .cli_text = "submitted",
-      .version = 2,
+      .version = 3,
+      .levels = {0, 0, 0, kEditLevel},
       .details =
           "A worker checks the script. An invalid script fails the job, whose status shows the "
-          "error.",
+          "error. If it was an edit, the job gets its previous script back.",
       .may_grow = true,
-      .hooks = {.need = true}};
+      .hooks = {.need = true, .error = true}};
   static constexpr Rule kScript = {.min = 1,
                                    .max = limits::kStreamScriptBytesMax,
                                    .text = "The SQL.",
@@ -73,7 +78,7 @@ struct Submit {
   static constexpr Rule kFrom = {
       .max = limits::kNameBytesMax,
       .text =
-          "Name of a job whose state the new job starts with. To replace an ended job and keep "
+          "Name of a job whose state the new job starts with. To replace a job and keep "
           "its state, give the new job the same name.",
       .example = R"("clicks")"};
   static constexpr Rule kSavepoint = {.text =
@@ -97,6 +102,11 @@ struct Submit {
       .example = R"("restored from a backup")",
       .since = 1};
   static constexpr Rule kKeepsCheckpoint = {.since = 2, .internal = true};
+  static constexpr Rule kDropState = {
+      .max = limits::kStreamErrorBytesMax,
+      .text = "With `from`: the steps and sources that may lose their state, separated by commas.",
+      .example = R"("totals")",
+      .since = 3};
 
   std::string_view job = {};
   std::string_view script = {};
@@ -112,6 +122,7 @@ struct Submit {
   // that would discard the only copy of the old job's checkpoint. A worker validates the script
   // only later, so without this check an invalid script could destroy the old state.
   bool keeps_checkpoint = false;
+  std::string_view drop_state = {};
   static void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("script", self.script, kScript);
@@ -124,6 +135,13 @@ struct Submit {
     io("runner", self.runner, kRunner);
     io("held", self.hold_reason, kHoldReason);
     io("keeps_checkpoint", self.keeps_checkpoint, kKeepsCheckpoint);
+    io("drop_state", self.drop_state, kDropState);
+  }
+  [[nodiscard]] FieldError error() const {
+    if (!drop_state.empty() && (from_job.empty() || !runner.empty())) {
+      return {Code::kInvalidArgument, "'drop_state' needs 'from', and is not supported in Flink"};
+    }
+    return {};
   }
   void need(auto& needs) const {
     needs.name(rights::kWrite, job);
@@ -162,8 +180,8 @@ struct Cancel {
                                      "End a job. Its last checkpoint stays until the job is "
                                      "removed.",
                                  .rights = rights::kWrite,
-                                 .reply_field = "state",
-                                 .cli_text = "{state}"};
+                                 .http = "POST /v1/jobs/{job...}/cancel",
+                                 .reply_field = "state"};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {

@@ -72,6 +72,7 @@ struct JobRecord {
 };
 
 struct JobSpec {
+  static constexpr Rule kAppended = {.since = 1};
   Duration interval = {};
   uint64_t failures_max = 0;
   uint64_t parallelism = 1;
@@ -79,6 +80,8 @@ struct JobSpec {
   std::string_view script = {};
   std::string_view from_job = {};  // the job and savepoint that provided the initial state
   uint64_t savepoint = 0;
+  std::string_view drop_state = {};
+  std::string_view previous_script = {};  // the job gets it back if a worker refuses the edit
   static void fields(auto& self, auto& io) {
     io("interval", self.interval);
     io("failures_max", self.failures_max);
@@ -87,6 +90,8 @@ struct JobSpec {
     io("script", self.script);
     io("from", self.from_job);
     io("savepoint", self.savepoint);
+    io("drop_state", self.drop_state, kAppended);
+    io("previous_script", self.previous_script, kAppended);
   }
   bool operator==(const JobSpec&) const = default;
 };

@@ -2,6 +2,7 @@
 #include "service/stream/state.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/assert.h"
 #include "base/limits.h"
@@ -69,6 +70,9 @@ bool has_recovered(const JobRecord& job, const CommitCheckpoint& checkpoint,
   return context.at - job.job_status.started_at > kBackoffResetInterval &&
          (has_progress || context.level < kHealthLevel);
 }
+
+// Returns true if the job has completed a checkpoint since it was submitted.
+bool has_own_checkpoint(const JobRecord& job) { return job.progress.checkpoint_at != Stamp(); }
 
 // Adds the job to the counts of `stats`, or takes it out if `add` is false.
 void count_job(const JobRecord& job, bool add, JobStats& stats) {
@@ -203,25 +207,32 @@ void State::update_counters(const Change& change) {
 
 Answer State::run(const Submit& command, const ApplyContext& context) {
   const PoolScopedName scoped_name{command.pool, command.job};
-  const JobSpec spec{.interval = command.interval,
-                     .failures_max = command.failures_max,
-                     .parallelism = command.parallelism,
-                     .runner = command.runner,
-                     .script = command.script,
-                     .from_job = command.from_job,
-                     .savepoint = command.savepoint};
+  JobSpec spec{.interval = command.interval,
+               .failures_max = command.failures_max,
+               .parallelism = command.parallelism,
+               .runner = command.runner,
+               .script = command.script,
+               .from_job = command.from_job,
+               .savepoint = command.savepoint,
+               .drop_state = command.drop_state};
   const bool is_on_hold = !command.hold_reason.empty();
   JobRecord existing_job;
   JobSpec existing_spec;
   const bool exists = find(RecordKind::kJob, scoped_name, existing_job);
+  const bool is_edit = context.level >= kEditLevel && command.from_job == command.job &&
+                       command.runner.empty() && !is_on_hold;
+  const bool was_running = exists && existing_job.job_status.state == JobState::kRunning;
   if (exists && (is_on_hold || is_active(existing_job.job_status.state))) {
     (void)find(RecordKind::kSpec, scoped_name, existing_spec);
+    existing_spec.previous_script = {};
     if (existing_spec == spec) {
       return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
     }
-    return Status(Code::kAlreadyExists,
-                  is_on_hold ? "a job with this name exists"
-                             : "a job with this name exists and has not ended; cancel it first");
+    if (!is_edit || command.savepoint != 0) {
+      return Status(Code::kAlreadyExists,
+                    is_on_hold ? "a job with this name exists"
+                               : "a job with this name exists and has not ended; cancel it first");
+    }
   }
   if (command.keeps_checkpoint) {
     RETURN_IF_ERROR(check_checkpoint_preserved(command));
@@ -237,7 +248,15 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
                   "the state of a job cannot move into or out of Flink, or to another job or "
                   "gateway there; submit it without 'from'");
   }
-  RETURN_IF_ERROR(check_capacity(command.script.size(), {key_of(RecordKind::kSpec, scoped_name)}));
+  if (is_edit) {
+    const bool is_proven =
+        has_own_checkpoint(existing_job) || existing_spec.previous_script.empty();
+    const auto previous = is_proven ? existing_spec.script : existing_spec.previous_script;
+    spec.previous_script = previous == spec.script ? std::string_view() : previous;
+  }
+  RETURN_IF_ERROR(check_capacity(spec.script.size() + spec.previous_script.size(),
+                                 {key_of(RecordKind::kSpec, scoped_name)}));
+  const std::string spec_bytes = encode_record(spec);  // before the table changes
   JobRecord job;
   RETURN_IF_ERROR(set_initial_state(command, scoped_name, job));
   table_.erase(key_of(RecordKind::kReport, scoped_name));
@@ -248,7 +267,10 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
     job.job_status.ended_at = context.at;
   }
   job.queue_position = context.index.value();
-  table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
+  if (was_running) {
+    requeue_at_front(command.pool, job, context);
+  }
+  table_.put(key_of(RecordKind::kSpec, scoped_name), spec_bytes);
   save(scoped_name, job);
   return SubmitResult{true};
 }
@@ -305,7 +327,13 @@ Status State::set_initial_state(const Submit& command, const PoolScopedName& job
   const auto found = table_.find(command.savepoint == 0 ? key_of(RecordKind::kCheckpoint, from)
                                                         : savepoint_key(from, command.savepoint));
   if (!found.has_value()) {
-    return Status(Code::kNotFound, "'from' has no such state");
+    const std::string name(command.from_job);
+    return Status(Code::kNotFound,
+                  command.savepoint != 0
+                      ? "the job " + name + " has no such savepoint; its status lists them"
+                      : "the job " + name +
+                            " does not exist in this pool, or has not completed a checkpoint. "
+                            "Without one, there is no state to keep: submit without 'from'");
   }
   const std::string record_copy(*found);
   Checkpoint checkpoint = decode_record<Checkpoint>(record_copy);
@@ -482,6 +510,7 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   assignment.interval = spec.interval;
   assignment.parallelism = spec.parallelism;
   assignment.runner = spec.runner;
+  assignment.drop_state = has_own_checkpoint(job) ? std::string_view() : spec.drop_state;
   if (!MUTANT(stream_forgets_checkpoints)) {
     (void)find(RecordKind::kCheckpoint, scoped_name, assignment.checkpoint);
   }
@@ -659,6 +688,11 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   }
   const JobState state = job_status.state;
   save(scoped_name, job);
+  if (JobSpec spec; command.is_refused && state == JobState::kFailed && !has_own_checkpoint(job) &&
+                    find(RecordKind::kSpec, scoped_name, spec) && !spec.previous_script.empty()) {
+    spec.script = std::exchange(spec.previous_script, {});
+    table_.put(key_of(RecordKind::kSpec, scoped_name), encode_record(spec));
+  }
   if (failed) {
     update_counters([](EventCounters& totals) { ++totals.failures; });
   }

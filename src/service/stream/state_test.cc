@@ -48,7 +48,8 @@ class StreamScript final : public MachineScript<State> {
                     .parallelism = line.option_number("parallel", 1),
                     .runner = text_of(line, "runner"),
                     .hold_reason = text_of(line, "held"),
-                    .keeps_checkpoint = line.option_number("guarded", 0) != 0};
+                    .keeps_checkpoint = line.option_number("guarded", 0) != 0,
+                    .drop_state = text_of(line, "drop")};
     }
     if (line.verb == "rescale") {
       return Rescale{.job = line.arg(0), .parallelism = testing::parse_number(line.arg(1))};
@@ -90,7 +91,8 @@ class StreamScript final : public MachineScript<State> {
                             .job = line.arg(1),
                             .token = Token(testing::parse_number(line.arg(2))),
                             .outcome = static_cast<AttemptOutcome>(at),
-                            .error = text_of(line, "error")};
+                            .error = text_of(line, "error"),
+                            .is_refused = line.option_number("refused", 0) != 0};
         }
       }
     }
@@ -147,6 +149,7 @@ class StreamScript final : public MachineScript<State> {
     std::string printed = std::string(job.job) + " token " + text(job.token.value()) + " attempt " +
                           text(job.attempt) + ": " + std::string(job.script);
     printed += job.parallelism == 1 ? "" : ", by " + text(job.parallelism);
+    printed += job.drop_state.empty() ? "" : ", may drop " + std::string(job.drop_state);
     if (job.checkpoint.number != 0) {
       printed += ", from " + text(job.checkpoint.number) + " " +
                  std::string(job.checkpoint.location) + std::string(job.checkpoint.state);
@@ -225,7 +228,7 @@ class StreamScript final : public MachineScript<State> {
 };
 
 TEST(stream_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(8'150, [] {
+  state::expect_steps(8'952, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
   });
 }

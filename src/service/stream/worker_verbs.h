@@ -95,7 +95,7 @@ struct CommitCheckpoint {
   static constexpr Rule kLocation = {.max = limits::kStreamLocationBytesMax,
                                      .text = "Where the job's state is stored, if not in `state`."};
   static constexpr Rule kState = {.max = limits::kStreamStateBytesMax,
-                                  .text = "The job's state at this checkpoint."};
+                                  .text = "The job's state; with `place`, a description of it."};
   static constexpr Rule kBytes = {.text = "Size of the state in bytes."};
   static constexpr Rule kRows = {.text = "Rows read so far."};
   static constexpr Rule kEventTime = {.text = "Event time reached, in microseconds since 1970."};
@@ -245,7 +245,9 @@ struct EndAttempt {
       .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/end",
-      .reply_field = "state"};
+      .reply_field = "state",
+      .version = 1,
+      .levels = {0, kEditLevel}};
   static constexpr Rule kOutcome = {
       .text =
           "How the attempt ended: finished, broken (transient error; the job is retried), fatal "
@@ -255,12 +257,16 @@ struct EndAttempt {
       .alias = "hopeless=fatal"};
   static constexpr Rule kError = {.max = limits::kStreamErrorBytesMax,
                                   .text = "The error message."};
+  static constexpr Rule kRefused = {
+      .text = "With fatal: the script cannot continue from the checkpoint, so restore the old one.",
+      .since = 1};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   std::string_view job = {};
   Token token = {};
   AttemptOutcome outcome = AttemptOutcome::kFinished;
   std::string_view error = {};
+  bool is_refused = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkerPool);
@@ -268,6 +274,7 @@ struct EndAttempt {
     io("token", self.token, kToken);
     io("outcome", self.outcome, kOutcome);
     io("error", self.error, kError);
+    io("refused", self.is_refused, kRefused);
   }
   bool operator==(const EndAttempt&) const = default;
 };

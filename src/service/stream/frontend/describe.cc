@@ -71,6 +71,8 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
             progress.load.lag);
   set_gauge("watermark_delay_ms", "How far event time is behind the clock.",
             millis_since(progress.event_time, now));
+  set_gauge("watermark_ahead_ms", "How far event time is ahead of the clock.",
+            progress.event_time == Stamp::never() ? 0 : millis_since(now, progress.event_time));
   set_gauge("busy_percent", "CPU usage in percent, averaged over the job's threads.",
             progress.load.busy_percent);
   set_gauge("blocked_percent",
