@@ -10,6 +10,7 @@
 #include <ctime>
 #include <fstream>
 #include <iostream>
+#include <map>
 #include <sstream>
 
 #include "base/parse.h"
@@ -20,7 +21,9 @@
 #include "programs/stream/flink/client.h"
 #include "programs/stream/flink/translate.h"
 #include "programs/stream/job/job.h"
+#include "programs/stream/plan/edit.h"
 #include "programs/stream/plan/plan_windows.h"
+#include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
 #include "programs/system/stop_signal.h"
@@ -48,6 +51,7 @@ Usage: quorate stream COMMAND [OPTIONS] SCRIPT...     later scripts see the tabl
 Options of run and bench:
   --checkpoints DIRECTORY   save checkpoints there, and resume from the newest one
   --interval MILLISECONDS   time between checkpoints (default: 1000)
+  --drop-state STEP,...     these steps and sources may lose their state after an edit
   --parallel N              number of threads that read the sources (default: 1)
   --cluster HOST:PORT,...   the Redis ports of the cluster that has the tables
   --python PROGRAM          the interpreter for functions in Python (default: python3)
@@ -174,6 +178,7 @@ struct Options {
   uint64_t parallelism = 1;
   quorate::stream::WorkerOptions worker = {.nodes = ""};
   quorate::stream::ExportOptions export_options = {};
+  std::string drop_state = {};
   std::vector<std::string> scripts;
 };
 
@@ -190,6 +195,7 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
         {"--cluster", &options.worker.nodes},
         {"--python", &options.worker.python},
         {"--memory", &memory},
+        {"--drop-state", &options.drop_state},
         {"--pool", &options.worker.pool},
         {"--to", &options.export_options.directory},
         {"--savepoint", &options.export_options.savepoint},
@@ -219,6 +225,10 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
                *number_option->second == 0) {
       return args[i - 1] + " must be a number above 0, not " + value;
     }
+  }
+  if (!options.drop_state.empty() &&
+      (options.worker.checkpoint_location.empty() || options.scripts.empty())) {
+    return "--drop-state needs a script and --checkpoints";
   }
   options.worker.memory_bytes = quorate::parse_size(memory).value_or(0);
   if (memory.empty() || options.worker.memory_bytes >= kMemoryBytesMin) {
@@ -356,7 +366,8 @@ int run_command(const SubcommandEntry& command, const Options& options) {
   } else if (is_terminal) {
     output = OutputMode::kTable;
   }
-  const auto job = Job::make({scripts, output, table_connector.get(), resources});
+  const auto job =
+      Job::make({scripts, output, table_connector.get(), resources, options.drop_state});
   if (!job.ok()) {
     return fail(job.status());
   }
@@ -378,10 +389,39 @@ int run_command(const SubcommandEntry& command, const Options& options) {
   return command.run(**job);
 }
 
+using ClusterFacts = std::multimap<std::string, std::string>;
+
+quorate::Status check_against_cluster(const quorate::stream::JobPlan& plan,
+                                      const ClusterFacts& facts) {
+  using namespace quorate::stream;
+  for (const auto& [name, value] : facts) {
+    for (const kernel::Statement* query : plan.queries()) {
+      const auto table = plan.tables().find(query->target);
+      if (name == "--volatile" && table != plan.tables().end() &&
+          option(table->second, "keyspace") == value) {
+        return volatile_sink_error(table->second);
+      }
+    }
+    if (name != "--from" || value.empty() || plan.engine().has_stopped_checking()) {
+      continue;
+    }
+    const auto checkpoint = read_checkpoint(0, "", value);
+    RETURN_IF_ERROR(checkpoint);
+    // The state of a job in Flink has another format. The cluster refuses to move it.
+    if (const auto image = CheckpointImage::read(checkpoint->bytes); image.ok()) {
+      RETURN_IF_ERROR(plan_transfer(*image, plan));
+    }
+  }
+  return quorate::Status::success();
+}
+
 // Validates scripts for `quorate stream submit`. `args` has the name and the size in bytes of each
-// script, optionally followed by the runner. The scripts are read from standard input.
+// script, optionally followed by the runner. The scripts are read from standard input. Three names
+// stand for other inputs: --from is the `state` of a checkpoint, --drop-state the value of that
+// flag, and each --volatile the name of a volatile keyspace.
 int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
   std::vector<quorate::stream::SqlScript> scripts;
+  ClusterFacts facts;
   for (size_t i = 0; i + 1 < args.size(); i += 2) {
     uint64_t size = 0;
     if (!quorate::parse_whole_number(args[i + 1], size)) {
@@ -389,7 +429,11 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     }
     std::string text(size, '\0');
     std::cin.read(text.data(), static_cast<std::streamsize>(size));
-    scripts.push_back({args[i], std::move(text)});
+    if (args[i] == "--from" || args[i] == "--drop-state" || args[i] == "--volatile") {
+      facts.emplace(args[i], std::move(text));
+    } else {
+      scripts.push_back({args[i], std::move(text)});
+    }
   }
   if (args.size() % 2 == 1) {
     if (const auto runner = quorate::stream::flink::RunnerOptions::parse(args.back());
@@ -409,11 +453,20 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     return kExitUsage;
   }
   (*engine)->enable_validation_mode();
-  const auto job = Job::make({scripts, OutputMode::kReject}, std::move(*engine));
+  const auto drop_state = facts.find("--drop-state");
+  const auto job = Job::make({.scripts = scripts,
+                              .output = OutputMode::kReject,
+                              .drop_state = drop_state == facts.end() ? "" : drop_state->second},
+                             std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }
-  warn_of_cross_products(**job);
+  if (const quorate::Status status = check_against_cluster((*job)->plan(), facts); !status.ok()) {
+    return fail(status);
+  }
+  if (facts.empty()) {  // otherwise, this is the second check of the scripts
+    warn_of_cross_products(**job);
+  }
   return 0;
 }
 

@@ -21,7 +21,9 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
     }
   }
   if (!image.sources.empty() && image.sources.front().table.empty()) {
-    image.taken_at = Reader(image.sources.front().state).u64();
+    Reader job(image.sources.front().state);
+    image.taken_at = job.u64();
+    image.description = job.rest();
     image.table_versions = image.sources.front().signature;
     image.sources.erase(image.sources.begin());
   }
@@ -37,6 +39,20 @@ Result<CheckpointImage> CheckpointImage::read(std::string_view bytes) {
     return Status(Code::kCorrupted, "the checkpoint is damaged");
   }
   return image;
+}
+
+std::string CheckpointImage::encode_head(size_t source_count) const {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(kVersion);
+  writer.bytes(engine_version);
+  writer.varint(source_count + 1);
+  writer.bytes("");
+  writer.bytes(table_versions);
+  writer.varint(sizeof(taken_at) + description.size());
+  writer.u64(taken_at);
+  writer.raw(description);
+  return bytes;
 }
 
 }  // namespace quorate::stream

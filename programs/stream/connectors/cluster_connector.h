@@ -32,9 +32,10 @@ class ClusterConnector {
   // Fails if the job's restored state does not match the contents of its tables. To detect that,
   // the cluster stores a version number ("mark") for each table; see
   // connectors/cluster/table_version_guard.h. The second argument is what save_table_versions()
-  // returned for the restored checkpoint, or empty.
+  // returned for the restored checkpoint, or empty. The third says that the caller has checked the
+  // changes to the sinks itself.
   [[nodiscard]] virtual Status check_table_versions(const std::vector<kernel::Statement>&,
-                                                    std::string_view) {
+                                                    std::string_view, bool) {
     return Status::success();
   }
   // Chooses new version numbers (marks) for the given tables, which the job has read or written

@@ -133,6 +133,12 @@ std::string fast_json_query(const ConnectorTable& table, const std::vector<Colum
 // option `ahead`). A day covers any UTC offset, so timestamps in local time still work.
 constexpr kernel::Time kDefaultWatermarkAheadMax = 24 * 3'600 * kernel::Time{1'000'000};
 
+// Clocks that are set correctly differ by less than this.
+constexpr kernel::Time kClockSkewMax = 1'000'000;
+// Among times that are ahead, a larger leap counts only once the next row confirms it. It is less
+// than the difference between any two time zones.
+constexpr kernel::Time kUnconfirmedLeapMax = 600 * kernel::Time{1'000'000};
+
 constexpr const char* kTimeHint =
     ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
 
@@ -156,6 +162,18 @@ size_t next_line_at(std::span<const size_t> line_indexes, size_t at) {
 }
 
 }  // namespace
+
+kernel::Time FutureTimeFilter::accept(kernel::Time watermark, kernel::Time now) {
+  const kernel::Time previous = std::exchange(previous_, watermark);
+  if (watermark <= now + kClockSkewMax) {
+    rows_ahead_ = 0;
+    return watermark;
+  }
+  if (++rows_ahead_ < kConfirmingRows) {
+    return kernel::kBeginOfTime;
+  }
+  return watermark > previous + kUnconfirmedLeapMax ? previous : watermark;
+}
 
 Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
                                                      const ConnectorTable& table,
@@ -246,6 +264,7 @@ Status RowDecoder::prepare_row_projection(kernel::Engine& engine, const Connecto
   if (!table.event_time.empty()) {
     watermark_ahead_max_ =
         table.future_skew_max == 0 ? kDefaultWatermarkAheadMax : table.future_skew_max;
+    has_option_ahead_ = table.future_skew_max != 0;
   }
   if (table.is_changelog) {
     changelog_decoder_.emplace(table,
@@ -398,7 +417,7 @@ Status RowDecoder::convert(const kernel::FilterProjectChain& chain, kernel::Batc
   const auto make_rows = [&](kernel::Batch& columns) {
     return row_projection_.push(columns, [&](kernel::Batch& rows) {
       is_decoded = true;
-      return emit(rows, input.visit);
+      return emit(rows, input);
     });
   };
   return chain.push(batch, [&](kernel::Batch& columns) {
@@ -422,13 +441,28 @@ std::vector<std::string> RowDecoder::missing_columns() const {
   return missing;
 }
 
-Status RowDecoder::emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
+Status RowDecoder::emit(kernel::Batch& rows, const Input& input) {
   if (watermark_ahead_max_ == 0) {
-    return visit(rows);
+    return input.visit(rows);
   }
   const kernel::Time now = clock_time();
-  return kernel::without_times_after(now + std::min(watermark_ahead_max_, kernel::kEndOfTime - now),
-                                     rows, watermark_column_, visit);
+  const kernel::Time limit = now + std::min(watermark_ahead_max_, kernel::kEndOfTime - now);
+  FutureTimeFilter& filter = future_filters_[input.name];
+  std::vector<kernel::Time> times = rows.times(watermark_column_);
+  bool has_changed = false;
+  for (kernel::Time& time : times) {
+    const kernel::Time original = time;
+    if (time > limit) {
+      time = kernel::kBeginOfTime;
+    } else if (!has_option_ahead_ && time != kernel::kBeginOfTime) {
+      time = filter.accept(time, now);
+    }
+    has_changed |= time != original;
+  }
+  if (!has_changed) {
+    return input.visit(rows);
+  }
+  return kernel::with_times(times, rows, watermark_column_, input.visit);
 }
 
 Status RowDecoder::push_line_by_line(Lines texts, LineIndexes line_indexes, const Input& input) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // RowDecoder: parses lines of text into the rows of a table, with the watermark as an extra column.
 //
-// A watermark that is far ahead of the wall clock is replaced by NULL. Otherwise a single wrong
-// date would make all following rows late.
+// A watermark that is ahead of the wall clock is replaced by NULL, unless the rows before it
+// confirm it. Otherwise a single wrong time would make all following rows late.
 #pragma once
 
 #include <cstdint>
@@ -60,6 +60,20 @@ struct SkippedLine {
   std::string location;  // FILE:LINE, TOPIC[PARTITION]:OFFSET or QUEUE:ID
   std::string line;
   std::string error;
+};
+
+// Decides for one partition whether times that are ahead of the clock are wrong, or are the way its
+// producers tell the time, as with local time.
+class FutureTimeFilter {
+ public:
+  // Returns the watermark that the row may have. Call it for each row that has one.
+  [[nodiscard]] kernel::Time accept(kernel::Time watermark, kernel::Time now);
+
+ private:
+  // This many consecutive rows must be ahead. Two suffice if no row has had a correct time.
+  static constexpr size_t kConfirmingRows = 100;
+  size_t rows_ahead_ = kConfirmingRows - 2;
+  kernel::Time previous_ = kernel::kBeginOfTime;
 };
 
 class RowDecoder {
@@ -125,7 +139,7 @@ class RowDecoder {
   // decoding has succeeded, so that the caller can tell parse errors from downstream errors.
   [[nodiscard]] Status convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
                                LineIndexes line_indexes, const Input& input, bool& is_decoded);
-  [[nodiscard]] Status emit(kernel::Batch& rows, const kernel::BatchVisitor& visit) const;
+  [[nodiscard]] Status emit(kernel::Batch& rows, const Input& input);
   // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
   [[nodiscard]] Status skip_line_or_fail(const Input& input, size_t line, const Status& status);
 
@@ -135,6 +149,8 @@ class RowDecoder {
   size_t watermark_column_ = 0;  // index of the watermark column
   // How far a watermark may be ahead of the clock; 0: no watermark.
   kernel::Time watermark_ahead_max_ = 0;
+  bool has_option_ahead_ = false;                           // all times within that limit count
+  std::map<std::string, FutureTimeFilter> future_filters_;  // by Input::name
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
   std::unique_ptr<JsonRowParser> fast_parser_;

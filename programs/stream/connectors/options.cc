@@ -50,6 +50,7 @@ const std::vector<OptionSpec>& known_options() {
       {"keep", kSource, sources},
       {"state_ttl", kSource, sources},
       {"ahead", kSource, decoding_connectors},
+      {"follow_clock", kSource, {"stdin", "kafka", "queue", "stream"}, {"true", "false"}},
       {"on_error", kSource, decoding_connectors, {"fail", "skip"}},
       {"timestamps", kSource, decoding_connectors, {"zoned", "text", "s", "ms", "us"}},
       {"brokers", kBoth, {"kafka"}},

@@ -70,13 +70,20 @@ namespace quorate::stream {
 // for its end.
 [[nodiscard]] bool is_fully_available(const kernel::ConnectorTable& table);
 
+[[nodiscard]] inline Status volatile_sink_error(const kernel::ConnectorTable& table) {
+  return Status(
+      Code::kInvalidArgument,
+      "table " + table.name +
+          " is in a volatile keyspace, which may lose the rows of a job. Choose another one");
+}
+
 // Returns true if the option may be edited before a job resumes from a checkpoint, because it does
 // not affect the saved read position. An edited `watermark` option must still use the same column.
 [[nodiscard]] inline bool may_change_on_resume(std::string_view option) {
   return option == "brokers" || option == "settings" || option == "ahead" || option == "on_error" ||
          option == "idle" || option == "keep" || option == "watermark" ||
          option == "rows_per_second" || option == "state_ttl" || option == "maxlen" ||
-         option == "if_unconfirmed";
+         option == "if_unconfirmed" || option == "follow_clock";
 }
 
 // Returns true if the column is or contains a TIMESTAMP without a time zone. The option

@@ -17,6 +17,7 @@
 #include "base/codec.h"
 #include "base/crc.h"
 #include "base/status.h"
+#include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/csv.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/generator.h"
@@ -216,7 +217,8 @@ class LineSource final : public Source {
     if (!decoder_) {
       RETURN_IF_ERROR(open());
     }
-    if (!reader_->wait(kLineReadTimeout)) {
+    if (const kernel::Time now = clock_time(); !reader_->wait(kLineReadTimeout)) {
+      caught_up_at_ = now;
       return true;
     }
     const auto lines = reader_->read(rows_max());
@@ -240,6 +242,11 @@ class LineSource final : public Source {
 
   bool is_ready() const override { return reader_->is_ready(); }
   bool may_block() const override { return true; }
+  kernel::Time caught_up_at() const override { return caught_up_at_; }
+  bool has_grown() override {
+    const auto lines = reader_->read(1);
+    return lines.ok() && !lines->empty();
+  }
   std::vector<std::string> missing_columns() const override {
     if (!decoder_) {
       return {};
@@ -318,6 +325,7 @@ class LineSource final : public Source {
   const kernel::ConnectorTable table_;
   std::unique_ptr<RowDecoder> decoder_;
   uint64_t next_line_ = 1;
+  kernel::Time caught_up_at_ = kernel::kBeginOfTime;
   uint64_t restored_skipped_count_ = 0;  // lines skipped before the restart
 };
 

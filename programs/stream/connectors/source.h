@@ -70,6 +70,8 @@ class Source {
   // table's watermark. The table's watermark advances to this limit even if no new rows arrive. An
   // unpartitioned source has no limit, and returns kEndOfTime.
   [[nodiscard]] virtual kernel::Time watermark_limit() const { return kernel::kEndOfTime; }
+  // Returns a wall-clock time such that everything that was sent before it has been read.
+  [[nodiscard]] virtual kernel::Time caught_up_at() const { return kernel::kBeginOfTime; }
   // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
   // that it does not keep the windows of other reader threads from closing.
   [[nodiscard]] virtual bool is_idle() const { return false; }
@@ -101,6 +103,8 @@ class Source {
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
   // Fails if the source has no position to start from. Called after all calls of resume().
   [[nodiscard]] virtual Status check_start() const { return Status::success(); }
+  // Called if the checkpoint is that of the end of all input. Is there more input now?
+  [[nodiscard]] virtual bool has_grown() { return false; }
   // Notifies the source that the checkpoint with this position is complete. The job will never need
   // the rows before this position again.
   [[nodiscard]] virtual Status release(std::string_view) { return Status::success(); }

@@ -2,6 +2,7 @@
 #include "programs/stream/job/dataflow.h"
 
 #include <algorithm>
+#include <iostream>
 #include <numeric>
 #include <tuple>
 #include <utility>
@@ -13,7 +14,7 @@
 #include "programs/stream/connectors/table_sink.h"
 #include "programs/stream/plan/hints.h"
 #include "programs/stream/plan/plan_windows.h"
-#include "programs/stream/plan/signature.h"
+#include "programs/stream/plan/state_description.h"
 
 namespace quorate::stream {
 namespace {
@@ -170,7 +171,9 @@ Status Dataflow::open_sources(StallDetector& stall_detector) {
       // This source cannot be split between reader threads, and another thread reads all of it.
       continue;
     }
-    dispatcher.open(std::move(*source), table);
+    LateRowUse late_row_use;
+    plan_.find_late_row_use(name, late_row_use);
+    dispatcher.open(std::move(*source), table, late_row_use);
     dispatcher.track_activity(name, plan_.activity(), stall_detector.add_activity());
     if (plan_.functions().concurrency() > 0) {
       dispatcher.adapt_batch_size(0, {}, plan_.functions().concurrency());
@@ -183,11 +186,26 @@ Status Dataflow::open_sources(StallDetector& stall_detector) {
   return Status::success();
 }
 
-Status Dataflow::check_source_starts() const {
+Status Dataflow::check_source_starts(bool has_finished) const {
   for (const auto& [name, dispatcher] : dispatchers_) {
     if (dispatcher.has_source()) {
       RETURN_IF_ERROR(with_table_name(name, dispatcher.source().check_start()));
+      if (has_finished && dispatcher.source().has_grown()) {
+        std::cerr << "quorate stream: " + name +
+                         " has grown, but the job has finished and reads no more. "
+                         "To read all of it, start the job without its state\n";
+      }
     }
+  }
+  return Status::success();
+}
+
+Status Dataflow::repeat_watermarks() {
+  for (auto& [name, dispatcher] : dispatchers_) {
+    RETURN_IF_ERROR(dispatcher.advance_watermark(dispatcher.watermark()));
+  }
+  for (const ActiveQuery& query : queries_) {
+    RETURN_IF_ERROR(query.with_location(query.graph->repeat_watermarks()));
   }
   return Status::success();
 }

@@ -52,7 +52,10 @@ class Dataflow {
   [[nodiscard]] Status start(const Options& options);
   // Follows start(). A parallel job leaves this call to its reader threads.
   [[nodiscard]] Status open_sources(StallDetector& stall_detector);
-  [[nodiscard]] Status check_source_starts() const;
+  // `has_finished`: the restored checkpoint was taken when all sources had ended.
+  [[nodiscard]] Status check_source_starts(bool has_finished) const;
+  // Tells the operators that an edit has added where the job is in event time.
+  [[nodiscard]] Status repeat_watermarks();
 
   [[nodiscard]] SourceDispatcher* next_dispatcher();  // null: all have ended
   [[nodiscard]] Status read_batch(SourceDispatcher& dispatcher);

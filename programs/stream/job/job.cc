@@ -40,6 +40,14 @@ Result<std::unique_ptr<Job>> Job::make(JobSpec spec, std::unique_ptr<kernel::Eng
 }
 
 Status Job::run() {
+  RETURN_IF_ERROR(start());
+  for (const ActiveQuery& query : dataflow_.queries()) {
+    RETURN_IF_ERROR(query.with_location(query.graph->run_static_queries()));
+  }
+  return dataflow_.explain_out_of_memory(reader_count_ > 1 ? read_in_parallel() : read_all());
+}
+
+Status Job::start() {
   RETURN_IF_ERROR(plan_.functions().start());
   std::optional<StoredCheckpoint> checkpoint;
   if (checkpoints_) {
@@ -47,8 +55,15 @@ Status Job::run() {
     RETURN_IF_ERROR(newest);
     checkpoint = std::move(*newest);
   }
+  const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
+                                : Result<CheckpointImage>(CheckpointImage());
+  RETURN_IF_ERROR(image);
+  const auto transfer = plan_transfer(*image, plan_);
+  is_refused_ = !transfer.ok();
+  RETURN_IF_ERROR(transfer);
   if (plan_.has_table_versions()) {
-    RETURN_IF_ERROR(check_table_versions(checkpoint));
+    RETURN_IF_ERROR(plan_.spec().cluster->check_table_versions(
+        plan_.statements(), image->table_versions, !image->description.empty()));
   }
   RETURN_IF_ERROR(dataflow_.start({.is_resumed = checkpoint.has_value(),
                                    .has_checkpoints = checkpoints_.has_value(),
@@ -60,20 +75,13 @@ Status Job::run() {
     RETURN_IF_ERROR(publish_sink_versions());
   }
   if (checkpoint) {
-    RETURN_IF_ERROR(checkpoints_->restore(*checkpoint));
+    RETURN_IF_ERROR(checkpoints_->restore(*checkpoint, *transfer));
   }
-  RETURN_IF_ERROR(dataflow_.check_source_starts());
-  for (const ActiveQuery& query : dataflow_.queries()) {
-    RETURN_IF_ERROR(query.with_location(query.graph->run_static_queries()));
+  RETURN_IF_ERROR(dataflow_.check_source_starts(dataflow_.has_ended()));
+  if (checkpoint && !transfer->is_unchanged) {
+    return dataflow_.repeat_watermarks();
   }
-  return dataflow_.explain_out_of_memory(reader_count_ > 1 ? read_in_parallel() : read_all());
-}
-
-Status Job::check_table_versions(const std::optional<StoredCheckpoint>& checkpoint) {
-  const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
-                                : Result<CheckpointImage>(CheckpointImage());
-  RETURN_IF_ERROR(image);
-  return plan_.spec().cluster->check_table_versions(plan_.statements(), image->table_versions);
+  return Status::success();
 }
 
 // Without checkpoints, the sinks may write at any time. So their tables get new versions at the
@@ -233,8 +241,12 @@ Status Job::maybe_checkpoint(bool is_last) {
 }
 
 Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& directory) {
+  const auto image = CheckpointImage::read(checkpoint.bytes);
+  RETURN_IF_ERROR(image);
+  const auto transfer = plan_transfer(*image, plan_);
+  RETURN_IF_ERROR(transfer);
   RETURN_IF_ERROR(dataflow_.start({.is_resumed = true}));
-  RETURN_IF_ERROR(restore_checkpoint(checkpoint, dataflow_));
+  RETURN_IF_ERROR(restore_checkpoint(checkpoint, *transfer, dataflow_));
   for (const ActiveQuery& query : dataflow_.queries()) {
     size_t number = 0;
     for (size_t node = 0; node < query.plan->nodes.size(); ++node) {

@@ -32,6 +32,8 @@ class Job {
   }
   // Runs until all sources have ended.
   [[nodiscard]] Status run();
+  // Returns true if run() has failed because the script cannot continue from the checkpoint.
+  [[nodiscard]] bool is_refused() const { return is_refused_; }
   // Writes the state of a checkpoint to Parquet files in the directory, one per stateful operator.
   // Call it instead of run().
   [[nodiscard]] Status export_state(const StoredCheckpoint& checkpoint,
@@ -54,7 +56,8 @@ class Job {
  private:
   explicit Job(JobSpec spec) : plan_(std::move(spec), stall_detector_.add_activity()) {}
 
-  [[nodiscard]] Status check_table_versions(const std::optional<StoredCheckpoint>& checkpoint);
+  // Opens the sources and sinks, and restores the newest checkpoint, if there is one.
+  [[nodiscard]] Status start();
   [[nodiscard]] Status publish_sink_versions();
   [[nodiscard]] Status read_all();
   [[nodiscard]] Status read_in_parallel();
@@ -75,6 +78,7 @@ class Job {
   Dataflow dataflow_{plan_};
   std::optional<JobCheckpoints> checkpoints_;
   size_t reader_count_ = 1;
+  bool is_refused_ = false;
   // emit_pending_output() emits the results of a large window in steps. While input rows are
   // waiting, the next step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_emit_at_;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/job/job_checkpoints.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/assert.h"
@@ -8,12 +9,24 @@
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/job/restore.h"
-#include "programs/stream/plan/signature.h"
+#include "verb/bytes.h"
 
 namespace quorate::stream {
+namespace {
 
-Status JobCheckpoints::restore(const StoredCheckpoint& checkpoint) {
-  auto chain = restore_checkpoint(checkpoint, dataflow_);
+// 0.2.0 would misread the state of an EventTimeOperator, so it must find another signature.
+std::string signature_for_old_releases(const JobPlan& job, const kernel::Plan& plan) {
+  using enum kernel::PlanNode::Kind;
+  const bool is_unreadable = std::ranges::any_of(plan.nodes, [](const kernel::PlanNode& node) {
+    return node.kind == kOver || node.kind == kKeyedFunction;
+  });
+  return is_unreadable ? "needs a later release" : query_signature(job, plan);
+}
+
+}  // namespace
+
+Status JobCheckpoints::restore(const StoredCheckpoint& checkpoint, const StateTransfer& transfer) {
+  auto chain = restore_checkpoint(checkpoint, transfer, dataflow_);
   RETURN_IF_ERROR(chain);
   chain_ = std::move(*chain);
   for (const auto& [table, dispatcher] : dataflow_.dispatchers()) {
@@ -49,18 +62,21 @@ Status JobCheckpoints::begin() {
 // Captures everything that belongs to the checkpoint. The returned function serializes the state
 // while the job continues.
 Result<Checkpointer::Serializer> JobCheckpoints::save() {
-  std::string bytes;
+  if (description_.empty()) {
+    description_ = verb::encode_record(describe_state(plan_));
+  }
+  for (const ActiveQuery& query : dataflow_.queries()) {
+    RETURN_IF_ERROR(query.with_location(query.graph->flush_auxiliary()));
+  }
+  const std::string engine_version = kernel::engine_version();
+  const std::string table_versions = plan_.has_table_versions() ? save_table_versions() : "";
+  CheckpointImage head;
+  head.engine_version = engine_version;
+  head.taken_at = static_cast<uint64_t>(clock_time());
+  head.table_versions = table_versions;
+  head.description = description_;
+  std::string bytes = head.encode_head(dataflow_.dispatchers().size());
   Writer writer(bytes);
-  writer.u8(CheckpointImage::kVersion);
-  writer.bytes(kernel::engine_version());
-  writer.varint(dataflow_.dispatchers().size() + 1);
-  // Job-wide data is encoded as a source with an empty name: the wall clock time, and the versions
-  // of the tables that the job changes, which reveal an outdated checkpoint
-  // (connectors/cluster/table_version_guard.h).
-  writer.bytes("");
-  writer.bytes(plan_.has_table_versions() ? save_table_versions() : "");
-  writer.varint(sizeof(uint64_t));
-  writer.u64(static_cast<uint64_t>(clock_time()));
   for (const auto& [table, dispatcher] : dataflow_.dispatchers()) {
     const auto state = dispatcher.save();
     RETURN_IF_ERROR(state);
@@ -80,7 +96,7 @@ Result<Checkpointer::Serializer> JobCheckpoints::save() {
     RETURN_IF_ERROR(query.call_sink([&] { return query.sink->reserve(*rows); }));
     writer.bytes(query.statement->target);
     writer.bytes(kind_of_sink(plan_, query.statement->target));
-    writer.bytes(query_signature(plan_, *query.plan));
+    writer.bytes(signature_for_old_releases(plan_, *query.plan));
     writer.bytes(*rows);
   }
   ASSERT(header_ == nullptr, "the sinks have got the rows of the previous checkpoint");

@@ -13,6 +13,7 @@
 #include "programs/stream/checkpoint/checkpoint_chain.h"
 #include "programs/stream/checkpoint/checkpointer.h"
 #include "programs/stream/job/dataflow.h"
+#include "programs/stream/plan/edit.h"
 
 namespace quorate::stream {
 
@@ -26,7 +27,7 @@ class JobCheckpoints {
         checkpointer_(std::move(storage), interval, step) {}
 
   [[nodiscard]] Result<std::optional<StoredCheckpoint>> newest() { return checkpointer_.newest(); }
-  [[nodiscard]] Status restore(const StoredCheckpoint& checkpoint);
+  [[nodiscard]] Status restore(const StoredCheckpoint& checkpoint, const StateTransfer& transfer);
   // Captures a checkpoint, which another thread then writes. REQUIRES: the previous one is
   // committed.
   [[nodiscard]] Status begin();
@@ -52,7 +53,8 @@ class JobCheckpoints {
 
   const JobPlan& plan_;
   Dataflow& dataflow_;
-  CheckpointChain chain_;  // owned by the writer thread while a checkpoint is in flight
+  std::string description_;  // the encoded StateDescription, from the first checkpoint on
+  CheckpointChain chain_;    // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
   // the rows for the sinks. commit() needs it once the checkpoint is complete.
   std::shared_ptr<const std::string> header_;

@@ -33,7 +33,7 @@ class DataflowReader final : public ReaderTask {
       }
       RETURN_IF_ERROR(advance_watermark(dispatcher, main_dispatcher.watermark()));
     }
-    return dataflow_.check_source_starts();
+    return dataflow_.check_source_starts(main_dataflow.has_ended());
   }
 
   Result<bool> read_step() override {

@@ -4,13 +4,14 @@
 
 #include "programs/stream/checkpoint/checkpoint_chain.h"
 #include "programs/stream/job/dataflow.h"
+#include "programs/stream/plan/edit.h"
 
 namespace quorate::stream {
 
-// Tables and queries that are new in the script start empty. The state of removed ones is dropped.
-// Fails if the signature of any other has changed (plan/signature.h). Returns the chain that the
-// next checkpoint continues. REQUIRES: `dataflow` has started, and has read nothing.
+// Restores the parts that `transfer` lists; the others start empty. Returns the chain that the next
+// checkpoint continues. REQUIRES: `dataflow` has started, and has read nothing.
 [[nodiscard]] Result<CheckpointChain> restore_checkpoint(const StoredCheckpoint& checkpoint,
+                                                         const StateTransfer& transfer,
                                                          Dataflow& dataflow);
 
 }  // namespace quorate::stream

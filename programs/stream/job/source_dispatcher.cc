@@ -2,6 +2,7 @@
 #include "programs/stream/job/source_dispatcher.h"
 
 #include <algorithm>
+#include <array>
 #include <numeric>
 #include <utility>
 
@@ -30,9 +31,10 @@ Status push_slice(Batch& rows, size_t begin, size_t end,
 
 }  // namespace
 
-Status SourceDispatcher::push_to(const std::vector<Target>& targets, Batch& rows) {
+Status SourceDispatcher::push_to(const std::vector<Target>& targets, Batch& rows, bool is_late) {
   for (const Target& target : targets) {
-    RETURN_IF_ERROR(kernel::error_at(target.location, target.input_operator->receive(0, rows)));
+    RETURN_IF_ERROR(
+        kernel::error_at(target.location, target.input_operator->receive(0, rows, is_late)));
   }
   return Status::success();
 }
@@ -52,8 +54,11 @@ void SourceDispatcher::track_activity(const std::string& table, Activity& thread
   input_step_ = input_activity.add_step("the source " + table);
 }
 
-void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table) {
+void SourceDispatcher::open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table,
+                            LateRowUse late_row_use) {
   source_ = std::move(source);
+  late_row_use_ = late_row_use;
+  clock_delay_ = table.follows_clock ? table.watermark_delay : std::nullopt;
   table_ = table.name;
   column_count_ = table.columns.size();
   for (size_t i = 0; i < column_count_; ++i) {
@@ -110,7 +115,15 @@ Status SourceDispatcher::read() {
       limit = source_->watermark_limit();
     }
   }
-  if (limit <= read_watermark_ || (*has_more && limit == kernel::kEndOfTime)) {
+  if (*has_more && limit == kernel::kEndOfTime) {
+    limit = kernel::kBeginOfTime;
+  }
+  if (clock_delay_) {
+    if (const Time time = source_->caught_up_at(); time != kernel::kBeginOfTime) {
+      limit = std::max(limit, time - *clock_delay_);
+    }
+  }
+  if (limit <= read_watermark_) {
     return Status::success();
   }
   read_watermark_ = limit;
@@ -179,48 +192,98 @@ Status SourceDispatcher::push_skipped() {
   return Status::success();
 }
 
-// Passes a batch to the operators. Each row can advance the watermark. If a row advances it far
-// enough that a window may close, the batch is split after that row, and the operators get the new
-// watermark before the remaining rows. So batch boundaries do not affect which rows are late.
 Status SourceDispatcher::deliver(Batch& rows) {
-  const std::vector<Time> watermarks = rows.times(column_count_);
+  std::vector<Time> watermarks = rows.times(column_count_);  // the watermark after each row
   const Time limit = uses_arrival_time_ ? kernel::kEndOfTime : source_->watermark_limit();
-  const Time newest =
-      watermarks.empty() ? kernel::kBeginOfTime : std::min(std::ranges::max(watermarks), limit);
+  Time newest = watermark_;
+  for (Time& watermark : watermarks) {
+    watermark = newest = std::max(newest, std::min(watermark, limit));
+  }
   if (is_watermark_external_) {
     read_watermark_ = std::max(read_watermark_, newest);
     return push(rows);
   }
+  const std::vector<bool> is_behind = find_rows_behind(rows, watermarks);
+  if (is_behind.empty() || late_row_use_.is_kept) {
+    return deliver_in_slices(rows, watermarks, is_behind);
+  }
+  // All steps drop these rows, so their order does not matter, and they can go first, together.
+  std::array<std::vector<uint32_t>, 2> indexes;
+  std::vector<Time> other_watermarks;
+  for (uint32_t row = 0; row < is_behind.size(); ++row) {
+    indexes[is_behind[row] ? 0 : 1].push_back(row);
+    if (!is_behind[row]) {
+      other_watermarks.push_back(watermarks[row]);
+    }
+  }
+  Status status;
+  kernel::select_rows(rows, indexes[0], [&](Batch& late) { status = push(late, true); });
+  RETURN_IF_ERROR(status);
+  kernel::select_rows(rows, indexes[1], [&](Batch& others) {
+    status = deliver_in_slices(others, other_watermarks, {});
+  });
+  return status;
+}
+
+std::vector<bool> SourceDispatcher::find_rows_behind(const Batch& rows,
+                                                     const std::vector<Time>& watermarks) const {
+  std::vector<bool> is_behind;
+  if (!late_row_use_.is_dropped && !late_row_use_.has_session) {
+    return is_behind;
+  }
+  const std::vector<Time> times = rows.times(time_column_);
+  for (size_t row = 0; row < times.size(); ++row) {
+    if (times[row] < (row == 0 ? watermark_ : watermarks[row - 1]) &&
+        times[row] != kernel::kBeginOfTime) {
+      is_behind.resize(times.size());
+      is_behind[row] = true;
+    }
+  }
+  return is_behind;
+}
+
+// If a row advances the watermark far enough that a window may close, the batch is split after that
+// row, and the operators get the new watermark before the remaining rows. Rows behind the watermark
+// have slices of their own. So batch boundaries do not affect which rows are late.
+Status SourceDispatcher::deliver_in_slices(Batch& rows, const std::vector<Time>& watermarks,
+                                           const std::vector<bool>& is_behind) {
   const auto may_close_window = [this](Time from, Time to) {
     return window_granularity_ > 0 && to > from &&
            (from == kernel::kBeginOfTime ||
             floor_div(to, window_granularity_) != floor_div(from, window_granularity_));
   };
-  // Fast path: if no window can end within this batch, skip the check of each row below.
-  if (!watermarks.empty() && !may_close_window(watermark_, newest)) {
-    const Time time = std::max(watermark_, newest);
+  // Fast path: skip the check of each row below.
+  if (!watermarks.empty() && is_behind.empty() &&
+      !may_close_window(watermark_, watermarks.back())) {
     RETURN_IF_ERROR(push(rows));
-    return advance_watermark(time);
+    return advance_watermark(watermarks.back());
   }
   Time time = watermark_;
   size_t begin = 0;
   for (size_t row = 0; row < watermarks.size(); ++row) {
-    const Time next = std::max(time, std::min(watermarks[row], limit));
-    if (may_close_window(std::exchange(time, next), next) || row + 1 == watermarks.size()) {
-      RETURN_IF_ERROR(
-          push_slice(rows, begin, row + 1, [this](Batch& slice) { return push(slice); }));
+    const bool ends_window =
+        may_close_window(std::exchange(time, watermarks[row]), watermarks[row]) ||
+        row + 1 == watermarks.size();
+    if (!ends_window && (is_behind.empty() || is_behind[row] == is_behind[row + 1])) {
+      continue;
+    }
+    RETURN_IF_ERROR(push_slice(rows, std::exchange(begin, row + 1), row + 1, [&](Batch& slice) {
+      return push(slice, !is_behind.empty() && is_behind[row]);
+    }));
+    if (ends_window || late_row_use_.has_session) {
       RETURN_IF_ERROR(advance_watermark(time));
-      begin = row + 1;
     }
   }
   return Status::success();
 }
 
-Status SourceDispatcher::push(Batch& rows) {
-  if (!late_targets_.empty()) {
+Status SourceDispatcher::push(Batch& rows, bool is_behind) {
+  if (is_behind && late_row_use_.is_dropped) {
+    RETURN_IF_ERROR(push_to(late_targets_, rows));
+  } else if (!late_targets_.empty()) {
     RETURN_IF_ERROR(push_late(rows));
   }
-  return push_to(targets_, rows);
+  return push_to(targets_, rows, is_behind);
 }
 
 Status SourceDispatcher::push_late(Batch& rows) {
@@ -239,11 +302,14 @@ Status SourceDispatcher::push_late(Batch& rows) {
   return Status::success();
 }
 
-// Returns true if a row with this event time is late for at least one windowed query. With sliding
+// Returns true if a row with this event time is late for at least one query. With sliding
 // windows, a row belongs to several windows of a query, and is late once all of them have closed.
 bool SourceDispatcher::is_late(Time time) const {
   if (watermark_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;
+  }
+  if (late_row_use_.is_dropped && time < watermark_) {
+    return true;
   }
   return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::WindowSpec& window) {
     const Time rest = ((time % window.slide) + window.slide) % window.slide;

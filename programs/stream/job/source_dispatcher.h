@@ -19,6 +19,7 @@
 #include "programs/stream/connectors/source.h"
 #include "programs/stream/job/idleness.h"
 #include "programs/stream/operators/operator.h"
+#include "programs/stream/plan/job_plan.h"
 
 namespace quorate::stream {
 
@@ -30,7 +31,7 @@ class SourceDispatcher {
   // for error messages.
   void add_target(Operator& target, const std::vector<kernel::WindowSpec>& windows,
                   const std::string& location);
-  // Adds an operator that receives the rows whose window has already closed.
+  // Adds an operator that receives the rows that are too late for a window or another step.
   void add_late_target(Operator& target, const std::string& location) {
     late_targets_.push_back({&target, location});
   }
@@ -42,7 +43,8 @@ class SourceDispatcher {
   // nothing although there is unread input. Both must outlive it.
   void track_activity(const std::string& table, Activity& thread_activity,
                       Activity& input_activity);
-  void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table);
+  void open(std::unique_ptr<Source> source, const kernel::ConnectorTable& table,
+            LateRowUse late_row_use);
   // Stops read() from passing watermarks to the operators; only advance_watermark() does so
   // afterwards. Reader threads use this, because the main job decides their watermark. Call it
   // before read().
@@ -124,12 +126,19 @@ class SourceDispatcher {
     Operator* input_operator = nullptr;
     std::string location;
   };
-  [[nodiscard]] static Status push_to(const std::vector<Target>& targets, Batch& rows);
+  [[nodiscard]] static Status push_to(const std::vector<Target>& targets, Batch& rows,
+                                      bool is_late = false);
   [[nodiscard]] Status for_each_position(
       Reader& reader, const std::function<Status(std::string_view)>& visit) const;
   // Fills in the arrival time column, if the table has one, and delivers the rows.
   [[nodiscard]] Status stamp_and_deliver(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
+  [[nodiscard]] Status deliver_in_slices(Batch& rows, const std::vector<Time>& watermarks,
+                                         const std::vector<bool>& is_behind);
+  // Returns for each row whether it is behind the watermark of the rows before it. The result is
+  // empty if none is, or if no step needs to know.
+  [[nodiscard]] std::vector<bool> find_rows_behind(const Batch& rows,
+                                                   const std::vector<Time>& watermarks) const;
   [[nodiscard]] Status push_skipped();
   void track_blocked_input(bool has_progress);
   // Returns the value for the _arrival column, normally the wall clock time. If _arrival is the
@@ -137,7 +146,7 @@ class SourceDispatcher {
   // watermark can be ahead of the clock after restoring a checkpoint from a machine whose clock was
   // ahead.
   [[nodiscard]] Time arrival_time() const;
-  [[nodiscard]] Status push(Batch& rows);
+  [[nodiscard]] Status push(Batch& rows, bool is_behind = false);
   [[nodiscard]] Status push_late(Batch& rows);
   [[nodiscard]] bool is_late(Time time) const;
 
@@ -153,7 +162,9 @@ class SourceDispatcher {
   // The indexes of the columns that the feed fills with the time at which it read the row (the
   // arrival time). If that is also the event time, the watermark column is among them.
   std::vector<size_t> arrival_columns_;
-  bool uses_arrival_time_ = false;  // the event time is the arrival time
+  bool uses_arrival_time_ = false;   // the event time is the arrival time
+  std::optional<Time> clock_delay_;  // set if the watermark follows the clock
+  LateRowUse late_row_use_;
   Time watermark_ = kernel::kBeginOfTime;
   Time read_watermark_ = kernel::kBeginOfTime;
   bool is_watermark_external_ = false;

@@ -333,6 +333,7 @@ void complete_declaration(duckdb::ClientContext& context, ConnectorTable& table)
   table.future_skew_max = duration_option(table, "ahead", true);
   table.rotation_period = duration_option(table, "rotate", false);
   table.start_time = start_time_of(table);
+  table.follows_clock = has_option(table, "follow_clock", "true");
   if (table.is_changelog) {
     table.columns.push_back({kDeletedColumn, "BOOLEAN"});
     table.json_shapes.emplace_back();
@@ -592,6 +593,8 @@ struct Engine::Body {
       result_properties;                  // what the last query's result inherits from its sources
   std::set<std::string> unbounded_views;  // the materialized views over unbounded tables
   size_t macro_copy_count = 0;
+  ViewFinder view_finder;
+  ClauseViews clause_views;  // of the query that was planned last
   ExternalFunctions* functions = nullptr;
   bool is_validating = false;
   bool is_for_flink = false;
@@ -636,6 +639,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       refuse_unsupported_calls(*planner.plan);
       if (result != nullptr) {
         find_nondeterministic(*planner.plan, result->nondeterministic_expressions);
+        clause_views = view_finder.find(*planner.plan);
       }
       refuse_row_ids(*planner.plan, tables);
       disable_struct_pushdown(*planner.plan);
@@ -779,7 +783,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   Planner planner(
       connection, tables, used_columns, unbounded,
       [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
-  statement.plan.nodes = planner.run(std::move(plan));
+  statement.plan.nodes = planner.run(std::move(plan), clause_views);
   result_properties = planner.result_properties();
 }
 
@@ -997,8 +1001,16 @@ void Engine::Body::execute(duckdb::unique_ptr<duckdb::SQLStatement> statement) {
 void Engine::Body::create(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement) {
   auto& info = *parsed->Cast<duckdb::CreateStatement>().info;
   if (info.type == duckdb::CatalogType::VIEW_ENTRY) {
-    copy_window_macros(connection, *info.Cast<duckdb::CreateViewInfo>().query->node,
-                       macro_copy_count);
+    duckdb::SelectStatement& query = *info.Cast<duckdb::CreateViewInfo>().query;
+    copy_window_macros(connection, *query.node, macro_copy_count);
+    const std::string name = info.GetQualifiedName().Name().GetIdentifierName();
+    auto copy = query.Copy();
+    execute(std::move(parsed));
+    return connection.context->RunFunctionInTransaction([&] {
+      duckdb::Planner planner(*connection.context);
+      planner.CreatePlan(std::move(copy));
+      view_finder.add(name, *planner.plan);
+    });
   }
   const bool is_stream = info.type == duckdb::CatalogType::TABLE_ENTRY &&
                          !info.Cast<duckdb::CreateTableInfo>().options.empty();
@@ -1038,11 +1050,20 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   pin_entry(load_from_catalog(table));
   complete_declaration(*connection.context, table);
   tables[table.name] = table;
+  if (table.follows_clock) {
+    table.watermark_delay = table.event_time.empty() ? std::nullopt : watermark_delay(table);
+    if (!table.watermark_delay) {
+      throw duckdb::BinderException(
+          "table %s: the option follow_clock needs a watermark with a constant delay", table.name);
+    }
+  }
   if (stream_named(name) == nullptr) {
     throw duckdb::BinderException("table %s: a stream must be in the default schema", table.name);
   }
   if (!table.event_time.empty() && !table.is_changelog) {
-    table.watermark_delay = is_for_flink ? watermark_delay(table) : std::nullopt;
+    if (is_for_flink) {
+      table.watermark_delay = watermark_delay(table);
+    }
     add_companion_table(late_table(table.name),
                         " AS FROM " + duckdb::SQLIdentifier::ToString(table.name));
   }
@@ -1287,6 +1308,42 @@ Result<FilterProjectChain> Engine::compile(const std::vector<ColumnSpec>& column
     }
   }));
   return FilterProjectChain(std::move(maps));
+}
+
+Result<RowConversion> Engine::make_conversion(std::vector<ColumnSpec> from,
+                                              const std::vector<ColumnSpec>& to) {
+  duckdb::ClientContext& context = *body_->connection.context;
+  duckdb::vector<duckdb::LogicalType> saved_types;
+  const auto row_type = [&](const std::vector<ColumnSpec>& columns) {
+    duckdb::child_list_t<duckdb::LogicalType> fields;
+    saved_types.clear();
+    for (const ColumnSpec& column : columns) {
+      saved_types.push_back(duckdb::TransformStringToLogicalType(column.type, context));
+      fields.emplace_back(duckdb::Identifier(column.name), saved_types.back());
+    }
+    return duckdb::LogicalType::STRUCT(std::move(fields));
+  };
+  RETURN_IF_ERROR(catch_as_status([&] {
+    context.RunFunctionInTransaction([&] {
+      if (const auto target = row_type(to); !is_convertible(row_type(from), target)) {
+        throw duckdb::BinderException("the columns have changed");
+      }
+    });
+  }));
+  std::string list;
+  for (const ColumnSpec& column : to) {
+    const auto found = std::ranges::find_if(from, [&column](const ColumnSpec& old) {
+      return duckdb::Identifier(old.name) == column.name;
+    });
+    list += (found == from.end() ? "NULL" : "c" + std::to_string(found - from.begin())) +
+            "::" + column.type + ", ";
+  }
+  for (size_t i = 0; i < from.size(); ++i) {
+    from[i].name = "c" + std::to_string(i);
+  }
+  auto chain = compile(from, "SELECT " + list + "FROM edge");
+  RETURN_IF_ERROR(chain);
+  return RowConversion{codec_of(std::move(saved_types), true), std::move(*chain)};
 }
 
 std::string format_script_error(std::string_view message, std::string_view name,

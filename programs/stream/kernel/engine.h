@@ -45,9 +45,10 @@ struct ConnectorTable {
 
   std::optional<Time> start_time;  // set if the option `start` is a timestamp
 
-  // How far the watermark lags behind the event time, if that lag is constant. Only set when the
-  // script is translated for Apache Flink.
+  // How far the watermark lags behind the event time, if that lag is constant. Only set with the
+  // option `follow_clock`, or when the script is translated for Apache Flink.
   std::optional<Time> watermark_delay;
+  bool follows_clock = false;
 
   // True for a materialized view without a connector, whose rows go directly from its query to the
   // queries that read it. If the view's query can retract rows, is_changelog is true too, and a row
@@ -72,7 +73,7 @@ struct ConnectorTable {
 [[nodiscard]] std::string with_computed_columns(const ConnectorTable& table, std::string from);
 
 // Each table T with an event time has a companion table T_late, which receives the rows of T that
-// arrived after their window had closed.
+// arrived too late for a window or another step.
 [[nodiscard]] inline std::string late_table(const std::string& table) { return table + "_late"; }
 // A table T with on_error = 'skip' has a companion table T_skipped, which receives the unparsable
 // input lines. T_skipped has the columns `place`, `line` and `error`.
@@ -169,6 +170,10 @@ class Engine {
   // from the temporary table `edge`, which has the given columns.
   [[nodiscard]] Result<FilterProjectChain> compile(const std::vector<ColumnSpec>& columns,
                                                    const std::string& sql);
+  // Matches the columns by name, and fills new ones with NULL. Fails if a column or a field of a
+  // struct has changed its type, or may have been renamed.
+  [[nodiscard]] Result<RowConversion> make_conversion(std::vector<ColumnSpec> from,
+                                                      const std::vector<ColumnSpec>& to);
 
  private:
   struct Body;

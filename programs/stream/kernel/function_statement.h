@@ -46,10 +46,12 @@ void register_get_key(duckdb::Connection& connection, ExternalFunctions& functio
 // Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().
 [[nodiscard]] bool is_external_call(const duckdb::BoundFunctionExpression& call);
 
-// If the expression calls a keyed function, returns what starts an instance of that function.
-// Otherwise the result is empty.
-[[nodiscard]] std::function<ExternalFunctions::Call()> keyed_function_factory(
-    const duckdb::Expression& expression);
+struct KeyedFunction {
+  PythonFunction definition;
+  std::function<ExternalFunctions::Call()> instantiate;
+};
+// Returns null unless the expression calls a keyed function.
+[[nodiscard]] const KeyedFunction* keyed_function_of(const duckdb::Expression& expression);
 inline constexpr const char* kKeyedCallHint =
     "a keyed function must be called as SELECT unnest(f(time, key, ...)) FROM stream, where time "
     "is the event time of a stream whose rows are final. The only other column that this SELECT "

@@ -19,7 +19,7 @@ namespace {
 using Positions = std::vector<duckdb::idx_t>;  // row indexes in a DuckDB vector
 
 struct ExternalFunctionTag final : duckdb::ScalarFunctionInfo {
-  std::function<ExternalFunctions::Call()> instantiate;  // set for a keyed function
+  std::optional<KeyedFunction> keyed;
 };
 
 Positions first_positions(size_t count) {
@@ -276,12 +276,12 @@ void get_keys(ExternalFunctions& functions, duckdb::DataChunk& input, duckdb::Ve
 // Registers a function that is evaluated outside DuckDB. It is marked volatile, so that DuckDB
 // evaluates it for every row and never folds it into a constant during planning.
 void register_external(duckdb::Connection& connection, duckdb::ScalarFunction function,
-                       std::function<ExternalFunctions::Call()> instantiate = {}) {
+                       std::optional<KeyedFunction> keyed = {}) {
   function.SetVolatile();
   function.SetFallible();
   function.SetNullHandling(duckdb::FunctionNullHandling::SPECIAL_HANDLING);
   const auto tag = duckdb::make_shared_ptr<ExternalFunctionTag>();
-  tag->instantiate = std::move(instantiate);
+  tag->keyed = std::move(keyed);
   function.SetExtraFunctionInfo(tag);
   duckdb::CreateScalarFunctionInfo info(std::move(function));
   connection.context->RegisterFunction(info);
@@ -320,7 +320,7 @@ void register_python(duckdb::Connection& connection, FunctionStatement& statemen
   }
   statement.function.signature += "]";
   ExternalFunctions::Call call = value_or_throw(functions.define(statement.function));
-  std::function<ExternalFunctions::Call()> instantiate;
+  std::optional<KeyedFunction> keyed;
   if (statement.function.is_keyed()) {
     if (parameters.size() < 2 || parameters[0] != duckdb::LogicalType::TIMESTAMP ||
         result.id() != duckdb::LogicalTypeId::LIST) {
@@ -329,13 +329,15 @@ void register_python(duckdb::Connection& connection, FunctionStatement& statemen
           "result must be a list");
     }
     call = [](std::string_view) { return Status(Code::kInvalidArgument, kKeyedCallHint); };
-    instantiate = [&functions, keyed = statement.function] { return functions.instantiate(keyed); };
+    keyed = {statement.function, [&functions, function = statement.function] {
+               return functions.instantiate(function);
+             }};
   }
   register_external(connection,
                     {name, std::move(parameters), result,
                      [call](duckdb::DataChunk& input, duckdb::ExpressionState&,
                             duckdb::Vector& output) { call_python(call, input, output); }},
-                    std::move(instantiate));
+                    std::move(keyed));
 }
 
 }  // namespace
@@ -390,17 +392,16 @@ bool is_external_call(const duckdb::BoundFunctionExpression& call) {
              nullptr;
 }
 
-std::function<ExternalFunctions::Call()> keyed_function_factory(
-    const duckdb::Expression& expression) {
+const KeyedFunction* keyed_function_of(const duckdb::Expression& expression) {
   if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
-    return {};
+    return nullptr;
   }
   const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
   if (!is_external_call(call)) {
-    return {};
+    return nullptr;
   }
-  return static_cast<const ExternalFunctionTag&>(call.Function().GetExtraFunctionInfo())
-      .instantiate;
+  const auto& tag = static_cast<const ExternalFunctionTag&>(call.Function().GetExtraFunctionInfo());
+  return tag.keyed ? &*tag.keyed : nullptr;
 }
 
 }  // namespace quorate::stream::kernel

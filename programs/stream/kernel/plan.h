@@ -77,7 +77,17 @@ struct PlanNode {
     kNetChanges,         // last node of a query that retracts rows: emits the net changes
     kKeyedFunction,      // calls Python with state and timers for each key, in event-time order
   };
+  // Describes the state of a node, so that it can be found again after the script was edited.
+  struct Step {
+    std::string view = {};        // the innermost view that has the node's clause, if any
+    std::string definition = {};  // what the state depends on. If it is empty, `text` says that
+    std::vector<std::vector<ColumnSpec>> inputs = {};  // the columns of the stored rows
+    std::string function = {};                         // kKeyedFunction: its name
+    // The state only remembers which rows were emitted, and the node also works without it.
+    bool is_auxiliary = false;
+  };
   Kind kind = Kind::kSource;
+  Step step;
   std::vector<size_t> inputs;  // indexes into Plan::nodes
   std::string text;            // description for EXPLAIN and error messages
 
@@ -101,6 +111,7 @@ struct PlanNode {
   // this.
   bool buffers_left = false;
   bool is_interval_join = false;  // an interval join, which drops late rows
+  bool drops_late_rows = false;   // it drops each row that is behind its source's watermark
   bool counts_late_rows = true;   // false if another node already counts the same late rows
   Time watermark_delay = 0;       // how far the output watermark lags behind that of the inputs
   // True if the order of rows matters, because the sink keeps only the last row for each key.
@@ -128,7 +139,7 @@ struct PlanNode {
   bool is_updating = false;
   // The encodings of the rows in the operator's state, normally one per input. An aggregation
   // without a window (kUpdatingAggregate) has two: one for its results and one for its aggregate
-  // states.
+  // states. The second one of kKeyedFunction is the encoding that 0.2.0 used.
   std::vector<RowCodec> codecs;
   RowCodec result_codec;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
@@ -159,7 +170,16 @@ struct PlanNode {
   std::function<ExternalFunctions::Call()> function_factory;  // kKeyedFunction
   // kNetChanges, kCheckUnique: computes each row's key in the target table, as a string.
   std::optional<FilterProjectChain> sink_key;
+
+  [[nodiscard]] bool is_row_by_row() const {
+    return kind == Kind::kSource || kind == Kind::kMap || kind == Kind::kExpandPanes ||
+           kind == Kind::kUnion || kind == Kind::kDropNullTime || kind == Kind::kLookup;
+  }
 };
+
+// Removes the numbers from a description that change when other steps are added: those of DuckDB's
+// unnamed columns, and of the functions of the Python builder.
+[[nodiscard]] std::string without_numbering(std::string text);
 
 struct Plan {
   // The non-deterministic expressions of the query.

@@ -86,12 +86,12 @@ const duckdb::BoundFunctionExpression* keyed_call_in(const LogicalOperator& op) 
     return nullptr;
   }
   const Expression& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  return keyed_function_factory(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
+  return keyed_function_of(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
 }
 
 void refuse_misplaced_keyed_calls(const LogicalOperator& op) {
   const auto check = [allowed = keyed_call_in(op)](const duckdb::BoundFunctionExpression& call) {
-    if (&call != allowed && keyed_function_factory(call)) {
+    if (&call != allowed && keyed_function_of(call)) {
       throw duckdb::BinderException(kKeyedCallHint);
     }
   };
@@ -100,6 +100,14 @@ void refuse_misplaced_keyed_calls(const LogicalOperator& op) {
         duckdb::ExpressionIterator::VisitExpression<duckdb::BoundFunctionExpression>(**expression,
                                                                                      check);
       });
+}
+
+std::string describe_window(const WindowSpec& window) {
+  if (!window.is_timed()) {
+    return window.is_per_watermark ? " for each session" : "";
+  }
+  return " in windows of " + std::to_string(window.size) + " µs, every " +
+         std::to_string(window.slide);
 }
 
 // Returns the columns of the PRIMARY KEY that the query does not use.
@@ -119,7 +127,8 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Connector
 
 // Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
 // whenever an expression that calls them is copied.
-std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
+std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan,
+                                   const ClauseViews& views) {
   const bool needs_transaction = !connection_.HasActiveTransaction();
   if (needs_transaction) {
     connection_.BeginTransaction();
@@ -128,6 +137,7 @@ std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan) {
     check_supported(*plan);
     move_conditions_into_joins(plan);
     plan->ResolveOperatorTypes();
+    describer_ = StepDescriber(*plan, views);
     plan_all(*plan);
   } catch (...) {
     if (needs_transaction) {
@@ -157,6 +167,7 @@ void Planner::plan_all(LogicalOperator& plan) {
     PlanNode& node = nodes_.emplace_back();
     node.kind = PlanNode::Kind::kNetChanges;
     node.text = "changes";
+    node.step.is_auxiliary = true;
     node.inputs = {output.node};
     node.result_codec = codec_of(plan.types);
     node.is_updating = true;
@@ -217,8 +228,14 @@ void Planner::plan_operator(LogicalOperator& op) {
   ancestors_.push_back(&op);
   plan_inputs(op);
   ancestors_.pop_back();
+  size_t node = nodes_.size();
   if (auto output = choose_node(op)) {
     outputs_[&op] = std::move(*output);
+  }
+  for (; node < nodes_.size(); ++node) {
+    if (nodes_[node].kind != PlanNode::Kind::kQuery) {
+      nodes_[node].step.view = describer_.view_of(op);
+    }
   }
 }
 
@@ -772,6 +789,7 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
       break;
     }
   }
+  node.step.definition = define_aggregate(aggregate, node.windows[0]);
   node.text = "group by";
   for (const auto& expressions : {&aggregate.groups, &aggregate.expressions}) {
     for (const auto& expression : *expressions) {
@@ -800,6 +818,21 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
     }
   }
   return project_result(aggregate, add_node(std::move(node), signature), aggregation->keys.size());
+}
+
+std::string Planner::define_aggregate(const duckdb::LogicalAggregate& aggregate,
+                                      const WindowSpec& window) const {
+  std::string text = "group by";
+  for (const auto& group : aggregate.groups) {
+    text += window_of(*group) ? "" : " " + describer_.typed_text_of(*group) + ",";
+  }
+  for (const auto& call : aggregate.expressions) {
+    text += " " + describer_.text_of(*call);
+    for (const auto& argument : call->Cast<duckdb::BoundAggregateExpression>().GetChildren()) {
+      text += " " + argument->GetReturnType().ToString();
+    }
+  }
+  return text + describe_window(window);
 }
 
 // If GROUP BY names several windows, the shortest one decides when a group is complete, and the
@@ -1268,6 +1301,7 @@ Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
   node.kind = PlanNode::Kind::kQuery;
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
+    node.step.inputs.push_back(describer_.columns_of(input.columns, input.types));
   }
   if (per_window_plan) {
     node.windows = per_window_plan->windows;
@@ -1275,6 +1309,12 @@ Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
     node.windows = std::vector<WindowSpec>(std::max<size_t>(node.inputs.size(), 1));
   }
   node.text = "query\n" + draft.plan->ToString();
+  node.step.view = describer_.view_of(op);
+  if (!node.inputs.empty()) {
+    node.step.definition = "rows" + describe_window(node.windows[0]);
+    describer_.add_clauses(
+        op, [this](const auto& clause) { return outputs_.contains(&clause); }, node.step);
+  }
   node.query = compile_query(std::move(draft), bindings_of(op));
   const NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));

@@ -27,6 +27,7 @@
 
 #include "programs/stream/kernel/engine.h"
 #include "programs/stream/kernel/program_body.h"
+#include "programs/stream/kernel/step_describer.h"
 #include "programs/stream/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
@@ -115,7 +116,8 @@ class Planner {
 
   // Throws a NotStreamableError or an exception of DuckDB. REQUIRES: the types of the plan are
   // resolved.
-  [[nodiscard]] std::vector<PlanNode> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
+  [[nodiscard]] std::vector<PlanNode> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan,
+                                          const ClauseViews& views = {});
 
   // The properties that a query's result inherits from its source tables. These
   // properties are needed when another query reads the result as a materialized view.
@@ -307,6 +309,7 @@ class Planner {
   // Returns the equality keys of each side. Rows with different keys do not affect each other.
   [[nodiscard]] static std::array<Expressions, 2> keys_of_join(const duckdb::LogicalOperator& join);
   [[nodiscard]] static std::string describe_join(const duckdb::LogicalOperator& join);
+  [[nodiscard]] std::string describe_join_keys(const duckdb::LogicalOperator& join) const;
   // Appends the session start and end to the input. Returns the index of the start column.
   size_t add_session(const SessionWindowCall& session, NodeOutput& input);
 
@@ -335,6 +338,8 @@ class Planner {
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
   [[nodiscard]] Expressions project_keys(const duckdb::LogicalAggregate& aggregate,
                                          const NodeOutput& input, GroupBySpec& aggregation) const;
+  [[nodiscard]] std::string define_aggregate(const duckdb::LogicalAggregate& aggregate,
+                                             const WindowSpec& window) const;
   void project_arguments(const duckdb::LogicalAggregate& aggregate, const NodeOutput& input,
                          GroupBySpec& aggregation, Expressions& projections) const;
   NodeOutput project_result(duckdb::LogicalAggregate& aggregate, size_t node, size_t key_count);
@@ -347,6 +352,7 @@ class Planner {
   const MakeQuery make_query_;
 
   TimeColumnTracker time_columns_;
+  StepDescriber describer_;
   InheritedProperties result_properties_;
   std::vector<PlanNode> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal

@@ -191,6 +191,7 @@ std::optional<Planner::NodeOutput> Planner::plan_join(duckdb::LogicalOperator& o
   PlanNode node = make_join_node(draft_query(op), bindings_of(op), describe_join(op));
   node.windows = {find_event_time_spec(*inputs[0]), find_event_time_spec(*inputs[1])};
   node.is_nested_loop = needs_nested_loop(op);
+  node.step.definition = describe_join_keys(op);
   NodeOutput output{nodes_.size(), op.GetColumnBindings(), op.types};
   nodes_.push_back(std::move(node));
   clear_time_columns(output);
@@ -237,6 +238,7 @@ PlanNode Planner::make_join_node(QueryDraft draft, Expressions columns, const st
   node.text = text;
   for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
+    node.step.inputs.push_back(describer_.columns_of(input.columns, input.types));
   }
   node.query = compile_query(std::move(draft), std::move(columns));
   return node;
@@ -491,7 +493,10 @@ PlanNode Planner::make_interval_join_node(duckdb::LogicalComparisonJoin& join,
                                      event_time_spec_for(interval.columns[1], draft.inputs[1])};
   const std::string text = describe_join(copy);
   PlanNode node = make_join_node(std::move(draft), std::move(columns), text);
-  node.is_interval_join = true;
+  node.is_interval_join = node.drops_late_rows = true;
+  node.step.definition = describe_join_keys(join) + " within " + std::to_string(interval.lower) +
+                         " to " + std::to_string(interval.upper) + " µs, " +
+                         duckdb::JoinTypeToString(type) + (is_swapped ? " swapped" : "");
   node.buffers_left = type != JoinType::INNER;
   node.watermark_delay =
       std::max<Time>({interval.upper, node.buffers_left ? 0 : -interval.lower, 0});
@@ -571,6 +576,19 @@ std::string Planner::describe_join(const duckdb::LogicalOperator& join) {
   std::string text = "join";
   for (const auto& [name, value] : join.ParamsToString()) {
     text += " " + duckdb::StringUtil::Replace(value, "\n", " and ");
+  }
+  return text;
+}
+
+std::string Planner::describe_join_keys(const duckdb::LogicalOperator& join) const {
+  const auto [left, right] = keys_of_join(join);
+  std::set<std::string> equalities;
+  for (size_t i = 0; i < left.size(); ++i) {
+    equalities.insert(describer_.text_of(*left[i]) + " = " + describer_.text_of(*right[i]));
+  }
+  std::string text = "join";
+  for (const std::string& equality : equalities) {
+    text += " on " + equality;
   }
   return text;
 }
@@ -671,6 +689,10 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   node.kind = PlanNode::Kind::kSession;
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
+  node.step.definition = node.text + " by " + describer_.typed_text_of(session.key);
+  node.step.inputs = {describer_.columns_of(input.columns, input.types)};
+  node.step.inputs[0].push_back({"session time", types.end()[-2].ToString()});
+  node.step.inputs[0].push_back({"session key", types.back().ToString()});
   node.windows = {{session.gap, session.gap, types.size() - 2, 0, false}};
   // The query marks the first row of each session with 1. The running sum of these marks is a row's
   // session number. A session lasts from its earliest row to its latest row plus the gap.
@@ -927,6 +949,21 @@ std::string describe_node(const duckdb::LogicalOperator& op, const duckdb::Logic
   return describe_node(*op.children[0], input) + " " + text;
 }
 
+// `types` has those of the function's parameters, and that of the hash.
+PlanNode::Step keyed_step(const PythonFunction& function,
+                          const duckdb::vector<duckdb::LogicalType>& types) {
+  const std::string label = function.option("step");  // such as "process count (job.py:12)"
+  PlanNode::Step step{.function = label.empty() ? function.name : label.substr(0, label.find('('))};
+  std::vector<ColumnSpec>& columns = step.inputs.emplace_back();
+  for (size_t i = 0; i < types.size(); ++i) {
+    const bool is_argument = i >= 2 && i < function.parameters.size();
+    columns.push_back(
+        {is_argument ? function.parameters[i] : "#" + std::to_string(std::min<size_t>(i, 2)),
+         types[i].ToString()});
+  }
+  return step;
+}
+
 }  // namespace
 
 Planner::NodeOutput Planner::plan_updating(duckdb::LogicalOperator& op) {
@@ -997,6 +1034,7 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& op, const Expressions& ke
   input.find_or_add_column(hash_column(node.inputs.size()), duckdb::LogicalType::UBIGINT);
   node.inputs.push_back(input.node);
   node.codecs.push_back(codec_of(input.types));
+  node.step.inputs.push_back(describer_.columns_of(input.columns, input.types));
 }
 
 // Returns the keys of a set operation, such as EXCEPT, with their collations applied. DuckDB's
@@ -1065,6 +1103,8 @@ Planner::NodeOutput Planner::plan_upsert(const ConnectorTable& table, NodeOutput
   PlanNode node;
   node.kind = PlanNode::Kind::kUpsert;
   node.text = "newest row of each key";
+  node.step.definition = node.text + " of " + table.name;
+  node.step.inputs = {describer_.columns_of(rows.columns, rows.types)};
   Expressions columns = columns_of(rows);
   Expressions keys;
   for (size_t i = rows.columns.size() - table.key.size() - 1; i + 1 < columns.size(); ++i) {
@@ -1107,6 +1147,11 @@ Planner::NodeOutput Planner::plan_recompute_by_key(duckdb::LogicalOperator& op,
   node.is_updating =
       !(is_append_only && is_distinct) || op.Cast<duckdb::LogicalDistinct>().order_by;
   node.is_global = keys.empty();
+  node.step.is_auxiliary =
+      op.type == ClauseType::LOGICAL_PROJECTION || op.type == ClauseType::LOGICAL_FILTER;
+  if (rank_max) {
+    node.step.definition = node.text + " up to " + std::to_string(*rank_max);
+  }
   if (!is_append_only && op.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
     node.sum_columns = adjustable_sums(op.Cast<duckdb::LogicalAggregate>());
   }
@@ -1241,6 +1286,8 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
   NodeOutput& input = outputs_.at(op.children[0].get());
   const TimeColumn time = *time_columns_.find(*column);
   node.windows = {{.column = input.find_or_add_column(*column, duckdb::LogicalType::TIMESTAMP)}};
+  node.drops_late_rows = time.kind == TimeColumn::Kind::kEventTime;
+  node.step.definition = node.text + " keeps " + std::to_string(node.retention.oldest_rows);
   node.watermark_delay = time.kind == TimeColumn::Kind::kWindowBegin ? time.size : 0;
   // A window function such as lag() also needs rows that were already emitted. This extra column
   // holds a row number, which is negative for those rows, so that the filter below can drop them.
@@ -1304,10 +1351,13 @@ Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest
   node.text = "for each key " + call.ToString();
   node.inputs = {add_map(input->second.node, {}, std::move(arguments), "arguments")};
   node.windows = {{.column = 0}};
-  node.codecs = {codec_of(std::move(types))};
+  node.drops_late_rows = true;
+  node.step = keyed_step(keyed_function_of(call)->definition, types);
+  node.step.definition = "process by " + describer_.typed_text_of(*call.GetChildren()[1]);
+  node.codecs = {codec_of(types, true), codec_of(types)};
   node.result_codec = codec_of(output.types);
   node.ttls = {ttl_of(node.inputs[0])};
-  node.function_factory = keyed_function_factory(call);
+  node.function_factory = keyed_function_of(call)->instantiate;
   nodes_.push_back(std::move(node));
   return {nodes_.size() - 1, output.columns, output.types};
 }
@@ -1327,6 +1377,7 @@ std::optional<Planner::NodeOutput> Planner::plan_limit(duckdb::LogicalLimit& op)
   node.limit = op.limit_val.GetConstantValue();
   node.text = describe_node(op, *op.children[0]);
   node.inputs = {output.node};
+  node.step.inputs = {describer_.columns_of(output.columns, output.types)};
   node.result_codec = codec_of(output.types);
   output.node = nodes_.size();
   nodes_.push_back(std::move(node));

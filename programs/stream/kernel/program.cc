@@ -374,11 +374,8 @@ Status rows_with_max(Batch& batch, size_t column, int64_t& largest, const BatchV
   return status;
 }
 
-Status without_times_after(Time limit, Batch& batch, size_t column, const BatchVisitor& visit) {
-  const std::vector<Time> times = batch.times(column);
-  if (std::none_of(times.begin(), times.end(), [limit](Time time) { return time > limit; })) {
-    return visit(batch);
-  }
+Status with_times(const std::vector<Time>& times, Batch& batch, size_t column,
+                  const BatchVisitor& visit) {
   Status result;
   const Status status = catch_as_status([&] {
     duckdb::DataChunk masked_times;
@@ -387,7 +384,7 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const BatchV
     for (size_t row = 0; row < times.size(); ++row) {
       duckdb::FlatVector::GetDataMutable<duckdb::timestamp_t>(masked_times.data[0])[row].value =
           times[row];
-      if (times[row] > limit || times[row] == kBeginOfTime) {
+      if (times[row] == kBeginOfTime) {
         duckdb::FlatVector::SetNull(masked_times.data[0], row, true);
       }
     }

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -11,6 +12,7 @@
 
 #include "base/status.h"
 #include "programs/stream/kernel/batch.h"
+#include "programs/stream/kernel/row_codec.h"
 #include "programs/stream/kernel/state.h"
 
 namespace quorate::stream::kernel {
@@ -58,6 +60,13 @@ class FilterProjectChain {
   std::vector<std::shared_ptr<FilterProject>> maps_;
 };
 
+// Converts saved rows to the columns that their operator has now.
+struct RowConversion {
+  RowCodec saved_codec;
+  FilterProjectChain chain;
+};
+using RowConversions = std::map<size_t, RowConversion>;  // by input
+
 // A SQL query over all rows of one window. It runs the clauses that cannot work batch by batch,
 // such as joins, ranking and sorting.
 class WindowQuery {
@@ -85,10 +94,9 @@ class WindowQuery {
                                    const BatchVisitor& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.
 [[nodiscard]] Status without_window(Batch& batch, const BatchVisitor& visit);
-// Calls `visit` with a version of the batch that has NULL in `column` wherever the timestamp is
-// later than `limit`.
-[[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,
-                                         const BatchVisitor& visit);
+// Calls `visit` with a version of the batch that has these times in `column`. kBeginOfTime is NULL.
+[[nodiscard]] Status with_times(const std::vector<Time>& times, Batch& batch, size_t column,
+                                const BatchVisitor& visit);
 // Calls `visit` with a version of the batch in which `shift` is added to the given timestamp
 // columns.
 [[nodiscard]] Status with_shifted_times(Batch& batch, const std::vector<size_t>& columns,

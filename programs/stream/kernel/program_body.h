@@ -63,9 +63,12 @@ struct FilterProject::Body {
 
 struct RowCodec::Body {
   duckdb::vector<duckdb::LogicalType> types;
+  bool is_portable = false;  // lists have an encoding of our own, which no DuckDB can change
 };
-[[nodiscard]] inline RowCodec codec_of(duckdb::vector<duckdb::LogicalType> types) {
-  return RowCodec(std::make_shared<const RowCodec::Body>(RowCodec::Body{std::move(types)}));
+[[nodiscard]] inline RowCodec codec_of(duckdb::vector<duckdb::LogicalType> types,
+                                       bool is_portable = false) {
+  return RowCodec(
+      std::make_shared<const RowCodec::Body>(RowCodec::Body{std::move(types), is_portable}));
 }
 
 // The keys and aggregate functions of one GROUP BY. The GroupByState objects, which hold the

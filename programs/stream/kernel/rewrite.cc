@@ -88,7 +88,14 @@ bool push_into_join(Clause& clause, Condition& condition) {
       join.join_type = duckdb::JoinType::SEMI;
       return true;
     }
-    return false;
+    // The left side is the enclosing query, whose rows the subquery only extends or filters.
+    // A projection map selects columns by position, and a pushed mark would remove a column.
+    const bool may_be_mark =
+        condition->GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF;
+    return !join.delim_flipped && !(may_be_mark && join.HasProjectionMap()) &&
+           !duckdb::IsRightOuterJoin(join.join_type) &&
+           provides_columns(*clause->children[0], *condition) &&
+           push_into_join(clause->children[0], condition);
   }
   if (auto* const mark_join = join_of_type(*clause, duckdb::JoinType::MARK)) {
     if (is_mark_of(*mark_join, *condition) && mark_join->conditions.size() == 1) {

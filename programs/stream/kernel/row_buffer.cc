@@ -8,6 +8,7 @@
 #include "base/codec.h"
 #include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/guarded.h"
+#include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/row_serialization.h"
 #include "programs/stream/kernel/state.h"
 
@@ -180,7 +181,15 @@ Result<SnapshotSerializer> RowBuffer::snapshot(SnapshotScope scope) {
       });
 }
 
-Status RowBuffer::import(const SnapshotChain& chain) {
+Status RowBuffer::import(const SnapshotChain& chain, const RowConversion* conversion) {
+  if (conversion != nullptr) {
+    RowBuffer saved(*context_, std::make_unique<ColumnDataCollection>(
+                                   *context_, conversion->saved_codec.body().types));
+    RETURN_IF_ERROR(saved.import(chain));
+    return saved.for_each([&](Batch& rows) {
+      return conversion->chain.push(rows, [this](Batch& converted) { return push(converted); });
+    });
+  }
   return catch_as_status([&] {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
     std::vector<uint64_t> positions;  // the surviving rows, numbered across all parts

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The encoding of a value starts with one byte, which is 0 for NULL. For a non-NULL value, the rest
 // depends on the type. A fixed-size type is stored as raw bytes, a string as its length and text,
-// and a STRUCT as its fields. All other types are stored as DuckDB's sort key.
+// and a STRUCT as its fields. All other types are stored as DuckDB's sort key, except that a
+// portable codec stores a list as its length and elements.
 #include "programs/stream/kernel/row_codec.h"
 
 #include <algorithm>
 #include <cstring>
+#include <duckdb/common/vector/list_vector.hpp>
 #include <duckdb/common/vector/struct_vector.hpp>
 #include <duckdb/function/create_sort_key.hpp>
 
@@ -36,15 +38,19 @@ size_t fixed_size_of(const duckdb::Vector& vector) {
 
 class ColumnEncoder {
  public:
-  ColumnEncoder(const duckdb::Vector& column, size_t rows)
+  ColumnEncoder(const duckdb::Vector& column, size_t rows, bool is_portable)
       : type_(column.GetType().InternalType()),
         fixed_size_(fixed_size_of(column)),
         values_(duckdb::Vector::Ref(column)) {
     if (type_ == duckdb::PhysicalType::STRUCT) {
       values_.Flatten();
       for (const duckdb::Vector& field : duckdb::StructVector::GetEntries(values_)) {
-        fields_.push_back(std::make_unique<ColumnEncoder>(field, rows));
+        fields_.push_back(std::make_unique<ColumnEncoder>(field, rows, is_portable));
       }
+    } else if (type_ == duckdb::PhysicalType::LIST && is_portable) {
+      values_.Flatten();
+      elements_ = std::make_unique<ColumnEncoder>(duckdb::ListVector::GetChildMutable(values_),
+                                                  duckdb::ListVector::GetListSize(values_), true);
     } else if (fixed_size_ == 0 && type_ != duckdb::PhysicalType::VARCHAR) {
       sort_keys_.emplace(duckdb::LogicalType::BLOB, rows);
       duckdb::CreateSortKeyHelpers::CreateSortKeyWithValidity(column, *sort_keys_,
@@ -62,6 +68,12 @@ class ColumnEncoder {
     }
     if (fixed_size_ > 0) {
       writer.raw({duckdb::const_char_ptr_cast(format_.data) + index * fixed_size_, fixed_size_});
+    } else if (elements_ != nullptr) {
+      const auto list = duckdb::UnifiedVectorFormat::GetData<duckdb::list_entry_t>(format_)[index];
+      writer.varint(list.length);
+      for (size_t i = 0; i < list.length; ++i) {
+        elements_->write(list.offset + i, writer);
+      }
     } else if (type_ != duckdb::PhysicalType::STRUCT) {
       writer.bytes(text_at(format_, index));
     }
@@ -77,17 +89,19 @@ class ColumnEncoder {
   std::optional<duckdb::Vector> sort_keys_;
   duckdb::UnifiedVectorFormat format_;
   std::vector<std::unique_ptr<ColumnEncoder>> fields_;
+  std::unique_ptr<ColumnEncoder> elements_;
 };
 
 class ColumnDecoder {
  public:
-  explicit ColumnDecoder(duckdb::Vector& column)
+  ColumnDecoder(duckdb::Vector& column, bool is_portable)
       : column_(column),
+        is_portable_(is_portable),
         type_(column.GetType().InternalType()),
         fixed_size_(fixed_size_of(column)) {
     if (type_ == duckdb::PhysicalType::STRUCT) {
       for (duckdb::Vector& field : duckdb::StructVector::GetEntries(column)) {
-        fields_.emplace_back(field);
+        fields_.emplace_back(field, is_portable);
       }
     } else if (fixed_size_ > 0 || type_ == duckdb::PhysicalType::VARCHAR) {
       values_ = duckdb::FlatVector::GetDataMutableUnsafe(column);
@@ -104,12 +118,25 @@ class ColumnDecoder {
       for (const ColumnDecoder& field : fields_) {
         field.read(row, reader);
       }
+    } else if (type_ == duckdb::PhysicalType::LIST && is_portable_) {
+      read_list(row, reader);
     } else {
       read_text(row, reader.bytes());
     }
   }
 
  private:
+  void read_list(size_t row, Reader& reader) const {
+    const duckdb::list_entry_t list(duckdb::ListVector::GetListSize(column_), reader.count(1));
+    duckdb::FlatVector::GetDataMutable<duckdb::list_entry_t>(column_)[row] = list;
+    duckdb::ListVector::Reserve(column_, list.offset + list.length);  // may move the elements
+    const ColumnDecoder elements(duckdb::ListVector::GetChildMutable(column_), true);
+    for (size_t i = 0; i < list.length; ++i) {
+      elements.read(list.offset + i, reader);
+    }
+    duckdb::ListVector::SetListSize(column_, list.offset + list.length);
+  }
+
   void read_text(size_t row, std::string_view bytes) const {
     const duckdb::string_t text(bytes.data(), static_cast<uint32_t>(bytes.size()));
     if (type_ == duckdb::PhysicalType::VARCHAR) {
@@ -121,6 +148,7 @@ class ColumnDecoder {
   }
 
   duckdb::Vector& column_;
+  const bool is_portable_;
   const duckdb::PhysicalType type_;
   const size_t fixed_size_;
   duckdb::data_ptr_t values_ = nullptr;
@@ -163,7 +191,8 @@ Status RowCodec::encode(const Batch& batch, const RowCallback& visit) const {
   return catch_as_status([&] {
     std::vector<std::unique_ptr<ColumnEncoder>> encoders;
     for (size_t column = 0; column < columns(); ++column) {
-      encoders.push_back(std::make_unique<ColumnEncoder>(batch.chunk().data[column], batch.rows()));
+      encoders.push_back(std::make_unique<ColumnEncoder>(batch.chunk().data[column], batch.rows(),
+                                                         body_->is_portable));
     }
     std::string bytes;
     Writer writer(bytes);
@@ -184,7 +213,10 @@ Status RowCodec::decode(const std::vector<std::string_view>& rows,
     duckdb::DataChunk chunk;
     RETURN_IF_ERROR(catch_as_status([&] {
       chunk.Initialize(duckdb::Allocator::DefaultAllocator(), body_->types);
-      const std::vector<ColumnDecoder> decoders(chunk.data.begin(), chunk.data.end());
+      std::vector<ColumnDecoder> decoders;
+      for (duckdb::Vector& column : chunk.data) {
+        decoders.emplace_back(column, body_->is_portable);
+      }
       for (size_t row = 0; row < count; ++row) {
         Reader reader(rows[first + row]);
         for (const ColumnDecoder& decoder : decoders) {

@@ -52,6 +52,8 @@ using SnapshotSerializer = std::function<Result<std::string>()>;
 // "pieces" are full snapshots, everything before the last full one is ignored.
 using SnapshotChain = std::vector<std::string_view>;
 
+struct RowConversion;
+
 class RowBuffer {
  public:
   // The context must outlive this object.
@@ -72,7 +74,8 @@ class RowBuffer {
 
   [[nodiscard]] Result<SnapshotSerializer> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
-  [[nodiscard]] Status import(const SnapshotChain& chain);
+  [[nodiscard]] Status import(const SnapshotChain& chain,
+                              const RowConversion* conversion = nullptr);
 
   [[nodiscard]] duckdb::ColumnDataCollection& collection() const { return *rows_; }
 

@@ -175,9 +175,9 @@ struct RestoredOperator {
 // Combines a full state and the incremental states after it. For each operator, the newest
 // watermarks and scalar values win, and the snapshots of each section (a part of the state, such as
 // one window) are collected in order. A section that is missing from a later state has been
-// deleted.
+// deleted. If `is_prefix` is set, the states may have more operators.
 Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_view>& states,
-                                                  size_t operators) {
+                                                  size_t operators, bool is_prefix = false) {
   std::vector<RestoredOperator> restored_operators(operators);
   for (const std::string_view bytes : states) {
     Reader reader(bytes);
@@ -193,12 +193,22 @@ Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_
         chain.push_back(reader.bytes());
       }
     }
-    if (!reader.done()) {
+    if (is_prefix ? !reader.ok() : !reader.done()) {
       return Status(Code::kCorrupted, "the operator state is damaged");
     }
   }
   return restored_operators;
 }
+
+Status restore_operator(const RestoredOperator& saved, Operator& op) {
+  Reader watermark_reader(saved.watermarks);
+  op.restore_watermarks(watermark_reader);
+  if (saved.state.values.empty() && saved.state.sections.empty()) {
+    return Status::success();
+  }
+  return op.run_timed([&] { return op.restore(saved.state); });
+}
+
 }  // namespace
 
 OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time granularity) {
@@ -215,6 +225,9 @@ OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time gran
     operators_.push_back(make_operator(node, granularity));
     for (size_t i = 0; i < node.inputs.size(); ++i) {
       operators_[node.inputs[i]]->connect(*operators_.back(), i);
+    }
+    if (node.step.is_auxiliary) {
+      auxiliary_operators_.push_back(operators_.back().get());
     }
     if (node.kind == kernel::PlanNode::Kind::kSource) {
       sources_[node.table] = operators_.back().get();
@@ -356,13 +369,29 @@ Status OperatorGraph::restore(const std::vector<std::string_view>& states) {
   const auto restored_operators = read_states(states, operators_.size());
   RETURN_IF_ERROR(restored_operators);
   for (size_t i = 0; i < restored_operators->size() && !states.empty(); ++i) {
-    const RestoredOperator& op = (*restored_operators)[i];
-    Reader watermark_reader(op.watermarks);
-    operators_[i]->restore_watermarks(watermark_reader);
-    if (!op.state.values.empty() || !op.state.sections.empty()) {
-      Operator& restored = *operators_[i];
-      RETURN_IF_ERROR(restored.run_timed([&] { return restored.restore(op.state); }));
-    }
+    RETURN_IF_ERROR(restore_operator((*restored_operators)[i], *operators_[i]));
+  }
+  return Status::success();
+}
+
+Status OperatorGraph::restore_node(size_t node, const std::vector<std::string_view>& states,
+                                   size_t saved_node, const kernel::RowConversions& conversions) {
+  auto saved = read_states(states, saved_node + 1, true);
+  RETURN_IF_ERROR(saved);
+  saved->back().state.conversions = conversions;
+  return restore_operator(saved->back(), *operators_[node]);
+}
+
+Status OperatorGraph::repeat_watermarks() const {
+  for (const auto& op : operators_) {
+    RETURN_IF_ERROR(op->repeat_watermark());
+  }
+  return Status::success();
+}
+
+Status OperatorGraph::flush_auxiliary() const {
+  for (Operator* const op : auxiliary_operators_) {
+    RETURN_IF_ERROR(op->run_timed([op] { return op->flush_mini_batch(); }));
   }
   return Status::success();
 }

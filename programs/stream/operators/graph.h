@@ -62,6 +62,13 @@ class OperatorGraph {
   // Merges the output of save() into a graph of the same plan. The first state must be a full one.
   // The others are incremental, oldest first.
   [[nodiscard]] Status restore(const std::vector<std::string_view>& states);
+  // Restores one operator from the state of the node `saved_node` of another plan.
+  [[nodiscard]] Status restore_node(size_t node, const std::vector<std::string_view>& states,
+                                    size_t saved_node, const kernel::RowConversions& conversions);
+  // Tells new operators the watermarks of the restored ones.
+  [[nodiscard]] Status repeat_watermarks() const;
+  // Makes the operators with auxiliary state process their rows, since an edit may drop that state.
+  [[nodiscard]] Status flush_auxiliary() const;
   // Compacts a full state and the incremental states after it into one full state. This function
   // may be called on another thread while the graph keeps running.
   [[nodiscard]] Result<std::string> compact_states(
@@ -79,6 +86,7 @@ class OperatorGraph {
   std::vector<std::unique_ptr<Operator>> operators_;  // by node
   std::map<std::string, Operator*> sources_;
   std::vector<Operator*> static_operators_;
+  std::vector<Operator*> auxiliary_operators_;
   size_t last_non_map_index_ = 0;  // index of the last operator before the final projections
 };
 

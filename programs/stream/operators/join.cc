@@ -40,7 +40,8 @@ Status JoinOperator::push(size_t input, Batch& batch) {
   std::vector<uint32_t> rows;
   const std::vector<Time> times = batch.times(windows_[input].column);
   for (uint32_t row = 0; row < times.size(); ++row) {
-    if (times[row] >= current_watermark() || times[row] == kernel::kBeginOfTime) {
+    if ((times[row] >= current_watermark() && !is_input_late_) ||
+        times[row] == kernel::kBeginOfTime) {
       rows.push_back(row);
     }
   }
@@ -220,12 +221,18 @@ Status JoinOperator::restore(const RestoredState& state) {
     if (key.second >= stored_.size()) {
       return Status(Code::kCorrupted, "the state of a join is damaged");
     }
-    RETURN_IF_ERROR((key.first == 0 ? stored_ : pending_)[key.second].import(snapshots));
+    RETURN_IF_ERROR((key.first == 0 ? stored_ : pending_)[key.second].import(
+        snapshots, state.conversion(key.second)));
   }
   return Status::success();
 }
 
 Status LookupOperator::push(size_t, Batch& batch) {
+  // Late rows run by themselves, so that exactly their results are passed on as late.
+  if (std::exchange(is_input_late_, false)) {
+    RETURN_IF_ERROR(flush_deferred());
+    is_input_late_ = true;
+  }
   const auto buffer_rows = [this](Batch& rows) { return rows_.front().push(rows); };
   const auto first = static_cast<int64_t>(rows_.front().count());
   if (is_ordered_) {
@@ -233,7 +240,7 @@ Status LookupOperator::push(size_t, Batch& batch) {
   } else {
     RETURN_IF_ERROR(buffer_rows(batch));
   }
-  const bool is_due = is_volatile_ || rows_.front().count() >= kLookupRowsMax ||
+  const bool is_due = is_volatile_ || is_input_late_ || rows_.front().count() >= kLookupRowsMax ||
                       std::chrono::steady_clock::now() >= next_run_at_;
   if (!is_due) {
     return Status::success();

@@ -111,15 +111,18 @@ void Operator::restore_watermarks(Reader& reader) {
   null_time_rows_ += reader.varint();
 }
 
-Status Operator::receive(size_t input, Batch& batch) {
+Status Operator::receive(size_t input, Batch& batch, bool is_late) {
   stats_.rows += batch.rows();
-  return run_timed([&] { return push(input, batch); });
+  is_input_late_ = is_late;
+  Status status = run_timed([&] { return push(input, batch); });
+  is_input_late_ = false;
+  return status;
 }
 
 Status Operator::emit(Batch& batch) {
   const auto begin = std::chrono::steady_clock::now();
   for (const auto& [next, input] : downstream_) {
-    RETURN_IF_ERROR(next->receive(input, batch));
+    RETURN_IF_ERROR(next->receive(input, batch, is_input_late_));
   }
   // This operator's busy time is being measured around this call (see run_timed()). Subtract the
   // time that the downstream operators took.

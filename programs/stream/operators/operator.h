@@ -92,6 +92,11 @@ struct SavedState {
 struct RestoredState {
   std::string_view values = {};
   std::map<SavedState::Key, kernel::SnapshotChain> sections = {};
+  kernel::RowConversions conversions = {};  // for the inputs whose columns an edit has changed
+
+  [[nodiscard]] const kernel::RowConversion* conversion(size_t input) const {
+    return conversions.contains(input) ? &conversions.at(input) : nullptr;
+  }
 };
 
 // The number of rows that an operator received and the time that it spent, excluding the time
@@ -118,7 +123,9 @@ class Operator {
 
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
   // Calls push(), and adds the row count and the time spent to the operator's load metrics.
-  [[nodiscard]] Status receive(size_t input, Batch& batch);
+  // `is_late` says that all rows come from rows that were behind the watermark of their source. The
+  // operator's own watermark cannot tell that exactly, because it depends on the batches.
+  [[nodiscard]] Status receive(size_t input, Batch& batch, bool is_late = false);
   // Advances the watermark of an input to `time`. From now on, a row with an event time before
   // `time` is late. kEndOfTime signals the end of input.
   [[nodiscard]] Status advance_watermark(size_t input, Time time);
@@ -178,6 +185,11 @@ class Operator {
   // restored operator needs the watermarks to recognize late rows.
   void save_watermarks(Writer& writer) const;
   void restore_watermarks(Reader& reader);
+  // Passes the watermark downstream again, for operators that are new since the checkpoint.
+  [[nodiscard]] Status repeat_watermark() {
+    const bool has_ended = current_watermark_ == kernel::kEndOfTime;
+    return emit_watermark(has_ended ? current_watermark_ : output_watermark());
+  }
 
   // Runs `call` and adds its duration to this operator's load metrics (see take_stats()).
   template <class Call>
@@ -212,6 +224,7 @@ class Operator {
 
   uint64_t late_rows_ = 0;
   uint64_t null_time_rows_ = 0;
+  bool is_input_late_ = false;  // see receive()
 
  private:
   std::vector<Time> input_watermarks_;  // watermark of each input

@@ -11,27 +11,40 @@ namespace quorate::stream {
 
 // EventTimeOperator: buffers each row until the watermark passes the row's time. A row that arrives
 // behind the watermark is counted as late.
+//
+// pending_ holds the rows by periods of event time. A period is deleted when the watermark has
+// passed all of it, and is never rewritten, so a checkpoint needs only the new rows.
 class EventTimeOperator : public MiniBatchOperator {
  public:
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
 
  protected:
-  explicit EventTimeOperator(const kernel::PlanNode& node) : MiniBatchOperator(node, 1) {}
+  EventTimeOperator(const kernel::PlanNode& node, size_t store_count)
+      : MiniBatchOperator(node, store_count) {}
 
-  // Adds the rows of these records to the list. A record is a row with its time as a prefix.
+  // A record is a row with its time as a prefix.
+  [[nodiscard]] static Time time_of(std::string_view record) {
+    return static_cast<Time>(Reader(record).u64());
+  }
+  // Adds the rows of these records to the list.
   static void append_row_views(std::string_view records, Rows& rows);
-  // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
-  [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
-  [[nodiscard]] Status export_store(const KeyedRecordStore& store,
-                                    const ExportRowsCallback& visit) const;
+  // Returns the records that the watermark has passed since the last call, sorted by time.
+  [[nodiscard]] std::string take_ready();
+
+ private:
+  void buffer_at(Time time, std::string_view row);
+
+  Time taken_until_ = kernel::kBeginOfTime;  // earlier rows in pending_ have been processed
 };
 
 // OverOperator implements window functions and ORDER BY in event time. It runs the query over the
 // rows that the watermark has passed, with earlier rows of the same key as context.
 class OverOperator final : public EventTimeOperator {
  public:
-  explicit OverOperator(const kernel::PlanNode& node) : EventTimeOperator(node) {}
+  explicit OverOperator(const kernel::PlanNode& node) : EventTimeOperator(node, 1) {}
   [[nodiscard]] Status export_rows(size_t input, const ExportRowsCallback& visit) override;
 
  private:

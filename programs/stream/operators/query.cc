@@ -83,7 +83,7 @@ Status WindowQueryOperator::restore(const RestoredState& state) {
     if (input >= windows_.size()) {
       return Status(Code::kCorrupted, "the state of a query is damaged");
     }
-    RETURN_IF_ERROR(find_or_add_window(begin)[input].import(snapshots));
+    RETURN_IF_ERROR(find_or_add_window(begin)[input].import(snapshots, state.conversion(input)));
   }
   return Status::success();
 }

@@ -20,8 +20,40 @@ bool is_closed(Time end, Time time) { return end < time; }
 
 }  // namespace
 
-// Rows without a timestamp belong to no session, and are dropped.
+// A late row counts if its session is open. Sessions that have ended are closed first, so that this
+// does not depend on when they were last searched for.
 Status SessionOperator::push(size_t, Batch& batch) {
+  if (!std::exchange(is_input_late_, false)) {
+    return buffer_rows(batch);
+  }
+  const std::vector<Time> times = batch.times(window_.column);
+  const std::vector<uint64_t> keys = kernel::hashes(batch, window_.column + 1);
+  if (std::ranges::any_of(keys, [this](uint64_t key) {
+        const auto found = earliest_sessions_.find(key);
+        return found != earliest_sessions_.end() &&
+               is_closed(found->second.end, current_watermark());
+      })) {
+    RETURN_IF_ERROR(close_sessions(current_watermark()));
+  }
+  std::vector<uint32_t> rows;
+  for (uint32_t row = 0; row < times.size(); ++row) {
+    const auto open = earliest_sessions_.find(keys[row]);
+    const Time end = times[row] + window_.size;
+    if (!is_closed(end, current_watermark()) ||
+        (open != earliest_sessions_.end() && end >= open->second.begin)) {
+      track_session(keys[row], times[row]);
+      rows.push_back(row);
+    }
+  }
+  late_rows_ += times.size() - rows.size();
+  Status status;
+  kernel::select_rows(batch, std::move(rows),
+                      [&](Batch& subset) { status = rows_.front().push(subset); });
+  return status;
+}
+
+// Rows without a timestamp belong to no session, and are dropped.
+Status SessionOperator::buffer_rows(Batch& batch) {
   const std::vector<Time> times = batch.times(window_.column);
   const std::vector<uint64_t> keys = kernel::hashes(batch, window_.column + 1);
   std::vector<uint32_t> rows;
@@ -47,7 +79,7 @@ void SessionOperator::track_session(uint64_t key, Time time) {
   TimeRange& earliest = found->second;
   if (is_new || time > earliest.end) {
     // Only the earliest session of each key is tracked. A row of a later session can be ignored for
-    // now, because it goes through push() again once the earliest session has been emitted.
+    // now, because it is buffered again once the earliest session has been emitted.
     return;
   }
   if (end < earliest.begin) {
@@ -63,6 +95,10 @@ Status SessionOperator::on_watermark(Time time) {
   if (too_soon) {
     return Status::success();
   }
+  return close_sessions(time);
+}
+
+Status SessionOperator::close_sessions(Time time) {
   std::vector<kernel::RowBuffer> closed = query_->make_inputs();
   RETURN_IF_ERROR(take_closed(time, closed.front()));
   if (closed.front().count() == 0) {
@@ -125,7 +161,7 @@ Status SessionOperator::emit_or_rebuffer_sessions(Batch& sessions, Time time,
     } else {
       // Only an earlier session of this key has ended. This one is open, so buffer its rows again.
       result =
-          kernel::without_window(rows, [this](Batch& open_rows) { return push(0, open_rows); });
+          kernel::without_window(rows, [this](Batch& open_rows) { return buffer_rows(open_rows); });
     }
   });
   return result;
@@ -144,9 +180,9 @@ Status SessionOperator::restore(const RestoredState& state) {
   closed_until_ = std::max(closed_until_, static_cast<Time>(Reader(state.values).u64()));
   std::vector<kernel::RowBuffer> restored_rows = query_->make_inputs();
   for (const auto& [key, snapshots] : state.sections) {
-    RETURN_IF_ERROR(restored_rows.front().import(snapshots));
+    RETURN_IF_ERROR(restored_rows.front().import(snapshots, state.conversion(0)));
   }
-  return restored_rows.front().for_each([this](Batch& batch) { return push(0, batch); });
+  return restored_rows.front().for_each([this](Batch& batch) { return buffer_rows(batch); });
 }
 
 }  // namespace quorate::stream

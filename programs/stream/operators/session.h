@@ -55,6 +55,8 @@ class SessionOperator final : public Operator {
   };
 
   [[nodiscard]] Status on_watermark(Time time) override;
+  [[nodiscard]] Status buffer_rows(Batch& batch);
+  [[nodiscard]] Status close_sessions(Time time);
   void track_session(uint64_t key, Time time);
   // Finds the keys whose earliest session has ended by `time`, and moves all their rows into
   // `closed`.

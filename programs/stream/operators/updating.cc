@@ -265,6 +265,7 @@ Status KeyRecomputeOperator::process_round() {
   std::vector<KeyedRecordStore::KeyRecordsList> pending;
   std::map<uint64_t, KeyDelta> large_groups;
   Rows extra_rows;
+  std::string unseen;
   for (size_t input = 0; input < pending_.size(); ++input) {
     for (const auto& [hash, rows] : pending.emplace_back(pending_[input].drain())) {
       if (node_.keeps_result_only) {
@@ -273,6 +274,9 @@ Status KeyRecomputeOperator::process_round() {
         continue;
       }
       KeyDelta changes = split_changes(rows.records);
+      if (node_.step.is_auxiliary) {
+        add_unseen_rows(hash, changes, unseen);
+      }
       if (should_adjust_sums(hash, changes)) {
         large_groups[hash] = std::move(changes);
         continue;
@@ -285,6 +289,7 @@ Status KeyRecomputeOperator::process_round() {
       }
     }
   }
+  RETURN_IF_ERROR(retract_results_of(unseen));
   RETURN_IF_ERROR(adjust_groups(large_groups, hashes));
   RETURN_IF_ERROR(recompute(hashes, extra_rows));
   hashes.clear();
@@ -302,6 +307,33 @@ Status KeyRecomputeOperator::process_round() {
   }
   RETURN_IF_ERROR(emit_rows(removed));
   return recompute(hashes, {});
+}
+
+void KeyRecomputeOperator::add_unseen_rows(uint64_t hash, KeyDelta& changes,
+                                           std::string& unseen) const {
+  if (changes.removed.empty()) {
+    return;
+  }
+  RowDelta balance;
+  for_each_record(stored_[0].find(hash), [&](std::string_view row) { balance.add(row, 1); });
+  for_each_record(changes.added, [&](std::string_view row) { balance.add(row, 1); });
+  for_each_record(changes.removed, [&](std::string_view row) { balance.add(row, -1); });
+  for (const std::string_view row : balance.rows(true)) {
+    Writer(changes.added).bytes(row);
+    Writer(unseen).bytes(row);
+  }
+}
+
+Status KeyRecomputeOperator::retract_results_of(std::string_view records) {
+  if (records.empty()) {
+    return Status::success();
+  }
+  Rows rows;
+  append_record_views(records, rows);
+  RowDelta results;
+  RETURN_IF_ERROR(
+      for_each_result({rows}, [&](uint64_t, std::string_view row) { results.add(row, -1); }));
+  return emit_rows(results);
 }
 
 Status KeyRecomputeOperator::recompute(const std::vector<uint64_t>& hashes,
@@ -541,18 +573,20 @@ Status ChangelogOperator::process_round() {
   }));
   RETURN_IF_ERROR(for_each_key(added, [&](size_t, uint64_t hash, const std::string& key) {
     const std::string_view text = Reader(key).bytes();
-    if (retracted_keys.erase(key) > 0) {
-      return Status::success();
-    }
-    if (has_record(stored_[0].find(hash), "", text)) {
+    const bool is_update = retracted_keys.erase(key) > 0;
+    if (!has_record(stored_[0].find(hash), "", text)) {
+      stored_[0].append(hash, key, current_watermark());
+    } else if (!is_update) {
       return duplicate_key_error(text);
     }
-    stored_[0].append(hash, key, current_watermark());
     return Status::success();
   }));
   Rows deleted;
   for (const auto& [key, location] : retracted_keys) {
-    RETURN_IF_ERROR(apply_delta({{}, key}, location.first, stored_[0]));
+    // After an edit, the key may be older than this operator.
+    if (has_record(stored_[0].find(location.first), "", Reader(key).bytes())) {
+      RETURN_IF_ERROR(apply_delta({{}, key}, location.first, stored_[0]));
+    }
     deleted.push_back(removed[location.second]);
   }
   RETURN_IF_ERROR(emit_rows(node_.result_codec, deleted, true));

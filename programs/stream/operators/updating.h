@@ -64,6 +64,10 @@ class KeyRecomputeOperator final : public MiniBatchOperator {
 
  private:
   [[nodiscard]] Status process_round() override;
+  // A projection or filter that an edit has added receives retractions of rows that it has never
+  // seen. These two functions find such rows, and retract the results that they would have had.
+  void add_unseen_rows(uint64_t hash, KeyDelta& changes, std::string& unseen) const;
+  [[nodiscard]] Status retract_results_of(std::string_view records);
   // Runs the query again for the keys with these `hashes`, and emits the changes to the result. The
   // query reads the stored rows of those keys and the extra rows in `extra_rows`.
   [[nodiscard]] Status recompute(const std::vector<uint64_t>& hashes, const Rows& extra_rows);

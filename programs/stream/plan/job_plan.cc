@@ -185,6 +185,42 @@ Status JobPlan::check_unused_options() const {
   return Status::success();
 }
 
+std::vector<const kernel::Statement*> JobPlan::queries() const {
+  std::vector<const kernel::Statement*> queries;
+  for (const kernel::Statement& statement : statements_) {
+    if (statement.kind == Kind::kQuery) {
+      queries.push_back(&statement);
+    }
+  }
+  return queries;
+}
+
+void JobPlan::find_late_row_use(const std::string& table, LateRowUse& use) const {
+  using enum kernel::PlanNode::Kind;
+  for (const kernel::Statement* query : queries()) {
+    std::vector<bool> emits_late_rows;  // by node
+    for (const kernel::PlanNode& node : query->plan.nodes) {
+      const bool is_reached =
+          node.table == table || std::ranges::any_of(node.inputs, [&](size_t input) -> bool {
+            return emits_late_rows[input];
+          });
+      const bool is_window =
+          node.kind == kAggregate || node.kind == kQuery || node.kind == kSession;
+      emits_late_rows.push_back(is_reached && !node.drops_late_rows && !is_window);
+      if (is_reached) {
+        use.is_dropped |= node.drops_late_rows || node.kind == kOver;
+        use.is_kept |= !node.drops_late_rows && !node.is_row_by_row();
+        use.has_session |= node.kind == kSession;
+      }
+    }
+    if (emits_late_rows.back() && query->plan.is_view) {
+      find_late_row_use(query->target, use);
+    } else if (emits_late_rows.back()) {
+      use.is_kept = true;
+    }
+  }
+}
+
 const kernel::Plan* JobPlan::find_view(const std::string& name) const {
   return view_plan_in(statements_, name);
 }

@@ -41,6 +41,15 @@ struct JobSpec {
   // Provides the tables that are stored in Quorate, and must outlive the job.
   ClusterConnector* cluster = nullptr;
   ResourceLimits resources = {};
+  // The steps and sources whose state an edit may drop, separated by commas (edit.h).
+  std::string drop_state = {};
+};
+
+// LateRowUse says what the steps downstream of a source do with a row behind its watermark.
+struct LateRowUse {
+  bool is_dropped = false;  // by at least one of them
+  bool is_kept = false;     // another one may use it
+  bool has_session = false;
 };
 
 class JobPlan {
@@ -63,6 +72,9 @@ class JobPlan {
   [[nodiscard]] const std::map<std::string, kernel::ConnectorTable>& tables() const {
     return tables_;
   }
+  [[nodiscard]] std::vector<const kernel::Statement*> queries() const;
+  // Adds the steps that read this table or materialized view to `use`.
+  void find_late_row_use(const std::string& table, LateRowUse& use) const;
   // Returns the plan of the materialized view with this name, or null.
   [[nodiscard]] const kernel::Plan* find_view(const std::string& name) const;
   // Returns the windows of the query, and of the queries that read its materialized view.

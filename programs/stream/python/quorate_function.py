@@ -5,6 +5,7 @@ process.h describes the messages, and kernel/functions.h the columns in them. Ap
 loads this program too, and uses FlinkFunction.
 """
 import array
+import bisect
 import collections
 import collections.abc
 import datetime
@@ -33,6 +34,10 @@ GENERATOR_FLAG = 0x20
 BATCH_ROWS = 2048
 PROGRESS_SECONDS = 0.25
 END_OF_TIME = 2 ** 63 - 1
+# The cache of a keyed function holds between one and two times this many keys.
+CACHED_KEYS = 25_000
+# A key with more entries or bytes is saved entry by entry.
+SMALL_KEY_ENTRIES, SMALL_KEY_BYTES = 16, 1024
 
 NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
            "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
@@ -448,49 +453,65 @@ class Function:
                 "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
 
 
-class Entry:
-    """The unit in which the state of a keyed function is checkpointed: a value, a timer, or the
-    time of a key's last call. Entries are numbered in the order of their creation."""
-    __slots__ = ("number", "key", "kind", "name", "value")
-    VALUE, TIMER, LAST_CALL, DELETED = range(4)
+def id_of(key):
+    """Returns equal texts for equal SQL values. Checkpoints have them, so they must not change."""
+    if isinstance(key, dict):
+        fields = sorted([f"{id_of(name)}:{id_of(one)}" for name, one in key.items()])
+        return "{" + ",".join(fields) + "}"
+    if isinstance(key, list):
+        return "[" + ",".join(map(id_of, key)) + "]"
+    if isinstance(key, bool) or isinstance(key, float) and key.is_integer():
+        return ascii(int(key))
+    return ascii(key) if isinstance(key, (str, int, bytes)) else str(key)
 
-    def __init__(self, number, key, kind, name, value):
-        self.number, self.key, self.kind, self.name, self.value = number, key, kind, name, value
 
-    def encode(self):
-        try:
-            fields = b"" if self.kind == Entry.DELETED else pickle.dumps(
-                (self.number, self.key, self.kind, self.name, self.value), 4)
-        except Exception as error:
-            raise Failed(f"state[{self.name!r}] cannot be pickled: {error}") from None
-        # The odd factor keeps the ids unique, and spreads them over the engine's hash table.
-        return struct.pack("=QI", self.number * 0x9E3779B97F4A7C15 % 2 ** 64, len(fields)) + fields
+class Parts:
+    """Assigns a part to each entry of a large key. An entry is (False, name) or (True, time)."""
+
+    def __init__(self):
+        self.numbers = {}  # by entry: the number of its part, and its rank in the order of the dict
+        self.changed = {}  # by number: the entry, or None if the part is free now
+        self.free, self.count, self.next_rank = [], 1, 0
+
+    def touch(self, entry):
+        if entry not in self.numbers:
+            if not self.free:
+                self.free.append(self.count)
+                self.count += 1
+            self.numbers[entry] = self.free.pop(), self.next_rank
+            self.next_rank += 1
+        self.changed[self.numbers[entry][0]] = entry
+
+    def remove(self, entry):
+        self.free.append(self.numbers.pop(entry)[0])
+        self.changed[self.free[-1]] = None
 
 
 class KeyState(collections.abc.MutableMapping):
-    """The state of one key, which the function sees as a dict. A checkpoint needs only the entries
-    that were used, so the cost of a call does not depend on how many there are."""
-    __slots__ = ("store", "key", "entries", "timers", "last_call")
+    """The state of one key. The function sees it as a dict. Times are microseconds since 1970."""
+    __slots__ = ("id", "key", "entries", "timers", "last_call", "parts")
     IMMUTABLE = frozenset((int, float, str, bytes, bool, type(None), datetime.datetime))
 
-    def __init__(self, store, key):
-        self.store, self.key, self.entries, self.timers, self.last_call = store, key, {}, {}, None
+    def __init__(self, key_id, key):
+        self.id, self.key, self.entries, self.last_call = key_id, key, {}, 0
+        self.timers = []  # sorted
+        self.parts = None  # None while the key is small
 
     def __getitem__(self, name):
-        entry = self.entries[name]
-        if type(entry.value) not in self.IMMUTABLE:  # the function may modify it in place
-            self.store.changed[entry.number] = entry
-        return entry.value
+        value = self.entries[name]
+        if self.parts and type(value) not in self.IMMUTABLE:  # the function may modify it in place
+            self.parts.touch((False, name))
+        return value
 
     def __setitem__(self, name, value):
-        entry = self.entries.get(name)
-        if entry is None:
-            entry = self.entries[name] = self.store.create(self.key, Entry.VALUE, name)
-        entry.value = value
-        self.store.changed[entry.number] = entry
+        self.entries[name] = value
+        if self.parts:
+            self.parts.touch((False, name))
 
     def __delitem__(self, name):
-        self.store.delete(self.entries.pop(name))
+        del self.entries[name]
+        if self.parts:
+            self.parts.remove((False, name))
 
     def __contains__(self, name):
         return name in self.entries
@@ -502,92 +523,79 @@ class KeyState(collections.abc.MutableMapping):
         return len(self.entries)
 
     def __repr__(self):
-        return repr({name: entry.value for name, entry in self.entries.items()})
+        return repr(self.entries)
 
     def clear(self):
-        while self.entries:
-            self.store.delete(self.entries.popitem()[1])
+        for name in list(self.entries):
+            del self[name]
 
+    def _change_timer(self, due, is_set):
+        at = bisect.bisect_left(self.timers, due)
+        if is_set != (self.timers[at:at + 1] == [due]):
+            self.timers[at:at + (not is_set)] = [due] * is_set
+            if self.parts:
+                (self.parts.touch if is_set else self.parts.remove)((True, due))
 
-class StateStore:
-    """The state and the timers of all keys. Times are microseconds since 1970."""
-
-    def __init__(self):
-        self.states = {}  # by hashable(key)
-        self.expiring = collections.OrderedDict()  # the keys without timers, by their last call
-        self.timers = []  # a heap of (time, number, entry), in which entries may be deleted
-        self.timer_count = 0  # those that are not deleted
-        self.changed = {}  # the entries for the next response, by number
-        self.next_number = 0
-
-    def create(self, key, kind, name):
-        entry = self.changed[self.next_number] = Entry(self.next_number, key, kind, name, None)
-        self.next_number += 1
-        return entry
-
-    def delete(self, entry):
-        entry.kind = Entry.DELETED
-        self.changed[entry.number] = entry
-
-    def state_of(self, key):
-        name = hashable(key)
-        if name not in self.states:
-            self.states[name] = KeyState(self, key)
-        return name, self.states[name]
-
-    def restore(self, entries):
-        for entry in sorted(entries, key=lambda one: one.number):
-            _, state = self.state_of(entry.key)
-            self.next_number = entry.number + 1
-            if entry.kind == Entry.VALUE:
-                state.entries[entry.name] = entry
-            elif entry.kind == Entry.TIMER:
-                self.add_timer(state, entry)
+    def _load(self, parts):
+        self.key, self.last_call, *small = pickle.loads(parts[0])
+        if small:
+            self.entries, self.timers = small
+            return
+        large = self.parts = Parts()
+        large.count = len(parts)
+        large.free = [number for number, part in enumerate(parts) if not part]
+        used = [(*pickle.loads(one), number) for number, one in enumerate(parts) if number and one]
+        for rank, is_timer, name, value, number in sorted(used):
+            large.numbers[is_timer, name], large.next_rank = (number, rank), rank + 1
+            if is_timer:
+                self.timers.append(name)
             else:
-                state.last_call = entry
-        for name, state in sorted(self.states.items(), key=lambda one: one[1].last_call.value):
-            if not state.timers:
-                self.expiring[name] = state
+                self.entries[name] = value
+        self.timers.sort()
 
-    def end_call(self, name, state, now):
-        self.expiring.pop(name, None)
-        if not state.entries and not state.timers:
-            return self.drop(name)
-        entry = state.last_call = state.last_call or self.create(state.key, Entry.LAST_CALL, None)
-        entry.value = now
-        self.changed[entry.number] = entry
-        if not state.timers:
-            self.expiring[name] = state
+    def _save(self):
+        """Returns the key as the response `done` has it."""
+        size, count, changed = len(self.entries) + len(self.timers), 0, []
+        if size == 0:
+            self.parts = None
+        elif self.parts is None and size <= SMALL_KEY_ENTRIES:
+            whole = self._pickled((self.key, self.last_call, self.entries, self.timers))
+            count, changed = 1, [(0, whole)]
+        if size > 0 and (not changed or size > 1 and len(changed[0][1]) > SMALL_KEY_BYTES):
+            changed = self._changed_parts()
+            count = self.parts.count
+        time = self.timers[0] if self.timers else self.last_call
+        saved = [struct.pack("=I", len(self.id)), self.id.encode(),
+                 struct.pack("=?qII", bool(self.timers), time, count, len(changed))]
+        for number, part in changed:
+            saved += struct.pack("=II", number, len(part)), part
+        return b"".join(saved)
 
-    def drop(self, name):
-        state = self.states.pop(name)
-        state.clear()
-        if state.last_call:
-            self.delete(state.last_call)
+    def _changed_parts(self):
+        if self.parts is None:
+            self.parts = Parts()
+            for name in self.entries:
+                self.parts.touch((False, name))
+            for due in self.timers:
+                self.parts.touch((True, due))
+        changed = [(0, self._pickled((self.key, self.last_call)))]
+        for number, entry in self.parts.changed.items():
+            changed.append((number, b"" if entry is None else self._pickled(
+                (self.parts.numbers[entry][1], *entry,
+                 None if entry[0] else self.entries[entry[1]]))))
+        self.parts.changed = {}
+        return changed
 
-    def oldest_call(self):
-        return next(iter(self.expiring.values())).last_call.value if self.expiring else END_OF_TIME
-
-    def expire(self, before):
-        while self.oldest_call() < before:
-            self.drop(self.expiring.popitem(last=False)[0])
-
-    def add_timer(self, state, entry):
-        state.timers[entry.name] = entry
-        heapq.heappush(self.timers, (entry.name, entry.number, entry))
-        self.timer_count += 1
-
-    def delete_timer(self, state, due):
-        self.delete(state.timers.pop(due))
-        self.timer_count -= 1
-        if len(self.timers) > 2 * self.timer_count + 100:
-            self.timers = sorted(one for one in self.timers if one[2].kind == Entry.TIMER)
-
-    def next_timer(self):
-        """Returns the time of the first timer, which is then at the top of the heap."""
-        while self.timers and self.timers[0][2].kind == Entry.DELETED:
-            heapq.heappop(self.timers)
-        return self.timers[0][0] if self.timers else END_OF_TIME
+    def _pickled(self, fields):
+        try:
+            return pickle.dumps(fields, 4)
+        except Exception:
+            for name, value in self.entries.items():
+                try:
+                    pickle.dumps((name, value), 4)
+                except Exception as error:
+                    raise Failed(f"state[{name!r}] cannot be pickled: {error}") from None
+            raise
 
 
 class Context:
@@ -608,13 +616,11 @@ class Context:
         function, due = self._function, self._micros(when)
         if function.on_timer is None:
             raise Failed("set_timer() needs a function on_timer")
-        if due not in self.state.timers and not function.has_ended:
-            entry = function.store.create(self.state.key, Entry.TIMER, due)
-            function.store.add_timer(self.state, entry)
+        if not function.has_ended:
+            self.state._change_timer(due, True)
 
     def cancel_timer(self, when):
-        if (due := self._micros(when)) in self.state.timers:
-            self._function.store.delete_timer(self.state, due)
+        self.state._change_timer(self._micros(when), False)
 
     @staticmethod
     def _micros(when):
@@ -629,67 +635,124 @@ class KeyedFunction(Function):
         super().__init__(description)
         self.parameters[0] = Numbers("q")  # the event time
         self.on_row, self.on_timer = self.module[description["name"]], self.module.get("on_timer")
-        self.store, self.context = StateStore(), Context(self)
-        self.now, self.ttl = -END_OF_TIME, 0
+        self.context, self.now = Context(self), -END_OF_TIME
+        self.recent, self.older = {}, {}  # the cached keys, by id
         self.has_ended = False  # no row will follow, so timers must not set new ones for ever
-        self.results = []  # of the current request: (time, value, arguments)
+        # The other fields belong to the current request `process`.
+        self.until, self.ttl, self.is_last = 0, 0, False
+        self.rows, self.used, self.missing = [], {}, []
+        self.timers = []  # a heap of (time, id), in which entries may be outdated
+        self.results = []  # (time, value, arguments)
 
     def execute(self, source):
-        store, self.results = self.store, []
-        if source.take(1)[0] == 0:
-            store.restore(self.read_entries(source))
-        else:
-            self.process(source)
-        due = min(store.next_timer(), store.oldest_call() + self.ttl if self.ttl else END_OF_TIME)
-        parts = [struct.pack("=qI", due, len(store.changed))]
-        parts += map(Entry.encode, store.changed.values())
-        store.changed.clear()
-        for begin in range(0, len(self.results), BATCH_ROWS):
-            times, values, arguments = zip(*self.results[begin:begin + BATCH_ROWS])
-            parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
-                      self.encode(self.result.element, list(values), arguments.__getitem__)]
-        return b"".join(parts)
+        return (self.upgrade, self.begin, self.load_keys)[source.take(1)[0]](source)
 
-    def read_entries(self, source):
-        while source.at < len(source.view):
-            _, size = struct.unpack("=QI", source.take(12))
+    @staticmethod
+    def read_list(source, is_binary=False):
+        return Texts(is_binary).read_values(source, source.numbers("I", 1)[0])
+
+    def upgrade(self, source):
+        """Converts the state of 0.2.0: a pickle for each value, timer and time of the last call."""
+        states = {}
+        for _, key, kind, name, value in sorted(map(self.unpickle, self.read_list(source, True))):
+            key_id = id_of(key)
+            if key_id not in states:
+                states[key_id] = KeyState(key_id, key)
+            if kind == 0:
+                states[key_id][name] = value
+            elif kind == 1:
+                states[key_id]._change_timer(name, True)
+            else:
+                states[key_id].last_call = value
             self.calls += 1
-            yield Entry(*pickle.loads(source.take(size)))
+        return self.done(states)
 
-    def process(self, source):
-        until, self.ttl = struct.unpack("=qq", source.take(16))
-        columns = self.read_arguments(source)[0] if source.at < len(source.view) else []
-        for now, key, *arguments in zip(*columns):
-            self.fire_timers(now)
-            self.invoke(self.on_row, now, key, arguments)
-        self.has_ended = until == END_OF_TIME
-        self.fire_timers(until)
-        if self.ttl:
-            self.store.expire(until - self.ttl)
+    def unpickle(self, entry):
+        self.calls += 1
+        return pickle.loads(entry)
+
+    def begin(self, source):
+        self.until, self.ttl, self.is_last = struct.unpack("=qq?", source.take(17))
+        if len(self.recent) > CACHED_KEYS:
+            self.recent, self.older = {}, self.recent
+        for key_id in self.read_list(source):
+            self.recent.pop(key_id, None)
+            self.older.pop(key_id, None)
+        rows_by_id = dict.fromkeys(self.read_list(source), -1)
+        columns = self.read_arguments(source)[0] if source.at < len(source.view) else [[], []]
+        keys = columns[1]
+        ids = list(map(ascii if set(map(type, keys)) <= {int, str} else id_of, keys))
+        rows_by_id.update(zip(ids, itertools.count()))
+        self.rows, self.used, self.missing = zip(ids, *columns), {}, []
+        for key_id, row in rows_by_id.items():
+            state = self.recent.get(key_id)
+            if state is None and (state := self.older.pop(key_id, None)) is None:
+                state = KeyState(key_id, detached(keys[row]) if row >= 0 else None)
+                self.missing.append(state)
+            self.used[key_id] = self.recent[key_id] = state
+        if not self.missing:
+            return self.process()
+        ids = [state.id for state in self.missing]
+        return (struct.pack("=BI", 0, len(ids)) + Texts(False).write_values(ids)
+                + Numbers("i").write_values(map(rows_by_id.get, ids)))
+
+    def load_keys(self, source):
+        counts = source.numbers("I", len(self.missing))
+        for state, parts in zip(self.missing, pieces(self.read_list(source, True), counts)):
+            if parts:
+                state._load(parts)
+                self.calls += 1
+        return self.process()
+
+    def process(self):
+        self.timers = sorted([(state.timers[0], key_id) for key_id, state in self.used.items()
+                              if state.timers and state.timers[0] < self.until])
+        for key_id, now, key, *arguments in self.rows:
+            if self.timers:
+                self.fire_timers(now)
+            state = self.used[key_id]
+            if self.ttl and state.last_call < now - self.ttl and not state.timers:
+                state.clear()
+            self.invoke(self.on_row, now, state, key, arguments)
+        self.has_ended = self.is_last
+        self.fire_timers(self.until)
+        return self.done(self.used)
 
     def fire_timers(self, before):
-        store = self.store
-        while (due := store.next_timer()) < before:
+        while self.timers and self.timers[0][0] < before:
+            due, key_id = heapq.heappop(self.timers)
+            state = self.used[key_id]
+            if state.timers[:1] != [due]:
+                continue
             if self.on_timer is None:
                 raise Failed("its state has timers, so it needs a function on_timer")
-            key = store.timers[0][2].key
-            store.delete_timer(store.state_of(key)[1], due)
+            state._change_timer(due, False)
             # A timer that was set for the past fires at the time of the call that set it.
-            self.invoke(self.on_timer, max(due, self.now), key, ())
+            self.invoke(self.on_timer, max(due, self.now), state, detached(state.key), ())
 
-    def invoke(self, function, now, key, arguments):
-        store, context, detach = self.store, self.context, self.result.element.detach
-        if self.ttl:
-            store.expire(now - self.ttl)
-        name, state = store.state_of(key)
-        context.key, context.state, context._now, self.now = detached(key), state, now, now
+    def invoke(self, function, now, state, key, arguments):
+        context, detach = self.context, self.result.element.detach
+        context.key, context.state = key, state
+        context._now = self.now = state.last_call = now
         try:
             self.results += [(now, detach(one) if detach else one, arguments)
                              for one in function(*arguments, context) or ()]
         except Exception as error:
             self.fail(error, (*arguments, context))
-        store.end_call(name, state, now)
+        if state.timers and state.timers[0] < self.until:
+            heapq.heappush(self.timers, (state.timers[0], state.id))
         self.calls += 1
+
+    def done(self, states):
+        parts, results, self.results = [struct.pack("=BI", 1, len(states))], self.results, []
+        for state in states.values():
+            parts.append(state._save())
+            self.calls += 1
+        for begin in range(0, len(results), BATCH_ROWS):
+            times, values, arguments = zip(*results[begin:begin + BATCH_ROWS])
+            parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
+                      self.encode(self.result.element, list(values), arguments.__getitem__)]
+        return b"".join(parts)
 
 
 def read_uuid(text):

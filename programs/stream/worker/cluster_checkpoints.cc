@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/text.h"
+#include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/checkpoint/checkpoint_storage.h"
 
 namespace quorate::stream {
@@ -190,6 +191,7 @@ class ClusterCheckpoints final : public CheckpointStorage {
     const bool has_files = checkpoint.name.base_number != 0 || checkpoint.name.is_chain_file;
     const bool fits_in_log = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     std::string compressed;
+    std::string outline;
     if (!has_files && !fits_in_log && assignment_.worker.checkpoint_location.empty()) {
       compressed = compress(checkpoint.bytes);
     }
@@ -200,6 +202,11 @@ class ClusterCheckpoints final : public CheckpointStorage {
       RETURN_IF_ERROR(write(checkpoint.name, checkpoint.bytes));
       has_files_ = true;
       request.location = path;
+      // The cluster keeps the description, so that `submit` can check an edit without the file.
+      if (const auto image = CheckpointImage::read(checkpoint.bytes); image.ok()) {
+        outline = image->outline();
+      }
+      request.state = outline.size() <= limits::kStreamStateBytesMax ? outline : std::string_view();
     }
     // The request is idempotent, so it can be retried.
     const auto deadline = std::chrono::steady_clock::now() + kCheckpointTimeout;

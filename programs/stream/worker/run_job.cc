@@ -66,7 +66,9 @@ void exit_when_worker_dies(const WorkerOptions& worker) {
   ::_exit(1);
 }
 
-Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel::Engine> engine) {
+// Sets `is_refused` if the script is invalid, or cannot continue from the checkpoint.
+Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel::Engine> engine,
+           bool& is_refused) {
   if (!assignment.runner.empty()) {
     return supervise_flink_job(client, assignment);
   }
@@ -75,15 +77,21 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   // does not count: checkpoints, buffers and Python functions.
   const ResourceLimits resources{.python = assignment.worker.python,
                                  .memory_bytes = assignment.worker.memory_bytes / 2};
-  const auto job = Job::make(
-      {{{assignment.job, assignment.script}}, OutputMode::kReject, &table_connector, resources},
-      std::move(engine));
+  const auto job = Job::make({{{assignment.job, assignment.script}},
+                              OutputMode::kReject,
+                              &table_connector,
+                              resources,
+                              assignment.drop_state},
+                             std::move(engine));
+  is_refused = !job.ok();
   RETURN_IF_ERROR(job);
   (*job)->set_reader_count(assignment.parallelism);
   (*job)->enable_checkpoints(cluster_checkpoints(client, assignment),
                              std::chrono::milliseconds(assignment.interval_ms));
   const HealthReporter reporter(client, assignment, **job);
-  return (*job)->run();
+  const Status status = (*job)->run();
+  is_refused = (*job)->is_refused();
+  return status;
 }
 
 verbs::AttemptOutcome outcome_of(const Status& status) {
@@ -129,12 +137,13 @@ int run_assigned_job() {
     std::cerr << client.status().message() << "\n";
     return 1;
   }
-  const Status status = run(**client, *assignment, std::move(*engine));
+  bool is_refused = false;
+  const Status status = run(**client, *assignment, std::move(*engine), is_refused);
   if (status.code() == Code::kLeaseLost) {
     return 0;  // another worker has the job, or it was cancelled
   }
   const Status report_status =
-      end_assignment(**client, *assignment, outcome_of(status), status.message());
+      end_assignment(**client, *assignment, outcome_of(status), status.message(), is_refused);
   if (report_status.ok() || report_status.code() == Code::kLeaseLost) {
     return 0;
   }

@@ -38,7 +38,8 @@ Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& work
           .runner = std::string(job.runner),
           .checkpoint_number = job.checkpoint.number,
           .checkpoint_path = std::string(job.checkpoint.location),
-          .checkpoint_bytes = std::string(job.checkpoint.state)};
+          .checkpoint_bytes = std::string(job.checkpoint.state),
+          .drop_state = std::string(job.drop_state)};
 }
 
 Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::string& keyspace) {
@@ -91,14 +92,19 @@ Status map_fence_error(const Status& status) {
 }
 
 Status end_assignment(Client& client, const Assignment& assignment, verbs::AttemptOutcome outcome,
-                      std::string_view error) {
+                      std::string_view error, bool is_refused) {
   const verbs::EndAttempt end = {.worker = assignment.worker.name,
                                  .pool = assignment.worker.pool,
                                  .job = assignment.job,
                                  .token = Token(assignment.token),
                                  .outcome = outcome,
-                                 .error = error.substr(0, limits::kStreamErrorBytesMax)};
-  return send_request(client, end).wait();
+                                 .error = error.substr(0, limits::kStreamErrorBytesMax),
+                                 .is_refused = is_refused};
+  const Status status = send_request(client, end).wait();
+  if (!status.ok() && is_refused) {  // the cluster may not have been upgraded yet
+    return end_assignment(client, assignment, outcome, error, false);
+  }
+  return status;
 }
 
 }  // namespace quorate::stream

@@ -64,6 +64,7 @@ struct Assignment {
   uint64_t checkpoint_number = 0;
   std::string checkpoint_path = {};
   std::string checkpoint_bytes = {};
+  std::string drop_state = {};
   static void fields(auto& self, auto& io) {
     io("worker", self.worker);
     io("job", self.job);
@@ -77,6 +78,7 @@ struct Assignment {
     io("number", self.checkpoint_number);
     io("place", self.checkpoint_path);
     io("state", self.checkpoint_bytes);
+    io("drop_state", self.drop_state);
   }
 };
 
@@ -100,8 +102,9 @@ struct Assignment {
 // is returned unchanged.
 [[nodiscard]] Status map_fence_error(const Status& status);
 
-// Tells the cluster how the attempt ended.
+// Tells the cluster how the attempt ended. `is_refused`: the edit of the script is the cause.
 [[nodiscard]] Status end_assignment(Client& client, const Assignment& assignment,
-                                    verbs::AttemptOutcome outcome, std::string_view error);
+                                    verbs::AttemptOutcome outcome, std::string_view error,
+                                    bool is_refused = false);
 
 }  // namespace quorate::stream

@@ -687,8 +687,8 @@ std::optional<JobAttempt> ClusterTableConnector::attempt() {
 }
 
 Status ClusterTableConnector::check_table_versions(const std::vector<kernel::Statement>& statements,
-                                                   std::string_view saved) {
-  RETURN_IF_ERROR(version_guard_.open(statements, saved));
+                                                   std::string_view saved, bool accepts_edits) {
+  RETURN_IF_ERROR(version_guard_.open(statements, saved, accepts_edits));
   return version_guard_.publish();
 }
 
@@ -707,6 +707,11 @@ Result<std::unique_ptr<Sink>> ClusterTableConnector::open_sink(
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
+  if (const auto info = (*client)->command({"INFO", "persistence"}).wait();
+      assignment_ != nullptr && info.ok() &&
+      info->text.find("volatile_keyspace:1") != std::string::npos) {
+    return volatile_sink_error(table);
+  }
   if (has_keyed_rows(table)) {
     return open_key_sink(**client, fence_, engine, table, columns);
   }

@@ -33,7 +33,7 @@ class ClusterTableConnector final : public ClusterConnector {
       const std::string& keyspace, const std::vector<std::string>& keys) override;
   [[nodiscard]] std::optional<JobAttempt> attempt() override;
   [[nodiscard]] Status check_table_versions(const std::vector<kernel::Statement>& statements,
-                                            std::string_view saved) override;
+                                            std::string_view saved, bool accepts_edits) override;
   [[nodiscard]] std::string save_table_versions(const std::vector<std::string>& tables) override;
   [[nodiscard]] Status publish_table_versions() override { return version_guard_.publish(); }
 

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/codec.h"
+#include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/cluster/checkpointed_messages.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/options.h"
@@ -165,6 +166,7 @@ class QueueSource final : public Source {
     }
     return kernel::kBeginOfTime;
   }
+  kernel::Time caught_up_at() const override { return caught_up_at_; }
   std::vector<SkippedLine> take_skipped() override {
     if (!decoder_) {
       return {};
@@ -280,11 +282,18 @@ class QueueSource final : public Source {
           watermarks_[i] = std::max(watermarks_[i], max_watermark_at_query_);
         }
       }
+      const auto is_empty = [](const QueuePartition& part) { return part.waiting == 0; };
+      if (partitions.ok() && partitions->size() >= watermarks_.size() &&
+          std::ranges::all_of(*partitions, is_empty)) {
+        caught_up_at_ = queried_at_;
+      }
       max_watermark_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
       next_query_at_ = Clock::now() + kEmptyCheckInterval;
     }
-    if (is_partitioned_ && !partitions_query_ && !table_.event_time.empty() &&
-        Clock::now() >= next_query_at_) {
+    if ((is_partitioned_ || table_.follows_clock) && !partitions_query_ &&
+        !table_.event_time.empty() && Clock::now() >= next_query_at_) {
+      const bool has_redeliveries = !redelivery_deadline_ || Clock::now() < *redelivery_deadline_;
+      queried_at_ = has_redeliveries ? kernel::kBeginOfTime : clock_time();
       partitions_query_.emplace(queue_.partitions());
     }
   }
@@ -388,6 +397,8 @@ class QueueSource final : public Source {
   std::optional<Pending<std::vector<QueuePartition>>> partitions_query_;
   Clock::time_point next_query_at_;
   kernel::Time max_watermark_at_query_ = kernel::kBeginOfTime;
+  kernel::Time queried_at_ = kernel::kBeginOfTime;
+  kernel::Time caught_up_at_ = kernel::kBeginOfTime;
   bool has_received_ = false;  // a message has been received
 
   // After a restart, the queue redelivers the messages that the job's earlier processes did not

@@ -10,6 +10,7 @@
 
 #include "base/codec.h"
 #include "base/text.h"
+#include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
@@ -90,8 +91,12 @@ class RedisStreamSource final : public Source {
       return false;
     }
     std::this_thread::sleep_until(ready_at_);
+    const kernel::Time requested_at = clock_time();
     const auto page = fetch_next();
     RETURN_IF_ERROR(page);
+    if (page->entries.empty()) {
+      caught_up_at_ = requested_at;
+    }
     lag_ = page->entries_added - entries_read_ - page->entries.size();
     ready_at_ = std::chrono::steady_clock::now() + kStreamPollInterval * (lag_ == 0 ? 1 : 0);
     if (!page->entries.empty()) {
@@ -102,6 +107,7 @@ class RedisStreamSource final : public Source {
 
   bool is_ready() const override { return std::chrono::steady_clock::now() >= ready_at_; }
   uint64_t lag() const override { return lag_; }
+  kernel::Time caught_up_at() const override { return caught_up_at_; }
   std::vector<std::string> missing_columns() const override {
     if (!decoder_) {
       return {};
@@ -273,6 +279,7 @@ class RedisStreamSource final : public Source {
   // Entries per request; lowered if they are too large.
   uint64_t page_size_ = kernel::kBatchRowsMax;
   uint64_t lag_ = 0;
+  kernel::Time caught_up_at_ = kernel::kBeginOfTime;
   uint64_t restored_skipped_count_ = 0;  // entries skipped before the restart
   std::chrono::steady_clock::time_point ready_at_;
 };

@@ -71,6 +71,14 @@ std::string destination_of(const kernel::ConnectorTable& table) {
   return prefix + percent_encode(option(table, "path"));
 }
 
+// Returns the field of a mark without the names of its job and its table.
+std::string place_of(const std::string& field) {
+  if (field.starts_with("job/")) {
+    return field.substr(field.find('/', field.find('/', 4) + 1));
+  }
+  return field.starts_with("keys/") ? field.substr(0, field.rfind('/')) : field;
+}
+
 // Returns true if the Redis keys of `outer` include all those of `inner`. Both are results of
 // destination_of(), such as "keys/PREFIX*/TABLE".
 bool includes_keys(const std::string& outer, const std::string& inner) {
@@ -181,7 +189,7 @@ TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assig
                                    : job_prefix_ + std::to_string(assignment->submitted_at_ms)) {}
 
 Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
-                               std::string_view saved) {
+                               std::string_view saved, bool accepts_edits) {
   std::map<std::string, const kernel::ConnectorTable*> tables;
   for (const kernel::Statement& statement : statements) {
     if (statement.kind == kernel::Statement::Kind::kTable) {
@@ -201,7 +209,7 @@ Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
       }
     }
   }
-  return restore(saved);
+  return restore(saved, accepts_edits);
 }
 
 // A version mark lets a job detect that its state does not match a sink's contents. This function
@@ -249,7 +257,7 @@ TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::ConnectorTa
 // Loads the tables' version marks from a checkpoint. With --from, the checkpoint comes from another
 // job, and only one of the two jobs may continue from it. This job therefore updates the other
 // job's marks along with its own. The other job then finds a mismatch if it tries to resume.
-Status TableVersionGuard::restore(std::string_view saved) {
+Status TableVersionGuard::restore(std::string_view saved, bool accepts_edits) {
   const auto declared = versions_;
   Reader reader(saved);
   while (reader.ok() && reader.remaining() > 0) {
@@ -259,12 +267,18 @@ Status TableVersionGuard::restore(std::string_view saved) {
       *text = reader.bytes();
     }
     for (const auto& [name, declared_version] : declared) {
-      if (declared_version.table_identity == version.table_identity &&
-          declared_version.keyspace == version.keyspace) {
-        version.tables = declared_version.tables;
-        version.keys = declared_version.keys;
-        versions_[std::pair(version.keyspace, version.field)] = version;
-      } else if (declared_version.table_identity != version.table_identity &&
+      const bool is_edited = accepts_edits && place_of(name.second) == place_of(version.field) &&
+                             saved.find(declared_version.table_identity) == std::string_view::npos;
+      const bool is_same = declared_version.table_identity == version.table_identity;
+      if ((is_same || is_edited) && declared_version.keyspace == version.keyspace) {
+        if (declared_version.keys) {
+          versions_.erase(name);  // a renamed table keeps the field of its first name
+        }
+        VersionMark& restored = versions_[std::pair(version.keyspace, version.field)] = version;
+        restored.tables = declared_version.tables;
+        restored.keys = declared_version.keys;
+        restored.table_identity = declared_version.table_identity;
+      } else if (!accepts_edits && !is_same &&
                  first_word(declared_version.table_identity) ==
                      first_word(version.table_identity)) {
         return Status(Code::kPreconditionFailed,

@@ -47,9 +47,10 @@ class TableVersionGuard {
   TableVersionGuard(ClientOf client_of, const Assignment* assignment);
 
   // Finds the tables that need a mark. `saved` is the result of save() in the restored checkpoint,
-  // or empty. Call it once, before the other functions.
+  // or empty. With `accepts_edits`, a table keeps its mark if its name or columns have changed.
+  // Call it once, before the other functions.
   [[nodiscard]] Status open(const std::vector<kernel::Statement>& statements,
-                            std::string_view saved);
+                            std::string_view saved, bool accepts_edits = false);
   // Chooses the next mark (the version of the table's contents), for publish() to write: `value`,
   // or a random number if `value` is 0. Does nothing for a table without a mark.
   void choose_next_mark(const std::string& table, uint64_t value = 0);
@@ -82,7 +83,7 @@ class TableVersionGuard {
   void add_sink(const kernel::ConnectorTable& table, bool is_updating);
   VersionMark& add(const kernel::ConnectorTable& table, const std::string& field,
                    const std::string& identity);
-  [[nodiscard]] Status restore(std::string_view saved);
+  [[nodiscard]] Status restore(std::string_view saved, bool accepts_edits);
   [[nodiscard]] Status claim();
   [[nodiscard]] Result<Changes> plan_claim();
   // Applies the changes with compare-and-set. Returns false if a hash field does not have its

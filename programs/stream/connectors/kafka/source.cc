@@ -13,6 +13,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/text.h"
+#include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/decoder.h"
 #include "programs/stream/connectors/kafka/client.h"
 #include "programs/stream/connectors/kafka/consumer_group.h"
@@ -203,6 +204,14 @@ class KafkaSource final : public Source {
     return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& entry) {
       return !entry.second.is_finished() && !is_partition_idle(entry.second);
     });
+  }
+  // The lag includes messages behind an open transaction, which the probe does not count.
+  Time caught_up_at() const override {
+    const bool has_read_all = std::ranges::all_of(partitions_, [this](const auto& entry) {
+      const auto end = probed_ends_.find(entry.first);
+      return end != probed_ends_.end() && entry.second.next_offset >= end->second;
+    });
+    return has_read_all && !is_ready() && !is_blocked() ? probed_ends_at_ : kernel::kBeginOfTime;
   }
   std::chrono::seconds idle_timeout() const override {
     return partitions_.empty() ? std::chrono::seconds(0) : idle_timeout_;
@@ -496,7 +505,9 @@ class KafkaSource final : public Source {
     const Clock::time_point now = Clock::now();
     if (probe_result_.valid() &&
         probe_result_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
-      if (probe_result_.get()) {
+      if (auto ends = probe_result_.get(); ends.ok()) {
+        probed_ends_ = std::move(*ends);
+        probed_ends_at_ = probe_sent_time_;
         probe_succeeded_at_ = probe_sent_at_;
       } else {
         probe_failed_at_ = now;
@@ -508,10 +519,11 @@ class KafkaSource final : public Source {
       return;
     }
     probe_sent_at_ = now;
+    probe_sent_time_ = clock_time();
     bytes_since_probe_ = 0;
     probe_result_ =
         std::async(std::launch::async, [this, list = all_partitions_at(RD_KAFKA_OFFSET_END)] {
-          return query_offsets(list, kProbeTimeoutMillis).ok();
+          return query_offsets(list, kProbeTimeoutMillis);
         });
   }
 
@@ -610,7 +622,11 @@ class KafkaSource final : public Source {
   Clock::time_point probe_succeeded_at_;              // when the last successful probe was sent
   Clock::time_point probe_failed_at_ = Clock::now();  // when a probe last failed
   uint64_t restored_skipped_count_ = 0;               // lines skipped before the restart
-  std::future<bool> probe_result_;  // declared last, because its thread uses the other members
+  Time probe_sent_time_ = 0;                          // probe_sent_at_ by the wall clock
+  Offsets probed_ends_;                               // the result of the last successful probe
+  Time probed_ends_at_ = kernel::kBeginOfTime;
+  // Declared last, because its thread uses the other members.
+  std::future<Result<Offsets>> probe_result_;
 };
 
 }  // namespace
