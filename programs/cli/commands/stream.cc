@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "programs/cli/commands.h"
+#include "programs/cli/commands/kv.h"
 #include "programs/cli/external_program.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
@@ -45,6 +46,27 @@ struct SqlScript {
   std::string text;
 };
 
+// Returns what the check needs to know of the cluster, as inputs whose names begin with "--". The
+// worker checks whatever is missing here, for example for lack of a right.
+Result<std::vector<SqlScript>> cluster_facts(CommandContext& context, uint64_t savepoint) {
+  std::vector<SqlScript> facts;
+  const Status listed = for_each_keyspace(context, [&facts](const boost::json::object& keyspace) {
+    if (get_flag(keyspace, "volatile")) {
+      facts.push_back({"--volatile", get_bytes(keyspace, "name")});
+    }
+  });
+  if (exit_code_of(listed.code()) == ExitCode::kUnavailable) {
+    return listed;
+  }
+  if (const auto from = context.arguments().value("--from")) {
+    facts.push_back({"--drop-state", context.arguments().value("--drop-state").value_or("")});
+    const auto checkpoint =
+        call_verb(context, jobs::GetState{.job = *from, .savepoint = savepoint}, {"--pool"});
+    facts.push_back({"--from", std::string(checkpoint.ok() ? checkpoint->state : "")});
+  }
+  return facts;
+}
+
 // Runs quorate-stream to check the scripts; it prints any errors. Returns false only if it found
 // errors. If the check cannot run, for example because the program is not installed, returns true.
 bool validate_scripts(const std::vector<SqlScript>& scripts,
@@ -73,8 +95,69 @@ bool validate_scripts(const std::vector<SqlScript>& scripts,
 
 // A placeholder handler for commands that quorate-stream runs. They are in kStreamCommands only so
 // that the help lists them.
+// Checks the scripts by themselves, which needs no cluster, and then against the cluster.
+ExitCode check_submission(CommandContext& context, std::vector<SqlScript> scripts,
+                          uint64_t savepoint) {
+  const std::optional<std::string> runner = context.arguments().value("--runner");
+  bool is_valid = validate_scripts(scripts, runner);
+  if (is_valid && !runner) {
+    const auto facts = cluster_facts(context, savepoint);
+    if (!facts.ok()) {
+      return context.fail(facts.status());
+    }
+    scripts.insert(scripts.end(), facts->begin(), facts->end());
+    is_valid = facts->empty() || validate_scripts(scripts, runner);
+  }
+  if (!is_valid) {
+    context.io().error("Nothing was submitted. Fix the error, or skip the check: --no-check\n");
+    return ExitCode::kRefused;
+  }
+  return ExitCode::kDone;
+}
+
 ExitCode engine_command_stub(CommandContext& context) {
   return context.usage_error("this command is run by the program quorate-stream");
+}
+
+std::string pool_of(const CommandContext& context) {
+  return context.arguments().value("--pool").value_or(std::string(jobs::Info().pool));
+}
+
+void warn_if_no_worker(CommandContext& context, const std::string& name) {
+  const std::string pool = pool_of(context);
+  const auto page = call_verb(context, jobs::ListWorkers{pool});
+  const auto is_free = [&pool](const jobs::WorkerPage::Summary& worker) {
+    return worker.pool == pool && worker.jobs < worker.slots;
+  };
+  if (!page.ok() || std::ranges::any_of(page->workers, is_free)) {
+    return;
+  }
+  // The job itself may have taken the last slot.
+  const auto job = call_verb(context, jobs::Info{name, pool});
+  if (job.ok() && job->job_status.attempt == 0) {
+    context.io().error(
+        "The job waits, because no worker of its pool has a free slot. Start one: "
+        "quorate stream worker --pool " +
+        escape_for_terminal(pool) + "\n");
+  }
+}
+
+// Sends a request about the job of the command line. If it is in another pool, the error says so.
+template <class V>
+client::ResponseOrError<V> call_for_job(CommandContext& context, const V& verb) {
+  const std::string_view name = verb.job;
+  const auto answer = call_verb(context, verb, {"--pool"});
+  if (answer.status().code() != Code::kNotFound) {
+    return answer;
+  }
+  std::string message = answer.status().message() + " in the pool " + pool_of(context);
+  const auto page = call_verb(context, jobs::List{name});
+  for (size_t i = 0; page.ok() && i < page->jobs.size(); ++i) {
+    if (page->jobs[i].name == name) {
+      message += "; try --pool " + std::string(page->jobs[i].pool);
+    }
+  }
+  return answer.status().with_message(message);
 }
 
 ExitCode submit(CommandContext& context) {
@@ -88,10 +171,6 @@ ExitCode submit(CommandContext& context) {
     }
     scripts.push_back({path, *text});
     script += *text + "\n";
-  }
-  if (!arguments.has("--no-check") && !validate_scripts(scripts, arguments.value("--runner"))) {
-    context.io().error("Nothing was submitted. Fix the error, or skip the check: --no-check\n");
-    return ExitCode::kRefused;
   }
   const std::string name = arguments.value("--name").value_or(
       std::filesystem::path(arguments.words.front()).stem().string());
@@ -107,7 +186,17 @@ ExitCode submit(CommandContext& context) {
       *field = *number;
     }
   }
-  const auto answer = call_verb(context, verb, {"--pool", "--interval", "--from", "--runner"});
+  if (!arguments.has("--no-check")) {
+    if (const ExitCode code = check_submission(context, scripts, verb.savepoint);
+        code != ExitCode::kDone) {
+      return code;
+    }
+  }
+  const auto answer =
+      call_verb(context, verb, {"--pool", "--interval", "--from", "--runner", "--drop-state"});
+  if (answer.ok() && answer->created) {
+    warn_if_no_worker(context, name);
+  }
   return print_response(context, answer, [&name](const jobs::SubmitResult& response) {
     return name + (response.created ? " submitted\n" : " already exists\n");
   });
@@ -115,7 +204,7 @@ ExitCode submit(CommandContext& context) {
 
 ExitCode resume(CommandContext& context) {
   const std::string& name = context.arguments().words[0];
-  const auto job = call_verb(context, jobs::Info{name}, {"--pool"});
+  const auto job = call_for_job(context, jobs::Info{name});
   if (!job.ok()) {
     return context.fail(job.status());
   }
@@ -131,13 +220,21 @@ ExitCode resume(CommandContext& context) {
       .pool = job->pool,
       .interval = job->interval,
       .failures_max = job->failures_max,
-      .from_job = job->progress.checkpoint != 0 ? name : std::string_view(),
+      // With `from`, the submission would restart a job that has not ended.
+      .from_job = job->progress.checkpoint != 0 && !is_active(job->job_status.state)
+                      ? name
+                      : std::string_view(),
       .parallelism = *parallel,
       .runner = job->runner};
   return print_response(context, call_verb(context, resubmit),
                         [&name](const jobs::SubmitResult& response) {
                           return name + (response.created ? " submitted\n" : " has not ended\n");
                         });
+}
+
+ExitCode cancel_job(CommandContext& context) {
+  return print_response(context, call_for_job(context, jobs::Cancel{context.arguments().words[0]}),
+                        [](const jobs::JobEndResult& job) { return enum_name(job.state) + "\n"; });
 }
 
 ExitCode list_jobs(CommandContext& context) {
@@ -174,7 +271,8 @@ constexpr FlagSpec kJobSubmitFlags[] = {
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
     {"--interval", "DURATION", "time between two checkpoints (default: 200ms)"},
     {"--failures-max", "N", "give up after this many consecutive failures (default: 10)"},
-    {"--from", "JOB", "start with the state of this job"},
+    {"--from", "JOB", "start with the state of this job; under the same name, replace it"},
+    {"--drop-state", "STEP,...", "with --from: these steps and sources may lose their state"},
     {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
     {"--parallel", "N", "threads that read the sources (default: 1)"},
     {"--runner", "flink=URL", "run the job in Apache Flink; add ,state=rocksdb for state on disk"},
@@ -256,6 +354,8 @@ const Command kStreamCommands[] = {
      "The column BUSY is the load of each thread.\n"
      "Example:\n  quorate stream status clicks",
      kJobStatusFlags, 1, 1, stream_status},
+    {"cancel", "JOB", "End a job. Its last checkpoint stays until the job is removed.",
+     "Example:\n  quorate stream cancel clicks", kJobStatusFlags, 1, 1, cancel_job},
     {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
      "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
      "beginning.\nExample:\n  quorate stream resume clicks",
@@ -308,6 +408,14 @@ bool is_valid_event_time(Stamp event_time) {
 
 using ReceivedJob = DecodedResponse<jobs::JobDetails>;
 
+std::string distance_to_clock(const ReceivedJob& job, Stamp time, std::string_view preposition) {
+  // The node's clock is known only if the response has a time in the past.
+  if (job.body->now == Stamp() || job.time_until(time) == Duration()) {
+    return format_duration(job.age_of(time)) + " behind";
+  }
+  return format_duration(job.time_until(time)) + " ahead" + std::string(preposition);
+}
+
 std::string format_list(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
   std::string text;
   for (const uint64_t number : numbers) {
@@ -351,7 +459,7 @@ std::string describe_progress(const ReceivedJob& job) {
   }
   if (is_running && is_valid_event_time(progress.event_time)) {
     text +=
-        "event time is " + format_duration(job.age_of(progress.event_time)) + " behind the clock" +
+        "event time is " + distance_to_clock(job, progress.event_time, " of") + " the clock" +
         (load.slowest_source.empty() ? ""
                                      : ", because of " + escape_for_terminal(load.slowest_source)) +
         "\n";
@@ -388,9 +496,7 @@ std::string describe_partitions(const ReceivedJob& job) {
   std::vector<std::vector<std::string>> rows = {{"PARTITION", "ROWS TO READ", "EVENT TIME"}};
   for (const auto& [name, event_time, lag] : job.report.partitions) {
     rows.push_back({std::string(name), to_string(lag),
-                    is_valid_event_time(event_time)
-                        ? format_duration(job.age_of(event_time)) + " behind"
-                        : ""});
+                    is_valid_event_time(event_time) ? distance_to_clock(job, event_time, "") : ""});
   }
   if (rows.size() <= 1) {
     return "";
@@ -422,8 +528,7 @@ std::string describe_job(const ReceivedJob& job) {
 }  // namespace
 
 ExitCode stream_status(CommandContext& context) {
-  return print_response(context,
-                        call_verb(context, jobs::Info{context.arguments().words[0]}, {"--pool"}),
+  return print_response(context, call_for_job(context, jobs::Info{context.arguments().words[0]}),
                         describe_job);
 }
 
