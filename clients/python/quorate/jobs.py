@@ -2,13 +2,15 @@
 """SubmittedJob: a handle for a named stream job in a cluster."""
 from __future__ import annotations
 
+import base64
+import contextlib
 import json
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, Any, Dict, Optional, TypedDict
+from typing import TYPE_CHECKING, Any, Dict, List, Optional, Sequence, Tuple, TypedDict
 
 from .connected import Connected
-from .errors import TimedOut
+from .errors import Error, TimedOut
 from .keys import Options, json_of
 from .nodes import Nodes
 from .types import deadline_of, duration
@@ -27,6 +29,11 @@ class InitialState(TypedDict, total=False):
     """The options of SubmittedJob.submit() that choose the state with which a job starts."""
     state_of: Optional[str]
     savepoint: Optional[int]
+    drop_state: Sequence[str]  # the steps and sources that may lose their state
+
+
+def listed_names(names: Sequence[str]) -> str:
+    return names if isinstance(names, str) else ",".join(names)
 
 
 class SubmittedJob(Connected):
@@ -43,10 +50,12 @@ class SubmittedJob(Connected):
         the given `savepoint` of the job `state_of`, if that is set. With runner="flink=URL", it
         runs in Apache Flink."""
         state_of, savepoint = state.pop("state_of", None), state.pop("savepoint", None)
+        drop_state = listed_names(state.pop("drop_state", ())) or None
         if state:
             raise TypeError(f"submit() has no option {', '.join(state)}")
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
-                "interval": None if interval is None else duration(interval), "runner": runner}
+                "interval": None if interval is None else duration(interval), "runner": runner,
+                "drop_state": drop_state}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:
@@ -83,6 +92,26 @@ class SubmittedJob(Connected):
     def drop(self) -> None:
         """Removes the job and its state. Raises PreconditionFailed if it has not ended."""
         self._transport.ask(self._keys.write("DELETE", self._path, json_of, {"pool": self._pool}))
+
+    def _facts(self, state_of: Optional[str], savepoint: Optional[int],
+               drop_state: Sequence[str]) -> List[Tuple[str, bytes]]:
+        """Returns what the engine needs to check a script. The worker checks what is missing."""
+        def get(path: str, **query: Any) -> Any:
+            return self._transport.ask(self._keys.read("GET", path, json_of, query=query))
+
+        facts = [("--drop-state", listed_names(drop_state).encode())]
+        with contextlib.suppress(Error):
+            if state_of is not None:
+                saved = get(f"/v1/jobs/{urllib.parse.quote(state_of, safe='')}/state",
+                            pool=self._pool, savepoint=savepoint or 0)
+                facts.append(("--from", base64.b64decode(saved.get("state_base64", ""))
+                              or saved.get("state", "").encode()))
+            page: Dict[str, Any] = {"after": ""}
+            while "after" in page:
+                page = get("/v1/keyspaces", after=page["after"])
+                facts += [("--volatile", one["name"].encode()) for one in page["keyspaces"]
+                          if one["volatile"]]
+        return facts
 
     def _post(self, verb: str, body: Dict[str, Any]) -> Any:
         text = json.dumps({**body, "pool": self._pool}).encode()

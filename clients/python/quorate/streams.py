@@ -21,9 +21,9 @@ import sys
 import tempfile
 from dataclasses import dataclass, replace
 from typing import (IO, TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping,
-                    MutableMapping, Optional, Protocol, Sequence, Set, Tuple, Union)
+                    MutableMapping, Optional, Protocol, Sequence, Set, Tuple, TypedDict, Union)
 
-from .jobs import JobFailed, SubmittedJob
+from .jobs import JobFailed, SubmittedJob, listed_names
 from .keys import Options
 from .nodes import Nodes
 from .shipping import LOADER, source_of
@@ -226,6 +226,7 @@ class _Node:
     needs: Tuple[str, ...] = ()  # the statements that create its table or its functions
     concurrency: int = 1  # how many calls of `code` may run at once
     ordered_by: Tuple[str, ...] = ()  # the calls for equal values of these columns run in order
+    name: Optional[str] = None  # the name of its view, by which the engine finds its state
 
     def calls_python(self) -> bool:
         return (self.code is not None
@@ -258,7 +259,7 @@ class _Script:
             is_shared = (self._readers[node] > 1 and node.calls_python()
                          and node not in self._job._keeps_failures)
             kind = "MATERIALIZED VIEW" if is_shared else "VIEW"
-            self._names[node] = f"step_{node.number}"
+            self._names[node] = _quoted(node.name) if node.name else f"step_{node.number}"
             self.statements += [*node.needs, f"CREATE {kind} {self._names[node]} AS {query};"]
         return self._names[node]
 
@@ -331,9 +332,31 @@ def _key_of(columns: Mapping[str, str], keys: Sequence[str]) -> Tuple[str, str]:
     return f"STRUCT({_declared({key: columns[key] for key in keys})})", _packed(keys)
 
 
+def _engine_beside(program: str) -> Optional[str]:
+    found = shutil.which(program)
+    beside = os.path.dirname(os.path.realpath(found)) if found else None
+    return shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
+
+
+def _check(engine: str, inputs: List[Tuple[str, bytes]], runner: Optional[str]) -> None:
+    sized = [word for name, text in inputs for word in (name, str(len(text)))]
+    words = ["check-flink", *sized, runner] if runner else ["check-scripts", *sized]
+    done = subprocess.run([engine, *words], input=b"".join([text for _, text in inputs]),
+                          capture_output=True, check=False)
+    if done.returncode == 1:
+        raise JobFailed(done.stderr.decode(errors="replace").strip())
+
+
+class RunOptions(TypedDict, total=False):
+    """The rarer options of Job.run()."""
+    drop_state: Sequence[str]  # the steps and sources that may lose their state
+    program: str  # the path of `quorate`
+
+
 class SubmitOptions(Options, total=False):
     """The options of Job.submit(), besides those of the connection."""
     interval: Length  # the time between checkpoints
+    drop_state: Sequence[str]  # with `state_of`: the steps and sources that may lose their state
     runner: str  # "flink=URL" runs the job in Apache Flink
     check: bool  # False submits the job without a check
     program: str  # the stream engine is looked for beside this program
@@ -371,11 +394,15 @@ class Job:
 
     def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None,
             interval: Optional[Length] = None, parallel: int = 1, cluster: Optional[str] = None,
-            program: str = "quorate") -> None:
+            **options: Unpack[RunOptions]) -> None:
         """Runs the job on this machine until its sources end, and raises JobFailed if it fails.
         `interval` is the time between checkpoints. `cluster` has the Redis addresses of the cluster
         with its keys and queues."""
+        program, drop_state = options.pop("program", "quorate"), options.pop("drop_state", ())
+        if options:
+            raise TypeError(f"run() has no option {', '.join(options)}")
         given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster,
+                 "drop-state": listed_names(drop_state) or None,
                  "interval": None if interval is None else round(_seconds(interval) * 1000)}
         words = [str(word) for name, value in given.items() if value is not None
                  for word in (f"--{name}", value)]
@@ -385,19 +412,25 @@ class Job:
                state_of: Optional[str] = None, savepoint: Optional[int] = None,
                **options: Unpack[SubmitOptions]) -> SubmittedJob:
         """Submits the job to a cluster, whose workers must allow Python. It starts from the newest
-        checkpoint or the given `savepoint` of the job `state_of`, if that is set.
+        checkpoint or the given `savepoint` of the job `state_of`, if that is set. A job may replace
+        itself in this way while it runs.
 
-        If the stream engine is installed, it checks the job first, and an invalid job raises
-        JobFailed."""
+        If the stream engine is installed, it checks the job first. An invalid job, or an edit that
+        would lose state, raises JobFailed."""
         script = self.sql()
         interval, program = options.pop("interval", None), options.pop("program", "quorate")
-        runner = options.pop("runner", None)
-        if options.pop("check", True):
-            self._check(script, program, runner)
+        runner, drop_state = options.pop("runner", None), options.pop("drop_state", ())
+        check = options.pop("check", True)
         connection: Options = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
+        if check and (engine := _engine_beside(program)):
+            inputs = [(self.name, script.encode())]
+            if not runner:
+                inputs += job._facts(state_of, savepoint, drop_state)
+            _check(engine, inputs, runner)
         job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
-                   interval=None if interval is None else _seconds(interval), runner=runner)
+                   drop_state=drop_state, runner=runner,
+                   interval=None if interval is None else _seconds(interval))
         return job
 
     def _script(self, results: Sequence[Tuple[_Node, str]]) -> str:
@@ -406,18 +439,6 @@ class Job:
             query = script.select(node)
             script.statements.append(f"{head}{query};")
         return "\n".join(script.statements) + "\n"
-
-    def _check(self, script: str, program: str, runner: Optional[str]) -> None:
-        found = shutil.which(program)
-        beside = os.path.dirname(os.path.realpath(found)) if found else None
-        engine = shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
-        if engine is not None:
-            text = script.encode()
-            sized = [self.name, str(len(text))]
-            words = ["check-flink", *sized, runner] if runner else ["check-scripts", *sized]
-            done = subprocess.run([engine, *words], input=text, capture_output=True, check=False)
-            if done.returncode == 1:
-                raise JobFailed(done.stderr.decode(errors="replace").strip())
 
     def _execute(self, script: str, program: str, words: List[str],
                  output: Optional[IO[bytes]]) -> None:
@@ -532,11 +553,12 @@ class Stream:
             self.columns, has_time, others)
 
     def join(self, other: Stream, on: Union[str, Sequence[str]], *,
-             within: Optional[Length] = None, suffix: str = "_right") -> Stream:
+             within: Optional[Length] = None, suffix: str = "_right",
+             name: Optional[str] = None) -> Stream:
         """Yields a row for each pair whose columns `on` are equal, and whose event times are at
         most `within` apart. Without `within`, the job keeps all rows. If both streams have another
         column with the same name, the right one gets the suffix. The result has the event time of
-        the left row."""
+        the left row. `name` identifies the step's state when the job is edited."""
         keys = [other._column(self._column(key)) for key in ([on] if isinstance(on, str) else on)]
         if other._job is not self._job or not keys:
             raise ValueError("a join needs a stream of the same job, and at least one column")
@@ -547,17 +569,17 @@ class Stream:
             conditions.append(f"r.{_TIME} BETWEEN l.{_TIME} - {_interval(within)} "
                               f"AND l.{_TIME} + {_interval(within)}")
         columns, values = dict(self.columns), [_listed(self.columns, "l.")]
-        for name, kind in other.columns.items():
-            if name not in keys:
-                renamed = name + suffix if name in self.columns else name
+        for column, kind in other.columns.items():
+            if column not in keys:
+                renamed = column + suffix if column in self.columns else column
                 if renamed in columns:
                     raise ValueError(f"both streams have {renamed}; choose another suffix")
                 columns[renamed] = kind
-                values.append(f"r.{_quoted(name)} AS {_quoted(renamed)}")
+                values.append(f"r.{_quoted(column)} AS {_quoted(renamed)}")
         values += [f"l.{_TIME}"] if self.has_time else []
         return self._of(lambda left, right: f"SELECT {', '.join(values)} FROM {left} AS l JOIN "
                         f"{right} AS r ON {' AND '.join(conditions)}", columns, self.has_time,
-                        [other])
+                        [other])._named(name)
 
     def sink(self, name: str, **options: Any) -> None:
         """Writes the rows to a table with these options, for example connector="keys". In keys,
@@ -596,6 +618,11 @@ class Stream:
         return Stream(self._job,
                       _Node(next(self._job._numbers), columns, has_time, inputs, query=query))
 
+    def _named(self, name: Optional[str]) -> Stream:
+        if name is not None and not re.fullmatch(r"(?!step_\d)[A-Za-z_]\w*", name):
+            raise ValueError(f"the name of a step must be an identifier, and not step_N: {name!r}")
+        return replace(self, _node=replace(self._node, name=name))
+
     def _column(self, name: object) -> str:
         if not isinstance(name, str) or name not in self.columns:
             raise ValueError(f"the stream has no column {name!r}, only {list(self.columns)}")
@@ -632,43 +659,54 @@ class KeyedStream:
 
     def process(self, function: Callable[[Row, Context], Optional[Iterable[Row]]],
                 columns: Optional[Columns] = None, *,
-                on_timer: Optional[Callable[[Context], Optional[Iterable[Row]]]] = None) -> Stream:
+                on_timer: Optional[Callable[[Context], Optional[Iterable[Row]]]] = None,
+                name: Optional[str] = None) -> Stream:
         """Calls the function for each row in event-time order, with the state and the timers of
-        its key. Both functions yield or return any number of rows."""
+        its key. Both functions yield or return any number of rows. `name` identifies the step's
+        state when the job is edited."""
         rows = self._single_rows("process")
         rows._need_time("process()")
         codes = [_code_of("process", function)]
         if on_timer is not None:
             codes.append(_code_of("on_timer", on_timer))
         made = rows.columns if columns is None else _typed(columns)
-        name, (kind, key) = f"_step_{next(rows._job._numbers)}", _key_of(rows.columns, self._keys)
+        step, (kind, key) = f"_step_{next(rows._job._numbers)}", _key_of(rows.columns, self._keys)
         definition = rows._job._function(
-            name, f"(row_time TIMESTAMP, row_key {kind}, given STRUCT({_declared(rows.columns)})) "
+            step, f"(row_time TIMESTAMP, row_key {kind}, given STRUCT({_declared(rows.columns)})) "
             f"RETURNS STRUCT({_declared(made)})[]", ["return _call_0(row, other)"], codes,
             keyed=True)
-        call = f"unnest({name}({_TIME}, {key}, {_packed(rows.columns)}))"
+        call = f"unnest({step}({_TIME}, {key}, {_packed(rows.columns)}))"
         result = rows._of(lambda table: _rows_of(call, made, f", {_TIME}", table), made, True)
-        return Stream(rows._job, replace(result._node, needs=(definition,)))
+        return Stream(rows._job, replace(result._node, needs=(definition,)))._named(name)
 
-    def aggregate(self, **aggregates: Aggregate) -> Stream:
+    def aggregate(self, **aggregates: Union[Aggregate, str]) -> Stream:
         """Yields a row for each group, with its keys, window_start, window_end and these columns.
-        Without a window, the row of a key is updated as events arrive."""
+        Without a window, the row of a key is updated as events arrive. name="..." names the step,
+        as in process()."""
+        name: Optional[str] = None
         needs: List[str] = []
-        values = {name: self._value_of(one, needs) for name, one in aggregates.items()}
-        return self._group(values, needs)
+        values = {}
+        for column, one in aggregates.items():
+            if isinstance(one, Aggregate):
+                values[column] = self._value_of(one, needs)
+            elif column == "name":
+                name = one
+            else:
+                raise TypeError(f"{column} must be an aggregate such as count(), not {one!r}")
+        return self._group(values, needs)._named(name)
 
-    def reduce(self, function: Callable[[Row, Row], Row]) -> Stream:
+    def reduce(self, function: Callable[[Row, Row], Row], *, name: Optional[str] = None) -> Stream:
         """Yields a row for each group, by combining its rows pairwise in event-time order. The job
         keeps all rows of a group until its window closes, as for apply()."""
         needs: List[str] = []
         kind = f"STRUCT({_declared(self._rows.columns)})"
         call = self._call(_code_of("reduce", function), "_step_reduce(_call_0, row)", kind, needs)
-        groups = self._group({"_made": (call, kind)}, needs)
+        groups = self._group({"_made": (call, kind)}, needs)._named(name)
         columns = {**groups.columns, **self._rows.columns}
         del columns["_made"]
         values = ", ".join(
-            _quoted(name) if name in groups.columns else f"_made.{_quoted(name)} AS {_quoted(name)}"
-            for name in columns)
+            _quoted(one) if one in groups.columns else f"_made.{_quoted(one)} AS {_quoted(one)}"
+            for one in columns)
         reduced = groups._of(lambda rows: f"SELECT {values} FROM {rows} WHERE _made IS NOT NULL",
                              columns, False)
         return replace(reduced, _keys=self._keys)
