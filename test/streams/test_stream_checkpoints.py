@@ -161,7 +161,7 @@ def test_a_script_may_change_if_its_state_stays_compatible(tmp_path):
     assert changed.returncode == 0, changed.stderr
     assert (tmp_path / "big").read_text() == '{"a":8}\n{"a":9}\n'
     refused = go_on("INSERT INTO sum SELECT max(a) FROM t;")
-    assert refused.returncode == 1 and "the query into sum has changed" in refused.stderr
+    assert refused.returncode == 1 and "the step sum has changed" in refused.stderr
 
 
 def test_a_checkpoint_writes_only_the_changed_state(tmp_path):

@@ -326,3 +326,12 @@ def test_a_join_with_a_static_table_preserves_the_order_of_events(tmp_path, rest
                   "CREATE TABLE fixed AS SELECT 9999 - range AS x FROM range(10000);" +
                   KEYED + "SELECT 0, n FROM a " + rest, "run")
     assert [json.loads(line)["v"] for line in done.stdout.splitlines()] == list(range(20))
+
+
+def test_a_correlated_subquery_leaves_the_comma_joins_beside_it_their_equalities(tmp_path):
+    script = table("n, epoch_ms(n)", 20, "rows_per_second = 10000") + """
+        SELECT x.n FROM a x, a y, a z WHERE x.n = y.n AND y.n = z.n
+          AND y.t = (SELECT max(t) FROM a d WHERE d.n = x.n)"""
+    done = engine(tmp_path, script, "explain")
+    assert done.returncode == 0 and "no equality" not in done.stderr
+    assert run(tmp_path, script) == [(n,) for n in range(20)]

@@ -134,12 +134,14 @@ def age_checkpoints(directory, days):
     it removes the timestamp, which early builds did not write."""
     for path in directory.glob("checkpoint*"):
         body = bytearray(path.read_bytes()[4:])
-        at = body.index(b"\0\0\x08") + 3
+        length = body.index(b"\0\0") + 2  # of the timestamp and the description of the steps
+        at = next(i for i in itertools.count(length) if body[i] < 128) + 1
+        size = sum((byte & 127) << 7 * i for i, byte in enumerate(body[length:at]))
         if days:
             struct.pack_into("<q", body, at,
                              struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
         else:
-            body[at - 4:at + 8] = [body[at - 4] - 1]  # the number of sources
+            body[length - 3:at + size] = [body[length - 3] - 1]  # the number of sources
         path.write_bytes(crc32c(body) + body)
 
 

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Python steps that keep state and timers, make many calls at once, fail, or are slow."""
 import collections
+import contextlib
 import datetime
 import json
 import random
+import statistics
 import subprocess
 import threading
 import time
@@ -242,5 +244,53 @@ def test_a_slow_step_commits_rows_before_it_has_worked_through_a_full_batch(tmp_
                           cwd=tmp_path) as process:
         try:
             wait_until(lambda: out.read_text().count("\n") >= 30)
+        finally:
+            process.kill()
+
+
+def remember(row, context):
+    """Key 0 grows large, and deletes and adds entries. The others have timers at equal times."""
+    state = context.state
+    state[row["v"] % 50] = state.pop(row["v"] % 50, 0) + 1
+    if len(state) == 1 or context.key == 0:
+        context.set_timer(BEGIN + datetime.timedelta(days=2 + len(state) % 2))
+
+
+def report(context):
+    yield {"k": context.key, "state": repr(list(context.state.items()))}
+
+
+def test_keys_that_have_left_the_cache_of_python_are_loaded_again():
+    job, keys = streams.Job("many"), 55_000
+    events = job.source(
+        "events", {"k": int, "at": datetime.datetime, "v": int}, time="at", connector="generator",
+        rows=2 * keys, values=f"CASE WHEN n % {keys} < 70 THEN 0 ELSE n % {keys} END, "
+                              "TIMESTAMP '2026-01-01' + to_seconds(n), n")
+    found = collected(events.key_by("k").process(remember, {"k": int, "state": str},
+                                                 on_timer=report))
+    large = repr([(n % 50, 4 if n >= 50 else 2) for n in range(20, 70)])
+    assert sorted(found) == [(0, large)] * 2 + [(k, repr([(k % 50, 2)])) for k in range(70, keys)]
+
+
+def test_rows_that_wait_for_the_watermark_are_checkpointed_once(tmp_path):
+    """Once 100,000 rows wait, a checkpoint is much smaller than they are."""
+    job, sizes = streams.Job("waiting"), {}
+    columns = {"k": int, "at": datetime.datetime, "v": int}
+    old, new = (job.source(name, columns, time="at", delay=86_400, connector="generator", **options,
+                           values="n, TIMESTAMP '2026-01-01' + to_milliseconds(n), n")
+                for name, options in [("old", {"rows": 100_000}),
+                                      ("new", {"rows_per_second": 1000})])
+    bursts(old.union(new)).sink("out", connector="file", path="out")
+    (tmp_path / "job.sql").write_text(job.sql())
+
+    def has_small_checkpoint():
+        for file in (tmp_path / "state").glob("checkpoint-*"):
+            with contextlib.suppress(FileNotFoundError):
+                sizes[file.name] = file.stat().st_size
+        return sum(sizes.values()) > 5_000_000 and statistics.median(sizes.values()) < 500_000
+    with subprocess.Popen([ENGINE, "run", "--checkpoints", "state", "--interval", "100", "job.sql"],
+                          cwd=tmp_path) as process:
+        try:
+            wait_until(has_small_checkpoint)
         finally:
             process.kill()

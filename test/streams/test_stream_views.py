@@ -52,7 +52,7 @@ def test_a_materialized_view_matches_a_plain_view_despite_kills(tmp_path, parall
 
 
 @pytest.mark.parametrize("old, new, said", [
-    ("n % 2 AS k", "(n % 2)::VARCHAR AS k", "the query into o has changed"),
+    ("n % 2 AS k", "(n % 2)::VARCHAR AS k", "the step o has changed"),
     ("'file', path = 'o'", "'stdout'", "the table o has changed its connector")])
 def test_a_checkpoint_is_refused_after_a_view_or_connector_has_changed(tmp_path, old, new, said):
     script = EVENTS.format(0) + """

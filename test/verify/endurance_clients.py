@@ -271,6 +271,7 @@ class VolatileKeys(Workload):
 class StreamJob(Workload):
     """Event n happens in second n. The job must write the sum of each window exactly once."""
     WINDOW, KEPT = 10, 500
+    NAME, EVENTS, SUMS = "stream job", "events", "sums"
     SCRIPT = f"""
         CREATE TABLE events (n BIGINT, happened TIMESTAMP AS (make_timestamp(n * 1000000)))
           WITH (connector = 'stream', watermark = 'happened');
@@ -279,7 +280,7 @@ class StreamJob(Workload):
           FROM tumble(events, happened, INTERVAL {WINDOW} SECOND) GROUP BY window_end;"""
 
     def __init__(self, connection):
-        super().__init__("stream job")
+        super().__init__(self.NAME)
         self.connection, self.position = connection, "0"
         self.windows = 0  # the sums of all earlier windows have arrived
         self.early = set()  # the sums of later windows; those that close together have no order
@@ -287,27 +288,28 @@ class StreamJob(Workload):
     def execute(self, number):
         # Waiting keeps unread events from being trimmed, and makes a stalled job fail the run.
         self.wait_for_sums(number - self.KEPT // 2)
-        self.timed(self.connection.once, "XADD", "events", "MAXLEN", self.KEPT, "*", "n", number)
+        self.timed(self.connection.once, "XADD", self.EVENTS, "MAXLEN", self.KEPT, "*", "n", number)
 
     def wait_for_sums(self, number):
         """Waits for the windows that the events up to `number` have closed."""
         deadline = time.monotonic() + STALLED_AFTER
         while self._read_sums() < (number - 1) // self.WINDOW:
             if time.monotonic() > deadline:
-                raise Defect(f"the stream job has not written the sum of window {self.windows}")
+                raise Defect(f"the {self.NAME} has not written the sum of window {self.windows}")
             time.sleep(0.2)
 
     def check_stored(self, connection):
         def numbers(key):
             return [int(fields[1]) for _, fields in connection.call("XRANGE", key, "-", "+")]
-        expect("the stream of events", numbers("events"), [*latest(self.steps, self.KEPT)])
-        stored = numbers("sums")
+        expect("the stream of events", numbers(self.EVENTS), [*latest(self.steps, self.KEPT)])
+        stored = numbers(self.SUMS)
         for total in map(self._sum, range(self.windows)[-self.KEPT // 2:]):
             expect(f"the number of rows with the sum {total}", stored.count(total), 1)
 
     def _read_sums(self):
         due = set(map(self._sum, range(self.windows, self.steps // self.WINDOW)))
-        for entry, (_, total) in self.connection.call("XRANGE", "sums", f"({self.position}", "+"):
+        entries = self.connection.call("XRANGE", self.SUMS, f"({self.position}", "+")
+        for entry, (_, total) in entries:
             if int(total) not in due - self.early:
                 raise Defect(f"the sum {int(total)} is wrong or repeated")
             self.early.add(int(total))
@@ -319,3 +321,26 @@ class StreamJob(Workload):
 
     def _sum(self, window):
         return sum(range(window * self.WINDOW, (window + 1) * self.WINDOW))
+
+
+class KeyedStreamJob(StreamJob):
+    """Computes the same sums in Python. Each window is a key, whose timer writes its sum."""
+    NAME, EVENTS, SUMS = "keyed stream job", "keyed_events", "keyed_sums"
+    SCRIPT = f"""
+        CREATE FUNCTION add_up(t TIMESTAMP, k BIGINT, n BIGINT) RETURNS BIGINT[] LANGUAGE python
+        WITH (keyed = true) AS $$
+        import datetime
+
+        def add_up(n, context):
+            context.state["sum"] = context.state.get("sum", 0) + n
+            rest = {StreamJob.WINDOW - 1} - n % {StreamJob.WINDOW}
+            context.set_timer(context.time + datetime.timedelta(seconds=rest))
+
+        def on_timer(context):
+            yield context.state.pop("sum")
+        $$;
+        CREATE TABLE {EVENTS} (n BIGINT, happened TIMESTAMP AS (make_timestamp(n * 1000000)))
+          WITH (connector = 'stream', watermark = 'happened');
+        CREATE TABLE {SUMS} (total BIGINT) WITH (connector = 'stream', maxlen = {StreamJob.KEPT});
+        INSERT INTO {SUMS}
+          SELECT unnest(add_up(happened, n // {StreamJob.WINDOW}, n)) FROM {EVENTS};"""

@@ -20,8 +20,8 @@ import time
 import traceback
 
 from cluster import BINARY, Cluster
-from endurance_clients import (STALLED_AFTER, Cache, Connection, Keys, Locks, Queue, StreamJob,
-                               VolatileKeys)
+from endurance_clients import (STALLED_AFTER, Cache, Connection, KeyedStreamJob, Keys, Locks, Queue,
+                               StreamJob, VolatileKeys)
 from network import Network, inside
 from redis_servers import ROOT_TOKEN, SETTINGS, BalancedNodes
 from redis_together import Application, declaration
@@ -209,9 +209,9 @@ class Run:
                              for name, command in plan["frameworks"].items()]
         credentials = {"authority": nodes.authority, "token": ROOT_TOKEN}
         run_cli(*VolatileKeys.CREATE, environment=self.environment)
-        self.job = StreamJob(self.connect(0))
+        self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(2))]
         self.workloads = [*(Keys(f"keys {home + 1}", self.connect(home)) for home in range(3)),
-                          Locks(self.connect(1)), Queue(self.addresses, **credentials), self.job,
+                          Locks(self.connect(1)), Queue(self.addresses, **credentials), *self.jobs,
                           Cache([*map(self.connect, range(3))], self.addresses, **credentials),
                           VolatileKeys([self.connect(home, "pages") for home in range(3)])]
         self.stopping = threading.Event()
@@ -229,12 +229,15 @@ class Run:
                       self.environment, self.archive, self.directory / "archiver.log")
 
     def start_job(self):
-        script, checkpoints = self.directory / "sums.sql", self.directory / "checkpoints"
-        script.write_text(StreamJob.SCRIPT)
+        checkpoints = self.directory / "checkpoints"
         checkpoints.mkdir()
-        run_cli("stream", "submit", script, "--interval", "1s", environment=self.environment)
+        for job in StreamJob, KeyedStreamJob:
+            script = self.directory / f"{job.SUMS}.sql"
+            script.write_text(job.SCRIPT)
+            run_cli("stream", "submit", script, "--interval", "1s", environment=self.environment)
         ports = ",".join(f"{node.host}:{node.resp}" for node in self.nodes.servers)
-        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints],
+        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints,
+                       "--slots", "2", "--python", sys.executable],
                       self.environment, checkpoints, self.directory / "stream-worker.log")
 
     # ---- under load
@@ -337,7 +340,8 @@ class Run:
                 if complaint := application.check().complaint:
                     raise Defect(complaint)
         with self.check("every node agrees with the ledger"):
-            self.job.wait_for_sums(self.job.steps)
+            for job in self.jobs:
+                job.wait_for_sums(job.steps)
             for workload, home in itertools.product(self.workloads, range(3)):
                 workload.check_stored(self.connect(home))
         self.check_processes()
