@@ -454,6 +454,31 @@ TEST(wal_crash, acknowledged_entries_survive_a_failure_of_any_disk_operation) {
   }
 }
 
+TEST(wal_crash, a_crash_at_every_step_of_freeing_segments_at_a_start_loses_nothing) {
+  Written log;
+  log.options.rewrite_after_segments = 2;
+  log.restart();
+  log.crash(CrashEffect::kLose);
+  const auto image = log.disk.image();
+  for (const CrashEffect mode : {CrashEffect::kKeep, CrashEffect::kLose, CrashEffect::kTear}) {
+    bool failed = true;
+    for (uint64_t operation = 1; failed; ++operation) {
+      log.crash(CrashEffect::kLose);
+      log.disk.restore(image);
+      log.disk.fail_at(operation, true);
+      log.open();
+      failed = !log.opened.ok();
+      ASSERT_TRUE(failed || log.wal->stats().segments == 2);
+      log.restart(mode);
+      ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
+      EXPECT_EQ(log.contents(1), kOne) << "operation " << operation;
+      EXPECT_EQ(log.contents(2), kTwo);
+      EXPECT_EQ(log.damages, 0u) << log.notes;
+      ASSERT_LT(operation, 100u);
+    }
+  }
+}
+
 TEST(wal_crash, a_crash_at_every_step_of_recovery_changes_nothing) {
   Written log;
   log.append(1, 5, {"five"});

@@ -107,6 +107,8 @@ constexpr uint64_t kLiveBytesPerFragment = 1024;
 constexpr uint64_t kBytesPerRelocatedEntry = 256;
 // Even the smallest flush may relocate this many entries, which become one run.
 constexpr uint64_t kRelocatedEntriesMin = 128;
+// A start relocates at most this fraction of a segment, so that it needs little time and space.
+constexpr uint64_t kStartupRelocationDivisor = 8;
 
 Status unreadable_item() {
   return {Code::kCorrupted, "the metadata of a log entry cannot be read"};
@@ -268,11 +270,30 @@ Status SegmentedWal::begin(const RecoveredLog& recovered) {
   segments_.adopt_spares(recovered.spares);
   segments_.adopt_newest_marker(recovered.newest_segment);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
-  begun_ = true;
   // Write a batch into the new segment at once. The number of this batch tells a later recovery
   // where the previous segment ends, so that incomplete batches at the end of the previous segment
   // are ignored.
-  return write_initial_batches();
+  RETURN_IF_ERROR(write_initial_batches());
+  // Damaged segments must stay until the caller has recorded what they may have lost.
+  const bool is_intact = recovered.corruption_count == 0 && !recovered.may_have_lost_groups &&
+                         !recovered.had_read_error;
+  if (is_intact && segments_.size() > options_.rewrite_after_segments) {
+    RETURN_IF_ERROR(free_old_segments());
+  }
+  begun_ = true;
+  return Status::success();
+}
+
+// Each start adds a segment, but garbage collection only advances with the writes. So a node that
+// is restarted often, or fails soon after each start, must free old segments here. Blocks.
+Status SegmentedWal::free_old_segments() {
+  const uint64_t bytes = options_.segment_bytes / kStartupRelocationDivisor + 1;
+  collect_garbage({.bytes = bytes, .entries = bytes, .deadline = Instant::never()});
+  RETURN_IF_ERROR(write_initial_batches());  // declares the segments obsolete
+  RETURN_IF_ERROR(write_initial_batches());  // confirms that the declaration is durable
+  written_oldest_segment_ = durable_oldest_segment_ = oldest_segment_;
+  segments_.free_before(oldest_segment_);
+  return Status::success();
 }
 
 GroupEntry* SegmentedWal::find(GroupId id) const {
@@ -614,7 +635,10 @@ void SegmentedWal::start_write() {
     return;
   }
   if (sealed_.empty()) {
-    collect_garbage();
+    collect_garbage({.bytes = limits::kWalCompactionBytesMax,
+                     .entries = std::max(kRelocatedEntriesMin,
+                                         open_batch_->batch.bytes() / kBytesPerRelocatedEntry),
+                     .deadline = clock_.now() + kReadTimeSlice});
   }
   auto pieces = start_batch_write();
   if (pieces.status().reason() == Reason::kOutOfDescriptors) {
@@ -1119,17 +1143,13 @@ void SegmentedWal::unpin(GroupEntry& group) {
   group.is_pinned_by_entries = false;
 }
 
-// Releases old segments by copying what is still needed from them into the open batch, at most
-// about kWalCompactionBytesMax per call. It runs just before that batch is written, so that the
-// copies need no flush of their own.
-void SegmentedWal::collect_garbage() {
+// Releases old segments by copying what is still needed from them into the open batch, as far as
+// `budget` allows. It runs just before that batch is written, so that the copies need no flush of
+// their own.
+void SegmentedWal::collect_garbage(MaintenanceBudget budget) {
   if (window_planned_at_segment_ != segments_.newest().number) {
     plan_relocation();
   }
-  MaintenanceBudget budget{.bytes = limits::kWalCompactionBytesMax,
-                           .entries = std::max(kRelocatedEntriesMin, open_batch_->batch.bytes() /
-                                                                         kBytesPerRelocatedEntry),
-                           .deadline = clock_.now() + kReadTimeSlice};
   for (size_t i = 0; i + 1 < segments_.size() && budget.bytes > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_segment_) {

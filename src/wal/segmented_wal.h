@@ -181,6 +181,7 @@ class SegmentedWal final : public Wal {
 
   // Opening and appending.
   [[nodiscard]] Status write_initial_batches();
+  [[nodiscard]] Status free_old_segments();
   GroupEntry& find_or_create_group(GroupId id);
   GroupEntry* find(GroupId id) const;
   std::unique_ptr<GroupEntry>& slot_of(GroupId id);
@@ -224,7 +225,7 @@ class SegmentedWal final : public Wal {
   // Garbage collection: tracks which groups need an old segment, and copies their data out of it.
   void pin(GroupEntry& group);
   void unpin(GroupEntry& group);
-  void collect_garbage();
+  void collect_garbage(MaintenanceBudget budget);
   [[nodiscard]] bool evacuate_segment(Segment& segment, MaintenanceBudget& budget);
   // Decides which segments are so old that their entries are copied forward to free them.
   void plan_relocation();

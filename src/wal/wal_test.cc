@@ -24,6 +24,20 @@ TEST(wal, flushed_entries_survive_a_restart) {
   EXPECT_EQ(log.contents(1), "1:a 2:b 3:c");
 }
 
+TEST(wal, restarts_without_writes_do_not_pile_up_segments) {
+  LogFixture log;
+  log.append(1, 1, {"a", "b"});
+  log.append(2, 1, {"c"});
+  ASSERT_TRUE(log.flush().ok());
+  for (int start = 0; start < 40; ++start) {
+    log.restart();
+    ASSERT_EQ(log.notes, "");
+    ASSERT_LE(log.wal->stats().segments, log.options.rewrite_after_segments) << start;
+    ASSERT_EQ(log.contents(1) + " " + log.contents(2), "1:a 2:b 1:c");
+  }
+  EXPECT_LE(log.disk.names().size(), 2 * log.options.rewrite_after_segments);
+}
+
 TEST(wal, a_read_that_fails_once_loses_no_entry) {
   LogFixture log;
   log.append(1, 1, {"a", std::string(10'000, 'x'), "c"});
