@@ -284,11 +284,17 @@ struct EvictNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
+// Removes tokens that have expired. The meta group's leader sends it, from format level 4 on.
+struct ExpireTokens {
+  bool operator==(const ExpireTokens&) const = default;
+  static void fields(auto&, auto&) {}
+};
+
 using Command =
     std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight, DrainNode,
                  ResumeNode, RemoveNode, ReplaceNode, SetNodeDead, SetReplication, ReportGroups,
                  Rebalance, CreateObject, DeleteObject, PutPrincipal, DeletePrincipal, ChangeObject,
-                 SetNodeLocation, SetLeaderZones, EvictNode>;
+                 SetNodeLocation, SetLeaderZones, EvictNode, ExpireTokens>;
 
 [[nodiscard]] std::string encode_command(const Command& command);
 // Fails with kCorrupted if the bytes are not exactly one command.

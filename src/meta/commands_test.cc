@@ -54,7 +54,8 @@ std::vector<Command> every_command() {
           ChangeObject{ServiceId::kKv, "users", 7, "old", "new", true},
           SetNodeLocation{NodeId(4), {"west", "h7"}},
           SetLeaderZones{{"west", "east"}},
-          EvictNode{NodeId(4)}};
+          EvictNode{NodeId(4)},
+          ExpireTokens{}};
 }
 
 std::vector<Query> every_query() {

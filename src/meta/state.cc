@@ -18,6 +18,8 @@ constexpr char kPrincipalTag = 'p';
 // The maximum number of items in one page of a listing. The settings of an object, such as a
 // keyspace, may be long, and the response must fit into a network frame.
 constexpr size_t kListMax = 100;
+// One command removes at most this many expired tokens, so that it blocks the group only briefly.
+constexpr size_t kExpiredTokensMax = 256;
 
 // Returns the table key prefix for one kind of object (such as keyspaces) or one kind of principal
 // (users or tokens).
@@ -116,7 +118,8 @@ bool is_valid_record(std::string_view key, std::string_view record) {
            !object.partitions.empty();
   }
   Principal principal;
-  return decode(record, principal) && key == key_of(kPrincipalTag, principal.kind, principal.name);
+  return decode(record, principal) && check_name(principal.name).ok() &&
+         key == key_of(kPrincipalTag, principal.kind, principal.name);
 }
 
 // Assigns the partitions of an object, such as a keyspace, to consecutive groups, starting at the
@@ -159,6 +162,10 @@ bool list(const Table& table, const std::string& prefix, std::string_view after,
 Answer State::apply(const Command& command, const ApplyContext& context) {
   if (!topology_.bootstrapped() && !std::holds_alternative<Bootstrap>(command)) {
     return Status(Code::kUnavailable, "the cluster has not been created yet");
+  }
+  // The leader may not have noticed the expiry yet, but such a token must not take up a place.
+  if (std::holds_alternative<PutPrincipal>(command) && context.level >= kTokenExpiryLevel) {
+    (void)handle(ExpireTokens(), context.at);
   }
   return std::visit([&](const auto& typed) { return handle(typed, context.at); }, command);
 }
@@ -233,23 +240,56 @@ Answer State::handle(const PutPrincipal& command, Stamp) {
     if (principal_count_ >= limits::kPrincipalsMax) {
       return Status(Code::kQuotaExceeded, "the limit of users and tokens is reached");
     }
-    ++principal_count_;
   } else if (principal.kind == PrincipalKind::kToken && existing->hash != principal.hash) {
     return Status(Code::kAlreadyExists, "there is a token of that name; revoke it first");
+  } else {
+    unindex_principal(*existing);
   }
   put(table_, key_of(kPrincipalTag, principal.kind, principal.name), principal);
+  index_principal(principal);
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
 Answer State::handle(const DeletePrincipal& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
-  if (!table_.erase(key_of(kPrincipalTag, command.kind, command.name))) {
+  const std::optional<Principal> existing = principal(command.kind, command.name);
+  if (!existing) {
     return Status(Code::kNotFound, command.name + " is not known");
   }
-  --principal_count_;
+  table_.erase(key_of(kPrincipalTag, command.kind, command.name));
+  unindex_principal(*existing);
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
+}
+
+Answer State::handle(const ExpireTokens&, Stamp now) {
+  for (size_t count = 0; count < kExpiredTokensMax && next_due() <= now; ++count) {
+    (void)handle(DeletePrincipal{PrincipalKind::kToken, token_expiries_.begin()->second}, now);
+  }
+  return Success(EmptyResult{map().generation});
+}
+
+void State::index_principal(const Principal& principal) {
+  ++principal_count_;
+  if (principal.kind == PrincipalKind::kToken && principal.expires_at != Stamp::never()) {
+    token_expiries_.emplace(principal.expires_at, principal.name);
+  }
+}
+
+void State::unindex_principal(const Principal& principal) {
+  --principal_count_;
+  if (principal.kind == PrincipalKind::kToken) {
+    token_expiries_.erase({principal.expires_at, principal.name});
+  }
+}
+
+void State::index_record(std::string_view key, std::string_view record) {
+  if (key.front() == kObjectTag) {
+    ++object_count_;
+  } else {
+    index_principal(decode_record<Principal>(record));
+  }
 }
 
 Answer State::handle(const GetMap& query) const {
@@ -319,7 +359,7 @@ void State::import_missing_from(const State& restored, bool only_users) {
         (!only_users && !cursor.key().starts_with(prefix_of(kObjectTag, ServiceId::kNode)));
     if (is_wanted && !table_.find(cursor.key())) {
       table_.put(cursor.key(), cursor.record());
-      ++(is_object ? object_count_ : principal_count_);
+      index_record(cursor.key(), cursor.record());
     }
   }
   // A point-in-time restore may stop at slightly different times in different groups, because their
@@ -410,6 +450,7 @@ void State::clear() {
   table_.restore_begin();
   object_count_ = 0;
   principal_count_ = 0;
+  token_expiries_.clear();
   object_id_last_ = 0;
   restore_ = RestoreState();
 }
@@ -474,7 +515,7 @@ Status State::restore_end() {
       clear();
       return Status(Code::kCorrupted, "the snapshot of the meta group has an invalid record");
     }
-    ++(cursor.key().front() == kObjectTag ? object_count_ : principal_count_);
+    index_record(cursor.key(), cursor.record());
   }
   return Status::success();
 }

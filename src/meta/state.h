@@ -9,8 +9,10 @@
 
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "meta/commands.h"
@@ -23,6 +25,8 @@ namespace quorate::meta {
 
 class State {
  public:
+  static constexpr uint8_t kTokenExpiryLevel = 4;
+
   using Command = meta::Command;
   using Query = meta::Query;
   using Answer = meta::Answer;
@@ -36,10 +40,16 @@ class State {
 
   Answer apply(const Command& command, const ApplyContext& context);
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // Nothing expires in this state machine. An expired token stays stored, and the code that
-  // authenticates a client checks its expiry.
-  [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
-  [[nodiscard]] std::string due_command(Stamp) const { return {}; }
+  // Only tokens expire. They may stay stored for a while, so the code that authenticates a client
+  // checks the expiry too.
+  [[nodiscard]] Stamp next_due() const {
+    return token_expiries_.empty() ? Stamp::never() : token_expiries_.begin()->first;
+  }
+  [[nodiscard]] std::string due_command(Stamp now) const {
+    return next_due() <= now ? encode_command(ExpireTokens()) : "";
+  }
+  // Returns the format level that the result of due_command() needs.
+  static uint8_t level_of(std::string_view) { return kTokenExpiryLevel; }
 
   // Starts a snapshot. The topology is encoded immediately, which takes tens of microseconds per
   // hundred groups. The table is encoded incrementally, and may be modified in the meantime. Only
@@ -74,6 +84,7 @@ class State {
   // The id of the newest object. The objects of all kinds share one sequence of ids.
   [[nodiscard]] uint64_t object_id_last() const { return object_id_last_; }
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;
+  [[nodiscard]] size_t principal_count() const { return principal_count_; }
 
  private:
   template <class C>
@@ -88,11 +99,17 @@ class State {
   Answer handle(const ChangeObject& command, Stamp now);
   Answer handle(const PutPrincipal& command, Stamp now);
   Answer handle(const DeletePrincipal& command, Stamp now);
+  Answer handle(const ExpireTokens& command, Stamp now);
   [[nodiscard]] Answer handle(const GetMap& query) const;
   [[nodiscard]] Answer handle(const GetObject& query) const;
   [[nodiscard]] Answer handle(const ListObjects& query) const;
   [[nodiscard]] Answer handle(const GetPrincipal& query) const;
   [[nodiscard]] Answer handle(const ListPrincipals& query) const;
+
+  // These two keep principal_count_ and token_expiries_ equal to the table.
+  void index_principal(const Principal& principal);
+  void unindex_principal(const Principal& principal);
+  void index_record(std::string_view key, std::string_view record);
 
   [[nodiscard]] std::string encode_header() const;
   [[nodiscard]] Status try_parse_header();
@@ -105,8 +122,9 @@ class State {
 
   Topology topology_;
   Table table_;
-  size_t object_count_ = 0;  // both counts are derived from table_
+  size_t object_count_ = 0;  // both counts and the index of expiries are derived from table_
   size_t principal_count_ = 0;
+  std::set<std::pair<Stamp, std::string>> token_expiries_;  // with the name of each token
   uint64_t object_id_last_ = 0;
   uint64_t topology_work_steps_ = 0;
   RestoreState restore_;

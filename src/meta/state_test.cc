@@ -9,6 +9,7 @@
 #include <sstream>
 
 #include "base/hash.h"
+#include "base/limits.h"
 #include "meta/image_testing.h"
 #include "state/restart_test.h"
 #include "testing/transcript.h"
@@ -384,6 +385,36 @@ class MetaScript final : public TranscriptInterpreter {
   std::unique_ptr<State> state_ = std::make_unique<State>();
   uint64_t index_ = 0;
 };
+
+Status put_token(State& state, const std::string& name, Stamp expires_at, uint8_t level) {
+  const Principal token{PrincipalKind::kToken, name, "hash of " + name, {}, expires_at};
+  return state
+      .apply(PutPrincipal{token}, {.at = Stamp::from_millis(2), .index = {}, .level = level})
+      .status();
+}
+
+TEST(meta, expired_tokens_are_removed_and_do_not_count_against_the_limit) {
+  State state;
+  const Stamp past = Stamp::from_millis(1), future = Stamp::from_millis(9);
+  ASSERT_TRUE(state.apply(Bootstrap{{1}, 1, {{NodeId(1), {"n1:900", "", ""}}}}, {}).ok());
+  for (size_t number = 0; number < limits::kPrincipalsMax; ++number) {
+    ASSERT_TRUE(put_token(state, std::to_string(number), past, 3).ok());
+  }
+  EXPECT_EQ(put_token(state, "new", future, 3).code(), Code::kQuotaExceeded);
+  EXPECT_TRUE(put_token(state, "new", future, State::kTokenExpiryLevel).ok());
+
+  State imported;
+  ASSERT_TRUE(imported.apply(Bootstrap{{1}, 1, {{NodeId(1), {"n1:900", "", ""}}}}, {}).ok());
+  imported.import_missing_from(state, true);
+  while (imported.next_due() <= past) {
+    ASSERT_TRUE(imported.apply(*decode_command(imported.due_command(past)), {past, {}}).ok());
+  }
+  EXPECT_EQ(imported.principal_count(), 1u);
+  EXPECT_EQ(imported.next_due(), future);
+  ASSERT_TRUE(imported.apply(DeletePrincipal{PrincipalKind::kToken, "new"}, {}).ok());
+  EXPECT_EQ(imported.next_due(), Stamp::never());
+  imported.check_invariants();
+}
 
 TEST(meta, behaviour_matches_the_transcripts) {
   state::expect_steps(7'475, [] {

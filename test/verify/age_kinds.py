@@ -181,6 +181,35 @@ KINDS = (
          nodes=3),
 )
 
+
+def expiring(name, *create, **fields):
+    """A second case for a kind, whose objects expire instead of being deleted."""
+    return Kind(f"expiring-{name}", "", create, **{"idle_max": 0, "is_slow": True, **fields})
+
+
+def expiring_key(name, create):
+    return expiring(name, create, f"PEXPIRE {create.split()[1]} {HOUR_MS}")
+
+
+# The kinds above that are missing here cannot expire, or are already left to expire.
+KINDS += (
+    expiring_key("hashes", "HSET old-hash:@ a x"),
+    expiring_key("lists", "RPUSH old-list:@ x"),
+    expiring_key("sets", "SADD old-set:@ x"),
+    expiring_key("sorted-sets", "ZADD old-sorted:@ 1 x"),
+    expiring_key("streams", "XADD old-stream:@ * a b"),
+    expiring("fields", "HSET old-fields f@ x", f"HPEXPIRE old-fields {HOUR_MS} FIELDS 1 f@"),
+    expiring("indexed-keys", f"SET old:@ '{{\"n\":@}}' PX {HOUR_MS}",
+             prepare=(f"POST /v1/keyspaces {body(name='old')}", "KV.USE old",
+                      "KV.CREATEINDEX numbers n")),
+    expiring("locks", "LOCK.ACQUIRE old:@ EXCLUSIVE old:@ LEASE 1000"),
+    expiring("messages", "QUEUE.PRODUCE old x KEY key@ TTL 1000"),
+    expiring("workers", "TASK.REGISTER old@ POOL old@ LEASE 1000", count=10_000 - ROOM),
+    expiring("cached-values", f"CACHE.PUT old-pages key@ x TTL {HOUR_MS}",
+             "CACHE.GET old-pages key@", prepare=("CACHE.SET old-pages",)),
+    expiring("tokens", f"POST /access/tokens {body(name='old@', ttl='10ms')}"),
+)
+
 # The parts of the server that need no case, and why.
 EXEMPT = {
     "server": "commands for operators, and users",

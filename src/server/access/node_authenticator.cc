@@ -34,7 +34,8 @@ constexpr std::string_view kDummyPasswordHash =
     "scrypt$14$8$1$AAAAAAAAAAAAAAAAAAAAAA==$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 
 Status wrong_credentials() {
-  return {Code::kUnauthenticated, "the user name, password or token is wrong"};
+  return {Code::kUnauthenticated,
+          "the user name, password or token is wrong, or the token has expired"};
 }
 
 Status too_many_checks() {
