@@ -45,7 +45,7 @@ constexpr std::array<StatusCodeInfo, 18> kCodes = {{
      "A quota or capacity is exhausted; nothing changed. Free some space before retrying."},
 }};
 
-constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
+constexpr std::array<ErrorReasonInfo, 16> kReasons = {{
     {Reason::kNone, "", Code::kOk, ""},
     {Reason::kNoSuchKey, "no_such_key", Code::kNotFound, "no such key"},
     {Reason::kKeyspaceDropped, "keyspace_dropped", Code::kNotFound, "the keyspace was dropped"},
@@ -54,8 +54,7 @@ constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
     {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
      "another key has this value, and the index is unique"},
     {Reason::kShortOfMemory, "short_of_memory", Code::kResourceExhausted,
-     "a node is short of memory or disk space, so writes that need more are refused; the log of "
-     "each node says which"},
+     "a node is short of memory, so writes that need more are refused"},
     {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
      "the group is overloaded with writes; try again"},
     {Reason::kSettingsChanged, "settings_changed", Code::kUnavailable,
@@ -72,6 +71,8 @@ constexpr std::array<ErrorReasonInfo, 15> kReasons = {{
      "the client could not connect to a node"},
     {Reason::kOutOfDescriptors, "out_of_descriptors", Code::kResourceExhausted,
      "the node has run out of file descriptors"},
+    {Reason::kShortOfDisk, "short_of_disk", Code::kResourceExhausted,
+     "a node is short of disk space, so writes that add data are refused"},
 }};
 
 }  // namespace

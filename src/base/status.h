@@ -62,6 +62,7 @@ enum class Reason : uint8_t {
   kNoCredentials = 12,
   kCannotConnect = 13,
   kOutOfDescriptors = 14,
+  kShortOfDisk = 15,
 };
 
 enum class RetrySafety : uint8_t {

@@ -5,6 +5,7 @@
 // If a listener has no gate, access control is off, and its requests carry no Caller.
 #pragma once
 
+#include <functional>
 #include <string>
 #include <string_view>
 
@@ -25,6 +26,11 @@ struct Credentials {
 
   [[nodiscard]] bool empty() const { return user.empty() && secret.empty(); }
 };
+
+// Reports that a client has flushed or dropped data, by a request that arrived at `started_at`.
+// `caller` is null if access control is off.
+using OnDeletion = std::function<void(const Caller* caller, std::string_view peer,
+                                      std::string_view action, Instant started_at)>;
 
 class Authenticator {
  public:

@@ -98,6 +98,9 @@ class Node final : public state::Proposer,
     return (short_of_memory_ | short_of_disk_)[static_cast<size_t>(service)];
   }
   [[nodiscard]] Status memory_shortage_error(state::ServiceId service) const override {
+    if (short_of_disk_[static_cast<size_t>(service)]) {
+      return Status(Reason::kShortOfDisk);
+    }
     const Status& error = shortage_errors_[static_cast<size_t>(service)];
     return error.ok() ? Status(Reason::kShortOfMemory) : error;
   }

@@ -306,10 +306,11 @@ std::string_view key_error(std::string_view key) {
 
 std::string error_text(const Status& status) {
   switch (status.reason()) {
-      // Clients recognize these two errors by Redis's own texts.
+      // Clients recognize these errors by Redis's own texts.
     case Reason::kWrongType: return std::string(kWrongType);
     case Reason::kShortOfMemory:
       return "OOM command not allowed when used memory > 'maxmemory'. Cause: " + status.message();
+    case Reason::kShortOfDisk: return "OOM command not allowed: " + status.message();
     default: break;
   }
   std::string text = std::string(info_of(status.code()).resp_prefix) + " " + status.message();

@@ -128,7 +128,7 @@ def is_refused(client, key):
         client.set(key, os.urandom(32 << 10))
         return False
     except redis.OutOfMemoryError as error:
-        assert "disk space" in str(error)
+        assert "disk space" in str(error) and "memory" not in str(error)
         return True
 
 

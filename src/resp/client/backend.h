@@ -71,6 +71,7 @@ struct Backend {
   using OnTimeout = std::function<void(GroupId group, Instant started_at, const Caller* caller,
                                        bool may_be_self_inflicted)>;
   OnTimeout on_timeout = {};
+  listener::OnDeletion on_deletion = {};  // may be empty
   // Called before the reply to a write is sent, so that CLIENT TRACKING can recognize the
   // connection's own changes. May be empty.
   std::function<void(uint64_t connection, const WrittenRevisions& write)> on_written = {};

@@ -191,6 +191,12 @@ void LoginState::audit(std::string_view action, std::string_view outcome) const 
   }
 }
 
+void LoginState::report_deletion(std::string_view action, Instant started_at) const {
+  if (backend_.on_deletion) {
+    backend_.on_deletion(caller(), connection_.peer(), action, started_at);
+  }
+}
+
 // ---- the keyspace -------------------------------------------------------------------------------
 
 void LoginState::use_keyspace(const std::string& keyspace, Done done) {

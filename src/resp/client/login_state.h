@@ -71,6 +71,8 @@ class LoginState {
   [[nodiscard]] std::string stale_rights_error() const;
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
+  // Reports a flush or drop, for the events of the cluster.
+  void report_deletion(std::string_view action, Instant started_at) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
   // Switches the connection to the named keyspace. Nothing changes if there is no such keyspace.

@@ -28,7 +28,9 @@ constexpr Duration kRetryPauseMax = Duration::millis(50);
 // normally never see that error.
 constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 
-bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
+bool is_short_of_space(const Status& status) {
+  return status.reason() == Reason::kShortOfMemory || status.reason() == Reason::kShortOfDisk;
+}
 
 // True if the client may not write any key of its keyspace.
 bool is_read_only_user(const LoginState& login) {
@@ -338,6 +340,8 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   };
   for (const std::string_view name : result.destructive_commands) {
     audit(name, "asked");
+    login_.report_deletion(std::string(name) + " in " + login_.keyspace_name(),
+                           deadline_ - kLeaderTimeout);
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
     if (calls.denied > 0) {
@@ -489,7 +493,7 @@ bool is_timeout_caused_by_cluster(const Caller* caller, RequestKind kind) {
 
 void report_failure(Backend& backend, const LoginState& login, const FailedRequest& request,
                     const Status& status) {
-  if (info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+  if (info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_space(status) &&
       backend.on_timeout) {
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
     backend.on_timeout(request.group, request.started_at, login.caller(),
@@ -506,7 +510,7 @@ void Pipeline::on_failure(const Status& status) {
     return send();
   }
   const bool was_not_executed =
-      info_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_memory(status);
+      info_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_space(status);
   if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
@@ -559,7 +563,7 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& resul
 // are excluded: the client must see these errors, or it would reconnect and resend the command.
 // The same holds for a retry whose id was forgotten.
 bool is_outcome_unknown(const Status& status) {
-  return info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
+  return info_of(status.code()).retry != RetrySafety::kNo && !is_short_of_space(status) &&
          status.reason() != Reason::kOverloaded && status.reason() != Reason::kOutsideDedupWindow;
 }
 
