@@ -12,7 +12,7 @@ import threading
 
 import pytest
 
-from cluster import BINARY, IS_SANITIZED, SETTINGS, STEADY, Cluster
+from cluster import BINARY, ENVIRONMENT, IS_SANITIZED, SETTINGS, STEADY, Cluster
 
 # Makes the loops of soak tests longer, for a nightly run on a dedicated machine.
 LONG = os.environ.get("QUORATE_LONG") == "1"
@@ -27,6 +27,8 @@ LONGEST = ("test_long_commands", "test_age", "test_runner_plain", "test_runner_s
 # By default, a new node fills two 64 MiB log segments with zeros. That reduces latency, which the
 # gate does not measure, and is costly for the 700 nodes that it starts.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB"}
+# An idle connection of redis-py would make each graceful stop take 7.5 s.
+GATE_ENVIRONMENT = {"QUORATE_RESP_DRAIN_TIME": "0s"}
 MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
@@ -73,6 +75,7 @@ def pytest_configure(config):
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", config.place)  # the root of tmp_path
     if is_gate(config):
         SETTINGS.update(GATE_SETTINGS)
+        ENVIRONMENT.update(GATE_ENVIRONMENT)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -144,6 +144,8 @@ class Admin {
   // Returns true if this node can serve linearizable requests for its groups; otherwise `reason`
   // has the reason.
   [[nodiscard]] virtual bool ready(std::string& reason) = 0;
+  // True while a stopping node still serves, so that its clients can move to other nodes.
+  [[nodiscard]] virtual bool is_draining() const { return false; }
   // Returns the current metrics of this process.
   [[nodiscard]] virtual const Metrics& metrics() = 0;
   // Several node processes on one machine may share a port, and a health check or a scraper reaches

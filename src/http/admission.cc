@@ -72,6 +72,17 @@ bool changes_cluster(const SocketExchange& exchange) {
          exchange.request().method != Method::kGet;
 }
 
+// True for requests that drop or purge an object, or delete a range of keys.
+bool deletes_data(const SocketExchange& exchange) {
+  if (exchange.route() == nullptr) {
+    return false;
+  }
+  const std::string_view pattern = exchange.route()->doc.pattern;
+  return pattern == "/v1/kv:delete_range" ||
+         (exchange.request().method == Method::kDelete && pattern.starts_with("/v1/") &&
+          changes_cluster(exchange));
+}
+
 // Returns an error if the node's present state does not allow an administrative request, or one
 // that bypasses the checks of node::RequestDispatcher.
 Status check_admin_allowed(const listener::Authenticator& authenticator,
@@ -263,11 +274,16 @@ void Connection::run_and_audit(Server::SharedState& shared,
 }
 
 void Connection::audit_response(const SocketExchange& exchange, int status) {
+  const Request& request = exchange.request();
+  const bool may_have_run = status < 300 || status == info_of(Code::kUnknownOutcome).http_status;
+  if (deletes_data(exchange) && may_have_run && shared_->options.on_deletion) {
+    shared_->options.on_deletion(request.caller.get(), request.peer,
+                                 destructive_audit_action(request), exchange.start_time());
+  }
   const bool is_denied = status == 401 || status == 403;
   if (shared_->options.authenticator == nullptr || !(is_denied || changes_cluster(exchange))) {
     return;
   }
-  const Request& request = exchange.request();
   const CallerRef& caller = request.caller;
   shared_->options.authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
                                         audit_action(name_of(request.method), request.target),

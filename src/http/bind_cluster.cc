@@ -132,7 +132,9 @@ Status get_health(Admin& admin, const Request&, const Responder& responder) {
 Status get_ready(Admin& admin, const Request&, const Responder& responder) {
   std::string reason;
   const bool ready = admin.all_processes_ready(reason);
-  responder.send({.status = ready ? 200 : 503,
+  // At 404, HAProxy sends no new connections, but keeps the open ones (disable-on-404).
+  const int unready_status = admin.is_draining() ? 404 : 503;
+  responder.send({.status = ready ? 200 : unready_status,
                   .content_type = "text/plain",
                   .body = ready ? "ready\n" : "not ready: " + reason + "\n"});
   return Status::success();
@@ -402,7 +404,8 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .group = "Cluster",
       .summary =
           "Readiness check for load balancers and rolling restarts. Returns 200 if this node has "
-          "caught up and can serve linearizable requests, and otherwise 503 with the reason.",
+          "caught up and can serve linearizable requests, and otherwise 503 with the reason. "
+          "A stopping node returns 404 while it lets its clients move.",
       .response_example = "ready",
       .access = RouteAccess::kAnyone},
      get_ready,

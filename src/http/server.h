@@ -72,6 +72,7 @@ struct ServerOptions {
   std::function<void(GroupId group, Instant started_at, const RouteDoc& route,
                      const Caller* caller)>
       on_timeout = {};
+  listener::OnDeletion on_deletion = {};  // may be empty
 };
 
 class Server {

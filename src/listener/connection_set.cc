@@ -132,10 +132,14 @@ std::vector<std::shared_ptr<Connection>> ConnectionSet::connections() const {
   return copy;
 }
 
-void ConnectionSet::drain(UniqueFunction<void()> done) {
+void ConnectionSet::stop_listening() {
   for (const std::unique_ptr<Listener>& listener : listeners_) {
     listener->stop();
   }
+}
+
+void ConnectionSet::drain(UniqueFunction<void()> done) {
+  stop_listening();
   draining_ = true;
   on_drained_ = std::move(done);
   for (const std::shared_ptr<Connection>& connection : connections()) {

@@ -98,6 +98,7 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const ListenOptions& options);
   void accept(std::unique_ptr<Stream> stream, uint16_t port);
+  void stop_listening();
   // Stops listening, closes idle connections and lets current requests finish. `done` runs when no
   // connection is left.
   void drain(UniqueFunction<void()> done);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "resp/frontend.h"
 
+#include <algorithm>
+
 #include "base/prng.h"
 
 #include "resp/client/client.h"
@@ -8,6 +10,20 @@
 #include "resp/commands/families.h"
 
 namespace quorate::resp {
+namespace {
+
+// If node-redis has asked for an address and gets none, a failed assertion ends its process. A
+// client without a library name may be node-redis too.
+bool can_move(Connection& connection, const Frontend::Moving& moving) {
+  const Client::Attributes& client = client_of(connection).attributes;
+  const bool needs_address =
+      client.moving_request == Client::MovingRequest::kWithAddress &&
+      (client.library_name.empty() || client.library_name.starts_with("node-redis"));
+  return client.moving_request != Client::MovingRequest::kOff && connection.protocol() == 3 &&
+         !(needs_address && moving.address.empty());
+}
+
+}  // namespace
 
 Frontend::Frontend(const Dependencies& deps, Options options)
     : table_(deps.commands, deps.metrics, options.sentinel_names.empty()),
@@ -21,6 +37,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   context_.set_memory_limit = std::move(options.set_memory_limit);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.on_timeout = std::move(options.on_timeout);
+  context_.on_deletion = std::move(options.on_deletion);
   context_.idle_timeout = options.server.idle_timeout;
   context_.authenticator = options.authenticator;
   context_.put_user = std::move(options.put_user);
@@ -62,6 +79,35 @@ Frontend::~Frontend() { close_connections(); }
 void Frontend::close_connections() {
   for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {
     connection->close();
+  }
+}
+
+bool Frontend::has_clients_to_move(const Moving& moving) {
+  return std::ranges::any_of(server_.all_connections(),
+                             [&](const auto& connection) { return can_move(*connection, moving); });
+}
+
+void Frontend::move_clients(const Moving& moving) {
+  server_.stop_listening();
+  for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {
+    Client::MovingRequest& request = client_of(*connection).attributes.moving_request;
+    if (request == Client::MovingRequest::kSent || !can_move(*connection, moving)) {
+      continue;
+    }
+    const bool names_address =
+        request == Client::MovingRequest::kWithAddress && !moving.address.empty();
+    request = Client::MovingRequest::kSent;
+    connection->push([&](ReplyWriter& reply) {
+      reply.push(4);
+      reply.bulk("MOVING");
+      reply.integer(moving.id);
+      reply.integer(moving.time_left.millis() / 1'000);
+      if (names_address) {
+        reply.bulk(moving.address);
+      } else {
+        reply.null();
+      }
+    });
   }
 }
 

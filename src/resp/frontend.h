@@ -39,6 +39,7 @@ class Frontend {
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view reason)> on_subscribers_dropped = {};
     Backend::OnTimeout on_timeout = {};
+    listener::OnDeletion on_deletion = {};
     PutUserCallback put_user = {};   // for ACL SETUSER; may be empty
     bool is_always_cluster = false;  // be a Redis Cluster even with one partition
     // If not empty, the port is a Sentinel for masters with these names. Dependencies::commands
@@ -53,6 +54,16 @@ class Frontend {
   Frontend& operator=(const Frontend&) = delete;
 
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
+  // The push message that tells a client to replace its connection (CLIENT MAINT_NOTIFICATIONS).
+  struct Moving {
+    int64_t id = 0;       // clients ignore a message whose id they have seen
+    Duration time_left;   // whole seconds
+    std::string address;  // if empty, clients use their own address, after half of `time_left`
+  };
+  // True while a client is connected that has asked for that message and can handle it.
+  [[nodiscard]] bool has_clients_to_move(const Moving& moving);
+  // Stops listening, and sends the message to those clients that do not have it yet.
+  void move_clients(const Moving& moving);
   void drain(UniqueFunction<void()> done);
   // Closes all connections at once. Their pending requests still refer to this object, so the node
   // must complete or fail those requests before this object is destroyed.

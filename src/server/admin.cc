@@ -428,6 +428,18 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
   fan_out->count_down();
 }
 
+// A live node that is too busy to confirm in time counts as ready.
+void NodeAdmin::find_ready_machine(UniqueFunction<void(bool)> done) {
+  fetch_fresh_status([this, done = std::move(done)](const http::ClusterStatus& status) mutable {
+    const std::vector<NodeId> siblings = siblings_of(deps_.config, map());
+    done(std::ranges::any_of(status.nodes, [&](const http::NodeStatus& node) {
+      const bool is_busy = node.not_ready_reason == kNoResponse && node.alive &&
+                           deps_.node.peers().is_alive(node.id);
+      return (node.ready || is_busy) && !meta::contains(siblings, node.id);
+    }));
+  });
+}
+
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node
 // to which a client is connected can name the client of a long command.
 void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
@@ -555,7 +567,8 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
     return false;
   }
   if (stopping_) {
-    not_ready_reason = "the node is stopping";
+    not_ready_reason =
+        is_draining_ ? "the node is draining before it stops" : "the node is stopping";
     return false;
   }
   if (const Duration age = deps_.node.flush_age(); age >= kHungDiskTimeout) {
@@ -941,6 +954,11 @@ void NodeAdmin::collect_cluster_metrics() {
             "The active format level. It is lower than quorate_node_format_level until the upgrade "
             "is finalized.",
             deps_.node.active_level());
+  const meta::State* const meta_state = deps_.placement.state();
+  set_gauge(metrics, "quorate_cluster_users_and_tokens",
+            "Users and access tokens, of which a cluster can have " +
+                std::to_string(limits::kPrincipalsMax) + ".",
+            meta_state == nullptr ? 0 : meta_state->principal_count());
   set_gauge(metrics, "quorate_node_round_trip_ms",
             "Round-trip time to the farthest node; 0 within a data center.",
             static_cast<uint64_t>(deps_.node.round_trip().millis()));

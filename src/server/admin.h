@@ -107,7 +107,13 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] const LagMonitor& lag() const { return lag_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
   // clients while it transfers its leaderships.
-  void begin_stop() { stopping_ = true; }
+  void begin_stop(bool is_draining) {
+    stopping_ = true;
+    is_draining_ = is_draining;
+  }
+  [[nodiscard]] bool is_draining() const override { return is_draining_; }
+  // Asks the other nodes whether one on another machine could serve this node's clients.
+  void find_ready_machine(UniqueFunction<void(bool is_found)> done);
 
   void add_node(const http::AddNodeRequest& request, Done done) override;
   void remove_node(NodeId node, bool force, Done done) override;
@@ -155,6 +161,7 @@ class NodeAdmin final : public http::Admin {
   // The expiry time of the loaded certificate. The file may have been replaced since.
   Result<Stamp> certificate_expiry_;
   bool stopping_ = false;
+  bool is_draining_ = false;
   bool has_all_replicas_ = false;
   // The node is ready only after its replicas have caught up with their leaders. True once that
   // check (catch_up_) has started. Reset when a group has no leader for too long, so that the

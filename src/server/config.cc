@@ -386,6 +386,21 @@ class SettingsCollector {
   std::set<std::string> invalid_;
 };
 
+// Clients use the variable QUORATE_TLS_AUTHORITY too, perhaps for another cluster. So it applies
+// only to a node with TLS that has no CA certificate from its file or flags.
+bool lacks_authority(const SettingsCollector& collector) {
+  const auto is_set = [&](std::string_view name) {
+    return !collector.settings().find(name)->second.values[0].empty();
+  };
+  if (is_set("tls.authority")) {
+    return false;
+  }
+  if (is_set("tls.directory")) {
+    return collector.settings().at("tls.directory").origin == env_variable_of("tls.directory");
+  }
+  return is_set("tls.certificate");
+}
+
 SettingsCollector collect_settings(const ConfigSources& sources) {
   SettingsCollector collector;
   for (const ConfigKeySpec& key : config_keys()) {
@@ -401,15 +416,21 @@ SettingsCollector collect_settings(const ConfigSources& sources) {
       collector.mark_invalid(problem.name);
     }
   }
-  if (sources.environment) {
-    for (const ConfigKeySpec& key : config_keys()) {
-      const std::string variable = env_variable_of(key.name);
-      if (const std::optional<std::string> value = sources.environment(variable)) {
-        collector.add(setting_from_text(key, *value, variable));
-      }
+  std::optional<ParsedSetting> authority;
+  for (const ConfigKeySpec& key : config_keys()) {
+    const std::string variable = env_variable_of(key.name);
+    const std::optional<std::string> value =
+        sources.environment ? sources.environment(variable) : std::nullopt;
+    if (value && key.name == "tls.authority") {
+      authority = setting_from_text(key, *value, variable);
+    } else if (value) {
+      collector.add(setting_from_text(key, *value, variable));
     }
   }
   collector.add_arguments(sources.arguments);
+  if (authority && lacks_authority(collector)) {
+    collector.add(*authority);
+  }
   return collector;
 }
 

@@ -87,6 +87,8 @@ struct Config {
 
   std::optional<Address> resp_listen;  // not set: the Redis protocol is off
   std::optional<Address> resp_advertise;
+  std::optional<Address> resp_load_balancer;
+  Duration resp_drain_time;
   uint64_t resp_connections_max = 0;
   Duration resp_idle_timeout;
   bool resp_cluster = false;

@@ -121,6 +121,14 @@ Status set_optional_address(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
+// Clients split this address at its first colon.
+Status set_load_balancer(Config& config, const SettingValues& values) {
+  if (std::ranges::count(values[0], ':') > 1) {
+    return invalid_value("must have a DNS name or an IPv4 address, such as redis.example:7001");
+  }
+  return set_optional_address<&Config::resp_load_balancer>(config, values);
+}
+
 Status check_one_of(const std::string& value, std::initializer_list<std::string_view> allowed) {
   if (std::find(allowed.begin(), allowed.end(), value) != allowed.end()) {
     return Status::success();
@@ -323,6 +331,14 @@ constexpr ConfigKeySpec kKeys[] = {
      "Address advertised to Redis Cluster clients. Default: resp.listen or, if that is a wildcard "
      "address, this node's host in cluster.nodes.",
      set_optional_address<&Config::resp_advertise>},
+    {"resp.load_balancer", "address", "",
+     "Address of the load balancer, to which a stopping node sends the clients that ask for "
+     "notice. Default: they reconnect to the address that they know.",
+     set_load_balancer},
+    {"resp.drain_time", "duration", "4500ms",
+     "How long a stopping node with such clients waits for the load balancer's next health "
+     "check. 0s: it gives no notice.",
+     set_duration<&Config::resp_drain_time>},
     {"resp.connections_max", "number", "20000",
      "Maximum number of Redis connections. Further ones are closed; without TLS, they get the same "
      "error as in Redis.",

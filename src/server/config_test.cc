@@ -32,6 +32,20 @@ TEST(config, defaults_match_the_table_of_settings) {
   EXPECT_TRUE(config->cluster_nodes.empty());
 }
 
+TEST(config, the_clients_variable_for_the_authority_does_not_override_the_file) {
+  const auto authority_of = [](const std::string& file) {
+    const Result<Config> config = load(file, {}, [](const std::string& name) {
+      return name == "QUORATE_TLS_AUTHORITY" ? std::optional<std::string>("env.pem") : std::nullopt;
+    });
+    return config.ok() ? config->tls_authority : config.status().message();
+  };
+  const std::string files = "[tls]\ncertificate = \"a.pem\"\nkey = \"a.key\"\n";
+  EXPECT_EQ(authority_of("[tls]\ndirectory = \"certs\"\n"), "certs/ca.pem");
+  EXPECT_EQ(authority_of(files + "authority = \"own.pem\"\n"), "own.pem");
+  EXPECT_EQ(authority_of(files), "env.pem");
+  EXPECT_EQ(authority_of(""), "");
+}
+
 TEST(config, the_log_syncs_as_the_configuration_says) {
   const std::pair<const char*, wal::SyncPolicy> policies[] = {
       {"always", wal::SyncPolicy::kAlways},

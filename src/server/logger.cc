@@ -20,7 +20,9 @@ bool is_bare_word(std::string_view value) {
   return true;
 }
 
-std::string timestamp(Stamp wall) {
+}  // namespace
+
+std::string format_timestamp(Stamp wall) {
   const auto seconds = static_cast<time_t>(wall.micros() / 1'000'000);
   tm parts{};
   gmtime_r(&seconds, &parts);
@@ -30,8 +32,6 @@ std::string timestamp(Stamp wall) {
   micros.insert(0, 6 - micros.size(), '0');
   return std::string(date, size) + micros + "Z";
 }
-
-}  // namespace
 
 void LogField::append(std::string& line) const {
   line.append(" ").append(name_).append("=");
@@ -64,7 +64,7 @@ void Logger::write(LogLevel level, std::string_view event,
   if (level < level_) {
     return;
   }
-  std::string line = timestamp(clock_.wall());
+  std::string line = format_timestamp(clock_.wall());
   line.append(kNames[static_cast<size_t>(level)]).append(event);
   for (const LogField& field : fields) {
     field.append(line);

@@ -60,6 +60,9 @@ class Logger {
   const Sink sink_;
 };
 
+// Returns a time such as "2026-01-31T10:00:00.250000Z".
+[[nodiscard]] std::string format_timestamp(Stamp wall);
+
 // Writes to standard error, with one write per line.
 [[nodiscard]] Logger::Sink standard_error_sink();
 

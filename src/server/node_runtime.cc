@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
+#include "base/text.h"
 #include "compat/compat.h"
 #include "http/admin.h"
 #include "http/bind_access.h"
@@ -71,6 +72,13 @@ constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
 // stop_timeout is left for requests in progress.
 constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
+// How long clients have after the message MOVING. With the default drain time and stop_timeout, a
+// stop takes at most 18 s, and the systemd unit allows 20 s.
+constexpr Duration kMovingTime = Duration::seconds(3);
+constexpr Duration kMovingPollInterval = Duration::millis(100);
+// A deletion that is repeated within this time has one event, so that a loop cannot displace
+// others.
+constexpr Duration kEqualDeletionInterval = Duration::seconds(10);
 
 wal::SyncPolicy sync_policy(const std::string& word) {
   if (word == "interval") {
@@ -436,6 +444,7 @@ Status NodeRuntime::open_access() {
   if (config_.access_control) {
     const Result<std::string> token = read_root_token(config_.access_root_token_file);
     RETURN_IF_ERROR(token);
+    root_token_hash_ = hash_token(*token);
     Result<std::unique_ptr<AuditLog>> audit =
         AuditLog::open(clock_, config_.data, config_.node, config_.audit_log_max);
     RETURN_IF_ERROR(audit);
@@ -511,6 +520,7 @@ Status NodeRuntime::open_http() {
     options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // in effect, never
   }
   options.authenticator = authenticator_.get();
+  options.on_deletion = std::bind_front(&NodeRuntime::record_deletion, this);
   options.cluster_identity = [this] { return admin_->cluster_id(); };
   options.on_timeout = [this](GroupId group, Instant started_at, const http::RouteDoc& route,
                               const Caller* caller) {
@@ -620,6 +630,7 @@ Status NodeRuntime::open_resp() {
   options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
     memory_monitor_->set_cluster_limit(bytes, std::move(done));
   };
+  options.on_deletion = std::bind_front(&NodeRuntime::record_deletion, this);
   options.on_subscribers_dropped = [this](size_t count, std::string_view reason) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", reason}});
   };
@@ -844,7 +855,38 @@ void NodeRuntime::report_emptied_keyspaces() {
   }
 }
 
+// The event's time is one at which the deleted data still existed, by this node's clock.
+void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
+                                  std::string_view action, Instant started_at) {
+  const std::string title = (caller == nullptr ? "A client" : caller->name()) + " sent " +
+                            (is_utf8(action) ? std::string(action) : percent_encode(action));
+  const Instant now = clock_.now();
+  if (std::exchange(last_deletion_, title) == title && now < next_equal_deletion_at_) {
+    return;
+  }
+  next_equal_deletion_at_ = now + kEqualDeletionInterval;
+  const env::Clock& cluster_clock = node_->clock();
+  const Stamp received_at = cluster_clock.wall() - (cluster_clock.now() - started_at);
+  console_->record_event({.severity = ClusterEvent::Severity::kWarning,
+                          .kind = "deleted",
+                          .title = title,
+                          .detail = "From " + std::string(peer) + ". A restore with --at " +
+                                    format_timestamp(Stamp::from_millis(received_at.millis() - 1)) +
+                                    " has the data from before",
+                          .service = state::ServiceId::kMeta});
+}
+
+void NodeRuntime::check_root_token() {
+  const Result<std::string> token = read_root_token(config_.access_root_token_file);
+  if (config_.access_control && token.ok() && hash_token(*token) != root_token_hash_) {
+    log_.warning("reload", {{"what",
+                             "the root token has changed, but the old one stays valid until the "
+                             "node is restarted"}});
+  }
+}
+
 void NodeRuntime::reload_certificates() {
+  check_root_token();
   const Status status = load_certificates();
   if (status.ok()) {
     log_.info("reload", {{"certificate", config_.tls_certificate}});
@@ -875,8 +917,39 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
   }
   stopping_ = true;
   transfers_leadership_ = peer_shutdown == PeerShutdown::kKeepRunning;
-  admin_->begin_stop();
   log_.info("stop", {{"leads", node_->replicas().leader_count()}});
+  const resp::Frontend::Moving moving{
+      clock_.wall().millis(), kMovingTime,
+      config_.resp_load_balancer ? config_.resp_load_balancer->text() : ""};
+  const bool drains = transfers_leadership_ && config_.resp_drain_time > Duration() &&
+                      resp_ != nullptr && resp_->has_clients_to_move(moving);
+  admin_->begin_stop(drains);
+  if (!drains) {
+    return stop_serving();
+  }
+  admin_->find_ready_machine(
+      [this, moving, at = clock_.now() + config_.resp_drain_time](bool is_found) {
+        if (!is_found) {
+          return stop_serving();
+        }
+        log_.info("drain", {{"for_ms", config_.resp_drain_time.millis()}});
+        loop_->start(at, [this, moving, at] { move_clients(moving, at + kMovingTime); });
+      });
+}
+
+// The load balancer has noticed the drain by now. It would still send a sticky source here, but
+// tries another node when the port refuses the connection. The message is repeated for clients
+// that were in the middle of their handshake.
+void NodeRuntime::move_clients(const resp::Frontend::Moving& moving, Instant deadline) {
+  if (clock_.now() >= deadline || !resp_->has_clients_to_move(moving)) {
+    return stop_serving();
+  }
+  resp_->move_clients(moving);
+  loop_->start(clock_.now() + kMovingPollInterval,
+               [this, moving, deadline] { move_clients(moving, deadline); });
+}
+
+void NodeRuntime::stop_serving() {
   const Instant now = clock_.now();
   const Instant deadline = now + config_.stop_timeout;
   loop_->start(deadline, [this] {
@@ -885,9 +958,7 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
   });
   caches_->flush_write_back();
   write_back_deadline_ = std::min(deadline, now + kLeaderHandoverTimeout);
-  finish_stop(peer_shutdown == PeerShutdown::kAlsoStopping
-                  ? now
-                  : std::min(deadline, now + kLeaderHandoverTimeout));
+  finish_stop(transfers_leadership_ ? write_back_deadline_ : now);
 }
 
 bool NodeRuntime::can_transfer_leadership() const {

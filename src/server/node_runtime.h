@@ -90,8 +90,9 @@ class NodeRuntime {
   void run() { loop_->run(); }
   enum class PeerShutdown { kKeepRunning, kAlsoStopping };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
-  // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
-  // stops at once.
+  // requests in progress, and then ends run(). That takes at most Config::stop_timeout. Before it,
+  // Redis clients that have asked for notice get Config::resp_drain_time and 3 s more to move to
+  // other nodes. A second call stops at once.
   void stop(PeerShutdown peer_shutdown = PeerShutdown::kKeepRunning);
   // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
   // fails, the previous certificates and key stay in use. Open connections are not affected. The
@@ -151,6 +152,11 @@ class NodeRuntime {
   void poll_memory(Instant now);
   void log_lost_writes();
   void report_emptied_keyspaces();
+  void record_deletion(const Caller* caller, std::string_view peer, std::string_view action,
+                       Instant started_at);
+  void check_root_token();
+  void move_clients(const resp::Frontend::Moving& moving, Instant deadline);
+  void stop_serving();
   void finish_stop(Instant deadline);
   void keep_transferring_leadership();
   void drain_frontends(UniqueFunction<void()> done);
@@ -215,6 +221,9 @@ class NodeRuntime {
   uint64_t diverged_logged_ = 0;  // diverged replicas already logged
   Instant next_refusal_log_at_;   // earliest time to log refused links again
   Instant next_drop_log_at_;      // earliest time to log dropped connections again
+  std::string root_token_hash_;
+  std::string last_deletion_;  // the title of its event
+  Instant next_equal_deletion_at_;
   bool stopping_ = false;
   bool transfers_leadership_ = false;
   Instant write_back_deadline_;

@@ -182,6 +182,8 @@ def test_a_node_without_a_quorum_reports_its_role_as_replica(directory, keep, is
         others[0].kill()
         until(cluster, link, "set a 1", "OK")
         assert role() == "master" and link.ask("replicaof no one") == "OK"
+        cluster.wait(lambda: "" if len(link.ask("role")[2]) == 1 else "ROLE lists no follower")
+        assert fields(link.ask("info replication"))["connected_slaves"] == "1"
         assert link.ask("replicaof localhost 6379").startswith("-ERR")
         others[1].pause()
         cluster.wait(lambda: "" if role() == "slave" else "it is still a master")

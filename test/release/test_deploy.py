@@ -29,7 +29,7 @@ def metrics_of(cluster):
                    capture_output=True, timeout=30)
     client.post("/cluster/backups")
     client.put("/cluster/backup/archives/a", b'{"indexes":[]}')
-    cluster.wait(lambda: "" if b"quorate_archive" in client.get("/metrics").body else "no archive")
+    cluster.wait(lambda: "" if b"archive_lag" in client.get("/metrics").body else "no archive")
     text = client.get("/metrics").body.decode()
     client.close()
     return set(re.findall(r"^(quorate_[a-z0-9_]+)[ {]", text, re.M))

@@ -28,6 +28,8 @@ LOG_TAIL_LINES = 60
 SETTINGS = {}
 if _io_threads := os.environ.get("QUORATE_LOOP_IO_THREADS"):
     SETTINGS["loop.io_threads"] = int(_io_threads)
+# Like SETTINGS, for a setting that older releases would refuse in their file.
+ENVIRONMENT = {}
 # For tests that never retry a request. The long timeouts prevent an election when a busy machine
 # briefly deschedules a leader.
 STEADY = {"consensus.election_timeout_min": "1500ms", "consensus.election_timeout_max": "2s"}
@@ -113,7 +115,7 @@ class Node:
             # `ip netns exec` would also copy the mounts, and so keep every file system in use.
             command = ["nsenter", f"--net=/run/netns/{self.namespace}", *command]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
-        environment.update(self.environment)
+        environment.update({**ENVIRONMENT, **self.environment})
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment,
                                             cwd=self.directory, stdin=subprocess.DEVNULL)

@@ -830,6 +830,7 @@ void Client::reset() {
   login_.reset();
   attributes.name.clear();
   attributes.read_only = attributes.no_evict = attributes.no_touch = false;
+  attributes.moving_request = MovingRequest::kOff;
   connection_.set_protocol(2);
   connection_.mute(false);
 }

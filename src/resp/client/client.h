@@ -46,7 +46,9 @@ enum class NoResponsePolicy : uint8_t { kClose, kReplyWithError };
 class Client final : public Session {
  public:
   using ResponseCallback = UniqueFunction<void(const Status&, std::string_view reply)>;
-  // The values that a client sets for itself. Only CLIENT LIST and CLIENT GETNAME read them.
+  // The state of CLIENT MAINT_NOTIFICATIONS.
+  enum class MovingRequest : uint8_t { kOff, kWithoutAddress, kWithAddress, kSent };
+  // The values that a client sets for itself. They have no effect on its commands.
   struct Attributes {
     std::string name;
     std::string library_name;
@@ -54,6 +56,7 @@ class Client final : public Session {
     bool read_only = false;
     bool no_evict = false;
     bool no_touch = false;
+    MovingRequest moving_request = MovingRequest::kOff;
   };
   // The assumed size of a reply if nothing is known about it.
   static constexpr size_t kDefaultReplyBytes = 64 * 1024;

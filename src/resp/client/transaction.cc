@@ -282,6 +282,10 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
       client.audit(queued.entry->name + " " + client.login().keyspace_name() + " in a transaction",
                    "asked");
     }
+    if (redis::is_destructive(queued.entry->spec->flags)) {
+      client.login().report_deletion(queued.entry->name + " in " + client.login().keyspace_name(),
+                                     client.context().clock.now());
+    }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {
       exec->reply_part_tickets.push_back(client.connection().begin_part());

@@ -23,7 +23,15 @@ void run_role(Client& client, Arguments, ReplyWriter& reply) {
     reply.array(3);
     reply.bulk("master");
     reply.integer(0);
-    return reply.array(0);
+    const std::vector<NodeView> replicas = live_replicas(client);
+    reply.array(replicas.size());
+    for (const NodeView& replica : replicas) {
+      reply.array(3);
+      reply.bulk(replica.host);
+      reply.bulk(std::to_string(replica.port));
+      reply.bulk("0");
+    }
+    return;
   }
   // This node cannot reach a majority. Reply like a Redis replica that has lost its master, so that
   // health checks fail. "?" stands for the master's unknown address.
@@ -492,6 +500,27 @@ constexpr CommandSpec kAdministrationCommands[] = {
 };
 
 }  // namespace
+
+std::vector<NodeView> live_replicas(Client& client) {
+  Context& context = client.context();
+  if (!context.has_majority(client.keyspace()) || context.kv.is_volatile(client.keyspace())) {
+    return {};
+  }
+  const ClusterView view = context.topology.view();
+  std::vector<NodeView> fewest;
+  for (const SlotRangeView& slots : view.slots) {
+    std::vector<NodeView> followers;
+    for (const NodeView& node : view.nodes) {
+      if (node.alive && std::ranges::count(slots.followers, node.id) != 0) {
+        followers.push_back(node);
+      }
+    }
+    if (&slots == &view.slots.front() || followers.size() < fewest.size()) {
+      fewest = std::move(followers);
+    }
+  }
+  return fewest;
+}
 
 void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done) {

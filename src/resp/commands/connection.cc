@@ -283,6 +283,28 @@ void run_client_no_touch(Client& client, Arguments arguments, ReplyWriter& reply
   run_on_off(client.attributes.no_touch, arguments, reply);
 }
 
+// CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type TYPE]. A node knows at most one address
+// to which its clients can move, so all types except "none" mean the same.
+void run_client_maint_notifications(Client& client, Arguments arguments, ReplyWriter& reply) {
+  constexpr std::string_view kTypes[] = {"none", "internal-ip", "internal-fqdn", "external-ip",
+                                         "external-fqdn"};
+  const bool has_type =
+      arguments.size() == 5 && equals_ignore_case(arguments[3], "moving-endpoint-type");
+  const std::string type = has_type ? lower_case(arguments[4]) : "none";
+  const bool is_on = equals_ignore_case(arguments[2], "on");
+  if ((arguments.size() != 3 && !has_type) || std::ranges::count(kTypes, type) == 0 ||
+      (!is_on && !equals_ignore_case(arguments[2], "off"))) {
+    return reply.error(kSyntaxError);
+  }
+  if (is_on && client.connection().protocol() != 3) {
+    return reply.error("ERR maintenance notifications need RESP3; send HELLO 3 first");
+  }
+  using enum Client::MovingRequest;
+  const Client::MovingRequest wanted = type == "none" ? kWithoutAddress : kWithAddress;
+  client.attributes.moving_request = is_on ? wanted : kOff;
+  reply.ok();
+}
+
 // CLIENT REPLY ON sends a reply; OFF and SKIP do not. The parameter `reply` discards its output
 // if the connection was muted, so the OK is written to a new ReplyWriter after unmuting.
 void run_client_reply(Client& client, Arguments arguments, ReplyWriter& reply) {
@@ -713,6 +735,8 @@ constexpr CommandSpec kClientSubcommandSpecs[] = {
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_evict},
     {"no-touch", 3, kLoadingStaleNoScript, 0, 0, 0, "connection", "7.2.0",
      "Accepted for compatibility. Only sets a flag in CLIENT LIST.", run_client_no_touch},
+    {"maint_notifications", -3, kLoadingStaleNoScript, 0, 0, 0, "connection", "8.2.0",
+     "Asks for the push message MOVING before the node stops.", run_client_maint_notifications},
     {"reply", 3, kLoadingStaleNoScriptNoMulti, 0, 0, 0, "connection", "3.2.0",
      "Turns replies on or off.", run_client_reply},
     {"pause", -3, kLoadingStaleNoScript | kAdmin, 0, 0, 0, "connection", "3.0.0",

@@ -14,6 +14,7 @@
 namespace quorate::resp {
 
 struct Context;
+struct NodeView;
 
 // Returns the command families that this folder implements (the *_rows() functions below). The
 // server adds the commands of the other services, such as locks and queues, to this list.
@@ -35,6 +36,8 @@ struct Context;
 [[nodiscard]] std::span<const CommandSpec> transaction_specs();
 
 // ---- administration.cc --------------------------------------------------------------------------
+// Returns the live followers of the group that has the fewest. WAIT can reach their number now.
+[[nodiscard]] std::vector<NodeView> live_replicas(Client& client);
 // Reads a setting that is stored in the keyspace's Raft groups (redis/messages.h).
 void read_setting(Client& client, std::string_view name,
                   UniqueFunction<void(const Status&, std::string_view value)> done);

@@ -32,7 +32,8 @@ struct InfoSources {
   bool is_cluster = false;
   bool has_majority = true;
   bool is_volatile = false;
-  uint16_t port = 0;                 // the port that the client connected to
+  uint16_t port = 0;  // the port that the client connected to
+  uint64_t replica_count = 0;
   std::string eviction_policy = {};  // maxmemory-policy; empty if it is unknown
   std::array<kv::KeyspaceUsage, redis::kDatabaseCount> usage = {};  // indexed by database
 };
@@ -187,19 +188,6 @@ void add_stats(const InfoSources& sources, InfoWriter& writer) {
   writer.line("quorate_reads_here", sources.context.local_reads);
 }
 
-// Returns the highest number that WAIT can reach now.
-uint64_t live_followers(Context& context) {
-  const ClusterView view = context.topology.view();
-  std::optional<uint64_t> minimum;
-  for (const SlotRangeView& slots : view.slots) {
-    const auto count = std::ranges::count_if(slots.followers, [&view](NodeId id) {
-      return view.node(id) != nullptr && view.node(id)->alive;
-    });
-    minimum = std::min(minimum.value_or(UINT64_MAX), static_cast<uint64_t>(count));
-  }
-  return minimum.value_or(0);
-}
-
 void add_replication(const InfoSources& sources, InfoWriter& writer) {
   writer.line("role", sources.has_majority ? "master" : "slave");
   if (!sources.has_majority) {
@@ -207,8 +195,7 @@ void add_replication(const InfoSources& sources, InfoWriter& writer) {
     writer.line("master_port", uint64_t{0});
     writer.line("master_link_status", "down");
   }
-  writer.line("connected_slaves",
-              sources.has_majority && !sources.is_volatile ? live_followers(sources.context) : 0);
+  writer.line("connected_slaves", sources.replica_count);
   writer.line("master_repl_offset", uint64_t{0});
 }
 
@@ -337,9 +324,12 @@ void collect_and_reply(const ReplyTarget& target, bool counts_keys,
                        std::function<void(const InfoSources&, ReplyWriter&)> write) {
   Client& client = target.client();
   Context& context = client.context();
-  const InfoSources sources{context, context.is_cluster(client.keyspace()),
+  const InfoSources sources{context,
+                            context.is_cluster(client.keyspace()),
                             context.has_majority(client.keyspace()),
-                            context.kv.is_volatile(client.keyspace()), client.connection().port()};
+                            context.kv.is_volatile(client.keyspace()),
+                            client.connection().port(),
+                            live_replicas(client).size()};
   const auto info = std::make_shared<PendingInfoCommand>(target, sources, std::move(write));
   counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {

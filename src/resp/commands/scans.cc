@@ -524,6 +524,11 @@ void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!is_valid || arguments.size() > 2) {
     return target.fail(kSyntaxError);
   }
+  if (const LoginState& login = client.login(); login.has_rights(rights::kWrite, "")) {
+    login.report_deletion(kAllDatabases ? "flushall in " + login.keyspace_name()
+                                        : "flushdb in " + login.database_name(),
+                          client.context().clock.now());
+  }
   const kv::Flush command{client.database(), kAllDatabases};
   if (is_async && client.context().kv.proposer().active_level() >= kv::Flush::kLevel) {
     return flush_async(target, command, client.caller());

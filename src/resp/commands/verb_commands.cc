@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/text.h"
 #include "resp/client/reply_target.h"
 #include "resp/protocol/argument_field_source.h"
 #include "resp/protocol/reply_field_sink.h"
@@ -89,11 +90,16 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
 // Writes administrative and destructive commands to the audit log. The line is written before the
 // command leaves this node, because its outcome may never become known.
 void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
-  if (command.verb->is_administrative() || command.verb->is_destructive()) {
-    client.audit(
-        command.name + " " +
-            std::string(arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : ""),
-        "asked");
+  if (!command.verb->is_administrative() && !command.verb->is_destructive()) {
+    return;
+  }
+  const std::string_view object =
+      arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : "";
+  client.audit(command.name + " " + std::string(object), "asked");
+  if (const std::string_view name = command.verb->verb.name;
+      name == "drop" || name == "purge" || name == "delete_range") {
+    client.login().report_deletion(command.name + " " + percent_encode(object),
+                                   client.connection().last_active_at());
   }
 }
 

@@ -94,6 +94,8 @@ void Server::adopt(std::unique_ptr<listener::Stream> stream, uint16_t port) {
   shared_->accept(std::move(stream), port);
 }
 
+void Server::stop_listening() { shared_->stop_listening(); }
+
 void Server::drain(UniqueFunction<void()> done) { shared_->drain(std::move(done)); }
 
 std::vector<std::shared_ptr<Connection>> Server::all_connections() const {

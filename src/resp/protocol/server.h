@@ -74,6 +74,7 @@ class Server {
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Serves a connection that was accepted elsewhere. `port` is the local port on which it arrived.
   void adopt(std::unique_ptr<listener::Stream> stream, uint16_t port);
+  void stop_listening();
   // Begins a graceful shutdown: stops listening, closes idle connections, and lets the commands in
   // flight finish. `done` runs when no connection is left.
   void drain(UniqueFunction<void()> done);

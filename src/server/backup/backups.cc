@@ -554,6 +554,9 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
 // ---- archives -----------------------------------------------------------------------------------
 
 void Backups::store_archive(const std::string& name, const ArchiveProgress& archive, Done done) {
+  if (has_missing_archive_ && name != kMissingArchive) {
+    remove_archive(std::string(kMissingArchive), [](const Status&) {});  // else at the next report
+  }
   const meta::CreateObject create{state::ServiceId::kNode, std::string(kArchivePrefix) + name, 1,
                                   encode_archive(archive)};
   meta_.query(meta::GetObject{create.kind, create.name}, {},
@@ -612,6 +615,7 @@ void Backups::load_archives() {
       archives_[object.name.substr(kArchivePrefix.size())] = decode_archive(object.options);
     }
   }
+  has_missing_archive_ = archives_.erase(std::string(kMissingArchive)) != 0;
 }
 
 void Backups::update_log_retention() {
@@ -736,6 +740,9 @@ void Backups::collect_metrics(Metrics& metrics) const {
   set_counter(metrics, "quorate_backup_log_drops_total",
               "Times that this node dropped log entries before a backup or archiver had read them.",
               log_drops_);
+  set_gauge(metrics, "quorate_archive_missing",
+            "1 if the cluster was restored from one with an archive, and has none.",
+            has_missing_archive_ && archives_.empty() ? 1 : 0);
   const Stamp now = deps_.node.clock().wall();
   for (const auto& [name, archive] : archives_) {
     metrics
@@ -753,6 +760,14 @@ void Backups::collect_metrics(Metrics& metrics) const {
 }
 
 void Backups::add_warnings(std::vector<std::string>& warnings) const {
+  if (has_missing_archive_ && archives_.empty()) {
+    warnings.push_back(
+        "This cluster was restored from one with an archive, but has none, so point-in-time "
+        "recovery is off. Start the archiver with a new directory, or run 'quorate backup forget " +
+        std::string(kMissingArchive) + "'.");
+  }
+  // A node with a full disk drops log that a running archiver has copied but not yet reported.
+  const bool is_disk_low = deps_.node.peers().report_of(deps_.node.id()).is_short_of_disk;
   for (const auto& [name, archive] : archives_) {
     const int64_t lag_millis =
         deps_.node.clock().wall().millis() - archive.position.timestamp.millis();
@@ -761,7 +776,7 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
       has_gap |=
           archive.position.indexes[number] < deps_.node.storage().wal().compacted(GroupId(number));
     }
-    if (has_gap || lag_millis >= kArchiveLagWarnThreshold.millis()) {
+    if ((has_gap && !is_disk_low) || lag_millis >= kArchiveLagWarnThreshold.millis()) {
       warnings.push_back(
           "The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
           " s behind, and this node " + (has_gap ? "no longer has all the log" : "keeps the log") +

@@ -83,6 +83,10 @@ class Backups {
   using Done = UniqueFunction<void(const Status&)>;
   using ResponseCallback = UniqueFunction<void(Result<std::string>)>;
 
+  // A restore stores an archive with this name if its source had an archive. The first real archive
+  // replaces it, and `quorate backup forget` removes it like any other.
+  static constexpr std::string_view kMissingArchive = "missing";
+
   // The objects in `deps` must outlive this one.
   explicit Backups(const Dependencies& deps) : deps_(deps), meta_(deps.node) {}
   Backups(const Backups&) = delete;
@@ -176,6 +180,7 @@ class Backups {
   std::map<std::string, ArchiveProgress> archives_;  // a copy from the local catalogue
   uint64_t generation_ = 0;                          // the map generation that archives_ reflects
   bool archives_loaded_ = false;                     // false until the catalogue has been replayed
+  bool has_missing_archive_ = false;  // the catalogue has kMissingArchive, which archives_ omits
   std::map<GroupId, LeavingReplicasCheck> leaving_checks_;
   uint64_t log_bytes_max_ = 0;
   uint64_t log_drops_ = 0;
