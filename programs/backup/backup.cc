@@ -278,10 +278,12 @@ constexpr FlagSpec kFollowFlags[] = {
 constexpr FlagSpec kRestoreFlags[] = {
     {"--at", "TIME|REVISION", "restore an archive to this point in time (default: the latest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},
+    {"--missing", "", "restore only the missing keys of one keyspace, in all its databases"},
     {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
     {"--shift-ttls", "", "restore keys and messages with the TTL they had left at backup time"},
     {"--no-queues", "", "leave out the queues"},
-    {"--force", "", "restore into a non-empty cluster, overwriting its values"}};
+    {"--force", "", "restore into a non-empty cluster, overwriting its values"},
+    {"--dry-run", "", "change nothing, and print what would be written and overwritten"}};
 
 const Command kCommands[] = {
     {"create", "FILE|-", "Write the whole state of a running cluster to one file.",
@@ -329,7 +331,8 @@ const Command kCommands[] = {
      "  quorate restore monday.qb --node 10.0.0.1:8001\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
      "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
-     "To recover deleted keys in a cluster that is in use:\n"
+     "To recover deleted keys in a cluster that is in use, and keep later writes:\n"
+     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --missing\n"
      "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
      kRestoreFlags, 1, 1, require_local_path<restore>},
 };

@@ -91,8 +91,8 @@ const std::string& hash_tag_for(std::string_view key) {
   return kHashTagBySlot[slot_of(key)];
 }
 
-// Counts how many keys an AtomicKeyWriter has stored, and how many it has skipped because a client
-// created a key of the same name during the restore.
+// Counts the keys that an AtomicKeyWriter has stored, and lists those that it has skipped because a
+// client created a key of the same name during the restore.
 class KeyCountingEndpoint final : public RedisEndpoint {
  public:
   explicit KeyCountingEndpoint(RedisEndpoint& target) : target_(target) {}
@@ -106,7 +106,7 @@ class KeyCountingEndpoint final : public RedisEndpoint {
         continue;
       }
       if (reply.is_null() || (name == "RENAMENX" && reply.number == 0)) {
-        ++skipped_;
+        skipped_.push_back(commands[at][name == "SET" ? 1 : 2]);
       } else {
         ++stored_;
       }
@@ -114,12 +114,12 @@ class KeyCountingEndpoint final : public RedisEndpoint {
     return replies;
   }
   [[nodiscard]] uint64_t stored() const { return stored_; }
-  [[nodiscard]] uint64_t skipped() const { return skipped_; }
+  [[nodiscard]] const Strings& skipped() const { return skipped_; }
 
  private:
   RedisEndpoint& target_;
   uint64_t stored_ = 0;
-  uint64_t skipped_ = 0;
+  Strings skipped_;
 };
 
 constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit of HPEXPIREAT
@@ -373,11 +373,13 @@ class LogicalRestorer {
   static Stamp wall_time() { return Stamp::from_millis(static_cast<int64_t>(now_millis())); }
 
   Status select_keyspaces(const meta::State& catalogue);
+  Status decide_on_settings();
   Status create_keyspace(kv::Keyspace& keyspace);
   Status update_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
   Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_page(RedisEndpoint& source, const std::string& keyspace, Strings keys);
+  void record_existing(const std::string& keyspace, const Strings& keys);
   Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_queue(const queue::State& queues, const std::string& name);
   [[nodiscard]] queue::Restore make_restore_command(const queue::ExportPage& page,
@@ -385,6 +387,9 @@ class LogicalRestorer {
   Status copy_jobs(const stream::State& jobs);
   Status copy_caches(const meta::State& catalogue);
   Status apply_deferred_settings();
+  [[nodiscard]] bool writes_settings() const {
+    return restored_.has_settings && !options_.is_dry_run;
+  }
 
   CommandContext& context_;
   const RestorePlan& plan_;
@@ -406,8 +411,9 @@ Status LogicalRestorer::run() {
   RETURN_IF_ERROR(meta);
   const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
   RETURN_IF_ERROR(select_keyspaces(catalogue));
+  RETURN_IF_ERROR(decide_on_settings());
   for (kv::Keyspace& keyspace : keyspaces_) {
-    if (!options_.prefix.has_value()) {
+    if (writes_settings()) {
       RETURN_IF_ERROR(create_keyspace(keyspace));
     }
   }
@@ -417,10 +423,10 @@ Status LogicalRestorer::run() {
       RETURN_IF_ERROR(copy_group(number));
     }
   }
-  if (!options_.prefix.has_value()) {
+  if (writes_settings()) {
     RETURN_IF_ERROR(apply_deferred_settings());
   }
-  if (options_.keyspace.has_value()) {
+  if (options_.keyspace.has_value() || options_.is_dry_run) {
     return Status::success();
   }
   return copy_caches(catalogue);
@@ -470,6 +476,26 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
                                                    std::to_string(group.value()) +
                                                    ", which holds keys of that keyspace");
     }
+  }
+  return Status::success();
+}
+
+// --missing must not undo later changes of settings or functions, so it restores them only with a
+// keyspace that was dropped.
+Status LogicalRestorer::decide_on_settings() {
+  restored_.has_settings = !options_.prefix.has_value();
+  if (restored_.has_settings && options_.is_only_missing) {
+    const Status found =
+        context_.call({.target = "/v1/keyspaces/" + percent_encode(*options_.keyspace)}).status();
+    if (found.code() != Code::kNotFound) {
+      RETURN_IF_ERROR(found);
+    }
+    restored_.has_settings = !found.ok() && keyspaces_.front().catalog_id != 0;
+  }
+  if (restored_.has_settings && options_.keyspace.has_value()) {
+    progress_.clear();
+    context_.io().error(
+        "quorate: the keyspace is copied key by key, without versions, fences and rate limits\n");
   }
   return Status::success();
 }
@@ -546,7 +572,7 @@ Status LogicalRestorer::copy_group(uint32_t number) {
   for (const kv::Keyspace& keyspace : keyspaces_) {
     if (std::ranges::count(keyspace.partitions, GroupId(number)) > 0) {
       RETURN_IF_ERROR(copy_keys(*group, keyspace));
-      if (!options_.prefix.has_value()) {
+      if (writes_settings()) {
         RETURN_IF_ERROR(copy_scripts(*group, keyspace));
       }
     }
@@ -558,10 +584,16 @@ Status LogicalRestorer::copy_group(uint32_t number) {
   if (options_.includes_queues) {
     list_queues(*group, queues);
   }
+  const auto& jobs = group->service<stream::State>(ServiceId::kStream);
+  if (options_.is_dry_run) {
+    restored_.queues.merge(queues);
+    restored_.jobs += run_query(jobs, stream::List(), backup_time_).jobs.size();
+    return Status::success();
+  }
   for (const std::string& name : queues) {
     RETURN_IF_ERROR(copy_queue(group->service<queue::State>(ServiceId::kQueue), name));
   }
-  return copy_jobs(group->service<stream::State>(ServiceId::kStream));
+  return copy_jobs(jobs);
 }
 
 Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keyspace) {
@@ -594,11 +626,26 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
 Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keyspace,
                                   Strings keys) {
   KeyspaceEndpoint target(context_, keyspace);
+  Result<Strings> existing = Strings();
+  if (options_.keeps_existing || options_.is_forced) {
+    existing = existing_keys(target, keys);
+  }
+  if (existing.status().code() == Code::kNotFound && options_.is_dry_run &&
+      restored_.has_settings) {
+    existing = Strings();  // the restore would create the keyspace
+  }
+  RETURN_IF_ERROR(existing);
+  record_existing(keyspace, *existing);
   if (options_.keeps_existing) {
-    const Result<Strings> existing = existing_keys(target, keys);
-    RETURN_IF_ERROR(existing);
-    restored_.skipped_existing += std::erase_if(
+    std::erase_if(
         keys, [&](const std::string& key) { return std::ranges::binary_search(*existing, key); });
+  }
+  if (options_.is_dry_run) {
+    restored_.keys += keys.size();
+    if (!keys.empty()) {
+      restored_.keys_by_database[keyspace] += keys.size();
+    }
+    return Status::success();
   }
   KeyCountingEndpoint counter(target);
   AtomicKeyWriter writer(counter, options_.keeps_existing,
@@ -608,13 +655,14 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
   if (status.ok()) {
     status = writer.finish();
   }
-  restored_.skipped_existing += counter.skipped();
+  record_existing(keyspace, counter.skipped());
   restored_.keys += counter.stored();
   if (!status.ok()) {
     writer.discard();
     return status;
   }
-  restored_.expired += keys.size() - writer.failures.size() - counter.skipped() - counter.stored();
+  restored_.expired +=
+      keys.size() - writer.failures.size() - counter.skipped().size() - counter.stored();
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
     restored_.first_failure =
@@ -622,6 +670,15 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
   }
   restored_.failed += writer.failures.size();
   return Status::success();
+}
+
+void LogicalRestorer::record_existing(const std::string& keyspace, const Strings& keys) {
+  (options_.keeps_existing ? restored_.skipped_existing : restored_.overwritten) += keys.size();
+  if (options_.is_only_missing || options_.is_dry_run) {
+    for (const std::string& key : keys) {
+      restored_.existing.emplace_back(keyspace, key);
+    }
+  }
 }
 
 // Copies the Redis settings, scripts and functions of a keyspace. Its index definitions are saved
@@ -842,8 +899,9 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
 
 Strings selected_databases(const LogicalRestoreOptions& options) {
   const std::string& name = *options.keyspace;
-  const bool is_single_database = options.prefix.has_value() || name == kv::kDefaultKeyspace ||
-                                  kv::parse_database_name(name) != 0;
+  const bool is_single_database =
+      kv::parse_database_name(name) != 0 ||
+      (!options.is_only_missing && (options.prefix.has_value() || name == kv::kDefaultKeyspace));
   Strings names = {name};
   for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabaseCount; ++db) {
     names.push_back(kv::name_of_database(db, name));
@@ -855,7 +913,7 @@ Status copy_into_cluster(CommandContext& context, const RestorePlan& plan,
                          const LogicalRestoreOptions& options, ProgressReporter& progress,
                          RestoreCounts& restored) {
   const Status status = LogicalRestorer(context, plan, options, progress, restored).run();
-  if (exit_code_of(status.code()) == ExitCode::kUnavailable) {
+  if (exit_code_of(status.code()) == ExitCode::kUnavailable && !options.is_dry_run) {
     // "Unavailable" would tell the user that nothing was done, but some keys may have been written.
     return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
   }

@@ -6,9 +6,11 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "programs/backup/plan.h"
@@ -20,6 +22,11 @@ struct LogicalRestoreOptions {
   std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
   std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
+  // --missing: copy all databases, list the existing keys, and keep an existing keyspace's
+  // settings.
+  bool is_only_missing = false;
+  bool is_forced = false;
+  bool is_dry_run = false;   // write nothing, count as if writing, and list the existing keys
   bool shifts_ttls = false;  // give keys and messages the TTL that they had left in the backup
   bool includes_queues = true;
   bool is_same_cluster = false;  // the backup is from the cluster that it is restored into
@@ -30,7 +37,12 @@ struct LogicalRestoreOptions {
 struct RestoreCounts {
   uint64_t keys = 0;
   uint64_t skipped_existing = 0;  // keys that were skipped because the cluster already has them
-  uint64_t expired = 0;  // keys that were skipped because they have expired since the backup
+  uint64_t overwritten = 0;       // part of `keys`
+  std::map<std::string, uint64_t> keys_by_database = {};  // only in a dry run
+  // The database and name of each key that is both in the backup and in the cluster.
+  std::vector<std::pair<std::string, std::string>> existing = {};
+  bool has_settings = false;  // keyspace settings, scripts and indexes were copied too
+  uint64_t expired = 0;       // keys that were skipped because they have expired since the backup
   std::set<std::string> queues = {};
   uint64_t jobs = 0;
   // The number of keys that the cluster rejected, and the error for the first of them. A rejected
@@ -39,8 +51,8 @@ struct RestoreCounts {
   std::string first_failure = {};
 };
 
-// Returns the Redis databases that `options.keyspace` selects. Unless `options.prefix` is set, the
-// name of a keyspace selects all 16 of its databases.
+// Returns the Redis databases that `options.keyspace` selects. The name of a keyspace selects all
+// 16. Without --missing, it selects only database 0 if it is "default" or a prefix is given.
 [[nodiscard]] std::vector<std::string> selected_databases(const LogicalRestoreOptions& options);
 
 // Adds the names of a group's queues to `names`.

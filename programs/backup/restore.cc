@@ -15,6 +15,7 @@
 #include "programs/backup/backup_job.h"
 #include "programs/backup/logical_restore.h"
 #include "programs/cli/requests.h"
+#include "programs/cli/table.h"
 #include "service/cache/backing.h"
 #include "service/stream/state.h"
 #include "verb/bytes.h"
@@ -296,10 +297,11 @@ Status install_group_images(CommandContext& context, const RestorePlan& plan,
   return uploader.commit();
 }
 
-// Fails with kAlreadyExists if one of the data groups is not empty.
-Status check_groups_empty(CommandContext& context, uint32_t groups, ProgressReporter& progress) {
+// Fails with kAlreadyExists if one of the groups from `first` through `last` is not empty.
+Status check_groups_empty(CommandContext& context, uint32_t first, uint32_t last,
+                          ProgressReporter& progress) {
   SnapshotUploader uploader(context, progress);
-  for (uint32_t group = 1; group < groups; ++group) {
+  for (uint32_t group = first; group <= last; ++group) {
     RETURN_IF_ERROR(uploader.begin(group, false));
   }
   return Status::success();
@@ -311,6 +313,9 @@ Status check_groups_empty(CommandContext& context, uint32_t groups, ProgressRepo
 // cluster.
 Status prepare_logical_restore(CommandContext& context, const RestorePlan& plan,
                                const LogicalRestoreOptions& options, ProgressReporter& progress) {
+  if (options.is_dry_run || options.is_only_missing) {
+    return Status::success();
+  }
   SnapshotUploader uploader(context, progress);
   const bool restores_users = !options.is_same_cluster && !options.keyspace.has_value();
   for (uint32_t group = restores_users ? 0 : 1; group <= options.target_groups; ++group) {
@@ -325,8 +330,8 @@ Status prepare_logical_restore(CommandContext& context, const RestorePlan& plan,
 Status not_empty_error(const std::string& what) {
   return Status(Code::kPreconditionFailed,
                 what +
-                    " is not empty. To recover some keys, select them with --prefix. To restore "
-                    "all keys and overwrite their current values, use --force");
+                    " is not empty. Use --missing to bring back only the keys that a keyspace "
+                    "lacks. --force would overwrite newer values; add --dry-run to see which");
 }
 
 Status check_empty(CommandContext& context, const std::string& keyspace) {
@@ -363,31 +368,59 @@ std::string logical_restore_reason(const FileHeader& backup, const LogicalRestor
 Status restore_all(CommandContext& context, const RestorePlan& plan,
                    const LogicalRestoreOptions& options, ProgressReporter& progress,
                    RestoreCounts& restored) {
-  const uint32_t groups = options.target_groups + 1;
   std::string reason = logical_restore_reason(plan.header(), options);
+  const bool installs_images = reason.empty() && !options.is_dry_run;
   Status status;
-  if (reason.empty()) {
+  if (installs_images) {
     status = install_group_images(context, plan, options, progress, restored);
   } else {
-    status = check_groups_empty(context, groups, progress);
+    status = check_groups_empty(context, reason.empty() ? 0 : 1, options.target_groups, progress);
   }
   if (!status.ok()) {
     restored = {};
   }
   if (status.code() == Code::kAlreadyExists) {
-    if (!context.arguments().has("--force")) {
+    if (!options.is_forced) {
       return not_empty_error("the cluster");
     }
     reason = "the cluster is not empty";
-  } else if (!status.ok() || reason.empty()) {
+  } else if (!status.ok() || installs_images) {
     return status;
   }
   RETURN_IF_ERROR(prepare_logical_restore(context, plan, options, progress));
   progress.clear();
-  context.io().error("quorate: " + reason +
-                     ", so the data is copied key by key, without versions, locks, tasks and the "
-                     "checkpoints of stream jobs\n");
+  if (!reason.empty()) {
+    context.io().error("quorate: " + reason +
+                       ", so the data is copied key by key, without versions, locks, fences, rate "
+                       "limits, tasks and the checkpoints of stream jobs\n");
+  }
   return copy_into_cluster(context, plan, options, progress, restored);
+}
+
+// An archive ends with its cluster. If the source had one, the new cluster must warn until it has
+// its own (Backups::kMissingArchive). A failure is only reported, because the data is restored.
+void mark_archive_missing(CommandContext& context, const RestorePlan& plan,
+                          ProgressReporter& progress) {
+  const Result<RebuiltState> meta = plan.rebuild(0, progress);
+  progress.clear();
+  if (!meta.ok() ||
+      std::ranges::none_of(
+          meta->service<meta::State>(state::ServiceId::kMeta).objects(state::ServiceId::kNode),
+          [](const meta::CatalogObject& object) { return object.name.starts_with("archive/"); })) {
+    return;
+  }
+  context.io().error(
+      "quorate: the old cluster had an archive. For point-in-time recovery, this one needs an "
+      "archiver with a new directory\n");
+  const Status status = context
+                            .call({.method = "PUT",
+                                   .target = "/cluster/backup/archives/missing",
+                                   .body = R"({"indexes":[]})",
+                                   .idempotent = true})
+                            .status();
+  if (!status.ok() && status.code() != Code::kAlreadyExists) {
+    context.io().error("quorate: the cluster will not warn of that: " + status.message() + "\n");
+  }
 }
 
 Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRestoreOptions options,
@@ -405,9 +438,13 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
   options.is_same_cluster = cluster->cluster == plan.header().cluster;
   options.target_partitions = cluster->partitions;
   if (!options.keyspace.has_value()) {
-    return restore_all(context, plan, options, progress, restored);
+    RETURN_IF_ERROR(restore_all(context, plan, options, progress, restored));
+    if (!options.is_same_cluster && !options.is_dry_run) {
+      mark_archive_missing(context, plan, progress);
+    }
+    return Status::success();
   }
-  if (!options.prefix.has_value() && !context.arguments().has("--force")) {
+  if (!options.keeps_existing && !options.is_forced) {
     for (const std::string& database : selected_databases(options)) {
       RETURN_IF_ERROR(check_empty(context, database));
     }
@@ -455,19 +492,66 @@ Result<std::string> spool(const std::string& path, system::File& copy, ProgressR
   return "/dev/fd/" + std::to_string(fd);
 }
 
-std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
-  std::string text = "ok, " + std::to_string(restored.keys) + " stored";
+// Returns the lines before the summary.
+std::string details_of(const LogicalRestoreOptions& options, const RestoreCounts& restored) {
+  std::string text;
+  for (const auto& [database, key] : restored.existing) {
+    text += (options.keeps_existing ? "keep " : "overwrite ") + database + " " +
+            escape_for_terminal(key) + "\n";
+  }
+  if (!options.is_dry_run) {
+    return text;
+  }
+  for (const auto& [database, count] : restored.keys_by_database) {
+    text += "write " + std::to_string(count) + (count == 1 ? " key to " : " keys to ") + database +
+            "\n";
+  }
+  for (const std::string& queue : restored.queues) {
+    text += "add the messages of the queue " + escape_for_terminal(queue) + "\n";
+  }
+  if (restored.has_settings) {
+    text += "write the settings, indexes, scripts and functions of the keyspaces\n";
+  }
+  return text;
+}
+
+boost::json::object summary_json_of(const RestorePlan& plan, const LogicalRestoreOptions& options,
+                                    const RestoreCounts& restored) {
+  boost::json::object summary = {{"stored", restored.keys},     {"kept", restored.skipped_existing},
+                                 {"expired", restored.expired}, {"queues", restored.queues.size()},
+                                 {"jobs", restored.jobs},       {"as_of_ms", plan.as_of_ms()}};
+  if (options.is_forced) {
+    summary["overwritten"] = restored.overwritten;
+  }
+  if (options.is_only_missing || options.is_dry_run) {
+    summary["dry_run"] = options.is_dry_run;
+    boost::json::array& existing = summary["existing"].emplace_array();
+    for (const auto& [database, key] : restored.existing) {
+      boost::json::object item = {{"keyspace", database}};
+      put_bytes(item, "key", key);
+      existing.push_back(std::move(item));
+    }
+  }
+  return summary;
+}
+
+std::string summary_of(const RestorePlan& plan, const LogicalRestoreOptions& options,
+                       const RestoreCounts& restored) {
+  std::string text = details_of(options, restored) +
+                     (options.is_dry_run ? "dry run, nothing changed: " : "ok, ") +
+                     std::to_string(restored.keys) + " stored";
   const auto add = [&text](uint64_t count, const char* what) {
     if (count != 0) {
       text += ", " + std::to_string(count) + what;
     }
   };
+  add(restored.overwritten, " of them overwritten");
   add(restored.skipped_existing, " kept with the current value");
   add(restored.expired, " expired since the backup (see --shift-ttls)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
   text += ", as of " + format_time(plan.as_of_ms()) + "\n";
-  if (restored.jobs == 0) {
+  if (restored.jobs == 0 || options.is_dry_run) {
     return text;
   }
   return text + "Stream jobs do not run until you call 'quorate stream resume JOB'.\n";
@@ -477,15 +561,20 @@ std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
 
 ExitCode restore(CommandContext& context) {
   const Arguments& arguments = context.arguments();
-  LogicalRestoreOptions options{
-      .keyspace = arguments.value("--keyspace"),
-      .prefix = arguments.value("--prefix"),
-      .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
-      .shifts_ttls = arguments.has("--shift-ttls"),
-      .includes_queues = !arguments.has("--no-queues")};
+  LogicalRestoreOptions options{.keyspace = arguments.value("--keyspace"),
+                                .prefix = arguments.value("--prefix"),
+                                .is_only_missing = arguments.has("--missing"),
+                                .is_forced = arguments.has("--force"),
+                                .is_dry_run = arguments.has("--dry-run"),
+                                .shifts_ttls = arguments.has("--shift-ttls"),
+                                .includes_queues = !arguments.has("--no-queues")};
   const std::string keyspace = options.keyspace.value_or(std::string(kv::kDefaultKeyspace));
-  if (options.prefix.has_value()) {
+  if (options.is_only_missing && options.is_forced) {
+    return context.usage_error("--missing keeps existing keys, so it cannot be used with --force");
+  }
+  if (options.prefix.has_value() || options.is_only_missing) {
     options.keyspace = keyspace;
+    options.keeps_existing = !options.is_forced;
   }
   const Result<RestorePoint> point =
       arguments.has("--at") ? parse_restore_point(*arguments.value("--at")) : RestorePoint();
@@ -508,15 +597,12 @@ ExitCode restore(CommandContext& context) {
                         restored.first_failure);
   }
   if (!status.ok()) {
-    context.report_partial_progress("stored", restored.keys);
+    context.report_partial_progress("stored", options.is_dry_run ? 0 : restored.keys);
     return context.fail(status);
   }
-  const boost::json::object summary_json = {
-      {"stored", restored.keys},     {"kept", restored.skipped_existing},
-      {"expired", restored.expired}, {"queues", restored.queues.size()},
-      {"jobs", restored.jobs},       {"as_of_ms", plan->as_of_ms()}};
-  context.print(context.json() ? boost::json::serialize(summary_json) + "\n"
-                               : summary_of(*plan, restored));
+  context.print(context.json()
+                    ? boost::json::serialize(summary_json_of(*plan, options, restored)) + "\n"
+                    : summary_of(*plan, options, restored));
   return ExitCode::kDone;
 }
 
