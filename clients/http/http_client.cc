@@ -9,6 +9,7 @@
 #include <random>
 #include <thread>
 
+#include "base/parse.h"
 #include "base/prng.h"
 #include "clients/http/connection.h"
 #include "clients/http/lease_clock.h"
@@ -434,6 +435,33 @@ std::string new_idempotency_key() {
     }
   }
   return key;
+}
+
+Status resolve_node_urls(Options& options) {
+  bool has_plain_url = false;
+  for (std::string& node : options.nodes) {
+    std::string_view text = node;
+    std::optional<uint16_t> default_port;
+    if (const bool is_tls = text.starts_with("https://"); is_tls || text.starts_with("http://")) {
+      (is_tls ? options.tls : has_plain_url) = true;
+      default_port = is_tls ? 443 : 80;
+      text.remove_prefix(text.find("//") + 2);
+      text.remove_suffix(text.ends_with('/') ? 1 : 0);
+    }
+    if (text.find('@') != text.npos) {  // the error must not quote a password
+      return Status(Code::kInvalidArgument, "give an HTTP address without a user or password");
+    }
+    const std::optional<Address> address = parse_address(text, default_port);
+    if (!address.has_value()) {
+      return Status(Code::kInvalidArgument,
+                    "'" + node + "' is not HOST:PORT, http://HOST:PORT or https://HOST:PORT");
+    }
+    node = address->text();
+  }
+  if (has_plain_url && options.tls) {
+    return Status(Code::kInvalidArgument, "TLS is on, so a URL must begin with https://");
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::client

@@ -60,6 +60,10 @@ struct Options {
   std::function<void(const Status& last_error, Duration elapsed)> on_retry = {};
 };
 
+// Replaces each URL in `options.nodes` by its host and port. https:// turns TLS on, so call this
+// after setting `options.tls`. Fails if a node is neither HOST:PORT nor such a URL.
+[[nodiscard]] Status resolve_node_urls(Options& options);
+
 struct HttpRequest {
   std::string method = "GET";
   std::string target = "/";

@@ -31,7 +31,7 @@ constexpr Duration kRetryWarningDelay = Duration::seconds(1);
 
 constexpr FlagSpec kCommonFlags[] = {
     {"--node", "HOST:PORT,...",
-     "HTTP addresses of the cluster; the first node that responds "
+     "HTTP addresses or URLs of the cluster; the first node that responds "
      "is used (default: $QUORATE_NODES, or 127.0.0.1:8001)"},
     {"--timeout", "DURATION",
      "time limit for the command and its retries, in addition to --wait (default: 10s)"},
@@ -296,12 +296,6 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   if (!nodes.empty()) {
     options.nodes = split_comma_list(nodes);
   }
-  for (const std::string& node : options.nodes) {
-    if (!parse_address(node).has_value()) {
-      const std::string source = arguments.has("--node") ? "--node" : "QUORATE_NODES";
-      return Status(Code::kInvalidArgument, source + ": '" + node + "' is not HOST:PORT");
-    }
-  }
   if (const auto text = arguments.value("--timeout")) {
     const Result<Duration> timeout =
         parse_duration_flag(*text, "--timeout", {.min = Duration::millis(1)});
@@ -309,6 +303,10 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
     options.timeout = *timeout;
   }
   RETURN_IF_ERROR(read_tls(arguments, options));
+  if (const Status status = client::resolve_node_urls(options); !status.ok()) {
+    const std::string source = arguments.has("--node") ? "--node" : "QUORATE_NODES";
+    return status.with_message(source + ": " + status.message());
+  }
   const Result<std::string> token =
       read_token(arguments.value("--token").value_or(get_env("QUORATE_TOKEN")));
   RETURN_IF_ERROR(token);

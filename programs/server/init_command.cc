@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate init: generates the certificates, secrets and configuration files of a new cluster.
+// quorate init: generates the certificates, secrets and configuration files of a new cluster, or
+// of one more machine.
 #include <sys/stat.h>
 
 #include <algorithm>
@@ -8,8 +9,11 @@
 #include <cstring>
 #include <filesystem>
 #include <iostream>
+#include <map>
 #include <set>
+#include <sstream>
 
+#include "base/text.h"
 #include "programs/cli/arguments.h"
 #include "programs/cli/command_context.h"
 #include "programs/server/commands.h"
@@ -28,6 +32,7 @@ connects to no machine, and prints only the Redis URL on standard output.
 
   quorate init db1.example db2.example db3.example
   quorate init db1,10.0.0.1 db2,10.0.0.2 db3,10.0.0.3 --hosts redis.example
+  quorate init --add db4
 
 A HOST is the DNS name or IP address at which clients and other nodes reach a
 machine. Further names of that machine may follow after commas; its certificate
@@ -35,7 +40,11 @@ is valid for all of them.
 
   --dir DIR         the directory to create. Default: quorate-cluster
   --hosts HOST,...  names that every certificate must also cover, such as the
-                    name of a load balancer
+                    name of a load balancer. A stopping node sends Redis clients
+                    to port 7001 of the first one
+  --add             prepare one more machine for the cluster in DIR, also to
+                    replace another. It gets the --hosts of the other nodes
+  --node N          the number of that node. Default: the next after those in DIR
 
 Copy DIR/node-N to machine N, and run its script 'install' there as root. Keep
 DIR secret: ca.key signs certificates, and root.token has all rights.
@@ -43,7 +52,8 @@ DIR secret: ca.key signs certificates, and root.token has all rights.
 Exit codes: 0 done; 1 failed; 2 wrong command line.
 )";
 
-constexpr cli::FlagSpec kInitFlags[] = {{"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}};
+constexpr cli::FlagSpec kInitFlags[] = {
+    {"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}, {"--add", "", ""}, {"--node", "N", ""}};
 
 constexpr uint16_t kInitRespPort = 7001;
 constexpr uint16_t kInitHttpPort = 8001;
@@ -70,15 +80,20 @@ systemctl enable --now quorate
 )sh";
 
 struct ClusterInitSpec {
-  // The names of each node's machine. The first one is advertised.
-  std::vector<std::vector<std::string>> machines;
+  // The names of each node's machine, by the node's number. The first name is advertised.
+  std::map<uint32_t, std::vector<std::string>> machines;
+  uint32_t added_node = 0;  // the node that joins the others; zero in a new cluster
   std::vector<std::string> shared_hosts;
+  std::optional<Address> load_balancer;
   std::string directory;
   std::string id = std::to_string(2 + std::stoull(hex(random_bytes(6)), nullptr, 16));
   std::string root_token = hex(random_bytes(kRootTokenBytes));
 
-  [[nodiscard]] Address address(size_t index, uint16_t port) const {
-    return {machines[index].front(), port};
+  [[nodiscard]] Address address(uint32_t node, uint16_t port) const {
+    return {machines.at(node).front(), port};
+  }
+  [[nodiscard]] std::string folder(uint32_t node) const {
+    return directory + "/node-" + std::to_string(node);
   }
 };
 
@@ -91,24 +106,26 @@ Status check_new_cluster(const ClusterInitSpec& cluster) {
     RETURN_IF_ERROR(check_host(host));
   }
   std::set<std::string> seen;
-  for (size_t index = 0; index < cluster.machines.size(); ++index) {
-    if (cluster.machines[index].empty()) {
+  for (const auto& [node, hosts] : cluster.machines) {
+    if (hosts.empty()) {
       return invalid("a host must not be empty");
     }
-    for (const std::string& host : cluster.machines[index]) {
+    for (const std::string& host : hosts) {
       RETURN_IF_ERROR(check_host(host));
     }
-    const Address address = cluster.address(index, kInitRaftPort);
+    const Address address = cluster.address(node, kInitRaftPort);
     if (address.host == "0.0.0.0" || address.host == "::" || address.host.starts_with('*')) {
       return invalid("'" + address.host + "' is a wildcard, to which other nodes cannot connect");
     }
-    if (address.is_loopback() != cluster.address(0, kInitRaftPort).is_loopback()) {
+    if (address.is_loopback() !=
+        cluster.address(cluster.machines.begin()->first, kInitRaftPort).is_loopback()) {
       return invalid("either all nodes or none must have a loopback address, such as 127.0.0.1");
     }
     std::string host = address.host;
     std::transform(host.begin(), host.end(), host.begin(), [](char c) { return std::tolower(c); });
     if (!seen.insert(host).second) {
-      return invalid("'" + address.host + "' is given twice; each node needs its own host");
+      return invalid("'" + address.host + "' is given twice; each node needs its own host" +
+                     (cluster.added_node == 0 ? "" : ". To rebuild a machine, install its folder"));
     }
   }
   return Status::success();
@@ -121,22 +138,32 @@ std::string listener_section(std::string_view name, const Address& advertised) {
          advertised.text() + "\"\n";
 }
 
-std::string config_of_node(const ClusterInitSpec& cluster, size_t index) {
+std::string config_of_node(const ClusterInitSpec& cluster, uint32_t node) {
   std::string text =
       "# Generated by 'quorate init'. 'quorate config keys' lists all settings.\n"
       "node = " +
-      std::to_string(index + 1) +
+      std::to_string(node) +
       "\ndata = \"/var/lib/quorate\"\n"
       "# zone = \"eu-1a\"     # set it if the machines are in several zones\n"
       "# processes = 4      # the number of cores to use\n";
-  text += listener_section("http", cluster.address(index, kInitHttpPort));
-  text += listener_section("resp", cluster.address(index, kInitRespPort));
-  text += listener_section("raft", cluster.address(index, kInitRaftPort));
-  text += "\n[cluster]\nid = " + cluster.id + "\nnodes = [";
-  for (size_t other = 0; other < cluster.machines.size(); ++other) {
-    text += (other == 0 ? "\"" : ",\n         \"") + std::to_string(other + 1) + "=" +
-            cluster.address(other, kInitRaftPort).text() +
-            ",http=" + cluster.address(other, kInitHttpPort).text() + "\"";
+  text += listener_section("http", cluster.address(node, kInitHttpPort));
+  text += listener_section("resp", cluster.address(node, kInitRespPort));
+  if (cluster.load_balancer.has_value()) {
+    text += "load_balancer = \"" + cluster.load_balancer->text() + "\"\n";
+  }
+  text += listener_section("raft", cluster.address(node, kInitRaftPort));
+  text +=
+      "\n[cluster]\nid = " + cluster.id + (cluster.added_node == 0 ? "\nnodes = [" : "\njoin = [");
+  const char* separator = "";
+  for (const auto& [other, hosts] : cluster.machines) {
+    std::string entry = cluster.address(other, kInitHttpPort).text();
+    if (cluster.added_node == 0) {
+      entry = std::to_string(other) + "=" + cluster.address(other, kInitRaftPort).text() +
+              ",http=" + entry;
+    }
+    if (other != cluster.added_node) {
+      text += std::exchange(separator, ",\n         ") + ("\"" + entry + "\"");
+    }
   }
   return text +
          "]\n\n[tls]\ndirectory = \"/etc/quorate\"\n"
@@ -153,18 +180,18 @@ Status make_private_directory(const std::string& path) {
           "cannot create the directory " + path + ": " + (reason ? reason : std::strerror(errno))};
 }
 
-Status write_node_files(const ClusterInitSpec& cluster, size_t index) {
-  const std::string name = "node-" + std::to_string(index + 1);
-  const std::string folder = cluster.directory + "/" + name;
-  RETURN_IF_ERROR(make_private_directory(folder));
-  std::vector<std::string> hosts = cluster.machines[index];
+// REQUIRES: the node's folder exists.
+Status write_node_files(const ClusterInitSpec& cluster, uint32_t node) {
+  const std::string name = "node-" + std::to_string(node);
+  const std::string folder = cluster.folder(node);
+  std::vector<std::string> hosts = cluster.machines.at(node);
   hosts.insert(hosts.end(), cluster.shared_hosts.begin(), cluster.shared_hosts.end());
   RETURN_IF_ERROR(make_certificate(cluster.directory, {name + "/" + name, name, hosts, true}));
   const Result<std::string> authority = system::read_file(cluster.directory + "/ca.pem");
   RETURN_IF_ERROR(authority);
   RETURN_IF_ERROR(write_new_file(folder + "/ca.pem", *authority, 0644));
   RETURN_IF_ERROR(write_new_file(folder + "/root.token", cluster.root_token + "\n", 0600));
-  RETURN_IF_ERROR(write_new_file(folder + "/quorate.conf", config_of_node(cluster, index), 0644));
+  RETURN_IF_ERROR(write_new_file(folder + "/quorate.conf", config_of_node(cluster, node), 0644));
   return write_new_file(folder + "/install", kInstallScript, 0755);
 }
 
@@ -184,11 +211,8 @@ std::string quoted_for_shell(std::string_view word) {
 // the cluster from any working directory.
 std::string client_variables(const ClusterInitSpec& cluster) {
   std::string nodes;
-  for (size_t index = 0; index < cluster.machines.size(); ++index) {
-    if (index != 0) {
-      nodes += ",";
-    }
-    nodes += cluster.address(index, kInitHttpPort).text();
+  for (const auto& [node, hosts] : cluster.machines) {
+    nodes += (nodes.empty() ? "" : ",") + cluster.address(node, kInitHttpPort).text();
   }
   std::error_code error;
   const std::filesystem::path directory = std::filesystem::absolute(cluster.directory, error);
@@ -199,8 +223,9 @@ std::string client_variables(const ClusterInitSpec& cluster) {
 
 Status write_cluster_files(const ClusterInitSpec& cluster) {
   RETURN_IF_ERROR(ensure_authority(cluster.directory));
-  for (size_t index = 0; index < cluster.machines.size(); ++index) {
-    RETURN_IF_ERROR(write_node_files(cluster, index));
+  for (const auto& [node, hosts] : cluster.machines) {
+    RETURN_IF_ERROR(make_private_directory(cluster.folder(node)));
+    RETURN_IF_ERROR(write_node_files(cluster, node));
   }
   RETURN_IF_ERROR(
       write_new_file(cluster.directory + "/root.token", cluster.root_token + "\n", 0600));
@@ -214,9 +239,8 @@ void print_next_steps(const ClusterInitSpec& cluster) {
            "the hosts of different nodes by spaces, not by commas.\n";
   }
   std::cerr << "Copy each folder to its machine, and run its script 'install' there as root:\n";
-  for (size_t index = 0; index < cluster.machines.size(); ++index) {
-    std::cerr << "  " << cluster.directory << "/node-" << index + 1 << "  to  "
-              << cluster.machines[index].front() << "\n";
+  for (const auto& [node, hosts] : cluster.machines) {
+    std::cerr << "  " << cluster.folder(node) << "  to  " << hosts.front() << "\n";
   }
   if (!cluster.shared_hosts.empty()) {
     std::cerr << "When your load balancer is running, use its name as the host in the URL below.\n";
@@ -225,7 +249,102 @@ void print_next_steps(const ClusterInitSpec& cluster) {
             << "Redis clients must trust " << cluster.directory << "/ca.pem.\n"
             << "This URL contains the root token, which has all rights:\n";
   std::cout << "rediss://default:" << cluster.root_token << "@"
-            << cluster.address(0, kInitRespPort).text() << "\n";
+            << cluster.address(1, kInitRespPort).text() << "\n";
+}
+
+// ---- --add --------------------------------------------------------------------------------------
+
+// Adds a node's folder to `cluster`, and returns the names in its certificate.
+Result<std::set<std::string>> read_node_folder(uint32_t node, ClusterInitSpec& cluster) {
+  const std::string path = cluster.folder(node) + "/quorate.conf";
+  const Result<std::string> text = system::read_file(path);
+  RETURN_IF_ERROR(text);
+  const Result<Config> config = load_config({*text, path, {}, {}});
+  RETURN_IF_ERROR(config);
+  cluster.machines[node] = {config->http_advertise.value_or(config->http_listen).host};
+  cluster.id = std::to_string(config->cluster_id);
+  if (config->resp_load_balancer.has_value()) {
+    cluster.load_balancer = config->resp_load_balancer;
+  }
+  const Result<std::string> description =
+      describe_certificate(cluster.folder(node) + "/node-" + std::to_string(node) + ".pem");
+  RETURN_IF_ERROR(description);
+  std::set<std::string> names;
+  std::istringstream words(*description);
+  for (std::string word; words >> word;) {
+    if (word.starts_with("DNS:") || word.starts_with("Address:")) {
+      names.insert(word.substr(word.find(':') + 1));
+    }
+  }
+  return names;
+}
+
+// Reads the nodes, their shared names and the root token from the directory of an earlier init.
+Status read_cluster_files(ClusterInitSpec& cluster) {
+  const Result<std::string> token = system::read_file(cluster.directory + "/root.token");
+  RETURN_IF_ERROR(token);
+  cluster.root_token = token->substr(0, token->find_first_of("\r\n"));
+  std::map<std::string, size_t> certificates_by_name;
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::directory_iterator(cluster.directory, ignored)) {
+    const std::string name = entry.path().filename();
+    if (uint32_t node = 0; name.starts_with("node-") && parse_whole_number(name.substr(5), node)) {
+      const Result<std::set<std::string>> names = read_node_folder(node, cluster);
+      RETURN_IF_ERROR(names);
+      for (const std::string& host : *names) {
+        ++certificates_by_name[host];
+      }
+    }
+  }
+  if (cluster.machines.empty()) {
+    return Status(Code::kNotFound, cluster.directory + " has no folder of a node");
+  }
+  for (const auto& [host, count] : certificates_by_name) {
+    const bool is_shared =
+        count > 1 || (cluster.load_balancer && cluster.load_balancer->host == host);
+    if (is_shared && std::ranges::count(cluster.shared_hosts, host) == 0) {
+      cluster.shared_hosts.push_back(host);
+    }
+  }
+  return Status::success();
+}
+
+int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
+  if (arguments.words.size() != 1) {
+    return report_usage_error("init", "--add needs the host of one machine");
+  }
+  if (const Status status = read_cluster_files(cluster); !status.ok()) {
+    return report_failure(status.with_message(
+        status.message() + "; --dir must name the directory that 'quorate init' has created"));
+  }
+  uint32_t& node = cluster.added_node = cluster.machines.rbegin()->first + 1;
+  if (const auto text = arguments.value("--node");
+      text && (!parse_whole_number(*text, node) || node == 0 || cluster.machines.contains(node))) {
+    return report_usage_error("init", "--node must be a number that no node has had");
+  }
+  cluster.machines[node] = cli::split_comma_list(arguments.words[0]);
+  if (const Status status = check_new_cluster(cluster); !status.ok()) {
+    return report_usage_error("init", status.message());
+  }
+  if (const Status status = make_private_directory(cluster.folder(node)); !status.ok()) {
+    return report_failure(status);
+  }
+  Status status = write_node_files(cluster, node);
+  if (status.ok()) {
+    status = system::replace_file(cluster.directory + "/client.env", client_variables(cluster),
+                                  {.mode = 0600});
+  }
+  if (!status.ok()) {
+    std::error_code ignored;
+    std::filesystem::remove_all(cluster.folder(node), ignored);
+    return report_failure(status);
+  }
+  std::cerr << "Copy this folder to " << cluster.machines[node].front()
+            << ", and run its script 'install' there as root. The node then joins.\n"
+               "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n"
+               "If it replaces the lost node N, then run: quorate cluster remove N --force\n";
+  std::cout << cluster.folder(node) << "\n";
+  return 0;
 }
 
 }  // namespace
@@ -245,8 +364,19 @@ int init_main(const Args& args) {
   ClusterInitSpec cluster;
   cluster.directory = arguments->value("--dir").value_or("quorate-cluster");
   cluster.shared_hosts = cli::split_comma_list(arguments->value("--hosts").value_or(""));
-  for (const std::string& arg : arguments->words) {
-    cluster.machines.push_back(cli::split_comma_list(arg));
+  // Clients cannot use a wildcard or an IPv6 address for resp.load_balancer.
+  if (!cluster.shared_hosts.empty() &&
+      cluster.shared_hosts.front().find_first_of("*:") == std::string::npos) {
+    cluster.load_balancer = Address{cluster.shared_hosts.front(), kInitRespPort};
+  }
+  if (arguments->has("--add")) {
+    return add_machine(*arguments, std::move(cluster));
+  }
+  if (arguments->has("--node")) {
+    return report_usage_error("init", "--node needs --add");
+  }
+  for (uint32_t node = 1; node <= arguments->words.size(); ++node) {
+    cluster.machines[node] = cli::split_comma_list(arguments->words[node - 1]);
   }
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
     return report_usage_error("init", status.message());

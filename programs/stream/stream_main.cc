@@ -272,6 +272,7 @@ quorate::Status resolve_cluster(quorate::stream::WorkerOptions& worker) {
     worker.nodes = "127.0.0.1:7001";
     return quorate::Status::success();
   }
+  RETURN_IF_ERROR(quorate::client::resolve_node_urls(http));
   const auto addresses = quorate::client::fetch_redis_addresses(http);
   if (!addresses.ok()) {
     return quorate::Status(addresses.status().code(),

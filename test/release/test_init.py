@@ -4,6 +4,7 @@ import contextlib
 import os
 import pathlib
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
@@ -58,6 +59,12 @@ def eventually(action, errors=(redis.RedisError,)):
             time.sleep(0.1)
 
 
+def own_hosts(count):
+    """The generated ports are fixed, so each test process uses its own loopback addresses."""
+    return [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n + 1}"
+            for n in range(count)]
+
+
 def check_status_of_incomplete_cluster(made):
     status = subprocess.run(["sh", "-c", '. "$1/client.env" && "$0" cluster status', BINARY, made],
                             capture_output=True, text=True, timeout=60, check=False).stdout
@@ -66,8 +73,7 @@ def check_status_of_incomplete_cluster(made):
 
 
 def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory):
-    # The generated ports are fixed, so each test process uses its own loopback addresses.
-    hosts = [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n}" for n in (1, 2, 3)]
+    hosts = own_hosts(3)
     made = pathlib.Path(directory) / "it's a cluster"
     done = quorate("init", f"{hosts[0]},db1.example", *hosts[1:], "--dir", made)
     assert done.returncode == 0, done.stderr
@@ -199,3 +205,56 @@ def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path)
         assert served() == {second}
         shutil.copy(mounted / "third/node-1.key", mounted / "node-1.key")
         cluster.wait(lambda: "" if served() == {third} else "the new files were ignored")
+
+
+def as_operator(made, command):
+    return subprocess.run(["sh", "-c", f'. "$1/client.env" && {command}', BINARY, made],
+                          capture_output=True, text=True, timeout=90, check=False)
+
+
+def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
+    hosts, made = own_hosts(3), pathlib.Path(directory) / "cluster"
+    assert quorate("init", "--add", hosts[2], "--dir", made).returncode == 1
+    quorate("init", f"{hosts[0]},db1.example", hosts[1], "--hosts", "redis.example,other.example",
+            "--dir", made)
+    for wrong in [hosts[0]], [hosts[2], "--node", "2"], [hosts[2], "db4"]:
+        assert quorate("init", "--add", *wrong, "--dir", made).returncode == 2
+    assert quorate("init", "--add", hosts[2], "--dir", made).stdout == f"{made}/node-3\n"
+    shown = quorate("certs", "show", "--dir", made / "node-3").stdout
+    assert "DNS:redis.example" in shown and "DNS:other.example" in shown and "db1" not in shown
+    assert 'load_balancer = "redis.example:7001"' in (made / "node-3/quorate.conf").read_text()
+    assert f"{hosts[2]}:8001" in (made / "client.env").read_text()
+    with running(made / "node-1"), running(made / "node-2"), running(made / "node-3"):
+        done = as_operator(made, f'QUORATE_NODES=https://{hosts[2]}:8001/ "$0" kv put a 1 '
+                                 "--timeout 60s")
+        assert done.returncode == 0, done.stderr
+        assert "https://" in as_operator(made, f'"$0" kv get a --node http://{hosts[2]}').stderr
+
+
+def test_a_reload_says_that_a_changed_root_token_needs_a_restart(directory, tmp_path):
+    token = tmp_path / "root.token"
+    token.touch(0o600)
+    token.write_text("a" * 48)
+    settings = {"access.control": True, "access.root_token_file": str(token)}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "not ready")
+        node.process.send_signal(signal.SIGHUP)
+        cluster.wait(lambda: "" if " reload " in node.log_text() else "no reload")
+        assert "root token has changed" not in node.log_text()
+        token.write_text("b" * 48)
+        node.process.send_signal(signal.SIGHUP)
+        cluster.wait(lambda: "" if "root token has changed" in node.log_text() else "no warning")
+
+
+def test_expired_tokens_disappear_and_new_ones_warn_without_access_control(directory):
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().nodes[1]
+        address = ("--node", f"http://127.0.0.1:{node.http}")
+        added = quorate("user", "add", "ada", "--password-stdin", *address, input="a password")
+        assert added.returncode == 0 and "access control is off" in added.stderr
+        for name, ttl in ("brief", "50ms"), ("lasting", "1h"):
+            assert quorate("token", "create", name, "--ttl", ttl, *address).returncode == 0
+        cluster.wait(lambda: "brief" in quorate("token", "ls", *address).stdout)
+        assert b"\nquorate_cluster_users_and_tokens 2\n" in node.client(60).get("/metrics").body

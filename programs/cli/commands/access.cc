@@ -150,6 +150,20 @@ ExitCode remove_principal(CommandContext& context, std::string_view kind) {
   return print_result(context, context.write(request), "removed " + name);
 }
 
+// Like print_result(), for a new user or token.
+ExitCode print_created(CommandContext& context, const Result<HttpResponse>& response,
+                       const std::string& success_text) {
+  if (response.ok()) {
+    const Result<HttpResponse> self = context.call({.target = "/access/self"});
+    if (self.ok() && !get_flag(response_object(self), "controlled")) {
+      context.io().error(
+          "quorate: warning: access control is off, so everyone has all rights without logging "
+          "in; set access.control = true on every node\n");
+    }
+  }
+  return print_result(context, response, success_text);
+}
+
 ExitCode list_users(CommandContext& context) { return list_principals(context, "users"); }
 ExitCode list_tokens(CommandContext& context) { return list_principals(context, "tokens"); }
 ExitCode remove_user(CommandContext& context) { return remove_principal(context, "users"); }
@@ -175,7 +189,7 @@ ExitCode put_user(CommandContext& context) {
   request.method = "PUT";
   request.target = "/access/users/" + percent_encode(name);
   request.body = json::serialize(body);
-  return print_result(context, context.write(request), "ok");
+  return print_created(context, context.write(request), "ok");
 }
 
 ExitCode create_token(CommandContext& context) {
@@ -195,7 +209,7 @@ ExitCode create_token(CommandContext& context) {
   // The request is not retried. If the first attempt had created the token, a second one would be
   // refused, and could not return the secret.
   const Result<HttpResponse> response = context.call_once(request);
-  return print_result(context, response, get_bytes(response_object(response), "token"));
+  return print_created(context, response, get_bytes(response_object(response), "token"));
 }
 
 ExitCode show_self(CommandContext& context) {

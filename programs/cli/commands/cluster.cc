@@ -434,7 +434,7 @@ const Command kClusterCommands[] = {
      "  quorate cluster status --node 10.0.0.1:8001,10.0.0.2:8002\n"
      "  quorate cluster status --groups",
      kStatusFlags, 0, 0, show_cluster_status},
-    {"events", "", "Show recent events: elections, failed nodes, deadlocks, dead messages.",
+    {"events", "", "Show recent events: elections, failed nodes, flushes, drops, deadlocks.",
      "A node remembers the last 1,000 events since it started. Example:\n"
      "  quorate cluster events --limit 100",
      kEventsFlags, 0, 0, events},
