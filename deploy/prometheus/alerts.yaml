@@ -10,6 +10,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not responding"
           action: "A three-node cluster tolerates one failed node. If a second fails, writes stop. Restart or replace the node; see docs/operations/failures.md."
+      - alert: QuorateNoMajority
+        expr: 0 < sum(up{job="quorate"}) <= count(up{job="quorate"}) / 2
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "Only {{ $value }} nodes respond, which is not a majority"
+          action: "Start the other nodes, or repair the network. If their data is lost, see 'A majority is lost for good' in docs/operations/failures.md. Delete removed nodes from the targets."
+      - alert: QuorateAllNodesDown
+        expr: absent(up{job="quorate"} == 1)
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node responds"
+          action: "Start the nodes in any order. If they run, check the network, their certificates and the access token of Prometheus."
       - alert: QuorateNotReady
         expr: quorate_node_ready == 0
         for: 30s
@@ -113,6 +127,12 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days"
           action: "Create a new certificate with 'quorate certs', copy it to the node, and send SIGHUP. If the certificates of all nodes expire together, the whole cluster stops."
+      - alert: QuorateCertificateEndsNow
+        expr: quorate_tls_certificate_days < 3
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within three days, or has expired"
+          action: "After the expiry, no client and no other node can connect. See 'Renewing a certificate' in docs/guide/security.md."
       - alert: QuorateClockSet
         expr: abs(quorate_node_clock_behind_ms) > 5000 or quorate_node_clock_skewed == 1
         for: 1m
@@ -283,8 +303,14 @@ groups:
         annotations:
           summary: "The archive {{ $labels.archive }} is more than 15 minutes behind"
           action: "Start quorate backup follow again. If the archive is no longer wanted, run quorate backup forget with its name."
+      - alert: QuorateArchiveMissing
+        expr: max(quorate_archive_missing) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster was restored from one with an archive, but has none, so point-in-time recovery is off"
+          action: "Start the archiver with a new directory. If no archive is wanted, run quorate backup forget missing."
       - alert: QuorateArchiveLogNearlyFull
-        expr: quorate_backup_log_bytes > 0.75 * quorate_backup_log_bytes_max
+        expr: quorate_backup_log_bytes > 0.75 * (quorate_backup_log_bytes_max > 0)  # 0 while the disk is full
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} will soon drop log entries that an archive lacks"

@@ -66,7 +66,7 @@ def test_the_debian_package_contains_a_working_server_and_its_units(packages, tm
     version = run("dpkg-deb", "--field", package, "Version").strip()
     assert run(tmp_path / "usr/bin/quorate", "--version") == f"quorate {version}\n"
     for name in ("lib/systemd/system/quorate.service", "lib/systemd/system/quorate-worker.service",
-                 "usr/bin/quorate-bench",
+                 "lib/systemd/system/quorate-archiver.service", "usr/bin/quorate-bench",
                  "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
                  "usr/share/bash-completion/completions/quorate"):
         assert (tmp_path / name).stat().st_size > 0, name
