@@ -331,7 +331,8 @@ Status not_empty_error(const std::string& what) {
   return Status(Code::kPreconditionFailed,
                 what +
                     " is not empty. Use --missing to bring back only the keys that a keyspace "
-                    "lacks. --force would overwrite newer values; add --dry-run to see which");
+                    "lacks, or some of them with --prefix. --force would overwrite newer values; "
+                    "add --dry-run to see which");
 }
 
 Status check_empty(CommandContext& context, const std::string& keyspace) {

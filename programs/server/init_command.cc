@@ -44,7 +44,7 @@ is valid for all of them.
                     to port 7001 of the first one
   --add             prepare one more machine for the cluster in DIR, also to
                     replace another. It gets the --hosts of the other nodes
-  --node N          the number of that node. Default: the next after those in DIR
+  --node N          the number of that node. Default: the next free one in DIR
 
 Copy DIR/node-N to machine N, and run its script 'install' there as root. Keep
 DIR secret: ca.key signs certificates, and root.token has all rights.

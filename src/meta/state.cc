@@ -253,12 +253,10 @@ Answer State::handle(const PutPrincipal& command, Stamp) {
 
 Answer State::handle(const DeletePrincipal& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
-  const std::optional<Principal> existing = principal(command.kind, command.name);
-  if (!existing) {
+  if (!table_.erase(key_of(kPrincipalTag, command.kind, command.name))) {
     return Status(Code::kNotFound, command.name + " is not known");
   }
-  table_.erase(key_of(kPrincipalTag, command.kind, command.name));
-  unindex_principal(*existing);
+  unindex_principal({.kind = command.kind, .name = command.name, .hash = {}, .grants = {}});
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
@@ -277,10 +275,17 @@ void State::index_principal(const Principal& principal) {
   }
 }
 
+// The search is by name, because a read of the token's record would change the steps of a deletion,
+// which are part of the format. An expired token is found first.
 void State::unindex_principal(const Principal& principal) {
   --principal_count_;
-  if (principal.kind == PrincipalKind::kToken) {
-    token_expiries_.erase({principal.expires_at, principal.name});
+  if (principal.kind != PrincipalKind::kToken) {
+    return;
+  }
+  const auto found =
+      std::ranges::find(token_expiries_, principal.name, &std::pair<Stamp, std::string>::second);
+  if (found != token_expiries_.end()) {
+    token_expiries_.erase(found);
   }
 }
 

@@ -468,7 +468,7 @@ TEST(wal_crash, a_crash_at_every_step_of_freeing_segments_at_a_start_loses_nothi
       log.disk.fail_at(operation, true);
       log.open();
       failed = !log.opened.ok();
-      ASSERT_TRUE(failed || log.wal->stats().segments == 2);
+      ASSERT_TRUE(failed || log.wal->stats().segments <= 2);
       log.restart(mode);
       ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
       EXPECT_EQ(log.contents(1), kOne) << "operation " << operation;

@@ -116,8 +116,10 @@ def test_a_certificate_near_its_end_is_critical_until_it_is_renewed(tmp_path):
             authorization={"credentials": ROOT_TOKEN}) as expect:
         lasting = (certificates / "node-1.pem").read_bytes()
         (certificates / "node-1.pem").write_bytes(subprocess.check_output(
-            ["openssl", "x509", "-in", "node-1.pem", "-CA", "ca.pem", "-CAkey", "ca.key", "-days",
-             "2"], cwd=certificates, timeout=60))
+            "openssl req -new -key node-1.key -subj /CN=node-1"
+            " -addext subjectAltName=DNS:node-1,DNS:localhost,IP:127.0.0.1"
+            " | openssl x509 -req -copy_extensions copy -CA ca.pem -CAkey ca.key -days 2",
+            shell=True, cwd=certificates, timeout=60))
         expect("CertificateEndsNow")
         (certificates / "node-1.pem").write_bytes(lasting)
         expect()
