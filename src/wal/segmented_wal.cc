@@ -284,8 +284,8 @@ Status SegmentedWal::begin(const RecoveredLog& recovered) {
   return Status::success();
 }
 
-// Each start adds a segment, but garbage collection only advances with the writes. So a node that
-// is restarted often, or fails soon after each start, must free old segments here. Blocks.
+// Each start adds a segment, but old ones are otherwise only freed by synced writes. So a node that
+// rarely syncs, or fails soon after each start, must free them here. Blocks.
 Status SegmentedWal::free_old_segments() {
   const uint64_t bytes = options_.segment_bytes / kStartupRelocationDivisor + 1;
   collect_garbage({.bytes = bytes, .entries = bytes, .deadline = Instant::never()});
