@@ -117,7 +117,7 @@ TEST(commands, a_usage_error_points_to_the_help) {
       {keyspace_main, {"rm"}, "usage: quorate keyspace drop NAME"},
       {cluster_main, {"replication", "x"}, "'x' is not a number"},
       {kv_main, {"get", "a", "--node", "nowhere"}, "is not HOST:PORT"},
-      {kv_main, {"get", "a", "--node", "http://h:8001"}, "is not HOST:PORT"},
+      {kv_main, {"get", "a", "--node", "redis://h:7001"}, "is not HOST:PORT"},
       {kv_main, {"get", "a", "--node", "h:80011"}, "'h:80011' is not HOST:PORT"},
       {kv_main, {"get", "a", "--node", "h:"}, "'h:' is not HOST:PORT"},
       {cluster_main, {"replace", "1"}, "usage: quorate cluster replace OLD NEW"},
