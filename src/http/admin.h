@@ -62,6 +62,8 @@ struct GroupStatus {
   Duration leader_uptime = {};  // how long this node has seen `leader` in `term`
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
+  NodeId pinned;  // the node to which the operator has pinned the leader
+  bool has_volatile_keys = false;
   // The state of this node's replica; `role` is empty if it has none.
   std::string role = {};
   Index commit;
@@ -166,6 +168,8 @@ class Admin {
   virtual void remove_node(NodeId node, bool force, Done done) = 0;
   virtual void replace_node(NodeId source, NodeId target, Done done) = 0;
   virtual void transfer_leadership(GroupId group, NodeId target, Done done) = 0;
+  // Keeps the group's leader on this node. Zero removes the pin.
+  virtual void pin_leader(GroupId group, NodeId node, Done done) = 0;
   virtual void rebalance(Done done) = 0;
   // Completes a rolling upgrade by activating the format level that the nodes' release supports.
   // Older releases cannot run afterwards.

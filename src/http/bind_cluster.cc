@@ -67,6 +67,7 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   }
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
+  json.field("pinned", group.pinned.value()).field("volatile", group.has_volatile_keys);
   // The role is empty, and the following details are unknown, if this node has no replica of the
   // group.
   if (!group.role.empty()) {
@@ -285,17 +286,30 @@ Status replace_node(Admin& admin, const Request& request, const Responder& respo
   return Status::success();
 }
 
+Result<GroupId> group_field(const boost::json::object& object) {
+  const Result<std::optional<uint64_t>> number = number_field(object, "group");
+  RETURN_IF_ERROR(number);
+  if (!number->has_value() || **number >= limits::kGroupsMax) {
+    return Status(Code::kInvalidArgument, "'group' must be a group's number");
+  }
+  return GroupId(static_cast<uint32_t>(**number));
+}
+
+Status pin_leader(Admin& admin, const Request& request, const Responder& responder) {
+  FirstErrorCollector errors;
+  const boost::json::object body = errors(read_body(request, {"group", "to"}));
+  const GroupId group = errors(group_field(body));
+  const bool removes_pin = body.contains("to") && body.at("to").is_null();
+  const NodeId node = removes_pin ? NodeId() : errors(node_field(body, "to"));
+  RETURN_IF_ERROR(errors.status());
+  admin.pin_leader(group, node, move_counts_responder(responder));
+  return Status::success();
+}
+
 Status transfer_leadership(Admin& admin, const Request& request, const Responder& responder) {
   FirstErrorCollector errors;
   const boost::json::object body = errors(read_body(request, {"group", "to"}));
-  // A missing field defaults to an out-of-range number, so that the range check below rejects it
-  // too.
-  const uint64_t number = errors(number_field(body, "group")).value_or(limits::kGroupsMax);
-  RETURN_IF_ERROR(errors.status());
-  if (number >= limits::kGroupsMax) {
-    return Status(Code::kInvalidArgument, "'group' must be a group's number");
-  }
-  const GroupId group(static_cast<uint32_t>(number));
+  const GroupId group = errors(group_field(body));
   const NodeId target = errors(node_field(body, "to"));
   RETURN_IF_ERROR(errors.status());
   // Only the group's leader can transfer its leadership. If this node is not the leader, the error
@@ -454,12 +468,22 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
     {{.method = Method::kPost,
       .pattern = "/cluster/transfer",
       .group = "Cluster",
-      .summary = "Transfer the leadership of a group to another of its voters.",
+      .summary = "Transfer the leadership of a group to another of its voters. The balancer may "
+                 "undo this within seconds.",
       .body = BodyKind::kJson,
       .body_example = R"({"group":3,"to":2})",
       .response_example = kMoveCountsExample,
       .access = RouteAccess::kAdmin},
      transfer_leadership},
+    {{.method = Method::kPost,
+      .pattern = "/cluster/pin",
+      .group = "Cluster",
+      .summary = "Pin the leader of a group to one of its voters. If 'to' is null, remove the pin.",
+      .body = BodyKind::kJson,
+      .body_example = R"({"group":3,"to":1})",
+      .response_example = kMoveCountsExample,
+      .access = RouteAccess::kAdmin},
+     pin_leader},
     {{.method = Method::kPost,
       .pattern = "/cluster/rebalance",
       .group = "Cluster",

@@ -57,6 +57,10 @@ class RecordingAdmin final : public Admin {
     call_text = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
     done(PlannedMoveCounts());
   }
+  void pin_leader(GroupId group, NodeId node, Done done) override {
+    call_text = "pin " + std::to_string(group.value()) + " " + std::to_string(node.value());
+    done(PlannedMoveCounts());
+  }
   void record_backup() override {}
   void rebalance(Done done) override {
     call_text = "rebalance";
@@ -116,6 +120,9 @@ TEST(cluster, each_route_accepts_its_own_arguments_and_refuses_others) {
       {Method::kPost, "/cluster/nodes/3/replace", "", 400, ""},
       {Method::kPost, "/cluster/transfer", R"({"group":0,"to":2})", 200, "transfer 0 2"},
       {Method::kPost, "/cluster/transfer", R"({"to":2})", 400, ""},
+      {Method::kPost, "/cluster/pin", R"({"group":3,"to":2})", 200, "pin 3 2"},
+      {Method::kPost, "/cluster/pin", R"({"group":3,"to":null})", 200, "pin 3 0"},
+      {Method::kPost, "/cluster/pin", R"({"group":3})", 400, ""},
       {Method::kPost, "/cluster/rebalance", "", 200, "rebalance"},
       {Method::kPost, "/cluster/upgrade/finalize", "", 200, "finalize"},
       {Method::kPost, "/cluster/leaders", R"({"zones":["a","b"]})", 200, "leaders 2"},

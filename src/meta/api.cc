@@ -16,13 +16,23 @@ state::Done make_decoding_callback(Api::Done done) {
 }  // namespace
 
 void Api::apply(const Command& command, Done done, Duration timeout, IdempotencyKey key) {
-  const std::string body = encode_command(command);
+  std::string body = encode_command(command);
+  // A retry may find other sizes of the groups, and must still count as the same request.
+  if (const auto* const create = std::get_if<CreateKeyspace>(&command);
+      create != nullptr && create->candidates.size() > create->object.partitions) {
+    const std::string request = encode_command(create->object);
+    state::BatchCommand original;
+    original.service = ServiceId::kMeta;
+    original.body = request;
+    body.insert(0, state::begin_substitute(original));
+  }
   state::Command proposal;
   proposal.group = kMetaGroup;
   proposal.service = ServiceId::kMeta;
   proposal.body = body;
   proposal.timeout = timeout;
   proposal.key = key;
+  proposal.level = level_of(command);
   proposer_.propose(proposal, make_decoding_callback(std::move(done)));
 }
 

@@ -284,11 +284,65 @@ struct EvictNode {
   static void fields(auto& self, auto& io) { io("node", self.node); }
 };
 
-using Command =
-    std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight, DrainNode,
-                 ResumeNode, RemoveNode, ReplaceNode, SetNodeDead, SetReplication, ReportGroups,
-                 Rebalance, CreateObject, DeleteObject, PutPrincipal, DeletePrincipal, ChangeObject,
-                 SetNodeLocation, SetLeaderZones, EvictNode>;
+// Creates a keyspace in those of the `candidates` that have the fewest keyspaces, and then the
+// least data. The machine counts the keyspaces itself, so that simultaneous creations spread.
+struct CreateKeyspace {
+  struct Candidate {
+    GroupId group;
+    uint64_t size = 0;  // in any unit
+
+    bool operator==(const Candidate&) const = default;
+    static void fields(auto& self, auto& io) {
+      io("group", self.group);
+      io("size", self.size);
+    }
+  };
+  CreateObject object;
+  uint32_t default_partitions = 0;    // the default keyspace is in the groups from 1 to this one
+  std::vector<Candidate> candidates;  // sorted by group
+
+  bool operator==(const CreateKeyspace&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("object", self.object);
+    io("default_partitions", self.default_partitions);
+    io("candidates", self.candidates);
+  }
+};
+
+// Makes `node` the preferred leader of the group whenever it is a live voter. Zero removes the pin.
+struct PinLeader {
+  GroupId group;
+  NodeId node;
+
+  bool operator==(const PinLeader&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("group", self.group);
+    io("node", self.node);
+  }
+};
+
+// Sent by the leader of a data group whose use differs from that in the cluster map.
+struct ReportGroupUse {
+  GroupId group;
+  GroupUse use;
+
+  bool operator==(const ReportGroupUse&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("group", self.group);
+    io("use", self.use);
+  }
+};
+
+using Command = std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight,
+                             DrainNode, ResumeNode, RemoveNode, ReplaceNode, SetNodeDead,
+                             SetReplication, ReportGroups, Rebalance, CreateObject, DeleteObject,
+                             PutPrincipal, DeletePrincipal, ChangeObject, SetNodeLocation,
+                             SetLeaderZones, EvictNode, CreateKeyspace, PinLeader, ReportGroupUse>;
+
+// The format level of CreateKeyspace, PinLeader and ReportGroupUse.
+inline constexpr uint8_t kPlacementLevel = 4;
+// Returns the format level that the command needs.
+[[nodiscard]] uint8_t level_of(const Command& command);
 
 [[nodiscard]] std::string encode_command(const Command& command);
 // Fails with kCorrupted if the bytes are not exactly one command.

@@ -54,7 +54,10 @@ std::vector<Command> every_command() {
           ChangeObject{ServiceId::kKv, "users", 7, "old", "new", true},
           SetNodeLocation{NodeId(4), {"west", "h7"}},
           SetLeaderZones{{"west", "east"}},
-          EvictNode{NodeId(4)}};
+          EvictNode{NodeId(4)},
+          CreateKeyspace{{ServiceId::kKv, "shop", 1, "o"}, 1, {{GroupId(2), 7}}},
+          PinLeader{GroupId(3), NodeId(4)},
+          ReportGroupUse{GroupId(3), {true, NodeId(4)}}};
 }
 
 std::vector<Query> every_query() {

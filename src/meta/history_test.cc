@@ -17,7 +17,14 @@ namespace {
 Command random_command(Prng& prng) {
   const auto node = [&] { return NodeId(static_cast<uint32_t>(prng.below(12))); };
   const auto name = [&] { return std::string(prng.below(4), 'a'); };
-  switch (prng.below(20)) {
+  const auto group = [&] { return GroupId(static_cast<uint32_t>(prng.below(7))); };
+  switch (prng.below(23)) {
+    case 20: return PinLeader{group(), node()};
+    case 21: return ReportGroupUse{group(), {prng.bernoulli(1, 2), node()}};
+    case 22:
+      return CreateKeyspace{{ServiceId::kKv, "o" + std::to_string(prng.below(40)), 1, "x"},
+                            1,
+                            {{group()}, {group()}}};
     case 16:
     case 17: return SetNodeLocation{node(), {name(), name()}};
     case 18: return SetLeaderZones{std::vector(prng.below(3), name())};

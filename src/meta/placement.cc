@@ -602,8 +602,27 @@ Placement place_replicas(const PlacementInput& input, Placement current) {
   return ReplicaPlacer(input, std::move(current)).run();
 }
 
-std::vector<NodeId> spread_leaders(const PlacementInput& input, const Placement& placement,
-                                   std::vector<NodeId> current) {
+std::vector<NodeId> spread_leaders(const PlacementInput& input, Placement placement,
+                                   std::vector<NodeId> current, std::span<const LeaderRule> rules) {
+  // A group's leader is fixed by hiding its other voters from the balancer.
+  Placement used(placement.size());
+  for (size_t group = 0; group < rules.size(); ++group) {
+    for (const NodeId node : {rules[group].use.volatile_leader, rules[group].pinned}) {
+      if (contains(placement[group], node) &&
+          input.nodes[position_of(input.nodes, node)].may_lead) {
+        placement[group] = {node};
+      }
+    }
+    if (rules[group].use.has_keyspace) {
+      used[group] = placement[group];
+    }
+  }
+  const std::vector<NodeId> leaders = LeaderBalancer(input, used, current).run();
+  for (size_t group = 0; group < leaders.size(); ++group) {
+    if (!leaders[group].none()) {
+      placement[group] = {leaders[group]};
+    }
+  }
   return LeaderBalancer(input, placement, current).run();
 }
 

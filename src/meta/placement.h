@@ -64,10 +64,12 @@ struct QuotaRecipient {
 
 // Chooses a leader for each group from its eligible voters; a group without such a voter gets no
 // leader. The leaders in `current` are kept where possible. Each node leads a number of groups in
-// proportion to its weight, as far as the placement of the replicas allows.
-[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementInput& input,
-                                                 const Placement& placement,
-                                                 std::vector<NodeId> current);
+// proportion to its weight, as far as the placement of the replicas allows. That holds first
+// for the groups with a keyspace, and then for all. A leader of volatile keys stays, and otherwise
+// a pinned node leads, provided that it is a live voter. `rules` is empty, or has one per group.
+[[nodiscard]] std::vector<NodeId> spread_leaders(const PlacementInput& input, Placement placement,
+                                                 std::vector<NodeId> current,
+                                                 std::span<const LeaderRule> rules = {});
 
 // Returns the best number of voters for a group on these nodes. With one or two nodes, all vote.
 // Otherwise it is the largest possible odd number up to `voters_max`, unless only a smaller odd

@@ -2,6 +2,7 @@
 #include "meta/state.h"
 
 #include <algorithm>
+#include <tuple>
 #include <utility>
 #include <variant>
 
@@ -119,9 +120,9 @@ bool is_valid_record(std::string_view key, std::string_view record) {
   return decode(record, principal) && key == key_of(kPrincipalTag, principal.kind, principal.name);
 }
 
-// Assigns the partitions of an object, such as a keyspace, to consecutive groups, starting at the
-// group that owns the hash slot of its name. So different objects start at different groups, and
-// the partitions of one object use as many groups as possible.
+// Assigns the partitions of an object, such as a cache region, to consecutive groups, starting at
+// the group that owns the hash slot of its name. So different objects start at different groups,
+// and the partitions of one object use as many groups as possible.
 std::vector<GroupId> spread_partitions(const ClusterMap& map, std::string_view name,
                                        uint32_t count) {
   const auto groups = static_cast<uint32_t>(map.groups.size() - 1);
@@ -169,6 +170,39 @@ Answer State::query(const Query& query, Stamp) const {
 
 Answer State::handle(const CreateObject& command, Stamp now) {
   RETURN_IF_ERROR(check_object(command));
+  return create(command, spread_partitions(map(), command.name, command.partitions), now);
+}
+
+Answer State::handle(const CreateKeyspace& command, Stamp now) {
+  RETURN_IF_ERROR(check_object(command.object));
+  topology_work_steps_ += map().groups.size() * 8;
+  const auto count = [&](GroupId id) { return keyspace_count(id, command.default_partitions); };
+  // Among equal groups, one whose leader has few keyspaces saves a transfer of leadership.
+  std::map<NodeId, uint32_t> led_keyspaces;
+  for (const Group& group : std::span(map().groups).subspan(1)) {
+    led_keyspaces[group.preferred_leader] += count(group.id);
+  }
+  std::vector<std::tuple<uint32_t, uint64_t, uint32_t, GroupId>> ranked;
+  for (GroupId previous; const auto& [id, size] : command.candidates) {
+    if (map().group(id) == nullptr || id <= std::exchange(previous, id)) {
+      return Status(Code::kInvalidArgument, "the groups must be distinct, and from 1 to " +
+                                                std::to_string(map().groups.size() - 1));
+    }
+    ranked.emplace_back(count(id), size, led_keyspaces[map().group(id)->preferred_leader], id);
+  }
+  if (ranked.size() < command.object.partitions) {
+    return Status(Code::kInvalidArgument, "each partition needs a group of its own");
+  }
+  std::ranges::sort(ranked);
+  std::vector<GroupId> partitions;
+  for (const auto& rank : std::span(ranked).first(command.object.partitions)) {
+    partitions.push_back(std::get<GroupId>(rank));
+  }
+  std::ranges::sort(partitions);
+  return create(command.object, std::move(partitions), now);
+}
+
+Answer State::create(const CreateObject& command, std::vector<GroupId> partitions, Stamp now) {
   const std::string key = key_of(kObjectTag, command.kind, command.name);
   if (table_.find(key)) {
     return Status(Code::kAlreadyExists, command.name + " exists");
@@ -180,26 +214,53 @@ Answer State::handle(const CreateObject& command, Stamp now) {
   object.kind = command.kind;
   object.name = command.name;
   object.id = ++object_id_last_;
-  object.partitions = spread_partitions(map(), command.name, command.partitions);
+  object.partitions = std::move(partitions);
   object.options = command.options;
   object.created_at = now;
   put(table_, key, object);
   ++object_count_;
+  count_keyspace(object, 1);
   topology_.bump_generation();
   return Success(ObjectFound{std::move(object)});
 }
 
 Answer State::handle(const DeleteObject& command, Stamp) {
   RETURN_IF_ERROR(check_name(command.name));
-  if (!table_.erase(key_of(kObjectTag, command.kind, command.name))) {
-    return Status(Code::kNotFound, command.name + " does not exist");
+  return erase(command.kind, command.name);
+}
+
+Answer State::erase(ServiceId kind, const std::string& name) {
+  const std::string key = key_of(kObjectTag, kind, name);
+  const Table::LookupHint hint = table_.locate(key);
+  if (!hint.found()) {
+    return Status(Code::kNotFound, name + " does not exist");
   }
+  count_keyspace(decode_record<CatalogObject>(table_.record(hint)), -1);
+  table_.erase(hint);
   --object_count_;
   topology_.bump_generation();
   return Success(EmptyResult{map().generation});
 }
 
-Answer State::handle(const ChangeObject& command, Stamp now) {
+// The record of the default keyspace has only its settings; its partitions mean nothing.
+void State::count_keyspace(const CatalogObject& object, int32_t change) {
+  if (object.kind == ServiceId::kKv && object.name != Caller::kDefaultScopeName &&
+      object.partitions.size() + 1 < map().groups.size()) {
+    for (const GroupId group : object.partitions) {
+      keyspace_counts_[group] += change;
+    }
+  }
+}
+
+uint32_t State::keyspace_count(GroupId group, uint32_t default_partitions) const {
+  const auto found = keyspace_counts_.find(group);
+  const auto named = static_cast<uint32_t>(found == keyspace_counts_.end() ? 0 : found->second);
+  const bool has_default =
+      group.value() <= default_partitions && default_partitions + 1 < map().groups.size();
+  return named + (has_default ? 1 : 0);
+}
+
+Answer State::handle(const ChangeObject& command, Stamp) {
   std::optional<CatalogObject> object = this->object(command.kind, command.name);
   if (!object || object->id != command.id) {
     return Status(Code::kNotFound, command.name + " does not exist");
@@ -208,7 +269,7 @@ Answer State::handle(const ChangeObject& command, Stamp now) {
     return Status(Code::kPreconditionFailed, command.name + " was changed by another request");
   }
   if (command.remove) {
-    return handle(DeleteObject{command.kind, command.name}, now);
+    return erase(command.kind, command.name);
   }
   if (command.options.size() > limits::kObjectOptionsBytesMax) {
     return Status(Code::kTooLarge, "the options are too long");
@@ -319,7 +380,7 @@ void State::import_missing_from(const State& restored, bool only_users) {
         (!only_users && !cursor.key().starts_with(prefix_of(kObjectTag, ServiceId::kNode)));
     if (is_wanted && !table_.find(cursor.key())) {
       table_.put(cursor.key(), cursor.record());
-      ++(is_object ? object_count_ : principal_count_);
+      count_record(cursor.key(), cursor.record());
     }
   }
   // A point-in-time restore may stop at slightly different times in different groups, because their
@@ -331,6 +392,15 @@ void State::import_missing_from(const State& restored, bool only_users) {
     object_id_last_ = std::max(object_id_last_, restored.object_id_last_ + kRestoreIdGap);
   }
   topology_.bump_generation();
+}
+
+void State::count_record(std::string_view key, std::string_view record) {
+  if (key.front() != kObjectTag) {
+    ++principal_count_;
+    return;
+  }
+  ++object_count_;
+  count_keyspace(decode_record<CatalogObject>(record), 1);
 }
 
 void State::set_creation_times(ServiceId kind, Stamp at) {
@@ -390,6 +460,14 @@ std::string State::encode_header() const {
   std::string bytes;
   encode(map(), bytes);
   write_value(object_id_last_, bytes);
+  // Only commands of kPlacementLevel set a rule, so older releases never meet this list.
+  std::vector<LeaderRule> rules;
+  for (const Group& group : map().groups) {
+    rules.push_back(group.leader_rule);
+  }
+  if (rules != std::vector<LeaderRule>(rules.size())) {
+    write_value(rules, bytes);
+  }
   return bytes;
 }
 
@@ -410,6 +488,7 @@ void State::clear() {
   table_.restore_begin();
   object_count_ = 0;
   principal_count_ = 0;
+  keyspace_counts_.clear();
   object_id_last_ = 0;
   restore_ = RestoreState();
 }
@@ -448,6 +527,11 @@ Status State::try_parse_header() {
   FieldDecoder fields(header);
   fields("", map);
   fields("", object_id_last_);
+  if (header.remaining() > 0 && header.varint() == map.groups.size()) {
+    for (Group& group : map.groups) {
+      fields("", group.leader_rule);
+    }
+  }
   if (hash != hash64(bytes) || !is_known_version || !header.done()) {
     return Status(Code::kCorrupted, "the header of the meta group's snapshot is damaged");
   }
@@ -474,7 +558,7 @@ Status State::restore_end() {
       clear();
       return Status(Code::kCorrupted, "the snapshot of the meta group has an invalid record");
     }
-    ++(cursor.key().front() == kObjectTag ? object_count_ : principal_count_);
+    count_record(cursor.key(), cursor.record());
   }
   return Status::success();
 }

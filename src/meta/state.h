@@ -4,9 +4,10 @@
 // for an object or "p" for a principal (a user or token), then the kind as one byte, then the name.
 //
 // Snapshot image: header length u32, hash of the header u64, header (format version, map, last
-// object id), and then the image of the table.
+// object id, leader rules), and then the image of the table.
 #pragma once
 
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -71,6 +72,9 @@ class State {
   [[nodiscard]] std::optional<CatalogObject> object(ServiceId kind, std::string_view name) const;
   // Returns all objects of a kind, in the order of their names.
   [[nodiscard]] std::vector<CatalogObject> objects(ServiceId kind) const;
+  // Returns the number of keyspaces with a partition in this data group. A keyspace that is in all
+  // groups does not count, because it loads them equally. See CreateKeyspace::default_partitions.
+  [[nodiscard]] uint32_t keyspace_count(GroupId group, uint32_t default_partitions) const;
   // The id of the newest object. The objects of all kinds share one sequence of ids.
   [[nodiscard]] uint64_t object_id_last() const { return object_id_last_; }
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;
@@ -84,6 +88,7 @@ class State {
     return topology_.apply(command, now);
   }
   Answer handle(const CreateObject& command, Stamp now);
+  Answer handle(const CreateKeyspace& command, Stamp now);
   Answer handle(const DeleteObject& command, Stamp now);
   Answer handle(const ChangeObject& command, Stamp now);
   Answer handle(const PutPrincipal& command, Stamp now);
@@ -93,6 +98,11 @@ class State {
   [[nodiscard]] Answer handle(const ListObjects& query) const;
   [[nodiscard]] Answer handle(const GetPrincipal& query) const;
   [[nodiscard]] Answer handle(const ListPrincipals& query) const;
+
+  Answer create(const CreateObject& command, std::vector<GroupId> partitions, Stamp now);
+  Answer erase(ServiceId kind, const std::string& name);
+  void count_keyspace(const CatalogObject& object, int32_t change);
+  void count_record(std::string_view key, std::string_view record);
 
   [[nodiscard]] std::string encode_header() const;
   [[nodiscard]] Status try_parse_header();
@@ -105,8 +115,9 @@ class State {
 
   Topology topology_;
   Table table_;
-  size_t object_count_ = 0;  // both counts are derived from table_
+  size_t object_count_ = 0;  // these counts are derived from table_
   size_t principal_count_ = 0;
+  std::map<GroupId, int32_t> keyspace_counts_;
   uint64_t object_id_last_ = 0;
   uint64_t topology_work_steps_ = 0;
   RestoreState restore_;

@@ -292,7 +292,7 @@ Answer Topology::apply(const RemoveNode& command, Stamp now) {
   if (node->state == NodeState::kActive && node->weight > 0 && count_data_nodes() == 1) {
     return make_error(Code::kPreconditionFailed, "no node would be left");
   }
-  set_state(*node, NodeState::kRemoved, now);
+  mark_removed(*node, now);
   return Success(replan());
 }
 
@@ -418,6 +418,40 @@ Answer Topology::apply(const EvictNode& command, Stamp now) {
   set_state(**found, NodeState::kDraining, now);
   // set_state() clears this flag, so it is set afterwards.
   (*found)->evicted = true;
+  return Success(replan());
+}
+
+Answer Topology::apply(const PinLeader& command, Stamp) {
+  Group* const group = map_.group(command.group);
+  const std::string name = "group " + std::to_string(command.group.value());
+  if (group == nullptr) {
+    return make_error(Code::kNotFound, name + " is not known");
+  }
+  if (group->leader_rule.pinned == command.node) {
+    return Success(PlacementResult{0, 0, map_.generation});
+  }
+  if (!command.node.none() && !contains(group->desired_voters, command.node)) {
+    return make_error(Code::kPreconditionFailed,
+                      describe_node(command.node) + " is not a voter of " + name);
+  }
+  if (const NodeId leader = group->leader_rule.use.volatile_leader;
+      !command.node.none() && !leader.none() && leader != command.node) {
+    return make_error(Code::kPreconditionFailed,
+                      name + " has volatile keys, which a new leader would not have; to give " +
+                          "them up, run 'quorate cluster transfer' first");
+  }
+  group->leader_rule.pinned = command.node;
+  return Success(replan());
+}
+
+Answer Topology::apply(const ReportGroupUse& command, Stamp) {
+  Group* const group = map_.group(command.group);
+  if (group == nullptr || command.group == kMetaGroup) {
+    return make_error(Code::kNotFound, "there is no such data group");
+  }
+  if (std::exchange(group->leader_rule.use, command.use) == command.use) {
+    return Success(PlacementResult{0, 0, map_.generation});
+  }
   return Success(replan());
 }
 
@@ -669,13 +703,22 @@ void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
   source.remove_after_drain = true;
 }
 
+void Topology::mark_removed(Node& node, Stamp now) {
+  set_state(node, NodeState::kRemoved, now);
+  for (Group& group : map_.groups) {
+    if (group.leader_rule.pinned == node.id) {
+      group.leader_rule.pinned = NodeId();
+    }
+  }
+}
+
 void Topology::remove_drained_nodes(Stamp now) {
   bool changed = false;
   for (Node& node : map_.nodes) {
     if (node.state == NodeState::kDraining && node.remove_after_drain &&
         std::none_of(map_.groups.begin(), map_.groups.end(),
                      [&](const Group& group) { return needs_node(group, node.id); })) {
-      set_state(node, NodeState::kRemoved, now);
+      mark_removed(node, now);
       changed = true;
     }
   }
@@ -724,12 +767,14 @@ PlacementResult Topology::replan_data() {
   }
   Placement current;
   std::vector<NodeId> leaders;
+  std::vector<LeaderRule> rules;
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     current.push_back(map_.groups[i].desired_voters);
     leaders.push_back(map_.groups[i].preferred_leader);
+    rules.push_back(map_.groups[i].leader_rule);
   }
   Placement wanted = place_replicas(input, current);
-  leaders = spread_leaders(input, wanted, std::move(leaders));
+  leaders = spread_leaders(input, wanted, std::move(leaders), rules);
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     Group& group = map_.groups[i];
     for (const NodeId replica : wanted[i - 1]) {

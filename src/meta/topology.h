@@ -39,6 +39,8 @@ class Topology {
   Answer apply(const SetNodeLocation& command, Stamp now);
   Answer apply(const SetLeaderZones& command, Stamp now);
   Answer apply(const EvictNode& command, Stamp now);
+  Answer apply(const PinLeader& command, Stamp now);
+  Answer apply(const ReportGroupUse& command, Stamp now);
 
   [[nodiscard]] const ClusterMap& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
@@ -60,6 +62,7 @@ class Topology {
   void make_groups(uint32_t count);
   void prune_removed_nodes();
   void reassign_replicas(Node& source, Node& target, Stamp now);
+  void mark_removed(Node& node, Stamp now);
   void remove_drained_nodes(Stamp now);
   PlacementResult replan();
   void replan_meta();

@@ -135,6 +135,30 @@ struct ReportedMembership {
   }
 };
 
+// The last report of a group's leader on what the group holds.
+struct GroupUse {
+  bool has_keyspace = false;  // see State::keyspace_count()
+  NodeId volatile_leader;     // the leader, if it has volatile keys
+
+  bool operator==(const GroupUse&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("has_keyspace", self.has_keyspace);
+    io("volatile_leader", self.volatile_leader);
+  }
+};
+
+// The inputs to the choice of a group's preferred leader, in addition to its voters.
+struct LeaderRule {
+  GroupUse use;
+  NodeId pinned;  // the operator's choice
+
+  bool operator==(const LeaderRule&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("use", self.use);
+    io("pinned", self.pinned);
+  }
+};
+
 struct Group {
   GroupId id;
   uint32_t slot_begin = 0;  // owns the hash slots [begin, end); the meta group owns none
@@ -145,6 +169,7 @@ struct Group {
   NodeId preferred_leader;              // the node that should lead it; zero: no preference
   uint64_t epoch = 0;                   // grows when wanted, learners or preferred change
   ReportedMembership reported;
+  LeaderRule leader_rule;  // not in fields(), whose encoding is frozen; see State::encode_header()
 
   bool operator==(const Group&) const = default;
   static void fields(auto& self, auto& io) {

@@ -59,8 +59,8 @@ bool matches_placement(const meta::Group& desired, const raft::Node& raft) {
 }
 
 // Returns the node that should lead the group, or zero if there is no preference. For a data group,
-// the cluster map names that node. For the meta group, it is the live voter whose zone comes first
-// in `leader_zones`, provided that this zone ranks above the current leader's zone.
+// the cluster map names that node. For the meta group, it is the pinned voter, or else the live
+// voter whose zone comes first in `leader_zones`, if that zone ranks above the current leader's.
 NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& desired, NodeId leader) {
   const meta::Node* best = map.node(leader);
   if (desired.id != meta::kMetaGroup || best == nullptr) {
@@ -71,7 +71,13 @@ NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& desired,
   };
   for (const NodeId id : desired.desired_voters) {
     const meta::Node* const voter = map.node(id);
-    if (voter != nullptr && !voter->dead && rank(voter) < rank(best)) {
+    if (voter == nullptr || voter->dead) {
+      continue;
+    }
+    if (id == desired.leader_rule.pinned) {
+      return id;
+    }
+    if (rank(voter) < rank(best)) {
       best = voter;
     }
   }
@@ -181,7 +187,7 @@ void PlacementDriver::reconcile() {
     bootstrap_cluster();
     return;
   }
-  if (map->generation != generation_) {
+  if (map->generation != generation_ || node_.active_level() != level_) {
     apply_map(*map);
   }
   destroy_removable(*map);
@@ -206,6 +212,7 @@ void PlacementDriver::reconcile() {
 
 void PlacementDriver::apply_map(const meta::ClusterMap& map) {
   generation_ = map.generation;
+  level_ = node_.active_level();
   expedite();
   update_peers(map);
   movable_groups_ = meta::groups_allowed_to_move(map, options_.moves_per_node);
@@ -220,7 +227,8 @@ void PlacementDriver::apply_map(const meta::ClusterMap& map) {
     if (!is_leader(group.id)) {
       continue;
     }
-    if (!matches_placement(group, node_.group(group.id)->raft())) {
+    if (!matches_placement(group, node_.group(group.id)->raft()) ||
+        use_of(group.id) != group.leader_rule.use) {
       unreconciled_groups_.insert(group.id);
     }
     if (!is_balanced(map, group, node_.id())) {
@@ -363,6 +371,12 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
     led_group = {group.raft().term(), now_, Index(), Instant(), now_ + options_.balance_after};
   }
   queue_report(desired, group);
+  const meta::GroupUse use = use_of(desired.id);
+  if (use != desired.leader_rule.use) {
+    // A keyspace that is being created may turn out to be volatile, so the leader stays for now.
+    led_group.may_balance_at = now_ + options_.balance_after;
+    propose_if_idle(meta::ReportGroupUse{desired.id, use});
+  }
   const bool has_index_sample = !led_group.sampled_last_index.none();
   const meta::LeaderView view =
       leader_view(desired, group, led_group, may_balance && now_ >= led_group.may_balance_at);
@@ -378,7 +392,8 @@ bool PlacementDriver::reconcile_group(const meta::Group& desired, bool may_balan
     unbalanced_groups_.insert(desired.id);
   }
   execute_step(step, group, led_group);
-  const bool is_reported = reports_.empty() || reports_.back().group != desired.id;
+  const bool is_reported =
+      (reports_.empty() || reports_.back().group != desired.id) && use == desired.leader_rule.use;
   if (has_index_sample && step.reason == meta::StepReason::kConverged && is_reported) {
     unreconciled_groups_.erase(desired.id);
   }
@@ -412,20 +427,22 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
     ++at;
     balance_cursor_ = id;
     if (node_.group(id)->count_volatile_partitions() > 0) {
-      continue;  // the next leader would start without their values
+      unreconciled_groups_.insert(id);  // the map may not know of them yet
+      continue;                         // the next leader would start without their values
     }
+    meta::Group target = *desired;
+    target.preferred_leader = preferred_leader(map, *desired, node_.id());
+    const bool is_pinned = target.preferred_leader == desired->leader_rule.pinned;
     const auto led_group = led_groups_.find(id);
-    if (led_group != led_groups_.end() && own_report.is_event_loop_busy() &&
+    if (led_group != led_groups_.end() && own_report.is_event_loop_busy() && !is_pinned &&
         now_ < led_group->second.leader_since + kBusyLeaderWaitMax) {
       led_group->second.may_balance_at = now_ + options_.balance_after;
     }
     // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
     // A busy node would serve the group no better, and might soon lose it again.
-    meta::Group target = *desired;
-    target.preferred_leader = preferred_leader(map, *desired, node_.id());
     const HeartbeatReport report = node_.peers().report_of(target.preferred_leader);
-    if (nodes_awaiting_replicas_.contains(target.preferred_leader) || report.is_event_loop_busy() ||
-        !report.can_take_over_from(own_report)) {
+    if (nodes_awaiting_replicas_.contains(target.preferred_leader) ||
+        (report.is_event_loop_busy() && !is_pinned) || !report.can_take_over_from(own_report)) {
       continue;
     }
     if (led_group == led_groups_.end() || now_ >= led_group->second.may_balance_at) {
@@ -434,6 +451,14 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
       }
     }
   }
+}
+
+meta::GroupUse PlacementDriver::use_of(GroupId id) const {
+  if (id == meta::kMetaGroup || node_.active_level() < meta::kPlacementLevel) {
+    return {};
+  }
+  return {state()->keyspace_count(id, node_.identity().partitions) > 0,
+          node_.group(id)->count_volatile_partitions() > 0 ? node_.id() : NodeId()};
 }
 
 meta::LeaderView PlacementDriver::leader_view(const meta::Group& desired, const Group& group,
@@ -717,7 +742,12 @@ void PlacementDriver::propose_at_level(const meta::Command& command, uint8_t lev
 }
 
 void PlacementDriver::propose(const meta::Command& command, Done done, bool is_internal) {
-  propose_at_level(command, 0, std::move(done), is_internal);
+  const uint8_t level = meta::level_of(command);
+  if (level > node_.active_level()) {
+    return done(
+        Status(Code::kPreconditionFailed, state::not_finalized_error("the request", level)));
+  }
+  propose_at_level(command, level, std::move(done), is_internal);
 }
 
 }  // namespace quorate::node

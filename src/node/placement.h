@@ -8,7 +8,7 @@
 //   every node          updates its peers and routes, creates and destroys replicas, announces
 //                       itself after joining (ActivateNode), and reports a new address or site
 //   a group's leader    moves its group towards the wanted placement step by step (meta/plan.h),
-//                       and reports its term and committed configurations to the meta group
+//                       and reports its term, committed configurations and use to the meta group
 //   the meta group's    bootstraps the cluster, chooses its replication factor, and reports and
 //   (group 0) leader    evicts nodes that have stopped sending heartbeats
 //
@@ -142,6 +142,8 @@ class PlacementDriver {
   // if that step is a leadership transfer to balance the leaders.
   bool reconcile_group(const meta::Group& desired, bool may_balance);
   void balance_leaders(const meta::ClusterMap& map);
+  // REQUIRES: this node has the cluster map, and leads the group.
+  [[nodiscard]] meta::GroupUse use_of(GroupId group) const;
   [[nodiscard]] meta::LeaderView leader_view(const meta::Group& desired, const Group& group,
                                              const LeaderGroupState& led_group,
                                              bool may_balance) const;
@@ -174,6 +176,7 @@ class PlacementDriver {
   Duration last_reconcile_time_;
 
   uint64_t generation_ = 0;  // the generation of the map that apply_map() last processed
+  uint8_t level_ = 0;        // the active format level at that time
   std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
   // The groups that may move a replica now, sorted. Other groups must wait, because the number of
   // concurrent moves per node is limited (meta::groups_allowed_to_move()).

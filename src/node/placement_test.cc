@@ -409,6 +409,50 @@ TEST_F(PlacementTest, a_dead_node_is_reported_loses_leadership_and_is_replaced_o
   EXPECT_EQ(lost(NodeId(5)), "");
 }
 
+TEST_F(PlacementTest, a_pinned_leader_yields_to_a_stop_and_a_slow_disk_and_then_returns) {
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  for (uint32_t group = 0; group <= kGroups; ++group) {
+    ASSERT_TRUE(command(NodeId(1), meta::PinLeader{GroupId(group), NodeId(2)}).ok());
+  }
+  Machine& pinned = *machines_.at(NodeId(2));
+  const auto leads_all = [&] { return pinned.node->replicas().leader_count() == kGroups + 1; };
+  const auto leads_any = [&] { return pinned.node->replicas().leader_count() > 0; };
+  ASSERT_TRUE(run_until(Duration::seconds(15), leads_all));
+  stop(NodeId(2));
+  ASSERT_TRUE(
+      run_until(Duration::seconds(10), [this] { return map(NodeId(1))->node(NodeId(2))->dead; }));
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  start(NodeId(2));
+  ASSERT_TRUE(run_until(Duration::seconds(20), leads_all));
+  sim::DiskParameters slow;
+  slow.sync_min = slow.sync_max = Duration::millis(200);
+  pinned.image.set_parameters(slow);
+  ASSERT_TRUE(run_until(Duration::seconds(30), [&] { return !leads_any(); }));
+  EXPECT_FALSE(run_until(Duration::seconds(5), leads_any));
+  pinned.image.set_parameters(sim::DiskParameters());
+  EXPECT_TRUE(run_until(Duration::seconds(60), leads_all));
+  EXPECT_EQ(lost(NodeId(1)), "");
+}
+
+TEST_F(PlacementTest, leaders_report_their_keyspaces_and_are_spread_by_them) {
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  std::vector<GroupId> used;
+  for (const meta::Group& group : map(NodeId(1))->groups) {
+    if (group.preferred_leader == NodeId(1)) {
+      used.push_back(group.id);
+    }
+  }
+  ASSERT_EQ(used.size(), 2u);
+  for (const GroupId id : used) {
+    const meta::CreateObject object{state::ServiceId::kKv, std::to_string(id.value()), 1, ""};
+    ASSERT_TRUE(command(NodeId(1), meta::CreateKeyspace{object, kGroups, {{id}}}).ok());
+  }
+  EXPECT_TRUE(run_until(Duration::seconds(15), [&] {
+    return map(NodeId(1))->group(used[0])->reported.leader !=
+           map(NodeId(1))->group(used[1])->reported.leader;
+  }));
+}
+
 TEST_F(PlacementTest, a_node_that_returns_is_marked_alive_and_regains_its_leaderships) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(2));

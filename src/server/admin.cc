@@ -319,6 +319,8 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
       group_status.term = entry->reported.term;
       group_status.voters = entry->reported.members.voters;
       group_status.learners = entry->reported.members.learners;
+      group_status.pinned = entry->leader_rule.pinned;
+      group_status.has_volatile_keys = !entry->leader_rule.use.volatile_leader.none();
     }
     if (const node::Group* group = deps_.node.group(group_status.id)) {
       fill_from_replica(*group, deps_.node.id(), group_status);
@@ -762,6 +764,10 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
   } else {
     done(status);
   }
+}
+
+void NodeAdmin::pin_leader(GroupId group, NodeId node, Done done) {
+  propose(meta::PinLeader{group, node}, std::move(done));
 }
 
 void NodeAdmin::rebalance(Done done) { propose(meta::Rebalance(), std::move(done)); }

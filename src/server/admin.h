@@ -113,6 +113,7 @@ class NodeAdmin final : public http::Admin {
   void remove_node(NodeId node, bool force, Done done) override;
   void replace_node(NodeId source, NodeId target, Done done) override;
   void transfer_leadership(GroupId group, NodeId target, Done done) override;
+  void pin_leader(GroupId group, NodeId node, Done done) override;
   void rebalance(Done done) override;
   void finalize_upgrade(Done done) override;
   void set_replication(uint32_t replicas, Done done) override;

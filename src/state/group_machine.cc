@@ -414,6 +414,9 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   }
   if (!is_routing_current(consume_routing(query))) {
     encode_status(Status(Reason::kSettingsChanged), answer);
+  } else if (query == kGroupSizeQuery) {
+    encode_status(Status(), answer);
+    Writer(answer).varint(memory_bytes());
   } else if (!answer_ready_query(query, *machine, answer)) {
     machine->query(query, now, answer);
   }

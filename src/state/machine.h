@@ -177,6 +177,9 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // the status ok, the number of followers that have persisted that entry as a varint, and a boolean
 // that says whether it has persisted the entry itself. Release 0.2.0 omits the boolean.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
+// Any replica answers this query with the status ok, and the memory of all its machines in bytes,
+// as a varint. It needs format level 4.
+inline constexpr std::string_view kGroupSizeQuery = "\xfa";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
 // leader to propose, or a time to wait.

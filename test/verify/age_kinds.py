@@ -191,6 +191,7 @@ EXEMPT = {
     "/cluster/restore": "a restore ends by itself",
     "/cluster/nodes": "a cluster can have only 256 nodes in its life",
     "/cluster/leaders": "a setting",
+    "/cluster/pin": "a setting",
     "/cluster/rebalance": "a command for operators",
     "/cluster/replication": "a setting",
     "/cluster/upgrade": "a setting",

@@ -353,6 +353,18 @@ Status Keyspaces::check_format_level(const SettingsUpdate& requested) const {
   return Status::success();
 }
 
+Status Keyspaces::check_placement(const CreateRequest& create_request) const {
+  if (create_request.partitions == 0 || create_request.partitions > proposer_.groups()) {
+    return Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
+                                              std::to_string(proposer_.groups()) +
+                                              " partitions, at most one per Raft group");
+  }
+  if (!create_request.groups.empty() && create_request.groups.size() != create_request.partitions) {
+    return Status(Code::kInvalidArgument, "name one group for each partition");
+  }
+  return Status::success();
+}
+
 void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done) {
   const auto shared_done = std::make_shared<Done<Keyspace>>(std::move(done));
   Status error = parse_database_name(create_request.name) != 0
@@ -361,11 +373,8 @@ void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done)
   if (error.ok() && is_default(create_request.name)) {
     error = Status(Code::kAlreadyExists, "the default keyspace always exists");
   }
-  if (error.ok() &&
-      (create_request.partitions == 0 || create_request.partitions > proposer_.groups())) {
-    error = Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
-                                               std::to_string(proposer_.groups()) +
-                                               " partitions, at most one per Raft group");
+  if (error.ok()) {
+    error = check_placement(create_request);
   }
   if (error.ok()) {
     error = check_format_level(create_request.requested);
@@ -401,18 +410,74 @@ void Keyspaces::create_object(const CreateRequest& create_request, const SharedC
   }
   KeyspaceSettings settings;
   apply_update(create_request.requested, settings);
-  meta_.apply(
-      meta::CreateObject{ServiceId::kKv, create_request.name, create_request.partitions,
-                         encode(settings)},
-      [this, done](const meta::Answer& answer, const AnswerOrigin&) {
-        Result<Keyspace> created = from_catalog_object(answer);
-        if (!created.ok()) {
-          (*done)(created.status(), {});
-        } else {
-          apply_settings(*created, done);
-        }
-      },
-      Duration::seconds(10), create_request.key);
+  const auto propose = [this, done, key = create_request.key](const meta::Command& command) {
+    const auto on_answer = [this, done](const meta::Answer& answer, const AnswerOrigin&) {
+      const Result<Keyspace> created = from_catalog_object(answer);
+      if (!created.ok()) {
+        return (*done)(created.status(), {});
+      }
+      apply_settings(*created, done);
+    };
+    meta_.apply(command, on_answer, Duration::seconds(10), key);
+  };
+  meta::CreateKeyspace command;
+  command.object = {ServiceId::kKv, create_request.name, create_request.partitions,
+                    encode(settings)};
+  command.default_partitions = static_cast<uint32_t>(api_.raft_groups_of({}).size());
+  for (const GroupId group : create_request.groups) {
+    command.candidates.push_back({group});
+  }
+  std::ranges::sort(command.candidates, {}, &meta::CreateKeyspace::Candidate::group);
+  if (!command.candidates.empty()) {
+    return propose(command);
+  }
+  if (create_request.partitions == proposer_.groups() ||
+      proposer_.active_level() < meta::kPlacementLevel) {
+    return propose(command.object);  // there is no choice, or the hash of the name makes it
+  }
+  measure_groups(std::move(command), propose);
+}
+
+// Makes every group a candidate. Any replica may report the size, so that no idle group wakes up.
+void Keyspaces::measure_groups(meta::CreateKeyspace command,
+                               UniqueFunction<void(meta::Command)> done) {
+  constexpr uint64_t kSizeUnitBytes = 64 * 1024;  // smaller differences are bookkeeping
+  constexpr uint64_t kUnknownSize = UINT32_MAX;   // larger than any group
+  struct Measurement {
+    meta::CreateKeyspace command;
+    UniqueFunction<void(meta::Command)> done;
+    size_t queries_left = 0;
+  };
+  const auto* const catalogue = machine_cast<meta::State>(
+      proposer_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
+          .machine);
+  std::vector<GroupId> queried;
+  for (GroupId id(1); id.value() <= proposer_.groups(); id = id.next()) {
+    command.candidates.push_back({id});
+    queried.push_back(id);
+    const meta::Group* const group = catalogue == nullptr ? nullptr : catalogue->map().group(id);
+    if (group != nullptr && !group->leader_rule.use.volatile_leader.none()) {
+      queried.push_back(state::volatile_group_of(id));
+    }
+  }
+  const auto shared =
+      std::make_shared<Measurement>(std::move(command), std::move(done), queried.size());
+  for (const GroupId id : queried) {
+    proposer_.query({.group = id,
+                     .service = ServiceId::kKv,
+                     .mode = {Consistency::kEventual, {}},
+                     .body = state::kGroupSizeQuery,
+                     .timeout = Duration::seconds(1)},
+                    [shared, id](const Status&, std::string_view answer, const AnswerOrigin&) {
+                      Reader reader(answer);
+                      const bool is_known = state::decode_status(reader).ok();
+                      shared->command.candidates[state::raft_group_of(id).value() - 1].size +=
+                          is_known ? reader.varint() / kSizeUnitBytes : kUnknownSize;
+                      if (--shared->queries_left == 0) {
+                        shared->done(std::move(shared->command));
+                      }
+                    });
+  }
 }
 
 void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,

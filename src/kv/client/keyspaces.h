@@ -98,6 +98,7 @@ class Keyspaces {
     uint32_t partitions = 1;
     SettingsUpdate requested = {};
     IdempotencyKey key = {};  // idempotency key, so that a retry does not get already_exists
+    std::vector<GroupId> groups = {};  // one for each partition; empty: the emptiest groups
   };
   struct KeyspacePage {
     std::vector<Keyspace> keyspaces = {};
@@ -149,7 +150,9 @@ class Keyspaces {
                       Done<Keyspace> done);
   void broadcast_command(const Keyspace& keyspace, const Command& command,
                          UniqueFunction<void(const Status&)> done);
+  [[nodiscard]] Status check_placement(const CreateRequest& create_request) const;
   void create_object(const CreateRequest& create_request, const SharedCallback& done);
+  void measure_groups(meta::CreateKeyspace command, UniqueFunction<void(meta::Command)> done);
 
   Api& api_;
   Proposer& proposer_;

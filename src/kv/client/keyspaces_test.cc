@@ -95,6 +95,32 @@ TEST_P(KeyspacesTest, volatile_keyspaces_and_local_reads_need_a_finalized_upgrad
   EXPECT_EQ(names(), "default orders ");
 }
 
+TEST_P(KeyspacesTest, a_new_keyspace_gets_the_group_with_the_fewest_keyspaces_and_the_least_data) {
+  for (uint32_t group = 1; group <= kGroups; ++group) {
+    ASSERT_TRUE(create("k" + std::to_string(group)).ok());
+    EXPECT_EQ(last.partitions, std::vector{GroupId(group)});
+    ASSERT_TRUE(put(last.id, "a", std::string(group == 3 ? 1 : 1'000'000, 'x')).ok());
+  }
+  ASSERT_TRUE(create("small").ok());
+  EXPECT_EQ(last.partitions, std::vector{GroupId(3)});
+  ASSERT_TRUE(create("three", 3).ok());
+  EXPECT_EQ(last.partitions, (std::vector{GroupId(1), GroupId(2), GroupId(4)}));
+}
+
+TEST_P(KeyspacesTest, a_retried_creation_succeeds_although_the_sizes_have_changed) {
+  const Keyspaces::CreateRequest request{.name = "shop", .key = IdempotencyKey::of("once")};
+  keyspaces.create(request, note());
+  ASSERT_TRUE(put(last.id, "a", std::string(1'000'000, 'x')).ok());
+  keyspaces.create(request, note());
+  EXPECT_TRUE(last_status.ok()) << last_status.to_string();
+}
+
+TEST_P(KeyspacesTest, before_an_upgrade_is_finalized_the_name_chooses_the_group) {
+  cluster.level = meta::kPlacementLevel - 1;
+  ASSERT_TRUE(create("users").ok());
+  EXPECT_EQ(last.partitions, std::vector{GroupId(4)});
+}
+
 TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
   ASSERT_TRUE(create("one").ok()) << last_status.to_string();
   EXPECT_EQ(last.settings.stage, LifecycleStage::kReady);

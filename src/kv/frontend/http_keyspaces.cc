@@ -2,6 +2,7 @@
 #include "kv/frontend/http.h"
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <optional>
 
@@ -103,16 +104,37 @@ Status read_settings_update(const boost::json::object& body,
   return read_optional_setting(body, "compress_above", requested.compress_above);
 }
 
+Result<std::vector<GroupId>> read_groups(const boost::json::object& body) {
+  const Status error(Code::kInvalidArgument, "'groups' must be a list of numbers of groups");
+  const boost::json::value* const list = body.if_contains("groups");
+  std::vector<GroupId> groups;
+  if (list == nullptr) {
+    return groups;
+  }
+  if (!list->is_array()) {
+    return error;
+  }
+  for (const boost::json::value& item : list->get_array()) {
+    if (!item.is_int64() || item.get_int64() < 0 || item.get_int64() > UINT32_MAX) {
+      return error;
+    }
+    groups.emplace_back(static_cast<uint32_t>(item.get_int64()));
+  }
+  return groups;
+}
+
 Status create(const KeyspaceHandlers& handlers, const Request& request,
               const Responder& responder) {
   FirstErrorCollector errors;
   const kv::WriteOptions options = errors(read_write_options(request));
   const boost::json::object body =
       errors(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above",
-                                 "volatile", "local_reads"}));
+                                 "volatile", "local_reads", "groups"}));
   kv::Keyspaces::CreateRequest create_request;
   create_request.name = errors(text_field(body, "name")).value_or("");
-  const uint64_t partitions = errors(number_field(body, "partitions")).value_or(1);
+  create_request.groups = errors(read_groups(body));
+  const uint64_t partitions = errors(number_field(body, "partitions"))
+                                  .value_or(std::max<size_t>(create_request.groups.size(), 1));
   RETURN_IF_ERROR(errors.status());
   if (partitions > UINT32_MAX) {
     return Status(Code::kInvalidArgument, "'partitions' is too large");
@@ -177,14 +199,39 @@ Status describe(const KeyspaceHandlers& handlers, const Request& request,
   return Status::success();
 }
 
+// One partition of a keyspace, with all its Redis databases, as the leader of its group reports it.
+struct PartitionUsage {
+  GroupId group;
+  bool is_size_known = false;  // the caller may read the keyspace, and the leader has responded
+  NodeId leader = {};
+  uint64_t keys = 0;
+  uint64_t bytes = 0;
+};
+
+void write_placement(const std::vector<PartitionUsage>& partitions, JsonWriter& json) {
+  json.key("placement").begin_array();
+  for (const PartitionUsage& partition : partitions) {
+    json.begin_object().field("group", partition.group.value());
+    json.field("leader", partition.leader.value());
+    if (partition.is_size_known) {
+      json.field("keys", partition.keys).field("bytes", partition.bytes);
+    }
+    json.end_object();
+  }
+  json.end_array();
+}
+
 // Assembles one page of the list of keyspaces. The Redis databases db1 to db15 are only listed if
 // they have keys, so their keys must be counted first. The response is sent when the last count has
 // arrived.
 struct KeyspaceListing {
   Responder responder;
-  kv::Keyspaces::KeyspacePage page;
-  std::string last_name;  // the last name that came from the catalogue
+  kv::Keyspaces::KeyspacePage page = {};
+  std::string last_name = {};  // the last name that came from the catalogue
+  bool shows_placement = false;
+  CallerRef caller = {};
   size_t pending_counts = 1;
+  std::map<std::string, std::vector<PartitionUsage>> placements = {};  // by name
 
   void on_count_done() {
     if (--pending_counts != 0) {
@@ -197,6 +244,9 @@ struct KeyspaceListing {
       for (const kv::Keyspace& keyspace : page.keyspaces) {
         json.begin_object();
         write_keyspace(keyspace, json);
+        if (placements.contains(keyspace.name)) {
+          write_placement(placements.at(keyspace.name), json);
+        }
         json.end_object();
       }
       json.end_array();
@@ -206,6 +256,38 @@ struct KeyspaceListing {
     });
   }
 };
+
+// Asks the leaders, so that every node returns the same figures. A Redis database is measured by
+// itself, and a keyspace with all its databases.
+void add_placement(kv::Api& api, const kv::Keyspace& keyspace,
+                   const std::shared_ptr<KeyspaceListing>& listing) {
+  if (!listing->shows_placement) {
+    return;
+  }
+  api.set_partitions(keyspace.id, keyspace.partitions);
+  const std::vector<GroupId> groups = api.groups_of(keyspace.id, {});
+  const bool may_read = kv::permit(listing->caller.get(), kv::Stats{keyspace.id}).ok();
+  const redis::DbIndex databases = kv::db_of(keyspace.id) == 0 ? redis::kDatabaseCount : 1;
+  std::vector<PartitionUsage>& partitions = listing->placements[keyspace.name];
+  partitions.reserve(groups.size());  // the callbacks refer to its elements
+  for (const GroupId group : groups) {
+    PartitionUsage& partition = partitions.emplace_back(state::raft_group_of(group), may_read);
+    for (redis::DbIndex db = 0; db < databases; ++db) {
+      ++listing->pending_counts;
+      api.stats_of(group, {kv::keyspace_of(keyspace.id, db)}, {.timeout = Duration::seconds(1)},
+                   [listing, &partition](const Result<kv::KeyspaceUsage>& usage,
+                                         const state::AnswerOrigin& origin) {
+                     partition.is_size_known = partition.is_size_known && usage.ok();
+                     if (usage.ok()) {
+                       partition.leader = origin.node;
+                       partition.keys += usage->keys;
+                       partition.bytes += usage->bytes;
+                     }
+                     listing->on_count_done();
+                   });
+    }
+  }
+}
 
 // The Redis databases are listed like keyspaces, as "db1" to "db15". Adds those that have keys and
 // whose names fall into this page. Their keys are counted with eventual consistency, so that
@@ -223,14 +305,14 @@ void add_databases(kv::Api& api, const std::string& after,
       continue;
     }
     ++listing->pending_counts;
-    api.stats(
-        {.keyspace = keyspace.id}, options,
-        [listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const state::AnswerOrigin&) {
-          if (usage.ok() && usage->keys > 0) {
-            listing->page.keyspaces.push_back(keyspace);
-          }
-          listing->on_count_done();
-        });
+    api.stats({.keyspace = keyspace.id}, options,
+              [&api, listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const auto&) {
+                if (usage.ok() && usage->keys > 0) {
+                  listing->page.keyspaces.push_back(keyspace);
+                  add_placement(api, keyspace, listing);
+                }
+                listing->on_count_done();
+              });
   }
   listing->on_count_done();
 }
@@ -241,21 +323,88 @@ Status list(const KeyspaceHandlers& handlers, const Request& request, const Resp
   RETURN_IF_ERROR(limit);
   const Result<state::ReadMode> mode = parse_read_mode(request);
   RETURN_IF_ERROR(mode);
+  const Result<bool> shows_placement = read_flag(request, "placement");
+  RETURN_IF_ERROR(shows_placement);
+  const auto listing = std::make_shared<KeyspaceListing>(responder);
+  listing->shows_placement = *shows_placement;
+  listing->caller = request.caller;
   const std::string after(request.query_value("after").value_or(""));
   handlers.keyspaces.list(
       after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
-      [&api = handlers.api, after, responder](const Status& status,
-                                              const kv::Keyspaces::KeyspacePage& found) {
+      [&api = handlers.api, after, listing](const Status& status,
+                                            const kv::Keyspaces::KeyspacePage& found) {
         if (!status.ok()) {
-          responder.fail(status);
+          listing->responder.fail(status);
           return;
         }
-        const std::string last_name = found.keyspaces.empty() ? after : found.keyspaces.back().name;
-        add_databases(
-            api, after,
-            std::make_shared<KeyspaceListing>(KeyspaceListing{responder, found, last_name}));
+        listing->page = found;
+        listing->last_name = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        for (const kv::Keyspace& keyspace : found.keyspaces) {
+          add_placement(api, keyspace, listing);
+        }
+        add_databases(api, after, listing);
       },
       *mode);
+  return Status::success();
+}
+
+// ---- changed keys -------------------------------------------------------------------------------
+
+// Writes the changes of keys in one keyspace. A page has those of all keyspaces of its group.
+void write_changed_keys(const kv::ChangeFeedPage& page, kv::KeyspaceId keyspace, JsonWriter& json) {
+  using enum kv::Change::Kind;
+  json.field("after", page.resume_after.value()).field("revision", page.revision.value());
+  json.key("changes").begin_array();
+  for (const auto& [database, change] : page.entries) {
+    if (kv::parent_keyspace(database) == keyspace &&
+        (change.kind <= kTouch || change.kind == kFlush)) {
+      const bool is_new = change.version == 1 || change.count == 0;
+      json.begin_object().field("database", uint64_t{kv::db_of(database)});
+      write_bytes("key", change.key, json);
+      json.field("new", change.kind == kPut && is_new).end_object();
+    }
+  }
+  json.end_array();
+}
+
+Status list_changed_keys(const KeyspaceHandlers& handlers, const Request& request,
+                         const Responder& responder) {
+  FirstErrorCollector errors;
+  const bool has_position = request.query_value("after").has_value();
+  const Revision after(errors(parse_number(request.query_value("after").value_or("0"), "after")));
+  const uint64_t partition =
+      errors(parse_number(request.query_value("partition").value_or("0"), "partition"));
+  RETURN_IF_ERROR(errors.status());
+  const auto read = [=, &api = handlers.api, caller = request.caller](const Status& status,
+                                                                      kv::KeyspaceId id) {
+    if (const Status error = status.ok() ? kv::permit(caller.get(), kv::Stats{id}) : status;
+        !error.ok()) {
+      return responder.fail(error);
+    }
+    const std::vector<GroupId> groups = api.groups_of(id, {});
+    if (partition >= groups.size()) {
+      return responder.fail(Status(Code::kInvalidArgument, "the keyspace has no such partition"));
+    }
+    const auto respond = [=](const Result<kv::ChangeFeedPage>& page, const state::AnswerOrigin&) {
+      if (!page.ok()) {
+        return responder.fail(page.status());
+      }
+      send_object(responder, [&](JsonWriter& json) {
+        write_changed_keys(*page, kv::parent_keyspace(id), json.field("partitions", groups.size()));
+      });
+    };
+    if (has_position) {
+      return api.read_change_feed(groups[partition], {after}, {}, respond);
+    }
+    api.stats_of(groups[partition], {}, {},
+                 [respond](const Result<kv::KeyspaceUsage>& usage, const auto& origin) {
+                   if (!usage.ok()) {
+                     return respond(usage.status(), origin);
+                   }
+                   respond(kv::ChangeFeedPage{{}, usage->revision, usage->revision}, origin);
+                 });
+  };
+  handlers.keyspaces.resolve(request.path_parameter("name"), read);
   return Status::success();
 }
 
@@ -273,7 +422,13 @@ constexpr ParameterDoc kListParameters[] = {
     {"consistency", ParameterLocation::kQuery, "string",
      "linearizable (default), follower, bounded, eventual."},
     {"bound", ParameterLocation::kQuery, "string",
-     "Maximum staleness for consistency=bounded, such as 100ms."}};
+     "Maximum staleness for consistency=bounded, such as 100ms."},
+    {"placement", ParameterLocation::kQuery, "boolean",
+     "Add the group, leader, keys and bytes of each partition, with all its Redis databases."}};
+constexpr ParameterDoc kChangedKeysParameters[] = {
+    kNameParameters[0],
+    {"partition", ParameterLocation::kQuery, "integer", "Counted from 0, which is the default."},
+    {"after", ParameterLocation::kQuery, "integer", "From the last response. Default: now."}};
 constexpr std::string_view kKeyspaceExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
     R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false})";
@@ -292,10 +447,12 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       "compress_above to null to turn compression off. A volatile keyspace has its keys only in "
       "the memory of its leader, and starts empty after a failover; this cannot be changed later. "
       "With local_reads, every node serves repeated reads of single keys from its coherent cache, "
-      "and writes wait for those copies.",
+      "and writes wait for those copies. Unless 'groups' names them, the keyspace gets the groups "
+      "with the fewest keyspaces, and then the least data.",
       kCreateParameters, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})",
       kKeyspaceExample, RouteAccess::kAdmin,
-      R"({"bytes_max":1073741824,"compress_above":null,"volatile":false,"local_reads":false})"},
+      R"({"bytes_max":1073741824,"compress_above":null,"volatile":false,"local_reads":false,)"
+      R"("groups":[2]})"},
      create},
     {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
       kNameParameters, BodyKind::kNone, "",
@@ -303,6 +460,14 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false,"keys":12,)"
       R"("bytes":48000,"saved_bytes":21000})"},
      describe},
+    {{Method::kGet, "/v1/keyspaces/{name}/changes", "Keys and values",
+      "List the keys that have changed in one partition, in all Redis databases. Import and export "
+      "use this. More follow while 'after' is below 'revision'. An empty key stands for all keys. "
+      "'new' is false if a collection keeps earlier elements. If the history is too short, the "
+      "error is precondition_failed.",
+      kChangedKeysParameters, BodyKind::kNone, "",
+      R"({"partitions":1,"after":8,"revision":8,"changes":[{"database":0,"key":"a","new":true}]})"},
+     list_changed_keys},
     {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
       "Change the quotas, the compression threshold or local_reads of a keyspace. An omitted "
       "setting is unchanged, and null removes a setting. Lowering a quota deletes nothing, and "
