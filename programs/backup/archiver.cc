@@ -10,6 +10,7 @@
 
 #include "base/text.h"
 #include "programs/backup/plan.h"
+#include "programs/cli/requests.h"
 
 namespace quorate::cli {
 namespace {

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <utility>
+#include "programs/cli/requests.h"
 
 namespace quorate::cli {
 namespace {
@@ -52,19 +53,6 @@ void ProgressReporter::clear() {
   if (std::exchange(is_shown_, false)) {
     io_->error(kEraseLine);
   }
-}
-
-std::string format_size(uint64_t bytes) {
-  const auto format_in_unit = [bytes](uint64_t unit) {
-    return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
-  };
-  if (bytes < 1'000'000) {
-    return format_in_unit(1'000) + " kB";
-  }
-  if (bytes < 1'000'000'000) {
-    return format_in_unit(1'000'000) + " MB";
-  }
-  return format_in_unit(1'000'000'000) + " GB";
 }
 
 }  // namespace quorate::cli

@@ -39,7 +39,4 @@ class ProgressReporter {
   bool is_shown_ = false;
 };
 
-// Formats a size, such as "12.5 MB".
-[[nodiscard]] std::string format_size(uint64_t bytes);
-
 }  // namespace quorate::cli

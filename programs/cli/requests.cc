@@ -139,6 +139,19 @@ std::string format_duration(uint64_t millis) {
   return text;
 }
 
+std::string format_size(uint64_t bytes) {
+  const auto format_in_unit = [bytes](uint64_t unit) {
+    return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
+  };
+  if (bytes < 1'000'000) {
+    return format_in_unit(1'000) + " kB";
+  }
+  if (bytes < 1'000'000'000) {
+    return format_in_unit(1'000'000) + " MB";
+  }
+  return format_in_unit(1'000'000'000) + " GB";
+}
+
 Result<std::string> read_value(CommandContext& context, size_t argument_index) {
   const Arguments& arguments = context.arguments();
   const std::optional<std::string> file = arguments.value("--file");

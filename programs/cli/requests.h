@@ -62,6 +62,8 @@ UrlBuilder& add_read_flags(const CommandContext& context, UrlBuilder& url);
 // Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
 // seconds that is not a whole number of seconds is shown as "4200 ms".
 [[nodiscard]] std::string format_duration(uint64_t millis);
+// Formats a size, such as "12.5 MB".
+[[nodiscard]] std::string format_size(uint64_t bytes);
 // Reads a command's value from the positional argument with the index `argument_index`, or from
 // --file. In both places, "-" means standard input. Standard input is also the default.
 [[nodiscard]] Result<std::string> read_value(CommandContext& context, size_t argument_index);

@@ -335,6 +335,9 @@ def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands
             for line in ("EVAL return 0", "_set pops once", "FLUSHALL", "DEL app/a other", "RPUSH",
                          "CONFIG SET", "SELECT 2"):
                 assert status(line) == 400, line
+            assert http.get("/v1/keyspaces/default/changes?after=0").status_code == 403
+            listed = http.get("/v1/keyspaces?placement=true").json()["keyspaces"]
+            assert all(set(each["placement"][0]) == {"group", "leader"} for each in listed)
             for body in (b"x", b"*1\r\n", b"*0\r\n", b"*-1\r\n", b"*1\r\n:1\r\n"):
                 assert http.post("/v1/kv:commands", content=body).status_code == 400
 
@@ -342,12 +345,13 @@ def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands
 # ---- backups -------------------------------------------------------------------------------------
 
 @contextlib.contextmanager
-def writing(port, step):
+def writing(port, step, first=("PING",)):
     """Runs step(1), step(2) and so on, each as a transaction."""
     stop = threading.Event()
 
     def write():
         with connect(port) as client:
+            client.pipeline(transaction=False).execute_command(*first).execute()
             for number in range(1, 100_000):
                 pipe = client.pipeline()
                 for command in step(number):

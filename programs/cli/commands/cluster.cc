@@ -6,10 +6,12 @@
 #include <boost/json/serialize.hpp>
 #include <charconv>
 #include <ctime>
+#include <map>
 #include <sstream>
 
 #include "base/text.h"
 #include "programs/cli/commands.h"
+#include "programs/cli/commands/kv.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 
@@ -174,6 +176,17 @@ std::string layout_notes(const json::object& status) {
   if (!text.empty()) {
     text += "\n";
   }
+  for (const json::object& group : get_objects(status, "groups")) {
+    const uint64_t pinned = get_number(group, "pinned");
+    if (pinned != 0) {
+      text += "group " + get_text(group, "id") + " is pinned to node " + std::to_string(pinned);
+      if (pinned != get_number(group, "leader")) {
+        text += get_flag(group, "volatile") ? ", but volatile keys keep its leader elsewhere"
+                                            : ", which does not lead it now";
+      }
+      text += "\n";
+    }
+  }
   if (const std::string redundancy = get_text(status, "redundancy"); redundancy != "-") {
     text += redundancy + "\n";
   }
@@ -212,10 +225,35 @@ std::string nodes_table(const json::object& status) {
   return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
 }
 
-std::string groups_table(const json::object& status) {
+// Returns the keyspaces of each group, with their sizes there. This node's copy of the catalogue is
+// enough, and an error is ignored, because the status is needed most during an outage.
+std::map<uint64_t, std::string> keyspaces_by_group(CommandContext& context) {
+  std::map<uint64_t, std::string> texts;
+  const auto add_keyspace = [&texts](const json::object& keyspace) {
+    for (const json::object& partition : get_objects(keyspace, "placement")) {
+      if (keyspace.contains("database")) {
+        return;  // the default keyspace includes it
+      }
+      std::string& text = texts[get_number(partition, "group")];
+      text += (text.empty() ? "" : ", ") + get_text(keyspace, "name");
+      if (partition.contains("bytes")) {
+        text += " (" + format_size(get_number(partition, "bytes")) + ")";
+      }
+    }
+  };
+  (void)for_each_keyspace(context, add_keyspace,
+                          std::string(kWithPlacement) + "&consistency=eventual");
+  return texts;
+}
+
+std::string groups_table(CommandContext& context, const json::object& status) {
+  std::map<uint64_t, std::string> keyspaces;
+  if (get_number(status, "generation") != 0) {
+    keyspaces = keyspaces_by_group(context);
+  }
   std::vector<std::vector<std::string>> rows = {{"GROUP", "SLOTS", "LEADER", "TERM", "VOTERS",
                                                  "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
-                                                 "LEADER UPTIME"}};
+                                                 "LEADER UPTIME", "KEYSPACES"}};
   for (const json::object& group : get_objects(status, "groups")) {
     const bool is_meta_group = get_number(group, "id") == 0;
     rows.push_back({get_text(group, "id"),
@@ -225,10 +263,13 @@ std::string groups_table(const json::object& status) {
                     get_text(group, "leader"), get_text(group, "term"),
                     format_numbers(group, "voters"), format_numbers(group, "learners"),
                     get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
-                    std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB",
+                    group.contains("memory_bytes")
+                        ? std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB"
+                        : "-",
                     group.contains("leader_uptime_seconds")
                         ? format_duration(get_number(group, "leader_uptime_seconds") * 1'000)
-                        : "-"});
+                        : "-",
+                    keyspaces.try_emplace(get_number(group, "id"), "-").first->second});
   }
   return table(rows);
 }
@@ -255,7 +296,7 @@ ExitCode show_cluster_status(CommandContext& context) {
   } else {
     context.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
                   nodes_table(status));
-    context.print(context.arguments().has("--groups") ? "\n" + groups_table(status) : "");
+    context.print(context.arguments().has("--groups") ? "\n" + groups_table(context, status) : "");
   }
   return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;
 }
@@ -367,16 +408,30 @@ ExitCode replace(CommandContext& context) {
                      "replacing");
 }
 
-ExitCode transfer(CommandContext& context) {
+// Sends the arguments GROUP and NODE. The word "none" becomes null.
+ExitCode send_leader_change(CommandContext& context, std::string path, const std::string& text) {
+  const std::string& word = context.arguments().words[1];
   const Result<uint64_t> group = parse_number_argument(context.arguments().words[0]);
-  const Result<uint64_t> target = parse_number_argument(context.arguments().words[1]);
-  if (!group.ok() || !target.ok()) {
-    return context.usage_error((group.ok() ? target : group).status().message());
+  const Result<uint64_t> node = parse_number_argument(word);
+  if (!group.ok() || (!node.ok() && word != "none")) {
+    return context.usage_error((group.ok() ? node : group).status().message());
   }
-  const json::object body = {{"group", *group}, {"to", *target}};
+  const json::object body = {{"group", *group}, {"to", node.ok() ? json::value(*node) : nullptr}};
   return send_change(
-      context, {.method = "POST", .target = "/cluster/transfer", .body = json::serialize(body)},
-      "leadership handed over");
+      context, {.method = "POST", .target = std::move(path), .body = json::serialize(body)}, text);
+}
+
+ExitCode transfer(CommandContext& context) {
+  const ExitCode code = send_leader_change(context, "/cluster/transfer", "leadership handed over");
+  if (code == ExitCode::kDone && !context.json()) {
+    context.print("The balancer may undo this within seconds; see 'quorate help cluster pin'.\n");
+  }
+  return code;
+}
+
+ExitCode pin_leader(CommandContext& context) {
+  const bool removes_pin = context.arguments().words[1] == "none";
+  return send_leader_change(context, "/cluster/pin", removes_pin ? "not pinned" : "pinned");
 }
 
 ExitCode rebalance(CommandContext& context) {
@@ -420,7 +475,8 @@ ExitCode leaders(CommandContext& context) {
 
 // ---- the table ----------------------------------------------------------------------------------
 
-constexpr FlagSpec kStatusFlags[] = {{"--groups", "", "also show each Raft group"}};
+constexpr FlagSpec kStatusFlags[] = {
+    {"--groups", "", "also show each Raft group and its keyspaces"}};
 constexpr FlagSpec kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
 constexpr FlagSpec kAddFlags[] = {
     {"--http", "HOST:PORT", "HTTP address of the new node"},
@@ -473,12 +529,23 @@ const Command kClusterCommands[] = {
     {"transfer",
      "GROUP NODE",
      "Make another node the leader of a group.",
-     "'quorate cluster status --groups' shows the leaders. Example:\n"
+     "The balancer may undo this within seconds; 'quorate cluster pin' lasts. Example:\n"
      "  quorate cluster transfer 1 2",
      {},
      2,
      2,
      transfer},
+    {"pin",
+     "GROUP NODE|none",
+     "Keep the leader of a group on one of its voters.",
+     "A drain, a stop, a slow disk or the loss of the replica overrides the pin. The leader\n"
+     "returns when the node does, unless that would empty a volatile keyspace. Examples:\n"
+     "  quorate cluster pin 1 2\n"
+     "  quorate cluster pin 1 none",
+     {},
+     2,
+     2,
+     pin_leader},
     {"rebalance",
      "",
      "Spread replicas and leaders evenly over the nodes.",

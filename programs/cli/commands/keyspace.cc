@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // quorate keyspace: manages keyspaces, which are named sets of keys with their own quotas.
+#include <algorithm>
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
@@ -14,11 +15,14 @@ namespace quorate::cli {
 namespace json = boost::json;
 
 Status for_each_keyspace(CommandContext& context,
-                         const std::function<void(const json::object&)>& visit) {
+                         const std::function<void(const json::object&)>& visit, std::string query) {
   std::string after;
   do {
-    const Result<client::HttpResponse> response =
-        context.call({.target = "/v1/keyspaces?after=" + percent_encode(after)});
+    const std::string target = "/v1/keyspaces?after=" + percent_encode(after);
+    Result<client::HttpResponse> response = context.call({.target = target + query});
+    if (response.status().code() == Code::kInvalidArgument && !std::exchange(query, {}).empty()) {
+      response = context.call({.target = target});
+    }
     RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
     for (const json::value& keyspace : get_list(page, "keyspaces")) {
@@ -117,6 +121,16 @@ ExitCode create(CommandContext& context) {
     }
     body["partitions"] = *partitions;
   }
+  if (const auto text = arguments.value("--group")) {
+    json::array& groups = body["groups"].emplace_array();
+    for (const std::string& word : split_comma_list(*text)) {
+      const Result<uint64_t> group = parse_unsigned_flag(word, "--group");
+      if (!group.ok()) {
+        return context.usage_error(group.status().message());
+      }
+      groups.emplace_back(*group);
+    }
+  }
   if (arguments.has("--volatile")) {
     body["volatile"] = true;
   }
@@ -151,10 +165,31 @@ ExitCode drop(CommandContext& context) {
       [](const json::object&) { return std::string("dropped\n"); });
 }
 
+// Returns the groups, their leaders in the same order, and the total size.
+std::vector<std::string> placement_cells(const json::object& keyspace) {
+  std::string groups;
+  std::string leaders;
+  uint64_t bytes = 0;
+  bool is_size_known = true;
+  for (const json::value& element : get_list(keyspace, "placement")) {
+    const json::object& partition = element.as_object();
+    const uint64_t leader = get_number(partition, "leader");
+    leaders += (groups.empty() ? "" : ",") + (leader == 0 ? "-" : std::to_string(leader));
+    groups += (groups.empty() ? "" : ",") + std::to_string(get_number(partition, "group"));
+    bytes += get_number(partition, "bytes");
+    is_size_known = is_size_known && partition.contains("bytes");
+  }
+  if (groups.empty()) {
+    return {"-", "-", "-"};
+  }
+  return {groups, leaders, is_size_known ? format_size(bytes) : "-"};
+}
+
 ExitCode list_keyspaces(CommandContext& context) {
   std::vector<std::vector<std::string>> rows = {{"NAME", "STATE", "STORAGE", "READS", "PARTITIONS",
-                                                 "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
-  const Status status = for_each_keyspace(context, [&](const json::object& keyspace) {
+                                                 "KEYS MAX", "BYTES MAX", "COMPRESSED FROM",
+                                                 "GROUP", "LEADER", "SIZE"}};
+  const auto add_row = [&](const json::object& keyspace) {
     if (context.json()) {
       context.print(json::serialize(keyspace) + "\n");
       return;
@@ -167,8 +202,9 @@ ExitCode list_keyspaces(CommandContext& context) {
       const uint64_t number = get_number(keyspace, name);
       row.push_back(number == 0 ? "-" : std::to_string(number));
     }
-  });
-  if (!status.ok()) {
+    std::ranges::move(placement_cells(keyspace), std::back_inserter(row));
+  };
+  if (const Status status = for_each_keyspace(context, add_row, kWithPlacement); !status.ok()) {
     return context.fail(status);
   }
   context.print(context.json() ? "" : table(rows, 4));
@@ -186,6 +222,7 @@ constexpr FlagSpec kLocalReads = {"--local-reads", "on|off",
 constexpr FlagSpec kCreateFlags[] = {
     {"--volatile", "", "keep the keys only in the leader's memory; a failover deletes them"},
     {"--partitions", "N", "number of Raft groups to spread the keys over (default: 1)"},
+    {"--group", "N,...", "the group of each partition (default: those with the fewest keyspaces)"},
     kKeysMax,
     kBytesMax,
     kCompressAbove,
@@ -203,7 +240,7 @@ const Command kKeyspaceCommands[] = {
      kCreateFlags, 1, 1, create},
     {"list",
      "",
-     "List all keyspaces with their quotas.",
+     "List all keyspaces with their quotas, groups, leaders and sizes.",
      "Example:\n  quorate keyspace list --json",
      {},
      0,

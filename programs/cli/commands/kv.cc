@@ -51,18 +51,30 @@ constexpr FlagSpec kWatchFlags[] = {
     {"--after", "CURSOR", "resume after this cursor of an earlier watch (default: start now)"},
     {"--count", "N", "exit after this many changes"},
     kKeyspace};
+constexpr FlagSpec kOverwrite = {"--force", "", "overwrite the target's keys and functions"};
+constexpr FlagSpec kMirror = {
+    "--mirror", "", "like --force, and delete the keys and functions that the source lacks"};
+constexpr FlagSpec kFollowChanges = {"--follow", "",
+                                     "keep copying the keys that change, until Ctrl-C or SIGTERM"};
+constexpr FlagSpec kRedisAuthority = {"--redis-authority", "FILE",
+                                      "PEM file of the CA that signed Redis's certificate"};
 constexpr FlagSpec kExportFlags[] = {
     {"--format", "json|resp",
      "JSON lines (strings only), or Redis commands (all types); default: json"},
     kPrefix,
     kConsistency,
     kBound,
+    kOverwrite,
+    kMirror,
+    kFollowChanges,
+    kRedisAuthority,
     kKeyspace};
 constexpr FlagSpec kImportFlags[] = {
-    {"--force", "", "overwrite existing keys and functions when importing from Redis"},
-    {"--mirror", "", "like --force, and delete the keys and functions that Redis does not have"},
-    {"--follow", "", "keep copying the keys that change in Redis, until Ctrl-C or SIGTERM"},
-    {"--redis-authority", "FILE", "PEM file of the CA that signed Redis's certificate"},
+    kOverwrite,
+    kMirror,
+    kFollowChanges,
+    kRedisAuthority,
+    {"--source-keyspace", "NAME", "copy this keyspace: of this cluster, or of the one in the URL"},
     kKeyspace};
 
 // Each documented, optional field of a request struct becomes a command-line flag, except these.
@@ -259,18 +271,20 @@ const Command kKvCommands[] = {
          "per minute:\n"
          "  quorate kv rate-limit login:7 --burst 10 --tokens 5 --period 1m && login"},
         kv_rate_limit),
-    {"export", "[FILE|-]", "Write keys and values as JSON lines, or as Redis commands.",
+    {"export", "[FILE|-|redis://HOST]",
+     "Write keys as JSON lines or Redis commands, or into a running Redis.",
      "Each line looks like {\"key\":\"a\",\"value\":\"1\",\"version\":1,\"expires_at_ms\":...}.\n"
      "Binary data goes into \"key_base64\" and \"value_base64\". Keys that change during the\n"
      "export may have their old or their new value. For a consistent copy, use quorate backup.\n"
      "Lists, sets, hashes and streams need --format resp. That format exports all 16\n"
      "Redis databases of the keyspace, unless --keyspace names a single database, such as\n"
-     "default, db3 or shop:db3. Examples:\n"
+     "default, db3 or shop:db3. An export to redis:// is the reverse of an import. Examples:\n"
+     "  quorate kv export redis://10.0.0.9 --follow\n"
      "  quorate kv export --prefix user: users.jsonl\n"
      "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},
     {"import", "[FILE|-|redis://HOST]",
-     "Import the JSON lines of an export, a running Redis, or an RDB file.",
+     "Import JSON lines, a running Redis, an RDB file or a keyspace.",
      "A JSON line may set a TTL with \"ttl\":\"1h\". The line {\"key\":\"a\",\"gone\":true}\n"
      "deletes a key. If a line is rejected, earlier lines may already be stored.\n"
      "From redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS, it copies all\n"

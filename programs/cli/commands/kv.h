@@ -69,18 +69,21 @@ namespace quorate::cli {
                                    bool keys_only,
                                    const std::function<Status(const boost::json::array&)>& visit);
 
-// Export as Redis commands, and import from a Redis server (redis_import.cc).
+// Export as Redis commands, and copy from or to a Redis server or a keyspace (redis_import.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;
 [[nodiscard]] Status export_resp(CommandContext& context, const ExportOutput& output,
                                  uint64_t& exported);
-[[nodiscard]] ExitCode kv_import_redis(CommandContext& context);
+[[nodiscard]] ExitCode kv_copy(CommandContext& context, bool is_export);
 
 // Transactions and watches (kv_keys.cc).
 [[nodiscard]] ExitCode kv_txn(CommandContext& context);
 [[nodiscard]] ExitCode kv_watch(CommandContext& context);
 
-// Visits every keyspace of the cluster, in the order of their names.
-[[nodiscard]] Status for_each_keyspace(
-    CommandContext& context, const std::function<void(const boost::json::object&)>& visit);
+// Visits every keyspace of the cluster, in the order of their names. `query` has further
+// parameters, such as kWithPlacement, which nodes of an older release may ignore.
+inline constexpr char kWithPlacement[] = "&placement=true&limit=20";
+[[nodiscard]] Status for_each_keyspace(CommandContext& context,
+                                       const std::function<void(const boost::json::object&)>& visit,
+                                       std::string query = {});
 
 }  // namespace quorate::cli

@@ -188,6 +188,16 @@ Status import_lines(system::LineReader& lines, BatchUploader& uploader) {
   }
 }
 
+// Returns the first of these flags that was given, or an empty string.
+std::string first_given(const Arguments& arguments, const Strings& flags) {
+  const auto given = std::ranges::find_if(flags, [&](auto& flag) { return arguments.has(flag); });
+  return given == flags.end() ? "" : *given;
+}
+
+std::string first_copy_flag(const Arguments& arguments) {
+  return first_given(arguments, {"--force", "--mirror", "--follow", "--redis-authority"});
+}
+
 }  // namespace
 
 Status for_each_page(CommandContext& context, const std::string& keyspace, bool keys_only,
@@ -216,6 +226,20 @@ Status for_each_page(CommandContext& context, const std::string& keyspace, bool 
 
 ExitCode kv_export(CommandContext& context) {
   const Arguments& arguments = context.arguments();
+  if (!arguments.words.empty() && RedisUrl::is_url(arguments.words[0])) {
+    const std::string flag =
+        first_given(arguments, {"--format", "--prefix", "--consistency", "--bound"});
+    if (!flag.empty()) {
+      return context.usage_error(flag + " does not work with an export to redis://");
+    }
+    if (!arguments.has("--keyspace")) {
+      report_omitted_keyspaces(context);
+    }
+    return kv_copy(context, /*is_export=*/true);
+  }
+  if (const std::string flag = first_copy_flag(arguments); !flag.empty()) {
+    return context.usage_error(flag + " requires an export to redis://");
+  }
   const std::string format = arguments.value("--format").value_or("json");
   if (format != "json" && format != "resp") {
     return context.usage_error("--format must be json or resp");
@@ -258,14 +282,13 @@ ExitCode kv_export(CommandContext& context) {
 ExitCode kv_import(CommandContext& context) {
   const Arguments& arguments = context.arguments();
   const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
-  if (source.starts_with("redis://") || source.starts_with("rediss://") ||
-      RdbLoaderProcess::is_rdb(source)) {
-    return kv_import_redis(context);
+  if (RedisUrl::is_url(source) || RdbLoaderProcess::is_rdb(source) ||
+      arguments.has("--source-keyspace")) {
+    return kv_copy(context, /*is_export=*/false);
   }
-  for (const std::string flag : {"--force", "--mirror", "--follow", "--redis-authority"}) {
-    if (arguments.has(flag)) {
-      return context.usage_error(flag + " requires an import from redis:// or from an RDB file");
-    }
+  if (const std::string flag = first_copy_flag(arguments); !flag.empty()) {
+    return context.usage_error(flag + " requires an import from redis:// or from an RDB file, " +
+                               "or --source-keyspace");
   }
   Result<system::LineReader> lines = system::LineReader::open(source);
   if (!lines.ok()) {

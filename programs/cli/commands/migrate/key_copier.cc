@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <bit>
 #include <cstdlib>
+#include <future>
 
 #include "base/hash.h"
 #include "base/limits.h"
@@ -76,6 +77,13 @@ class CollectionReader {
     const bool is_stream = element_cursor_.type == Type::kStream;
     if (is_stream) {
       RETURN_IF_ERROR(read_consumer_groups());
+    }
+    if (is_stream && sink_.skips_entries) {
+      const ReplyTree& length = stream_info_.field("length");
+      copied_entry_count_ = static_cast<uint64_t>(length.number);
+      RETURN_IF_ERROR(
+          emit({"XLEN", key_, length.text, stream_info_.field("entries").at(0).at(0).text}));
+      return finish_stream();
     }
     while (!sink_.failures.contains(key_)) {
       if (reply.is_too_large() && element_cursor_.limit > 1) {
@@ -231,8 +239,14 @@ class CollectionReader {
     return Status::success();
   }
 
+  // Stops at the last ID of `stream_info_`, because XSETID would fail after a newer entry.
   Status add_entries(std::vector<Strings> entries) {
+    const auto last = kv::parse_entry_id(stream_info_.field("last-generated-id").text);
     for (Strings& entry : entries) {
+      if (kv::parse_entry_id(entry.front()) > last) {
+        element_cursor_.cursor.clear();
+        break;
+      }
       entry.insert(entry.begin(), {"XADD", key_});
       RETURN_IF_ERROR(emit(std::move(entry)));
       ++copied_entry_count_;
@@ -308,31 +322,45 @@ Result<std::vector<ReplyTree>> read_first_expiries(
   return expiries;
 }
 
-Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
+// Returns two replies for each key: its type and its time of expiry.
+Result<std::vector<ReplyTree>> read_metadata(RedisEndpoint& source,
+                                             std::span<const std::string> keys,
+                                             const std::string& expiry_command = "PEXPIRETIME") {
   std::vector<Strings> commands;
-  for (const std::string& key : keys) {  // PTTL is the fallback for Redis before version 7
-    commands.insert(commands.end(), {{"TYPE", key}, {"PEXPIRETIME", key}, {"PTTL", key}});
+  for (const std::string& key : keys) {
+    commands.insert(commands.end(), {{"TYPE", key}, {expiry_command, key}});
   }
-  const Result<std::vector<ReplyTree>> metadata = source.run(std::exchange(commands, {}));
+  Result<std::vector<ReplyTree>> replies = source.run(commands);
+  RETURN_IF_ERROR(replies);
+  if (expiry_command == "PTTL") {
+    for (size_t at = 1; at < replies->size(); at += 2) {
+      if (int64_t& time = (*replies)[at].number; time >= 0) {
+        time += static_cast<int64_t>(now_millis());
+      }
+    }
+  } else if (replies->back().is_error()) {
+    return read_metadata(source, keys, "PTTL");  // for Redis before version 7
+  }
+  return replies;
+}
+
+Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
+  const Result<std::vector<ReplyTree>> metadata = read_metadata(source, keys);
   RETURN_IF_ERROR(metadata);
+  std::vector<Strings> commands;
   std::vector<std::pair<ElementCursor, int64_t>> keys_to_read;  // with the time of expiry, or 0
   for (size_t at = 0; at < keys.size(); ++at) {
-    const std::span<const ReplyTree> key_metadata = std::span(*metadata).subspan(3 * at, 3);
-    const std::optional<Type> type = kv::parse_type(key_metadata[0].text);
-    if (key_metadata[0].is_error() || key_metadata[2].is_error()) {
-      sink.failures.emplace(keys[at], key_metadata[key_metadata[0].is_error() ? 0 : 2].text);
-    } else if (!type.has_value() && key_metadata[0].text != "none") {
-      sink.failures.emplace(keys[at],
-                            "its type " + key_metadata[0].text + " belongs to a Redis module");
-    } else if (type.has_value() && key_metadata[2].number != -2) {
-      int64_t estimated_expiry = 0;
-      if (key_metadata[2].number >= 0) {
-        estimated_expiry = static_cast<int64_t>(now_millis()) + key_metadata[2].number;
-      }
-      keys_to_read.emplace_back(
-          ElementCursor{.type = *type, .key = keys[at], .limit = kElementsPerCommand},
-          key_metadata[1].is_error() ? estimated_expiry
-                                     : std::max<int64_t>(key_metadata[1].number, 0));
+    const ReplyTree& type_name = (*metadata)[2 * at];
+    const ReplyTree& expiry = (*metadata)[2 * at + 1];
+    const std::optional<Type> type = kv::parse_type(type_name.text);
+    if (type_name.is_error() || expiry.is_error()) {
+      sink.failures.emplace(keys[at], (type_name.is_error() ? type_name : expiry).text);
+    } else if (!type.has_value() && type_name.text != "none") {
+      sink.failures.emplace(keys[at], "its type " + type_name.text + " belongs to a Redis module");
+    } else if (type.has_value() && expiry.number != -2) {
+      const uint64_t limit = type == Type::kStream && sink.skips_entries ? 1 : kElementsPerCommand;
+      keys_to_read.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = limit},
+                                std::max<int64_t>(expiry.number, 0));
       commands.push_back(keys_to_read.back().first.command());
     }
   }
@@ -421,7 +449,8 @@ class FingerprintSink final : public KeySink {
 };
 
 std::string describe_difference(const FingerprintSink::Fingerprint& source,
-                                const FingerprintSink::Fingerprint& target) {
+                                const FingerprintSink::Fingerprint& target,
+                                const std::string& source_label, const std::string& target_label) {
   constexpr int64_t kClockSkewMillisMax = 1'000;
   if (source.hashes.empty() != target.hashes.empty()) {
     const int64_t expires_at_ms = std::max(source.expires_at_ms, target.expires_at_ms);
@@ -431,10 +460,7 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
     if (has_expired) {
       return "";
     }
-    if (source.hashes.empty()) {
-      return "it exists only in Quorate";
-    }
-    return "it exists only in Redis";
+    return "it exists only in " + (source.hashes.empty() ? target_label : source_label);
   }
   if (source.hashes != target.hashes) {
     return "its contents differ";
@@ -457,15 +483,22 @@ Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySi
 
 Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
                                                         RedisEndpoint& target,
-                                                        std::span<const std::string> keys) {
+                                                        std::span<const std::string> keys,
+                                                        bool skips_entries) {
   FingerprintSink source_sink;
   FingerprintSink target_sink;
-  RETURN_IF_ERROR(read_keys(source, keys, source_sink));
+  source_sink.skips_entries = target_sink.skips_entries = skips_entries;
+  // The two servers work at the same time, unless that is not worth a thread.
+  std::future<Status> source_status =
+      std::async(keys.size() > kKeysPerPipeline ? std::launch::async : std::launch::deferred,
+                 [&] { return read_keys(source, keys, source_sink); });
   RETURN_IF_ERROR(read_keys(target, keys, target_sink));
+  RETURN_IF_ERROR(source_status.get());
   source_sink.failures.merge(target_sink.failures);
   for (const std::string& key : keys) {
-    if (const std::string text = describe_difference(source_sink.take_fingerprint(key),
-                                                     target_sink.take_fingerprint(key));
+    if (const std::string text =
+            describe_difference(source_sink.take_fingerprint(key),
+                                target_sink.take_fingerprint(key), source.label, target.label);
         !text.empty()) {
       source_sink.failures.emplace(key, text);
     }
@@ -521,7 +554,7 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
       supports_field_expiry_ = !probe->front().is_null();
     }
     if (!*supports_field_expiry_) {
-      failures.emplace(key, "its fields have TTLs, which this cluster does not support");
+      failures.emplace(key, "its fields have TTLs, which the target does not support");
     }
   }
   if (failures.contains(key)) {

@@ -141,6 +141,9 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
                   "the Redis at " + url.address.host +
                       " needs a password: put it into the URL, or set REDISCLI_AUTH");
   }
+  if (status.ok() && !url.keyspace.empty()) {
+    return run_one({"KV.USE", url.keyspace}).status();
+  }
   return status;
 }
 
@@ -180,11 +183,15 @@ Status RedisServerEndpoint::add_tls(const std::string& host, const std::string& 
 bool RedisServerEndpoint::next_element(redis::ReplyElement& element) {
   for (;;) {
     std::string_view rest = std::string_view(received_).substr(parsed_bytes_);
-    if (!rest.empty() && std::string_view("+-:$*").find(rest.front()) == std::string_view::npos) {
+    if (!rest.empty() &&
+        std::string_view("+-:$*_%>").find(rest.front()) == std::string_view::npos) {
       return false;
     }
     if (redis::consume_element(rest, element)) {
       parsed_bytes_ = received_.size() - rest.size();
+      if (element.kind == '%' || element.kind == '>') {  // a map or a push of RESP3
+        element = {.kind = '*', .number = element.number * (element.kind == '%' ? 2 : 1)};
+      }
       return true;
     }
     received_.erase(0, std::exchange(parsed_bytes_, 0));
@@ -236,29 +243,37 @@ Status RedisServerEndpoint::receive(ReplyTree& reply) {
 
 // Turns on CLIENT TRACKING. In RESP2, invalidations only arrive as Pub/Sub messages, so the
 // connection names itself as the REDIRECT target, and subscribes.
-Status RedisChangeTracker::start(const RedisUrl& url, const std::string& ca_file) {
+//
+// A node of Quorate may answer a PING before it knows of the latest writes, but CLIENT TRACKING
+// waits for them. Only RESP3 allows that command between invalidations.
+Status RedisChangeTracker::start(const RedisUrl& url, const std::string& ca_file, bool is_quorate) {
   RETURN_IF_ERROR(peer_.connect(url, ca_file));
+  if (is_quorate) {
+    barrier_ = {"CLIENT", "TRACKING", "ON", "BCAST"};
+    RETURN_IF_ERROR(peer_.run_one({"HELLO", "3"}));
+    return peer_.run_one(barrier_).status();
+  }
   const Result<ReplyTree> id = peer_.run_one({"CLIENT", "ID"});
   RETURN_IF_ERROR(id);
   RETURN_IF_ERROR(peer_.run_one({"CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", id->text}));
   return peer_.run_one({"SUBSCRIBE", "__redis__:invalidate"}).status();
 }
 
-// Reads all pending invalidations, using the reply to a PING as the end marker. This takes two
-// PINGs, because Redis sends broadcast invalidations at the end of an event loop iteration,
+// Reads all pending invalidations, using the reply to `barrier_` as the end marker. This takes two
+// of them, because Redis sends broadcast invalidations at the end of an event loop iteration,
 // possibly after its reply to the first.
-Status RedisChangeTracker::poll() {
-  for (int ping = 0; ping < 2; ++ping) {
-    Result<std::vector<ReplyTree>> replies = peer_.run({{"PING"}});
+Status RedisChangeTracker::poll(KeyChanges& changes) {
+  for (int count = 0; count < 2; ++count) {
+    Result<std::vector<ReplyTree>> replies = peer_.run({barrier_});
     RETURN_IF_ERROR(replies);
-    for (ReplyTree& reply = replies->front(); reply.at(0).text != "pong";) {
-      if (reply.at(0).text != "message") {
+    for (ReplyTree& reply = replies->front(); reply.at(0).text != "pong" && reply.text != "OK";) {
+      if (reply.at(0).text != "message" && reply.at(0).text != "invalidate") {
         return Status(Code::kUnavailable,
                       "Redis has stopped reporting changes: " + escape_for_terminal(reply.text));
       }
-      has_flushed = has_flushed || reply.at(2).is_null();
-      for (const ReplyTree& key : reply.at(2).items) {
-        keys.insert(key.text);
+      changes.is_incomplete = changes.is_incomplete || reply.items.back().is_null();
+      for (const ReplyTree& key : reply.items.back().items) {
+        changes.keys.insert(key.text);
       }
       RETURN_IF_ERROR(peer_.receive(reply));
     }

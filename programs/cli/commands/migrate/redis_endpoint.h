@@ -29,6 +29,8 @@ class RedisEndpoint {
       const std::vector<Strings>& commands) = 0;
   // Runs one command. Unlike run(), it turns an error reply into a failed Result.
   [[nodiscard]] Result<ReplyTree> run_one(const Strings& command);
+
+  std::string label;  // its name in the report of a comparison
 };
 
 void append_resp(const Strings& command, std::string& out);
@@ -53,7 +55,11 @@ struct RedisUrl {
   std::string password = {};
   Address address = {};
   std::optional<uint32_t> db = {};
+  std::string keyspace = {};  // if the server is a node of Quorate; it is not part of the text
 
+  [[nodiscard]] static bool is_url(std::string_view text) {
+    return text.starts_with("redis://") || text.starts_with("rediss://");
+  }
   [[nodiscard]] static Result<RedisUrl> parse(std::string_view text);
 };
 
@@ -81,20 +87,25 @@ class RedisServerEndpoint final : public RedisEndpoint {
   size_t parsed_bytes_ = 0;  // the bytes of received_ that have been parsed
 };
 
+// The keys that have changed, in any database.
+struct KeyChanges {
+  std::set<std::string> keys;
+  std::set<std::string> new_keys;  // those that are known to have been created or emptied
+  bool is_incomplete = false;      // any other key may have changed too, for example by a flush
+};
+
 // Reports the keys that change on a Redis server, using CLIENT TRACKING in broadcast mode. Redis
 // does not say in which database a key has changed, and does not report changes of consumer groups.
 class RedisChangeTracker {
  public:
-  [[nodiscard]] Status start(const RedisUrl& url, const std::string& ca_file);
-  // Reads the invalidations that Redis has sent so far into `keys` and `has_flushed`. Call it
-  // often, because Redis disconnects a subscriber with too many unread messages.
-  [[nodiscard]] Status poll();
-
-  std::set<std::string> keys;
-  bool has_flushed = false;  // a database was flushed, so any key may be gone
+  [[nodiscard]] Status start(const RedisUrl& url, const std::string& ca_file, bool is_quorate);
+  // Adds the invalidations for all writes so far. Call it often, because Redis disconnects a
+  // subscriber with too many unread messages.
+  [[nodiscard]] Status poll(KeyChanges& changes);
 
  private:
   RedisServerEndpoint peer_;
+  Strings barrier_ = {"PING"};
 };
 
 // Runs the locally installed redis-server or valkey-server in order to read an RDB file. That

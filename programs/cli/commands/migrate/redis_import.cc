@@ -1,24 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parts of "quorate kv" that import from a running Redis or an RDB file, and that export keys
-// as Redis commands.
+// The parts of "quorate kv" that copy keys from and to a running Redis, from an RDB file or between
+// keyspaces, and that export keys as Redis commands.
 #include <unistd.h>
 
 #include <algorithm>
-#include <bitset>
 #include <boost/json/serialize.hpp>
 #include <cstdlib>
-#include <iterator>
 #include <map>
 #include <random>
 #include <set>
-#include <sstream>
 #include <thread>
 
 #include "base/hash.h"
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
 #include "programs/cli/commands/kv.h"
+#include "programs/cli/commands/migrate/copy_end.h"
 #include "programs/cli/commands/migrate/key_copier.h"
+#include "programs/cli/commands/migrate/stream_updater.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "programs/system/files.h"
@@ -33,7 +32,7 @@ using kv::name_of_database;
 
 namespace {
 
-// ---- import -------------------------------------------------------------------------------------
+// ---- copying ------------------------------------------------------------------------------------
 
 // Passes commands on to a KeyWriter, and notes which keys exist in the source, and their sizes.
 class KeyRecordingSink final : public KeySink {
@@ -44,47 +43,64 @@ class KeyRecordingSink final : public KeySink {
     for (size_t at = 2; at < command.size(); ++at) {
       bytes += redis::bulk_bytes(command[at]);
     }
-    if (command.front() == "XSETID") {
-      streams.insert(key);
+    if (command.front() == "XSETID" || command.front() == "XADD") {
+      ++stream_sizes[key];
     }
     return writer_.add_command(key, std::move(command));
   }
 
   // With the approximate size of a reply with all elements.
   std::map<std::string, size_t> bytes_by_key;
-  std::set<std::string> streams;
+  std::map<std::string, size_t> stream_sizes;  // roughly the number of entries
 
  private:
   KeyWriter& writer_;
 };
 
-// Copies the keys of a Redis server, and verifies the copy. With --follow, each key is in one of
-// three states: verified since its last change, changed (RedisChangeTracker::keys), or failed
-// (Database::failures). So the final check need not read the verified keys again.
-class RedisImport {
+Status missing_database_error(uint32_t number, const CopyEnd& target) {
+  const std::string text = std::to_string(number);
+  if (!target.is_quorate) {
+    return Status(Code::kInvalidArgument, "Redis has no database " + text);
+  }
+  return Status(Code::kInvalidArgument,
+                "database " + text + " needs a keyspace of its own: import one database at " +
+                    "a time, as in redis://HOST/" + text + " --keyspace NAME");
+}
+
+// Copies the keys of one end to the other, and verifies the copy. With --follow, each key is in one
+// of three states: verified since its last change at either end, changed (KeyChanges::keys), or
+// failed (Database::failures). So the final check need not read the verified keys again.
+class DatabaseCopier {
  public:
-  explicit RedisImport(CommandContext& context)
+  DatabaseCopier(CommandContext& context, CopyEnd& source, CopyEnd& target)
       : context_(context),
         follows_(context.arguments().has("--follow")),
         mirrors_(context.arguments().has("--mirror")),
-        overwrites_(mirrors_ || context.arguments().has("--force")) {}
+        overwrites_(mirrors_ || context.arguments().has("--force")),
+        source_(source),
+        target_(target) {}
 
-  // `url` is not set if the source is the RDB file `path`.
-  Status run(const std::optional<RedisUrl>& url, const std::string& path) {
-    const std::string ca_file = context_.arguments().value("--redis-authority").value_or("");
-    if (url) {
-      RETURN_IF_ERROR(source_.connect(*url, ca_file));
-    } else {
-      RETURN_IF_ERROR(rdb_loader_.start(path, source_));
+  // Without this call, run() copies each database into that with the same number.
+  void restrict_to(uint32_t source_db, uint32_t target_db) {
+    databases_.push_back({.source = source_db, .target = target_db, .has_had_keys = true});
+    all_databases_ = false;
+  }
+
+  Status run() {
+    if (!target_.slots.all()) {
+      return Status(Code::kInvalidArgument, "the target must not be a node of a Redis Cluster");
     }
-    RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
-    if (is_from_quorate_) {
+    if (!source_.slots.all()) {
+      context_.io().error(
+          "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
+    }
+    RETURN_IF_ERROR(choose_databases());
+    if (source_.is_quorate && target_.is_quorate) {
       RETURN_IF_ERROR(check_source_is_not_target(databases_.front()));
     }
     if (follows_) {
-      RETURN_IF_ERROR(changes_.start(*url, ca_file));
+      RETURN_IF_ERROR(source_.start_tracking());
     }
-    command_call_counts_ = fetch_command_call_counts();
     for (Database& database : databases_) {
       if (!mirrors_) {
         RETURN_IF_ERROR(check_no_overwrite(database));
@@ -112,150 +128,96 @@ class RedisImport {
   using Failures = std::map<std::string, std::string>;
   using Keys = std::span<const std::string>;
   struct Database {
-    uint32_t number = 0;
-    std::string keyspace;
-    bool is_in_source = true;   // false if Redis has fewer databases
-    bool has_had_keys = false;  // it has had keys in Redis or in Quorate
+    uint32_t source = 0;
+    uint32_t target = 0;
+    bool is_in_source = true;  // false if that end has fewer databases
+    bool is_in_target = true;
+    bool has_had_keys = false;  // at either end
     Strings keys = {};          // the keys that for_each_batch() visits
     Failures failures = {};
     std::set<std::string> streams = {};
-    std::set<std::string> large_keys = {};  // those that warn_if_large() has reported
+    std::set<std::string> verified_streams = {};  // those that update_stream() accepts
+    std::set<std::string> large_keys = {};        // those that warn_if_large() has reported
+    // The failures that a change in the target has caused, such as an eviction. They are reported,
+    // and not repaired, because the cause would remain.
+    std::set<std::string> disturbed_keys = {};
   };
-  using BatchHandler = Result<Failures> (RedisImport::*)(Database&, Keys);
+  using BatchHandler = Result<Failures> (DatabaseCopier::*)(Database&, Keys);
 
   // ---- the databases and their keys -------------------------------------------------------------
 
-  Status choose_databases(std::optional<uint32_t> only_db) {
-    const Result<ReplyTree> info = source_.run_one({"INFO"});
-    RETURN_IF_ERROR(info);
-    const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
-    is_from_quorate_ = info->text.find("quorate_version:") != std::string::npos;
-    source_slots_.set();
-    if (is_cluster) {
-      RETURN_IF_ERROR(read_slots());
+  Status choose_databases() {
+    for (uint32_t db = 0; all_databases_ && db < redis::kDatabaseCount; ++db) {
+      databases_.push_back(
+          {db, db, db == 0 || source_.select(db).ok(), db == 0 || target_.select(db).ok()});
     }
-    const std::optional<std::string> keyspace = context_.arguments().value("--keyspace");
-    if (only_db.has_value()) {
-      if (!keyspace.has_value() && *only_db >= redis::kDatabaseCount) {
-        return missing_keyspace_error(*only_db);
-      }
-      databases_.push_back({*only_db, keyspace.value_or(name_of_database(*only_db))});
-      return Status::success();
-    }
-    all_databases_ = true;
-    const std::string parent = keyspace.value_or(name_of_database(0));
-    for (uint32_t db = 0; db < (kv::parse_database_name(parent) == 0 ? redis::kDatabaseCount : 1);
-         ++db) {
-      const Result<std::vector<ReplyTree>> selected = source_.run({{"SELECT", std::to_string(db)}});
-      RETURN_IF_ERROR(selected);
-      databases_.push_back({db, name_of_database(db, parent), !selected->front().is_error()});
-    }
-    databases_.front().is_in_source = true;
     return record_used_databases();
   }
 
   // Fails if the source and the target are the same database, which the URL alone does not show.
-  // The import deletes a collection in the target before refilling it, and would thus destroy the
+  // The copy deletes a collection in the target before refilling it, and would thus destroy the
   // source. So this writes a probe key to the target, and checks whether it appears in the source.
   Status check_source_is_not_target(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
-    KeyspaceEndpoint target(context_, database.keyspace);
     RETURN_IF_ERROR(select(database));
-    RETURN_IF_ERROR(target.run_one({"SET", probe, "", "EX", "600"}));
+    RETURN_IF_ERROR(target_.run_one({"SET", probe, "", "EX", "600"}));
     const Result<ReplyTree> found = source_.run_one({"EXISTS", probe});
-    const Result<ReplyTree> removed = target.run_one({"DEL", probe});
+    const Result<ReplyTree> removed = target_.run_one({"DEL", probe});
     RETURN_IF_ERROR(found);
     RETURN_IF_ERROR(removed);
     if (found->number != 0) {
       return Status(Code::kInvalidArgument,
-                    "the source URL refers to the target database itself, so nothing was copied");
+                    "the source refers to the target database itself, so nothing was copied");
     }
     if (removed->number != 1) {
       return Status(Code::kResourceExhausted,
-                    database.keyspace +
+                    target_.describe_database(database.target) +
                         " evicts keys, so nothing was copied; give it more "
                         "memory or turn off eviction");
     }
     return Status::success();
   }
 
-  // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Quorate may
-  // already have keys of other slots, imported from other masters. This import must not delete
-  // those keys or report them as differences.
-  Status read_slots() {
-    context_.io().error(
-        "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
-    const Result<ReplyTree> nodes = source_.run_one({"CLUSTER", "NODES"});
-    RETURN_IF_ERROR(nodes);
-    const std::string own_line =
-        nodes->text.substr(std::min(nodes->text.find("myself"), nodes->text.size()));
-    std::istringstream words(own_line.substr(0, own_line.find('\n')));
-    constexpr int kWordsBeforeSlots = 6;
-    source_slots_.reset();
-    std::string word;
-    for (int position = 0; words >> word; ++position) {
-      uint32_t first = 0;
-      uint32_t last = 0;
-      if (position >= kWordsBeforeSlots &&
-          parse_whole_number(word.substr(0, word.find('-')), first) &&
-          parse_whole_number(word.substr(word.find('-') + 1), last)) {
-        for (uint32_t slot = first; slot <= last && slot < kSlots; ++slot) {
-          source_slots_.set(slot);
-        }
-      }
-    }
-    return Status::success();
-  }
-
-  static Status missing_keyspace_error(uint32_t number) {
-    const std::string text = std::to_string(number);
-    return Status(Code::kInvalidArgument,
-                  "database " + text + " needs a keyspace of its own: import one database at " +
-                      "a time, as in redis://HOST/" + text + " --keyspace NAME");
-  }
-
-  // Records which Redis databases currently have keys. Fails if the import cannot copy one of them.
+  // Records which databases currently have keys. Fails if one of the source has no target.
   Status record_used_databases() {
     if (!all_databases_) {
-      databases_.front().has_had_keys = true;
       return Status::success();
     }
-    const Result<ReplyTree> info = source_.run_one({"INFO", "keyspace"});
-    RETURN_IF_ERROR(info);
-    for (size_t at = 0; (at = info->text.find("\ndb", at)) != std::string::npos;) {
-      const auto number = static_cast<uint32_t>(std::atoi(info->text.c_str() + (at += 3)));
-      if (number >= databases_.size()) {
-        return missing_keyspace_error(number);
+    const Result<std::set<uint32_t>> in_source = source_.used_databases();
+    const Result<std::set<uint32_t>> in_target = target_.used_databases();
+    RETURN_IF_ERROR(in_source);
+    RETURN_IF_ERROR(in_target);
+    for (const uint32_t db : *in_source) {
+      if (db >= databases_.size() || !databases_[db].is_in_target) {
+        return missing_database_error(db, target_);
       }
-      databases_[number].has_had_keys = databases_[number].is_in_source = true;
+      databases_[db].has_had_keys = databases_[db].is_in_source = true;
+    }
+    for (Database& database : databases_) {
+      if (in_target->contains(database.target)) {
+        database.has_had_keys = database.is_in_target = true;
+      }
     }
     return Status::success();
   }
 
   Status select(const Database& database) {
-    return source_.run_one({"SELECT", std::to_string(database.number)}).status();
-  }
-
-  Status list_source(Database& database) {
     if (database.is_in_source) {
-      RETURN_IF_ERROR(select(database));
+      RETURN_IF_ERROR(source_.select(database.source));
     }
-    for (std::string cursor = database.is_in_source ? "0" : ""; !cursor.empty();) {
-      const Result<ReplyTree> page = source_.run_one({"SCAN", cursor, "COUNT", "1000"});
-      RETURN_IF_ERROR(page);
-      cursor = page->at(0).text == "0" ? "" : page->at(0).text;
-      for (const ReplyTree& key : page->at(1).items) {
-        database.keys.push_back(key.text);
-      }
-      RETURN_IF_ERROR(poll_changes());
-    }
-    return Status::success();
+    return target_.select(database.target);
   }
 
-  Status list_target(Database& database) {
-    return for_each_page(context_, database.keyspace, true, [&](const json::array& items) {
-      for (const json::value& item : items) {
-        if (std::string key = get_bytes(item.as_object(), "key"); source_slots_[slot_of(key)]) {
+  // The target may have keys from other masters of a Redis Cluster. The copy must not delete those
+  // keys or report them as differences.
+  Status list_keys(CopyEnd& end, Database& database) {
+    if (!database.is_in_target || (&end == &source_ && !database.is_in_source)) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(select(database));
+    return end.list_keys([&](Strings page) {
+      for (std::string& key : page) {
+        if (&end == &source_ || source_.slots[slot_of(key)]) {
           database.keys.push_back(std::move(key));
         }
       }
@@ -263,26 +225,26 @@ class RedisImport {
     });
   }
 
-  // Fails if the import would overwrite or delete keys in Quorate without the user's consent.
-  // --follow deletes the keys that Redis does not have, so it needs an empty target or --mirror.
+  // Fails if the copy would overwrite or delete keys in the target without the user's consent.
+  // --follow deletes the keys that the source lacks, so it needs an empty target or --mirror.
   Status check_no_overwrite(Database& database) {
     if (!overwrites_ || follows_) {
-      RETURN_IF_ERROR(list_target(database));
+      RETURN_IF_ERROR(list_keys(target_, database));
     }
     Strings target_keys = std::exchange(database.keys, {});
     if (target_keys.empty()) {
       return Status::success();
     }
+    const std::string name = target_.describe_database(database.target);
     if (follows_) {
-      return Status(Code::kAlreadyExists, database.keyspace + " has keys, so nothing was copied; " +
-                                              "use --mirror to replace them");
+      return Status(Code::kAlreadyExists,
+                    name + " has keys, so nothing was copied; use --mirror to replace them");
     }
     std::ranges::sort(target_keys);
-    RETURN_IF_ERROR(list_source(database));
+    RETURN_IF_ERROR(list_keys(source_, database));
     for (const std::string& key : std::exchange(database.keys, {})) {
       if (std::ranges::binary_search(target_keys, key)) {
-        return already_exists_error("the key " + escape_for_terminal(key) + " of " +
-                                    database.keyspace);
+        return already_exists_error("the key " + escape_for_terminal(key) + " of " + name);
       }
     }
     return Status::success();
@@ -298,9 +260,9 @@ class RedisImport {
   [[nodiscard]] bool deletes_extra_keys() const { return mirrors_ || follows_; }
 
   Status copy_functions(bool overwrites) {
-    KeyspaceEndpoint target(context_, databases_.front().keyspace);
+    RETURN_IF_ERROR(select(databases_.front()));
     const auto source_libraries = libraries_of(source_);
-    const auto target_libraries = libraries_of(target);
+    const auto target_libraries = libraries_of(target_);
     RETURN_IF_ERROR(source_libraries);
     RETURN_IF_ERROR(target_libraries);
     for (const auto& [name, code] : *source_libraries) {
@@ -308,16 +270,16 @@ class RedisImport {
         return already_exists_error("the library " + escape_for_terminal(name));
       }
     }
-    // If only one database is imported, the keyspace may also hold function libraries from other
-    // servers. So extra libraries are only reported or deleted when all databases are imported.
-    const bool covers_keyspace = databases_.size() > 1;
+    // If only one database is copied, the target may also hold function libraries from other
+    // servers. So extra libraries are only reported or deleted when all databases are copied.
+    const bool covers_keyspace = all_databases_ && databases_[1].is_in_target;
     if (!overwrites && follows_ && covers_keyspace && !target_libraries->empty()) {
       return already_exists_error("the library " +
                                   escape_for_terminal(target_libraries->begin()->first));
     }
     library_failures_.clear();
     const auto run_library_command = [&](const std::string& name, const Strings& command) {
-      const Status status = target.run_one(command).status();
+      const Status status = target_.run_one(command).status();
       if (!status.ok()) {
         library_failures_.emplace(name, status.message());
       }
@@ -327,7 +289,7 @@ class RedisImport {
       if (covers_keyspace && !source_libraries->contains(name) && deletes_extra_keys()) {
         run_library_command(name, {"FUNCTION", "DELETE", name});
       } else if (covers_keyspace && !source_libraries->contains(name)) {
-        library_failures_.emplace(name, "it exists only in Quorate");
+        library_failures_.emplace(name, "it exists only in " + target_.label);
       }
     }
     libraries = 0;
@@ -342,20 +304,27 @@ class RedisImport {
   // Copies all keys, and then verifies them. The verification lists the keys of both sides again,
   // so that it also finds keys that exist on only one side.
   Status copy_everything() {
+    tracks_target_ = false;
     for (Database& database : databases_) {
       database.failures.clear();
-      RETURN_IF_ERROR(list_source(database));
+      database.verified_streams.clear();
+      RETURN_IF_ERROR(list_keys(source_, database));
       if (deletes_extra_keys()) {
-        RETURN_IF_ERROR(list_target(database));
+        RETURN_IF_ERROR(list_keys(target_, database));
       }
     }
-    RETURN_IF_ERROR(for_each_batch("copying", &RedisImport::copy));
+    RETURN_IF_ERROR(for_each_batch("copying", &DatabaseCopier::copy));
+    if (follows_) {
+      RETURN_IF_ERROR(target_.start_tracking());
+      target_changes_ = {};
+      tracks_target_ = true;
+    }
     for (Database& database : databases_) {
       database.keys.clear();
-      RETURN_IF_ERROR(list_source(database));
-      RETURN_IF_ERROR(list_target(database));
+      RETURN_IF_ERROR(list_keys(source_, database));
+      RETURN_IF_ERROR(list_keys(target_, database));
     }
-    RETURN_IF_ERROR(for_each_batch("comparing", &RedisImport::compare));
+    RETURN_IF_ERROR(for_each_batch("comparing", &DatabaseCopier::compare));
     for (Database& database : databases_) {
       database.keys = {};
     }
@@ -363,24 +332,45 @@ class RedisImport {
   }
 
   Result<Failures> copy(Database& database, Keys keys) {
-    KeyspaceEndpoint target(context_, database.keyspace);
-    KeyWriter writer(target);
+    Strings whole_keys;
+    for (const std::string& key : keys) {
+      const auto may_be_replaced = [&](uint64_t length) {
+        return changed_keys_.contains(key) && source_.may_have_replaced_stream(length);
+      };
+      if (!database.verified_streams.contains(key) ||
+          !update_stream(source_, target_, key, may_be_replaced)) {
+        database.verified_streams.erase(key);
+        whole_keys.push_back(key);
+      }
+    }
+    return copy_whole(database, whole_keys);
+  }
+
+  Result<Failures> copy_whole(Database& database, Keys keys) {
+    constexpr size_t kShortStreamEntries = 100;  // copying these takes less time than an update
+    KeyWriter writer(target_);
     KeyRecordingSink sink(writer);
     RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
     writer.failures.merge(sink.failures);
     RETURN_IF_ERROR(writer.finish());
-    database.streams.merge(sink.streams);
     std::vector<Strings> deletions;
     for (const std::string& key : keys) {
+      database.streams.erase(key);
       if (!writer.failures.contains(key) && sink.bytes_by_key.contains(key)) {
         ++copied;
         warn_if_large(database, key, sink.bytes_by_key.at(key));
       } else if (!writer.failures.contains(key) && deletes_extra_keys()) {
         deletions.push_back({"DEL", key});
-        database.streams.erase(key);
       }
     }
-    const Result<std::vector<ReplyTree>> replies = target.run(deletions);
+    for (const auto& [key, size] : sink.stream_sizes) {
+      database.streams.insert(key);
+      if (follows_ && size > kShortStreamEntries && !writer.failures.contains(key) &&
+          verify_stream(source_, target_, key)) {
+        database.verified_streams.insert(key);
+      }
+    }
+    const Result<std::vector<ReplyTree>> replies = target_.run(deletions);
     RETURN_IF_ERROR(replies);
     for (const ReplyTree& reply : *replies) {  // a failed DEL shows up in the later comparison
       if (reply.number == 1) {
@@ -390,24 +380,35 @@ class RedisImport {
     return std::move(writer.failures);
   }
 
-  // Compares these keys in Redis and Quorate. A key that differs is compared a second time, because
-  // a hash field may have expired between reading one side and the other.
+  // Compares these keys at both ends. A key that differs is compared a second time, because a hash
+  // field may have expired between reading one side and the other.
   Result<Failures> compare(Database& database, Keys keys) {
-    Failures differences;
     if (!database.is_in_source) {
-      for (const std::string& key : keys) {
-        differences.emplace(key, "it exists only in Quorate");
+      const Result<Strings> existing = existing_keys(target_, keys);
+      RETURN_IF_ERROR(existing);
+      Failures differences;
+      for (const std::string& key : *existing) {
+        differences.emplace(key, "it exists only in " + target_.label);
       }
       return differences;
     }
-    KeyspaceEndpoint target(context_, database.keyspace);
-    const Result<Failures> first = compare_keys(source_, target, keys);
+    Strings streams;
+    Strings others;
+    for (const std::string& key : keys) {
+      (database.verified_streams.contains(key) ? streams : others).push_back(key);
+    }
+    const Result<Failures> first = compare_keys(source_, target_, others, false);
     RETURN_IF_ERROR(first);
     Strings recheck_keys;
     for (const auto& [key, reason] : *first) {
       recheck_keys.push_back(key);
     }
-    return compare_keys(source_, target, recheck_keys);
+    Result<Failures> differences = compare_keys(source_, target_, recheck_keys, false);
+    RETURN_IF_ERROR(differences);
+    Result<Failures> stream_differences = compare_keys(source_, target_, streams, true);
+    RETURN_IF_ERROR(stream_differences);
+    differences->merge(*stream_differences);
+    return differences;
   }
 
   // Sorts and deduplicates the list database.keys. Drops from the list the keys that are already
@@ -419,7 +420,8 @@ class RedisImport {
     for (const std::string& key : keys) {
       if (const std::string_view error = redis::key_error(key); !error.empty()) {
         RETURN_IF_ERROR(select(database));
-        const Result<ReplyTree> count = source_.run_one({"EXISTS", key});
+        const Result<ReplyTree> count =
+            (source_.is_quorate ? target_ : source_).run_one({"EXISTS", key});
         RETURN_IF_ERROR(count);
         if (count->number != 0) {
           database.failures.emplace(key, error);
@@ -442,7 +444,7 @@ class RedisImport {
     }
     size_t done = 0;
     for (Database& database : databases_) {
-      if (database.is_in_source && !database.keys.empty()) {
+      if (!database.keys.empty()) {
         RETURN_IF_ERROR(select(database));
       }
       for (Keys rest = database.keys; !rest.empty();) {
@@ -462,132 +464,155 @@ class RedisImport {
 
   // ---- following --------------------------------------------------------------------------------
 
-  enum class ImportPass : uint8_t {
-    kChanged,      // copies and compares the keys that have changed
-    kRetry,        // also those that have failed
-    kLast,         // also all streams, since Redis does not report changes of their consumer groups
+  enum class Round : uint8_t {
+    kChanged,    // copies and compares the keys that have changed
+    kRehearsal,  // also the failed keys, and all streams, since Redis does not report their groups
+    kLast,       // the same, after the writers have stopped
     kCompareOnly,  // only compares the keys that have changed
   };
 
   Status poll_changes() {
-    if (!follows_) {
-      return Status::success();
+    if (follows_) {
+      RETURN_IF_ERROR(source_.poll(source_changes_));
     }
-    return changes_.poll();
-  }
-
-  // Returns the number of calls of each command, or nothing if the server does not report them.
-  std::map<std::string, int64_t> fetch_command_call_counts() {
-    constexpr std::string_view kCallsField = ":calls=";
-    const Result<ReplyTree> info = source_.run_one({"INFO", "commandstats"});
-    std::istringstream lines(info.ok() ? info->text : "");
-    std::map<std::string, int64_t> calls;
-    for (std::string line; std::getline(lines, line);) {
-      if (const size_t at = line.find(kCallsField); at != std::string::npos) {
-        calls[line.substr(0, at)] = std::atoll(&line[at + kCallsField.size()]);
-      }
+    if (tracks_target_) {
+      RETURN_IF_ERROR(target_.poll(target_changes_));
     }
-    return calls;
-  }
-
-  // True if a SWAPDB may have run in Redis since the last call. Redis does not report the keys that
-  // SWAPDB changes, so this function watches the SWAPDB counter in INFO commandstats.
-  //
-  // It also returns true after CONFIG RESETSTAT, which could hide a swap. A reset shows in two
-  // ways: a counter has decreased, or the INFO counter has not grown despite our own INFO calls.
-  //
-  // If Redis reports no statistics, the result is true only in the last round of copying.
-  bool may_have_run_swapdb(ImportPass round) {
-    auto before = std::exchange(command_call_counts_, fetch_command_call_counts());
-    if (command_call_counts_.empty()) {
-      return round == ImportPass::kLast;
-    }
-    return before.empty() || command_call_counts_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
-           command_call_counts_["cmdstat_info"] <= before["cmdstat_info"] ||
-           std::ranges::any_of(before, [this](const auto& old) {
-             return command_call_counts_[old.first] < old.second;
-           });
+    return Status::success();
   }
 
   Status follow() {
-    RETURN_IF_ERROR(run_round(ImportPass::kRetry));
+    RETURN_IF_ERROR(run_round(Round::kRehearsal));
     stop_.emplace();
     print_failures();
     context_.io().error(
         "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
         "press Ctrl-C or send SIGTERM to finish\n");
-    while (!is_stopping()) {
-      RETURN_IF_ERROR(run_round(ImportPass::kChanged));
-      std::this_thread::sleep_for(std::chrono::milliseconds(20));
-    }
+    RETURN_IF_ERROR(keep_in_sync());
     RETURN_IF_ERROR(copy_functions(true));
-    RETURN_IF_ERROR(run_round(ImportPass::kLast));
-    RETURN_IF_ERROR(run_round(ImportPass::kCompareOnly));
+    RETURN_IF_ERROR(run_round(Round::kLast));
+    // Only a whole copy can make an entry pending that the target's stream does not have.
+    size_t differing_streams = 0;
     for (Database& database : databases_) {
-      if (database.has_had_keys && database.is_in_source) {
-        RETURN_IF_ERROR(list_keys_on_one_side(database));
-      }
+      differing_streams += std::erase_if(database.verified_streams, [&](const std::string& key) {
+        return database.failures.contains(key);
+      });
     }
-    return for_each_batch("comparing", &RedisImport::compare);
+    if (differing_streams > 0) {
+      RETURN_IF_ERROR(run_round(Round::kLast));
+    }
+    return run_round(Round::kCompareOnly);
   }
 
-  // Lists the keys that exist only in Redis or only in Quorate. Even a key that was copied and
-  // compared successfully may be missing, because Quorate may have evicted it since. This runs
-  // while the user's application is stopped for the switchover, so it saves time by skipping the
-  // scan if the key counts are equal.
-  Status list_keys_on_one_side(Database& database) {
-    RETURN_IF_ERROR(select(database));
-    const Result<client::HttpResponse> stats =
-        context_.call({.target = "/v1/kv:stats?keyspace=" + percent_encode(database.keyspace)});
-    RETURN_IF_ERROR(stats);
-    const Result<ReplyTree> size = source_.run_one({"DBSIZE"});
-    if (size.ok() && source_slots_.all() &&
-        get_number(response_object(stats), "keys") == static_cast<uint64_t>(size->number)) {
-      return Status::success();
+  // The final pause consists of the round in progress and the last round, which is rehearsed now
+  // and then to measure it. Rehearsals add at most a tenth to the work.
+  Status keep_in_sync() {
+    using Clock = std::chrono::steady_clock;
+    constexpr Clock::duration kReportInterval = std::chrono::seconds(5);
+    const auto format = [](Clock::duration time) {
+      return format_duration(static_cast<uint64_t>(time / std::chrono::milliseconds(1)));
+    };
+    Clock::time_point previous_begin = Clock::now();
+    Clock::time_point rehearse_at = previous_begin + std::chrono::seconds(1);
+    Clock::time_point report_at = rehearse_at;
+    Clock::duration round = {};
+    Clock::duration rehearsal = {};
+    while (!is_stopping()) {
+      const Clock::time_point begin = Clock::now();
+      RETURN_IF_ERROR(run_round(begin >= rehearse_at ? Round::kRehearsal : Round::kChanged));
+      const Clock::time_point end = Clock::now();
+      if (begin >= rehearse_at) {
+        rehearsal = end - begin;
+        rehearse_at = end + std::max(kReportInterval, 10 * (rehearsal - round));
+      } else {
+        round = end - begin;
+      }
+      if (end >= report_at && (rehearsal.count() > 0 || round > kReportInterval)) {
+        context_.io().error("quorate: " + format(end - previous_begin) +
+                            " behind; the final pause would now take about " +
+                            format(round + std::max(round, rehearsal)) + "\n");
+        report_at = end + kReportInterval;
+      }
+      previous_begin = begin;
+      std::this_thread::sleep_for(std::chrono::milliseconds(20));
     }
-    RETURN_IF_ERROR(list_source(database));
-    Strings source_keys = std::exchange(database.keys, {});
-    RETURN_IF_ERROR(list_target(database));
-    Strings target_keys = std::exchange(database.keys, {});
-    std::ranges::sort(source_keys);
-    std::ranges::sort(target_keys);
-    std::ranges::set_symmetric_difference(source_keys, target_keys,
-                                          std::back_inserter(database.keys));
     return Status::success();
   }
 
-  Status run_round(ImportPass round) {
-    RETURN_IF_ERROR(changes_.poll());
-    const bool has_swapped = may_have_run_swapdb(round);
-    if (std::exchange(changes_.has_flushed, false) || has_swapped) {
-      changes_.keys.clear();
+  Status run_round(Round round) {
+    const bool source_has_swapped = source_.begin_round(round == Round::kLast);
+    const bool target_has_swapped = target_.begin_round(false);
+    RETURN_IF_ERROR(poll_changes());
+    KeyChanges changes = std::exchange(source_changes_, {});
+    changed_keys_ = std::move(changes.keys);
+    RETURN_IF_ERROR(record_used_databases());
+    if (source_has_swapped || target_has_swapped || changes.is_incomplete ||
+        target_changes_.is_incomplete) {
+      context_.io().error("quorate: changes may have been missed; copying everything again\n");
       return copy_everything();
     }
-    const std::set<std::string> changed = std::exchange(changes_.keys, {});
-    RETURN_IF_ERROR(record_used_databases());
     for (Database& database : databases_) {
-      Strings& keys = database.keys;
-      keys.assign(changed.begin(), database.has_had_keys ? changed.end() : changed.begin());
-      if (round == ImportPass::kRetry || round == ImportPass::kLast) {
-        for (const auto& [key, reason] : database.failures) {
+      for (const std::string& key :
+           round == Round::kCompareOnly ? changed_keys_ : changes.new_keys) {
+        database.verified_streams.erase(key);
+      }
+      choose_keys(database, round);
+    }
+    if (round != Round::kCompareOnly) {
+      RETURN_IF_ERROR(for_each_batch("copying", &DatabaseCopier::copy));
+      RETURN_IF_ERROR(record_used_databases());
+    }
+    const std::set<std::string> target_keys = std::exchange(target_changes_.keys, {});
+    target_changes_.new_keys.clear();
+    for (Database& database : databases_) {
+      add_disturbed_keys(database, target_keys, round);
+    }
+    RETURN_IF_ERROR(for_each_batch("comparing", &DatabaseCopier::compare));
+    for (Database& database : databases_) {
+      database.keys.clear();
+      std::erase_if(database.disturbed_keys,
+                    [&](const std::string& key) { return !database.failures.contains(key); });
+    }
+    return Status::success();
+  }
+
+  void choose_keys(Database& database, Round round) const {
+    Strings& keys = database.keys;
+    if (database.has_had_keys) {
+      keys.assign(changed_keys_.begin(), changed_keys_.end());
+    }
+    if (round == Round::kRehearsal || round == Round::kLast) {
+      for (const auto& [key, reason] : database.failures) {
+        if (!database.disturbed_keys.contains(key)) {
           keys.push_back(key);
         }
       }
-      if (round == ImportPass::kLast) {
-        keys.insert(keys.end(), database.streams.begin(), database.streams.end());
+      keys.insert(keys.end(), database.streams.begin(), database.streams.end());
+    }
+    for (const std::string& key : keys) {
+      database.failures.erase(key);
+      database.disturbed_keys.erase(key);
+    }
+  }
+
+  // Adds the keys that have changed in the target for another reason than this round's copying.
+  // REQUIRES: database.keys is sorted.
+  void add_disturbed_keys(Database& database, const std::set<std::string>& changed, Round round) {
+    std::set<std::string> added;
+    if (round == Round::kLast) {
+      added = database.disturbed_keys;
+    }
+    for (const std::string& key : changed) {
+      if (database.has_had_keys && source_.slots[slot_of(key)] &&
+          !database.failures.contains(key) && !std::ranges::binary_search(database.keys, key)) {
+        added.insert(key);
       }
-      for (const std::string& key : keys) {
-        database.failures.erase(key);
-      }
     }
-    if (round != ImportPass::kCompareOnly) {
-      RETURN_IF_ERROR(for_each_batch("copying", &RedisImport::copy));
+    for (const std::string& key : added) {
+      database.failures.erase(key);
+      database.disturbed_keys.insert(key);
+      database.keys.push_back(key);
     }
-    RETURN_IF_ERROR(for_each_batch("comparing", &RedisImport::compare));
-    for (Database& database : databases_) {
-      database.keys.clear();
-    }
-    return Status::success();
   }
 
   // ---- output -----------------------------------------------------------------------------------
@@ -607,14 +632,15 @@ class RedisImport {
 
   void print_about_key(const Database& database, const std::string& key, const std::string& text) {
     constexpr size_t kShownBytes = 200;
-    context_.io().error("quorate: database " + std::to_string(database.number) + ", key '" +
+    context_.io().error("quorate: database " + std::to_string(database.source) + ", key '" +
                         escape_for_terminal(key.substr(0, kShownBytes)) +
                         "': " + escape_for_terminal(text) + "\n");
   }
 
   // Reports a collection that was copied, but that an application may fail to read as a whole.
   void warn_if_large(Database& database, const std::string& key, size_t bytes) {
-    if (bytes <= limits::kRedisReplyBytesMax || !database.large_keys.insert(key).second) {
+    if (source_.is_quorate || bytes <= limits::kRedisReplyBytesMax ||
+        !database.large_keys.insert(key).second) {
       return;
     }
     std::string text = "warning: it has " + std::to_string(bytes >> 20) + " MiB, so ";
@@ -628,14 +654,14 @@ class RedisImport {
   }
 
   // Prints the libraries and keys that could not be copied or that differ. While --follow is still
-  // running, it skips keys that have changed again in Redis, because those are expected to differ.
+  // running, it skips keys that have changed again, because those are expected to differ.
   void print_failures() {
     for (const auto& [name, reason] : library_failures_) {
       context_.io().error("quorate: library " + escape_for_terminal(name) + ": " + reason + "\n");
     }
     for (const Database& database : databases_) {
       for (const auto& [key, reason] : database.failures) {
-        if (is_stopping() || !changes_.keys.contains(key)) {
+        if (is_stopping() || !source_changes_.keys.contains(key)) {
           print_about_key(database, key, reason);
         }
       }
@@ -649,17 +675,44 @@ class RedisImport {
   const bool follows_;
   const bool mirrors_;
   const bool overwrites_;
-  RdbLoaderProcess rdb_loader_;
-  RedisServerEndpoint source_;
-  RedisChangeTracker changes_;
-  bool all_databases_ = false;  // the URL names no database
-  bool is_from_quorate_ = false;
-  std::bitset<kSlots> source_slots_;  // the hash slots that the source owns
+  CopyEnd& source_;
+  CopyEnd& target_;
+  KeyChanges source_changes_;
+  KeyChanges target_changes_;           // including those by this copy
+  bool tracks_target_ = false;          // false while everything is being copied
+  std::set<std::string> changed_keys_;  // the changes in the source that this round copies
+  bool all_databases_ = true;
   std::vector<Database> databases_;
   Failures library_failures_;
-  // The last result of fetch_command_call_counts().
-  std::map<std::string, int64_t> command_call_counts_;
 };
+
+// Runs the copy, and prints its verdict.
+ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
+  if (const Status status = copier.run(); !status.ok()) {
+    context.report_partial_progress("copied", copier.copied);
+    return context.fail(status);
+  }
+  const json::object summary_json = {{"copied", copier.copied},
+                                     {"deleted", copier.deleted},
+                                     {"libraries", copier.libraries},
+                                     {"failed", copier.failed}};
+  std::string text = std::to_string(copier.copied) + " keys";
+  if (copier.libraries != 0) {
+    text += " and " + std::to_string(copier.libraries) + " libraries";
+  }
+  text += " copied";
+  if (copier.deleted != 0) {
+    text += ", " + std::to_string(copier.deleted) + " deleted";
+  }
+  if (context.json()) {
+    context.print(json::serialize(summary_json) + "\n");
+  } else if (copier.failed == 0) {
+    context.print("ok, " + text + "; both sides are the same\n");
+  } else {
+    context.print(text + "; " + std::to_string(copier.failed) + " could not be copied or differ\n");
+  }
+  return copier.failed == 0 ? ExitCode::kDone : ExitCode::kRefused;
+}
 
 // ---- export -------------------------------------------------------------------------------------
 
@@ -678,47 +731,56 @@ class RespExportSink final : public KeySink {
 
 }  // namespace
 
-ExitCode kv_import_redis(CommandContext& context) {
-  const std::string& source = context.arguments().words[0];
+// The "other" end is the one that --keyspace does not name.
+ExitCode kv_copy(CommandContext& context, bool is_export) {
+  const Arguments& arguments = context.arguments();
+  const std::string place = arguments.words.empty() ? "" : arguments.words[0];
+  const std::string other_keyspace = arguments.value("--source-keyspace").value_or("");
   std::optional<RedisUrl> url;
-  if (source.starts_with("redis://") || source.starts_with("rediss://")) {
-    const Result<RedisUrl> parsed = RedisUrl::parse(source);
+  if (RedisUrl::is_url(place)) {
+    const Result<RedisUrl> parsed = RedisUrl::parse(place);
     if (!parsed.ok()) {
       return context.usage_error(parsed.status().message());
     }
+    if (kv::parse_database_name(other_keyspace) != 0) {
+      return context.usage_error("name the database in the URL, and not in --source-keyspace");
+    }
     url = *parsed;
+    url->keyspace = other_keyspace;
     if (const char* const password = std::getenv("REDISCLI_AUTH");
         password && url->password.empty()) {
       url->password = password;
     }
-  } else if (context.arguments().has("--follow") || context.arguments().has("--redis-authority")) {
-    return context.usage_error("--follow and --redis-authority require an import from redis://");
+  } else if (arguments.has("--redis-authority") ||
+             (!place.empty() && (arguments.has("--follow") || !other_keyspace.empty()))) {
+    return context.usage_error(
+        "--redis-authority needs redis://, and --follow and --source-keyspace do not take a file");
   }
-  RedisImport import(context);
-  if (const Status status = import.run(url, source); !status.ok()) {
-    context.report_partial_progress("copied", import.copied);
-    return context.fail(status);
+  const Result<std::unique_ptr<CopyEnd>> other = place.empty()
+                                                     ? open_keyspace_end(context, other_keyspace)
+                                                     : open_redis_end(context, url, place);
+  if (!other.ok()) {
+    return context.fail(other.status());
   }
-  const json::object summary_json = {{"copied", import.copied},
-                                     {"deleted", import.deleted},
-                                     {"libraries", import.libraries},
-                                     {"failed", import.failed}};
-  std::string text = std::to_string(import.copied) + " keys";
-  if (import.libraries != 0) {
-    text += " and " + std::to_string(import.libraries) + " libraries";
+  const std::string keyspace = arguments.value("--keyspace").value_or(name_of_database(0));
+  const std::unique_ptr<CopyEnd> own = open_keyspace_end(context, keyspace);
+  CopyEnd& source = is_export ? *own : **other;
+  CopyEnd& target = is_export ? **other : *own;
+  if (source.is_quorate && target.is_quorate) {
+    source.label = "the source";
+    target.label = "the target";
   }
-  text += " copied";
-  if (import.deleted != 0) {
-    text += ", " + std::to_string(import.deleted) + " deleted";
+  DatabaseCopier copier(context, source, target);
+  if (url && url->db) {
+    const uint32_t own_db = arguments.has("--keyspace") ? 0 : *url->db;
+    if (own_db >= redis::kDatabaseCount) {
+      return context.fail(missing_database_error(own_db, *own));
+    }
+    copier.restrict_to(is_export ? own_db : *url->db, is_export ? *url->db : own_db);
+  } else if (kv::parse_database_name(is_export ? keyspace : other_keyspace) != 0) {
+    copier.restrict_to(0, 0);
   }
-  if (context.json()) {
-    context.print(json::serialize(summary_json) + "\n");
-  } else if (import.failed == 0) {
-    context.print("ok, " + text + "; both sides are the same\n");
-  } else {
-    context.print(text + "; " + std::to_string(import.failed) + " could not be copied or differ\n");
-  }
-  return import.failed == 0 ? ExitCode::kDone : ExitCode::kRefused;
+  return run_copier(context, copier);
 }
 
 // Exports all 16 Redis databases of a keyspace as Redis commands. --keyspace can also select a
