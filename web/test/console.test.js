@@ -679,6 +679,13 @@ test('events: a phone shows each event in full, with its reason and its link', a
   assert.deepEqual(phone.problems, [])
 })
 
+test('groups: a group shows its keyspaces with their sizes, and its pin', async () => {
+  cluster.shell('quorate keyspace create placed --group 2 && quorate kv put k 123456789 --keyspace placed && quorate cluster pin 2 1')
+  await open('/ui/groups')
+  await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
+  cluster.shell('quorate cluster pin 2 none && quorate keyspace drop placed')
+})
+
 test('groups: a leader is moved', async () => {
   await open('/ui/groups')
   const group = page.locator('main tbody tr').last()

@@ -26,11 +26,31 @@ interface Group {
   term: number
   voters: number[]
   learners: number[]
+  pinned?: number
   role?: string
   applied?: number
   memory_bytes?: number
   damaged?: boolean
   peers?: Peer[]
+}
+
+interface Keyspace {
+  name: string
+  database?: number
+  placement: { group: number; bytes?: number }[]
+}
+
+/** The leaders report the sizes. This node's catalogue is enough, so the list outlasts an outage. */
+async function listPartitions(signal: AbortSignal) {
+  const all: Keyspace[] = []
+  let after: string | undefined
+  do {
+    const query = { placement: 'true', consistency: 'eventual', limit: 20, after }
+    const page: { keyspaces: Keyspace[]; after?: string } = await ask('/v1/keyspaces', { query, signal })
+    all.push(...page.keyspaces.filter((keyspace) => !keyspace.database))
+    after = page.after
+  } while (after)
+  return all.flatMap(({ name, placement }) => placement.map((partition) => ({ name, ...partition })))
 }
 
 /** In the order in which they are listed. Only its leader knows the peers of a group; `down` are nodes. */
@@ -50,7 +70,7 @@ function transfer(group: Group): Action {
   return {
     title: `Move the leader of group ${group.id}`,
     verb: 'Move the leader',
-    effect: `Node ${group.leader} leads the group. Requests wait for some milliseconds while the leader changes.`,
+    effect: `Node ${group.leader} leads the group. Requests wait for some milliseconds while the leader changes. The balancer may undo this; quorate cluster pin lasts.`,
     fields: () => <Choice nodes={others} to={to} />,
     command: () => `quorate cluster transfer ${group.id} ${to.value}`,
     run: async () => {
@@ -83,6 +103,14 @@ export default function Groups() {
     now?.leaderless,
     Object.values(now?.nodes ?? {}).map((node) => `${node.leads} ${node.alive}`).join(),
   ])
+  const { data: partitions } = useFetched(listPartitions, 5000, [now?.generation])
+  const keyspacesOf = useMemo(() => {
+    const texts = new Map<number, string[]>()
+    for (const { group, name, bytes: size } of partitions ?? []) {
+      texts.set(group, [...(texts.get(group) ?? []), size === undefined ? name : `${name} (${text(bytes(size))})`])
+    }
+    return texts
+  }, [partitions])
   const rows = useMemo(() => {
     const node = Number(wanted)
     return (data?.groups ?? [])
@@ -119,12 +147,14 @@ export default function Groups() {
           <Table
             label="Groups"
             rows={rows}
+            uneven={all.length <= 100}
             keyOf={(group) => String(group.id)}
             empty={<>No group has a replica on node {wanted}. <button class="link" onClick={() => filter('node', '')}>Clear the filter</button></>}
             columns={[
               { title: 'Group', class: 'narrow', cell: (group) => <b>{group.id}</b> },
-              { title: 'Holds', wide: true, cell: (group) => (group.id === 0 ? 'the cluster’s own state' : `slots ${group.slot_begin} to ${group.slot_end - 1}`) },
-              { title: 'Leader', cell: (group) => (group.leader ? <a href={link('nodes', String(group.leader))}>node {group.leader}</a> : <Bad>none</Bad>) },
+              { title: 'Slots', wide: true, cell: (group) => (group.id === 0 ? 'the cluster’s own state' : `${group.slot_begin} to ${group.slot_end - 1}`) },
+              { title: 'Keyspaces', cell: (group) => keyspacesOf.get(group.id)?.join(', ') ?? unknown },
+              { title: 'Leader', cell: (group) => <>{group.leader ? <a href={link('nodes', String(group.leader))}>node {group.leader}</a> : <Bad>none</Bad>}{!!group.pinned && <span class="second">, pinned to {group.pinned}</span>}</> },
               { title: 'Replicas', cell: (group) => group.voters.join(', ') || unknown },
               { title: 'Term', number: true, wide: true, cell: (group) => count(group.term) },
               { title: 'Memory', number: true, wide: true, cell: (group) => text(bytes(group.memory_bytes)) },
