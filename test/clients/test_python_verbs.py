@@ -35,6 +35,7 @@ WITHOUT_SCENE = {
         "GET /system_metrics", "* /workers*"],
     "for backups and imports": [
         "POST /v1/kv:commands",
+        "GET /v1/keyspaces/*/changes",
         "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],
     "for the stream engine": [
         "* /v1/stream-workers/*", "GET /v1/jobs/{job}/state", "POST /v1/queues/{queue}/append"],
