@@ -679,13 +679,6 @@ test('events: a phone shows each event in full, with its reason and its link', a
   assert.deepEqual(phone.problems, [])
 })
 
-test('groups: a group shows its keyspaces with their sizes, and its pin', async () => {
-  cluster.shell('quorate keyspace create placed --group 2 && quorate kv put k 123456789 --keyspace placed && quorate cluster pin 2 1')
-  await open('/ui/groups')
-  await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
-  cluster.shell('quorate cluster pin 2 none && quorate keyspace drop placed')
-})
-
 test('groups: a leader is moved', async () => {
   await open('/ui/groups')
   const group = page.locator('main tbody tr').last()
@@ -698,6 +691,13 @@ test('groups: a leader is moved', async () => {
   await dialog.getByRole('button', { name: 'Move the leader' }).click()
   await dialog.waitFor({ state: 'detached' })
   await eventually(async () => (await node.ask('/cluster/status')).groups.find((each) => each.id === Number(id)).leader === Number(target))
+})
+
+test('groups: a group shows its keyspaces with their sizes, and its pin', async () => {
+  cluster.shell('quorate keyspace create placed --group 2 && quorate kv put k 123456789 --keyspace placed && quorate cluster pin 2 1')
+  await open('/ui/groups')
+  await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
+  cluster.shell('quorate cluster pin 2 none && quorate keyspace drop placed')
 })
 
 test('nodes: a node can be added and removed, and the groups can be balanced', async () => {
