@@ -693,6 +693,13 @@ test('groups: a leader is moved', async () => {
   await eventually(async () => (await node.ask('/cluster/status')).groups.find((each) => each.id === Number(id)).leader === Number(target))
 })
 
+test('groups: a group shows its keyspaces with their sizes, and its pin', async () => {
+  cluster.shell('quorate keyspace create placed --group 2 && quorate kv put k 123456789 --keyspace placed && quorate cluster pin 2 1')
+  await open('/ui/groups')
+  await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
+  cluster.shell('quorate cluster pin 2 none && quorate keyspace drop placed')
+})
+
 test('nodes: a node can be added and removed, and the groups can be balanced', async () => {
   await open('/ui/nodes')
   await page.getByText('The cluster can lose 1 machine.').waitFor()
