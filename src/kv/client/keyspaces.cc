@@ -466,11 +466,6 @@ void Keyspaces::measure_groups(meta::CreateKeyspace command,
                                UniqueFunction<void(meta::Command)> done) {
   constexpr uint64_t kSizeUnitBytes = 64 * 1024;  // smaller differences are bookkeeping
   constexpr uint64_t kUnknownSize = UINT32_MAX;   // larger than any group
-  struct Measurement {
-    meta::CreateKeyspace command;
-    UniqueFunction<void(meta::Command)> done;
-    size_t queries_left = 0;
-  };
   const auto* const catalogue = machine_cast<meta::State>(
       proposer_.read_local(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}})
           .machine);
@@ -483,24 +478,23 @@ void Keyspaces::measure_groups(meta::CreateKeyspace command,
       queried.push_back(state::volatile_group_of(id));
     }
   }
-  const auto shared =
-      std::make_shared<Measurement>(std::move(command), std::move(done), queried.size());
+  WhenAll<meta::CreateKeyspace> all(std::move(command));
   for (const GroupId id : queried) {
-    proposer_.query({.group = id,
-                     .service = ServiceId::kKv,
-                     .mode = {Consistency::kEventual, {}},
-                     .body = state::kGroupSizeQuery,
-                     .timeout = Duration::seconds(1)},
-                    [shared, id](const Status&, std::string_view answer, const AnswerOrigin&) {
-                      Reader reader(answer);
-                      const bool is_known = state::decode_status(reader).ok();
-                      shared->command.candidates[state::raft_group_of(id).value() - 1].size +=
-                          is_known ? reader.varint() / kSizeUnitBytes : kUnknownSize;
-                      if (--shared->queries_left == 0) {
-                        shared->done(std::move(shared->command));
-                      }
-                    });
+    const auto collect = [id](meta::CreateKeyspace& total, const Status&, std::string_view answer,
+                              const AnswerOrigin&) {
+      Reader reader(answer);
+      const bool is_known = state::decode_status(reader).ok();
+      total.candidates[state::raft_group_of(id).value() - 1].size +=
+          is_known ? reader.varint() / kSizeUnitBytes : kUnknownSize;
+    };
+    proposer_.query({id,
+                     ServiceId::kKv,
+                     {Consistency::kEventual, {}},
+                     state::kGroupSizeQuery,
+                     Duration::seconds(1)},
+                    all.add(collect));
   }
+  all.then(std::move(done));
 }
 
 void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,

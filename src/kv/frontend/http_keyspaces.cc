@@ -6,6 +6,7 @@
 #include <memory>
 #include <optional>
 
+#include "base/when_all.h"
 #include "http/json.h"
 #include "http/routes.h"
 #include "kv/frontend/http_arguments.h"
@@ -221,100 +222,98 @@ void write_placement(const std::vector<PartitionUsage>& partitions, JsonWriter& 
   json.end_array();
 }
 
-// Assembles one page of the list of keyspaces. The Redis databases db1 to db15 are only listed if
-// they have keys, so their keys must be counted first. The response is sent when the last count has
-// arrived.
+// One page of the list of keyspaces, while it is being assembled.
 struct KeyspaceListing {
   Responder responder;
+  bool shows_placement = false;
   kv::Keyspaces::KeyspacePage page = {};
   std::string last_name = {};  // the last name that came from the catalogue
-  bool shows_placement = false;
-  CallerRef caller = {};
-  size_t pending_counts = 1;
   std::map<std::string, std::vector<PartitionUsage>> placements = {};  // by name
-
-  void on_count_done() {
-    if (--pending_counts != 0) {
-      return;
-    }
-    std::sort(page.keyspaces.begin(), page.keyspaces.end(),
-              [](const auto& left, const auto& right) { return left.name < right.name; });
-    send_object(responder, [&](JsonWriter& json) {
-      json.key("keyspaces").begin_array();
-      for (const kv::Keyspace& keyspace : page.keyspaces) {
-        json.begin_object();
-        write_keyspace(keyspace, json);
-        if (placements.contains(keyspace.name)) {
-          write_placement(placements.at(keyspace.name), json);
-        }
-        json.end_object();
-      }
-      json.end_array();
-      if (page.more) {
-        json.field("after", std::string_view(last_name));
-      }
-    });
-  }
 };
+
+void send_listing(KeyspaceListing& listing) {
+  std::ranges::sort(listing.page.keyspaces, {}, &kv::Keyspace::name);
+  send_object(listing.responder, [&](JsonWriter& json) {
+    json.key("keyspaces").begin_array();
+    for (const kv::Keyspace& keyspace : listing.page.keyspaces) {
+      json.begin_object();
+      write_keyspace(keyspace, json);
+      if (listing.shows_placement) {
+        write_placement(listing.placements.at(keyspace.name), json);
+      }
+      json.end_object();
+    }
+    json.end_array();
+    if (listing.page.more) {
+      json.field("after", std::string_view(listing.last_name));
+    }
+  });
+}
 
 // Asks the leaders, so that every node returns the same figures. A Redis database is measured by
 // itself, and a keyspace with all its databases.
-void add_placement(kv::Api& api, const kv::Keyspace& keyspace,
-                   const std::shared_ptr<KeyspaceListing>& listing) {
-  if (!listing->shows_placement) {
-    return;
-  }
+void add_placement(kv::Api& api, const kv::Keyspace& keyspace, WhenAll<KeyspaceListing>& all) {
   api.set_partitions(keyspace.id, keyspace.partitions);
-  const std::vector<GroupId> groups = api.groups_of(keyspace.id, {});
-  const bool may_read = kv::permit(listing->caller.get(), kv::Stats{keyspace.id}).ok();
+  const Caller* const caller = all.total().responder.request().caller.get();
+  const bool may_read = kv::permit(caller, kv::Stats{keyspace.id}).ok();
   const redis::DbIndex databases = kv::db_of(keyspace.id) == 0 ? redis::kDatabaseCount : 1;
-  std::vector<PartitionUsage>& partitions = listing->placements[keyspace.name];
+  const std::vector<GroupId> groups = api.groups_of(keyspace.id, {});
+  std::vector<PartitionUsage>& partitions = all.total().placements[keyspace.name];
   partitions.reserve(groups.size());  // the callbacks refer to its elements
   for (const GroupId group : groups) {
     PartitionUsage& partition = partitions.emplace_back(state::raft_group_of(group), may_read);
+    const auto collect = [&partition](KeyspaceListing&, const Result<kv::KeyspaceUsage>& usage,
+                                      const state::AnswerOrigin& origin) {
+      partition.is_size_known = partition.is_size_known && usage.ok();
+      if (usage.ok()) {
+        partition.leader = origin.node;
+        partition.keys += usage->keys;
+        partition.bytes += usage->bytes;
+      }
+    };
     for (redis::DbIndex db = 0; db < databases; ++db) {
-      ++listing->pending_counts;
       api.stats_of(group, {kv::keyspace_of(keyspace.id, db)}, {.timeout = Duration::seconds(1)},
-                   [listing, &partition](const Result<kv::KeyspaceUsage>& usage,
-                                         const state::AnswerOrigin& origin) {
-                     partition.is_size_known = partition.is_size_known && usage.ok();
-                     if (usage.ok()) {
-                       partition.leader = origin.node;
-                       partition.keys += usage->keys;
-                       partition.bytes += usage->bytes;
-                     }
-                     listing->on_count_done();
-                   });
+                   all.add(collect));
     }
   }
+}
+
+void finish_listing(kv::Api& api, KeyspaceListing& listing) {
+  if (!listing.shows_placement) {
+    return send_listing(listing);
+  }
+  WhenAll<KeyspaceListing> all(std::move(listing));
+  for (const kv::Keyspace& keyspace : all.total().page.keyspaces) {
+    add_placement(api, keyspace, all);
+  }
+  all.then(send_listing);
 }
 
 // The Redis databases are listed like keyspaces, as "db1" to "db15". Adds those that have keys and
 // whose names fall into this page. Their keys are counted with eventual consistency, so that
 // listing works even if data groups have no leader.
-void add_databases(kv::Api& api, const std::string& after,
-                   const std::shared_ptr<KeyspaceListing>& listing) {
+void add_databases(kv::Api& api, const std::string& after, KeyspaceListing listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
                                 .timeout = Duration::seconds(1)};
+  WhenAll<KeyspaceListing> all(std::move(listing));
   for (redis::DbIndex db = 1; db < redis::kDatabaseCount; ++db) {
     const kv::Keyspace keyspace{
         .name = kv::name_of_database(db),
         .id = kv::keyspace_of({}, db),
         .settings = {.stage = kv::KeyspaceSettings::LifecycleStage::kReady}};
-    if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last_name)) {
+    if (keyspace.name <= after ||
+        (all.total().page.more && keyspace.name > all.total().last_name)) {
       continue;
     }
-    ++listing->pending_counts;
     api.stats({.keyspace = keyspace.id}, options,
-              [&api, listing, keyspace](const Result<kv::KeyspaceUsage>& usage, const auto&) {
+              all.add([keyspace](KeyspaceListing& total, const Result<kv::KeyspaceUsage>& usage,
+                                 const state::AnswerOrigin&) {
                 if (usage.ok() && usage->keys > 0) {
-                  listing->page.keyspaces.push_back(keyspace);
-                  add_placement(api, keyspace, listing);
+                  total.page.keyspaces.push_back(keyspace);
                 }
-                listing->on_count_done();
-              });
+              }));
   }
-  listing->on_count_done();
+  all.then([&api](KeyspaceListing& total) { finish_listing(api, total); });
 }
 
 Status list(const KeyspaceHandlers& handlers, const Request& request, const Responder& responder) {
@@ -325,24 +324,16 @@ Status list(const KeyspaceHandlers& handlers, const Request& request, const Resp
   RETURN_IF_ERROR(mode);
   const Result<bool> shows_placement = read_flag(request, "placement");
   RETURN_IF_ERROR(shows_placement);
-  const auto listing = std::make_shared<KeyspaceListing>(responder);
-  listing->shows_placement = *shows_placement;
-  listing->caller = request.caller;
   const std::string after(request.query_value("after").value_or(""));
   handlers.keyspaces.list(
       after, static_cast<uint32_t>(std::min<uint64_t>(*limit, UINT32_MAX)),
-      [&api = handlers.api, after, listing](const Status& status,
-                                            const kv::Keyspaces::KeyspacePage& found) {
+      [&api = handlers.api, after, responder, shows_placement = *shows_placement](
+          const Status& status, const kv::Keyspaces::KeyspacePage& found) {
         if (!status.ok()) {
-          listing->responder.fail(status);
-          return;
+          return responder.fail(status);
         }
-        listing->page = found;
-        listing->last_name = found.keyspaces.empty() ? after : found.keyspaces.back().name;
-        for (const kv::Keyspace& keyspace : found.keyspaces) {
-          add_placement(api, keyspace, listing);
-        }
-        add_databases(api, after, listing);
+        const std::string last_name = found.keyspaces.empty() ? after : found.keyspaces.back().name;
+        add_databases(api, after, {responder, shows_placement, found, last_name});
       },
       *mode);
   return Status::success();
