@@ -175,13 +175,14 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
         assert quorate(cluster, command, "sums", "--pool", "far").returncode == 0
 
 
-def test_a_job_with_keyed_state_resumes_from_a_checkpoint_of_0_2_0(tmp_path):
+@pytest.mark.parametrize("job", ["release-0.2.0", "release-0.2.0-joins"])
+def test_a_job_resumes_from_a_checkpoint_of_0_2_0(tmp_path, job):
     def results_of(folder, *options):
         script = (folder / "job.sql").read_text().replace("second = 40", "second = 100000")
         (folder / "job.sql").write_text(script)
         subprocess.run([ENGINE, "run", *options, "job.sql"], cwd=folder, check=True, timeout=120)
         return sorted(json.dumps(json.loads(line)) for line in (folder / "out.json").open())
-    saved = pathlib.Path(__file__).with_name("release-0.2.0")
+    saved = pathlib.Path(__file__).with_name(job)
     resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
     assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)
     assert (resumed / "out.json").read_text().startswith((saved / "out.json").read_text())

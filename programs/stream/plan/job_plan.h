@@ -5,6 +5,7 @@
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -43,6 +44,7 @@ struct JobSpec {
   ResourceLimits resources = {};
   // The steps and sources whose state an edit may drop, separated by commas (edit.h).
   std::string drop_state = {};
+  bool is_planned_as_release_02 = false;  // see JobPlan::reload_as_release_02()
 };
 
 // LateRowUse says what the steps downstream of a source do with a row behind its watermark.
@@ -55,19 +57,20 @@ struct LateRowUse {
 class JobPlan {
  public:
   // `activity` is that of the calling thread, and must outlive the plan.
-  JobPlan(JobSpec spec, Activity& activity)
-      : spec_(std::move(spec)),
-        activity_(activity),
-        functions_(spec_.resources.python, spec_.cluster, activity) {}
+  JobPlan(JobSpec spec, Activity& activity) : spec_(std::move(spec)), activity_(activity) {}
 
   // Plans the scripts, and must be called first. If `engine` is null, the plan opens one, which
   // takes about 30 ms.
   [[nodiscard]] Status load(std::unique_ptr<kernel::Engine> engine = nullptr);
+  // Plans the scripts again. That release left comma joins beside a correlated subquery as cross
+  // products, so a job that it has started may have the state of those.
+  // REQUIRES: nothing refers to the first plan.
+  [[nodiscard]] Status reload_as_release_02();
 
   [[nodiscard]] const JobSpec& spec() const { return spec_; }
   [[nodiscard]] Activity& activity() const { return activity_; }
   [[nodiscard]] kernel::Engine& engine() const { return *engine_; }
-  [[nodiscard]] UdfEvaluator& functions() { return functions_; }
+  [[nodiscard]] UdfEvaluator& functions() { return *functions_; }
   [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
   [[nodiscard]] const std::map<std::string, kernel::ConnectorTable>& tables() const {
     return tables_;
@@ -101,9 +104,9 @@ class JobPlan {
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
 
-  const JobSpec spec_;
+  JobSpec spec_;
   Activity& activity_;
-  UdfEvaluator functions_;  // declared before engine_, which uses it
+  std::optional<UdfEvaluator> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::ConnectorTable> tables_;
