@@ -24,9 +24,11 @@ Status not_found_error(const std::string& name) {
   return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
 }
 
-Status has_cache_region_error(const std::string& name) {
-  return Status(Code::kPreconditionFailed,
-                "the keyspace has cache settings; remove them first: quorate cache rm " + name);
+Status used_by_cache_error(const std::string& region, bool is_backing) {
+  const std::string reason = is_backing
+                                 ? "the keyspace is the backing of a cache region; remove that"
+                                 : "the keyspace has cache settings; remove them";
+  return Status(Code::kPreconditionFailed, reason + " first: quorate cache rm " + region);
 }
 
 Status backed_keyspace_error(const std::string& name) {
@@ -619,20 +621,32 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
       }
       return;
     }
-    // Refuse the drop while the cache service has settings for this keyspace. The cache would go on
-    // serving and saving the keyspace's values.
-    meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
-                [this, found, shared_done](const meta::Answer& region, const AnswerOrigin&) {
-                  if (region.status().code() == Code::kNotFound) {
-                    return begin_drop(found, shared_done);
-                  }
-                  if (region.ok()) {
-                    (*shared_done)(has_cache_region_error(found.name), {});
-                  } else {
-                    (*shared_done)(region.status(), {});
-                  }
-                });
+    drop_unless_cached(found, {}, shared_done);
   });
+}
+
+// Checks the cache regions whose names follow `after`. The cache would go on using the keyspace.
+void Keyspaces::drop_unless_cached(const Keyspace& keyspace, const std::string& after,
+                                   const SharedCallback& done) {
+  const auto on_page = [this, keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
+    const auto* const page = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+    if (page == nullptr) {
+      return (*done)(answer.status(), {});
+    }
+    for (const meta::CatalogObject& region : page->objects) {
+      Reader settings(region.options);
+      const bool is_backing =
+          settings.u8() == kRegionWithBackingKeyspace && settings.bytes() == keyspace.name;
+      if (is_backing || region.name == keyspace.name) {
+        return (*done)(used_by_cache_error(region.name, is_backing), {});
+      }
+    }
+    if (page->more) {
+      return drop_unless_cached(keyspace, page->objects.back().name, done);
+    }
+    begin_drop(keyspace, done);
+  };
+  meta_.query(meta::ListObjects{ServiceId::kCache, after}, {}, on_page);
 }
 
 void Keyspaces::begin_drop(const Keyspace& keyspace, const SharedCallback& done) {

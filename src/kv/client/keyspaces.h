@@ -32,6 +32,9 @@
 
 namespace quorate::kv {
 
+// If the settings of a cache region begin with this version, the name of its backing follows.
+inline constexpr char kRegionWithBackingKeyspace = 3;
+
 // The default keyspace always exists. Its keys are spread over all groups by slot.
 inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 
@@ -154,6 +157,8 @@ class Keyspaces {
   void finish_resolve(const Keyspace& found, const SharedCallback& done);
   void apply_settings(const Keyspace& keyspace, const SharedCallback& done);
   void finish_applying_settings(const Keyspace& keyspace, const SharedCallback& done);
+  void drop_unless_cached(const Keyspace& keyspace, const std::string& after,
+                          const SharedCallback& done);
   void begin_drop(const Keyspace& keyspace, const SharedCallback& done);
   void finish_drop(const Keyspace& keyspace, const SharedCallback& done);
   void store_settings(const Keyspace& keyspace, const KeyspaceSettings& settings,

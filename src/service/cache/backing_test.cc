@@ -313,11 +313,26 @@ TEST_F(BackingTest, a_region_whose_writes_cannot_be_saved_is_removed_only_by_for
   EXPECT_EQ(put("redis_back", "1"), "stored");
   redis.is_failing = true;
   EXPECT_EQ(ask(Drop{"redis_back"}), "unavailable");
-  EXPECT_EQ(put("redis_back", "2"), "unavailable");
+  EXPECT_EQ(put("redis_back", "2"), "stored") << "the failed removal has changed nothing";
   EXPECT_EQ(ask(Drop{"redis_back", true}), "removed");
   pass(kDelay);
   EXPECT_EQ(node.lost_writes, 1u);
   EXPECT_EQ(caches.unsaved_count(), 0u);
+}
+
+TEST_F(BackingTest, a_backing_keyspace_cannot_be_dropped_before_its_region) {
+  const auto drop = [this] {
+    Status status;
+    kv::Keyspaces(caches.kv_api(), node)
+        .drop("back.saved", [&](const Status& dropped, const auto&) { status = dropped; });
+    return status.code();
+  };
+  for (int number = 0; number < 150; ++number) {  // more than a page
+    ASSERT_EQ(ask(Configure{.region = "a" + std::to_string(number)}), "created");
+  }
+  EXPECT_EQ(drop(), Code::kPreconditionFailed);
+  EXPECT_EQ(ask(Drop{"back"}), "removed");
+  EXPECT_EQ(drop(), Code::kOk);
 }
 
 TEST_F(BackingTest, other_clients_can_neither_use_a_backed_keyspace_nor_its_fence) {

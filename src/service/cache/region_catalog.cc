@@ -17,8 +17,6 @@ constexpr char kDatabaseNotRegionError[] =
     "db1 to db15 are Redis databases, which cannot be cache regions";
 
 constexpr char kSettingsVersion = 2;
-// Version 3 begins with the backing keyspace, and is used only if there is one.
-constexpr char kVersionWithBackingKeyspace = 3;
 constexpr std::string_view kBackingKeyspaceSuffix = ".saved";
 
 Region region_of(const std::string& name, kv::KeyspaceId keyspace,
@@ -71,6 +69,9 @@ Status check_settings(const Settings& settings) {
 
 Settings updated(Settings settings, const Configure& update) {
   settings.backing = update.backing.value_or(settings.backing);
+  if (settings.backing != BackingKind::kRedis) {
+    settings.redis_url.clear();
+  }
   settings.redis_url = update.redis_url.value_or(settings.redis_url);
   settings.write_back_delay = update.write_back_delay.value_or(settings.write_back_delay);
   settings.backing_keyspace = update.backing_keyspace.value_or(settings.backing_keyspace);
@@ -117,7 +118,7 @@ kv::BackingMode Settings::backing_mode() const {
 std::string encode(const Settings& settings) {
   std::string bytes(1, kSettingsVersion);
   if (!settings.backing_keyspace.empty()) {
-    bytes.front() = kVersionWithBackingKeyspace;
+    bytes.front() = kv::kRegionWithBackingKeyspace;
     Writer(bytes).bytes(settings.backing_keyspace);
   }
   write_value(settings, bytes);
@@ -128,7 +129,7 @@ Result<Settings> decode_settings(std::string_view bytes) {
   Reader reader(bytes);
   const uint8_t version = reader.u8();
   const std::string_view keyspace =
-      version == kVersionWithBackingKeyspace ? reader.bytes() : std::string_view();
+      version == kv::kRegionWithBackingKeyspace ? reader.bytes() : std::string_view();
   Settings settings;
   if (!reader.ok() || (version != kSettingsVersion && keyspace.empty()) ||
       !read_value(reader.rest(), settings)) {
@@ -508,7 +509,8 @@ void RegionCatalog::drop(const Drop& verb, ConfigureCallback done) {
   });
 }
 
-// Stops the writes, waits until the earlier ones are saved, and then removes the region.
+// Stops the writes, waits until the earlier ones are saved, and then removes the region. If they
+// cannot be saved, the region accepts writes again.
 void RegionCatalog::close_backing(const Region& region, bool force, ConfigureCallback done) {
   auto on_closed = [this, region, force, done = std::move(done)](
                        const Status& status, const kv::Keyspace& keyspace) mutable {
@@ -523,11 +525,15 @@ void RegionCatalog::close_backing(const Region& region, bool force, ConfigureCal
       if (failure.ok()) {
         return remove_settings(region, std::move(done));
       }
-      done(Status(Code::kUnavailable,
-                  "the region is being removed, and some of its values are not saved yet (" +
-                      failure.message() + "); retry, or discard them: quorate cache rm --force " +
-                      region.name),
-           false);
+      const Status error(Code::kUnavailable,
+                         "some values of the region cannot be saved (" + failure.message() +
+                             "); retry, or discard them: quorate cache rm --force " + region.name);
+      if (region.settings_id == 0) {
+        return done(error, false);
+      }
+      keyspaces_.update(region.name, {.backing = region.settings.backing_mode()},
+                        [error, done = std::move(done)](
+                            const Status&, const kv::Keyspace&) mutable { done(error, false); });
     });
   };
   keyspaces_.update(region.name, {.backing = kv::BackingMode::kClosed}, std::move(on_closed));
