@@ -50,7 +50,7 @@ Status restore(GroupMachine& machine, std::string_view image, size_t piece) {
   return machine.restore_end();
 }
 
-// What blocked clients wait for: the tag of each subject (verb/waiters.h).
+// The subjects that blocked clients wait for, each with its tag (verb/waiters.h).
 using Subjects = std::map<std::string, uint64_t>;
 
 class Replicas final : private state::AnswerSink {

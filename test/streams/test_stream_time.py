@@ -98,6 +98,21 @@ def test_future_times_advance_the_watermark_only_if_all_are_ahead(tmp_path, offs
     assert rows(run(tmp_path, script, lines(events([offset + one for one in seconds])))) == late
 
 
+def test_a_restarted_job_remembers_that_its_times_were_correct(tmp_path, cluster, client):
+    def send(workers, *seconds):
+        workers.start()
+        add(client, "e", events(seconds))
+    with Workers(cluster, tmp_path) as workers:
+        send(workers, -900, -800)
+        submit(cluster, tmp_path, "restarted", source("connector = 'stream'")
+               + f"CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS {COUNTS};")
+        wait_until(lambda: client.xlen("out") == 1)
+    with Workers(cluster, tmp_path) as workers:
+        send(workers, 18_000, 18_000, -700, -700, -700, -600)
+        wait_until(lambda: client.xlen("out") >= 3)
+        assert [row["n"] for _, row in client.xrange("out")] == ["1", "1", "3"]
+
+
 def test_the_status_and_a_metric_say_that_event_time_is_ahead(tmp_path, cluster, client):
     add(client, "e", events([9000, 9001]))
     with Workers(cluster, tmp_path) as workers:

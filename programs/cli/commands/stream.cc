@@ -99,17 +99,18 @@ bool validate_scripts(const std::vector<SqlScript>& scripts,
 ExitCode check_submission(CommandContext& context, std::vector<SqlScript> scripts,
                           uint64_t savepoint) {
   const std::optional<std::string> runner = context.arguments().value("--runner");
-  bool is_valid = validate_scripts(scripts, runner);
-  if (is_valid && !runner) {
-    const auto facts = cluster_facts(context, savepoint);
-    if (!facts.ok()) {
-      return context.fail(facts.status());
-    }
-    scripts.insert(scripts.end(), facts->begin(), facts->end());
-    is_valid = facts->empty() || validate_scripts(scripts, runner);
-  }
-  if (!is_valid) {
+  if (!validate_scripts(scripts, runner)) {
     context.io().error("Nothing was submitted. Fix the error, or skip the check: --no-check\n");
+    return ExitCode::kRefused;
+  }
+  const Result<std::vector<SqlScript>> facts =
+      runner ? std::vector<SqlScript>() : cluster_facts(context, savepoint);
+  if (!facts.ok()) {
+    return context.fail(facts.status());
+  }
+  scripts.insert(scripts.end(), facts->begin(), facts->end());
+  if (!facts->empty() && !validate_scripts(scripts, runner)) {
+    context.io().error("Nothing was submitted.\n");
     return ExitCode::kRefused;
   }
   return ExitCode::kDone;

@@ -163,6 +163,12 @@ size_t next_line_at(std::span<const size_t> line_indexes, size_t at) {
 
 }  // namespace
 
+FutureTimeFilter::FutureTimeFilter(kernel::Time saved_watermark, kernel::Time now) {
+  if (saved_watermark == kernel::kBeginOfTime || saved_watermark > now + kClockSkewMax) {
+    rows_ahead_ = kConfirmingRows - 2;
+  }
+}
+
 kernel::Time FutureTimeFilter::accept(kernel::Time watermark, kernel::Time now) {
   const kernel::Time previous = std::exchange(previous_, watermark);
   if (watermark <= now + kClockSkewMax) {
@@ -177,10 +183,12 @@ kernel::Time FutureTimeFilter::accept(kernel::Time watermark, kernel::Time now) 
 
 Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,
                                                      const ConnectorTable& table,
-                                                     std::string_view header) {
+                                                     std::string_view header,
+                                                     kernel::Time saved_watermark) {
   std::unique_ptr<RowDecoder> decoder(new RowDecoder());
   const std::vector<bool> used = required_columns(engine, table);
   decoder->skips_errors_ = option(table, "on_error") == "skip";
+  decoder->saved_watermark_ = saved_watermark;
   if (has_verbatim_format(table)) {
     RETURN_IF_ERROR(decoder->prepare_verbatim(engine, without_computed(table)));
   } else if (option(table, "format") == "csv") {
@@ -447,7 +455,8 @@ Status RowDecoder::emit(kernel::Batch& rows, const Input& input) {
   }
   const kernel::Time now = clock_time();
   const kernel::Time limit = now + std::min(watermark_ahead_max_, kernel::kEndOfTime - now);
-  FutureTimeFilter& filter = future_filters_[input.name];
+  FutureTimeFilter& filter =
+      future_filters_.try_emplace(input.name, saved_watermark_, now).first->second;
   std::vector<kernel::Time> times = rows.times(watermark_column_);
   bool has_changed = false;
   for (kernel::Time& time : times) {

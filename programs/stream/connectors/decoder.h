@@ -66,13 +66,15 @@ struct SkippedLine {
 // producers tell the time, as with local time.
 class FutureTimeFilter {
  public:
+  // `saved_watermark` is that of the checkpoint from which the job resumes, if any.
+  FutureTimeFilter(kernel::Time saved_watermark, kernel::Time now);
   // Returns the watermark that the row may have. Call it for each row that has one.
   [[nodiscard]] kernel::Time accept(kernel::Time watermark, kernel::Time now);
 
  private:
   // This many consecutive rows must be ahead. Two suffice if no row has had a correct time.
   static constexpr size_t kConfirmingRows = 100;
-  size_t rows_ahead_ = kConfirmingRows - 2;
+  size_t rows_ahead_ = 0;
   kernel::Time previous_ = kernel::kBeginOfTime;
 };
 
@@ -80,9 +82,9 @@ class RowDecoder {
  public:
   // The table's option `format` selects the parser. Columns that no query uses are
   // NULL. `header` is the header line of a CSV file, if it has one.
-  [[nodiscard]] static Result<std::unique_ptr<RowDecoder>> make(kernel::Engine& engine,
-                                                                const kernel::ConnectorTable& table,
-                                                                std::string_view header);
+  [[nodiscard]] static Result<std::unique_ptr<RowDecoder>> make(
+      kernel::Engine& engine, const kernel::ConnectorTable& table, std::string_view header,
+      kernel::Time saved_watermark = kernel::kBeginOfTime);
 
   // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
   // or queue) and `first_line` (the number of the first line). If needs_metadata() is true, a
@@ -149,7 +151,8 @@ class RowDecoder {
   size_t watermark_column_ = 0;  // index of the watermark column
   // How far a watermark may be ahead of the clock; 0: no watermark.
   kernel::Time watermark_ahead_max_ = 0;
-  bool has_option_ahead_ = false;                           // all times within that limit count
+  bool has_option_ahead_ = false;  // all times within that limit count
+  kernel::Time saved_watermark_ = kernel::kBeginOfTime;
   std::map<std::string, FutureTimeFilter> future_filters_;  // by Input::name
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.

@@ -314,7 +314,7 @@ class LineSource final : public Source {
       header = lines->empty() ? "" : lines->front();
       ++next_line_;
     }
-    auto decoder = RowDecoder::make(engine_, table_, header);
+    auto decoder = RowDecoder::make(engine_, table_, header, saved_watermark());
     RETURN_IF_ERROR(decoder);
     decoder_ = std::move(*decoder);
     return Status::success();

@@ -101,6 +101,8 @@ class Source {
   // one position per reader thread, and resume() is called once for each position. The source
   // ignores the partitions that are not in its current share.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
+  // Passes on the table's watermark in the checkpoint. Must be called before the first read().
+  void set_saved_watermark(kernel::Time time) { saved_watermark_ = time; }
   // Fails if the source has no position to start from. Called after all calls of resume().
   [[nodiscard]] virtual Status check_start() const { return Status::success(); }
   // Called if the checkpoint is that of the end of all input. Is there more input now?
@@ -111,6 +113,7 @@ class Source {
 
  protected:
   [[nodiscard]] size_t rows_max() const { return rows_max_; }
+  [[nodiscard]] kernel::Time saved_watermark() const { return saved_watermark_; }
   void record_send_time(std::optional<kernel::Time> time) {
     if (!send_time_) {
       send_time_ = time;
@@ -120,6 +123,7 @@ class Source {
  private:
   size_t rows_max_ = kernel::kBatchRowsMax;
   std::optional<kernel::Time> send_time_;
+  kernel::Time saved_watermark_ = kernel::kBeginOfTime;
 };
 
 // Opens the source that the option `connector` names: standard input, a file or a generator.

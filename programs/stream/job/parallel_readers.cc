@@ -28,6 +28,7 @@ class DataflowReader final : public ReaderTask {
       dispatcher.use_external_watermark();
       for (const std::string& position : main_dispatcher.positions()) {
         if (dispatcher.has_source()) {
+          dispatcher.source().set_saved_watermark(main_dispatcher.watermark());
           RETURN_IF_ERROR(dispatcher.source().resume(position));
         }
       }

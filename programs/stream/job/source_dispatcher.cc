@@ -355,6 +355,7 @@ Status SourceDispatcher::restore(std::string_view bytes) {
       positions_.emplace_back(position);
       return Status::success();
     }
+    source_->set_saved_watermark(watermark_);
     return source_->resume(position);
   });
 }

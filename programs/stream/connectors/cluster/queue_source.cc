@@ -103,7 +103,7 @@ class QueueSource final : public Source {
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {
-      auto decoder = RowDecoder::make(engine_, table_, "");
+      auto decoder = RowDecoder::make(engine_, table_, "", saved_watermark());
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }

@@ -83,7 +83,7 @@ class RedisStreamSource final : public Source {
 
   Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {  // the used columns are only known once all queries are planned
-      auto decoder = RowDecoder::make(engine_, table_, "");
+      auto decoder = RowDecoder::make(engine_, table_, "", saved_watermark());
       RETURN_IF_ERROR(decoder);
       decoder_ = std::move(*decoder);
     }

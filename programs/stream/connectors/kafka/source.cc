@@ -386,7 +386,7 @@ class KafkaSource final : public Source {
     if (decoder_) {
       return Status::success();
     }
-    auto decoder = RowDecoder::make(engine_, table_, "");
+    auto decoder = RowDecoder::make(engine_, table_, "", saved_watermark());
     RETURN_IF_ERROR(decoder);
     decoder_ = std::move(*decoder);
     for (const auto& [id, partition] : partitions_) {
