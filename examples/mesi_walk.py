@@ -45,6 +45,9 @@ caches[0].put(KEY, "old")
 home = states().index("M")  # the leader of the key
 print(f"The state on nodes 1, 2 and 3. Node {home + 1} leads the key, so it holds modified values.")
 second, third = (home + 1) % 3, (home + 2) % 3
+while states()[second] != "S":  # a leader allows copies only after it has logged their lease
+    caches[second].get(KEY)
+caches[0].put(KEY, "old")
 save()
 read(home)
 read(second)

@@ -106,5 +106,7 @@ def test_every_kind_of_write_is_invalidated_with_its_reply(ports, command, role)
     client = Link(ports[role])
     for number in range(50):
         key = f"{command.split()[0]}-{role}-{number}"
-        client.ask(f"CLIENT TRACKING ON\r\nSET {key} old\r\nGET {key}", b"old\r\n")
-        assert is_invalidated(key, client.ask(f"{command.format(key)}\r\nECHO end", b"end\r\n"))
+        client.ask(f"CLIENT TRACKING ON\r\nSET {key} old\r\nECHO set", b"set\r\n")
+        early = client.ask(f"GET {key}", b"old\r\n")
+        received = client.ask(f"{command.format(key)}\r\nECHO end", b"end\r\n")
+        assert is_invalidated(key, early + received)

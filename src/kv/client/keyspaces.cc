@@ -193,7 +193,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   settings.has_local_reads = (flags & kLocalReadsFlag) != 0;
   settings.backing = static_cast<BackingMode>(flags >> kBackingFlagShift);
   if (!reader.done() || version == 0 || version > kSettingsVersion ||
-      settings.backing > BackingMode::kClosed ||
+      settings.backing > (settings.is_volatile ? BackingMode::kClosed : BackingMode::kNone) ||
       stage > static_cast<uint8_t>(KeyspaceSettings::LifecycleStage::kDropping)) {
     return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
   }

@@ -29,6 +29,8 @@ TEST(keyspace_settings, only_settings_with_a_flag_need_version_3) {
     EXPECT_EQ(bytes.front(), 3);
     EXPECT_EQ(*decode_settings(bytes), settings);
     bytes.back() = 4;
+    EXPECT_FALSE(decode_settings(bytes).ok()) << "a durable keyspace with a backing store";
+    bytes.back() = 17;
     EXPECT_FALSE(decode_settings(bytes).ok()) << "an unknown flag";
   }
 }
