@@ -323,7 +323,7 @@ KINDS = [
 ]
 # The first three only modify another command. The others are errors with the default settings.
 UNMEASURED = {"FENCE", "ONCE", "READ", "OBJECT FREQ", "OBJECT IDLETIME"}
-UNMEASURED |= {"DELEX", "DIGEST", "XACKDEL", "XDELEX"}  # Valkey does not have them
+UNMEASURED |= {"DELEX", "DIGEST", "XACKDEL", "XDELEX", "CLIENT MAINT_NOTIFICATIONS"}  # not in Valkey
 
 
 SCRIPT = "return(redis.call('get',KEYS[1]))"

@@ -343,7 +343,7 @@ COMPLETIONS = [
     (["k"], "kv keyspace"), (["kv", "del"], "del delete-range"), (["kv", "wat"], "watch"),
     (["kv", "scan", "--re"], "--reverse"), (["cluster", "rem"], "remove"),
     (["config", "c"], "check"), (["certs", ""], "node client show"), (["audit", ""], "verify"),
-    (["server", "--resp-l"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
+    (["server", "--resp-li"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
     (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
     (["restore", "--shift"], "--shift-ttls"), (["restore", "a.qb", "--a"], "--at"),
     (["bench", "e"], "embedded"), (["test", "vi"], "vitest"),

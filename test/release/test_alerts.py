@@ -53,6 +53,7 @@ CASES = {
     "JobStalled": {"stream_job_stalled": (1, 0)},
     "JobBehind": {"stream_job_lag_rows": ("+1000", 50000)},
     "JobDropsRows": {"stream_job_late_rows_total": ("+1", 5), "stream_job_skipped_lines_total": 0},
+    "JobTimeAhead": {"stream_job_watermark_ahead_ms": (3600000, 1000)},
     "CheckpointLate": {"stream_job_checkpoint_age_ms": 70000, "stream_job_running": (1, 0)},
     "FollowerLate": {"node_lag_ms_max": (1500, 500)},
     "FollowerBehind": {"node_lag_entries_max": (60000, 40000)},
