@@ -74,7 +74,14 @@ Frontend::Frontend(const Dependencies& deps, Options options)
 }
 
 // Close the connections while context_ still exists, because each Client uses it when it is closed.
-Frontend::~Frontend() { close_connections(); }
+Frontend::~Frontend() {
+  close_connections();
+  for (const std::weak_ptr<Connection>& closed : context_.closed_connections) {
+    if (const std::shared_ptr<Connection> connection = closed.lock()) {
+      client_of(*connection).drop_callbacks();
+    }
+  }
+}
 
 void Frontend::close_connections() {
   for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {

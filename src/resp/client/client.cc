@@ -847,9 +847,22 @@ void Client::on_disconnect() {
     end_key_watch();
     // Still run the batched commands: a client may disconnect without waiting for its replies.
     (void)flush_batches();
+    if (!std::ranges::all_of(pipelines_, &Pipeline::is_idle)) {
+      std::vector<std::weak_ptr<Connection>>& closed = context_.closed_connections;
+      if (closed.size() == closed.capacity()) {
+        std::erase_if(closed, [](const auto& connection) { return connection.expired(); });
+      }
+      closed.push_back(connection_.weak_from_this());
+    }
   }
   if (cancel_wait_) {
     std::exchange(cancel_wait_, nullptr)();
+  }
+}
+
+void Client::drop_callbacks() {
+  for (const std::unique_ptr<Pipeline>& pipeline : pipelines_) {
+    pipeline->drop_callbacks();
   }
 }
 

@@ -71,6 +71,10 @@ class Client final : public Session {
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;
 
+  // The callback of a batch keeps alive the connection that owns the batch. This function breaks
+  // that cycle when the node stops, because the batch may never end.
+  void drop_callbacks();
+
   // ---- parts and state --------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
   [[nodiscard]] Connection& connection() { return connection_; }

@@ -141,6 +141,8 @@ struct Context : Backend {
   redis::ScanCursors cursors;
   SlowLog slow_log;
   MonitorClients monitors;
+  // The closed connections that had batches in flight; see Client::drop_callbacks().
+  std::vector<std::weak_ptr<Connection>> closed_connections;
   ClientPause pause{*this};
   meta::Api meta{kv.proposer()};
   kv::Watches key_watches{kv};

@@ -86,6 +86,12 @@ class Pipeline {
   // queued.
   void start(CommandBatch batch);
 
+  // Discards the batches of start() without calling their callbacks.
+  void drop_callbacks() {
+    in_flight_batch_.done = {};
+    queued_.clear();
+  }
+
   [[nodiscard]] bool can_add(const redis::Command& command, Arguments arguments,
                              uint16_t slot) const;
   [[nodiscard]] bool is_idle() const {
