@@ -228,7 +228,7 @@ LOCAL_COMMANDS = set("""
     client|reply client|setname client|trackinginfo command|count command|docs command|getkeys
     command|getkeysandflags command|info command|list echo hello info kv.slots kv.unwatch lastsave
     memory|stats module|list multi ping punsubscribe quit reset role select sunsubscribe time
-    unsubscribe unwatch wait waitaof
+    unsubscribe unwatch wait waitaof client|maint_notifications
 """.split())
 
 
