@@ -924,7 +924,9 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
       config_.resp_load_balancer ? config_.resp_load_balancer->text() : ""};
   const bool drains = transfers_leadership_ && config_.resp_drain_time > Duration() &&
                       resp_ != nullptr && resp_->has_clients_to_move(moving);
-  admin_->begin_stop(drains);
+  // A sibling may be draining, and a health check reaches any process of the machine. A 503 from
+  // this one would make the load balancer close the sibling's connections.
+  admin_->begin_stop(drains || config_.processes > 1);
   if (!drains) {
     return stop_serving();
   }
@@ -938,9 +940,8 @@ void NodeRuntime::stop(PeerShutdown peer_shutdown) {
       });
 }
 
-// The load balancer has noticed the drain by now. It would still send a sticky source here, but
-// tries another node when the port refuses the connection. The message is repeated for clients
-// that were in the middle of their handshake.
+// The load balancer has noticed the drain by now. The port closes, so that a client that connects
+// directly cannot return. The message is repeated for clients that were in their handshake.
 void NodeRuntime::move_clients(const resp::Frontend::Moving& moving, Instant deadline) {
   if (clock_.now() >= deadline || !resp_->has_clients_to_move(moving)) {
     return stop_serving();

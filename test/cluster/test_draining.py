@@ -1,12 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """A stopping node gives notice to the Redis clients that have asked for it, and only to them."""
 import contextlib
+import shutil
 import signal
 import socket
 
 import pytest
+import redis
 
+from client import Lost, NotSent
 from cluster import STEADY, STOP_WITHIN, Cluster
+from redis_servers import ROOT_TOKEN, BalancedNodes
+from test_processes import start_machines
 from waiting import wait_until
 
 ASK = "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type "
@@ -99,3 +104,53 @@ def test_a_node_stops_at_once_if_no_client_asks_or_no_client_could_move(shared):
         assert node.stop() == 0
     for number in (1, 2):
         shared.nodes[number].start()
+
+
+def test_a_stopping_process_never_fails_the_check_of_a_sibling_that_may_be_draining(directory):
+    with Cluster(directory, settings=STEADY | {"processes": 2}) as cluster:
+        start_machines(cluster, 2)
+        node = cluster.nodes[wait_until(
+            lambda: cluster.nodes[1].status(60)["groups"][0].get("leader")) % 1000]
+        for other in set(cluster.nodes.values()) - {node}:
+            other.kill()  # so the leader's handover takes a while
+        node.process.terminate()
+        wait_until(lambda: node.log_text().count(" stop ") >= 2)
+        while node.running:
+            with contextlib.suppress(Lost, NotSent), contextlib.closing(node.client()) as check:
+                assert check.get("/readyz").status == 404
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("haproxy"), reason="HAProxy is not installed")
+def test_haproxy_moves_a_sticky_source_off_a_draining_node_and_cuts_no_connection(tmp_path):
+    nodes = BalancedNodes(tmp_path, '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]')
+    for node in nodes.servers:
+        node.environment = {"QUORATE_RESP_DRAIN_TIME": "1h"}
+
+    def node_of(client):
+        return nodes.servers[nodes.ports.index(client.info("server")["tcp_port"])]
+
+    def node_of_a_new_connection():
+        with nodes.connect("", ROOT_TOKEN) as client:
+            return node_of(client)
+
+    def wait_for_haproxy(node, state):
+        lines = [f"redis/{name}{node.number} is {state}" for name in ("node", "fixed")]
+        wait_until(lambda: all(line in (nodes.directory / "haproxy.log").read_text()
+                               for line in lines))
+    with nodes, redis.from_url(nodes.url("", ROOT_TOKEN), ssl_ca_certs=nodes.authority,
+                               protocol=3, retry=None) as old:
+        old.execute_command(*(ASK + "none").split())
+        first, connection = node_of(old), old.client_id()
+        first.process.terminate()
+        wait_for_haproxy(first, "stopping")
+        second = node_of_a_new_connection()
+        assert second is not first
+        assert (node_of(old), old.client_id()) == (first, connection)
+        assert first.stop() == 0
+        wait_for_haproxy(first, "DOWN")
+        with nodes.connect("", ROOT_TOKEN) as moved:
+            assert node_of(moved) is second
+            first.start()
+            wait_for_haproxy(first, "UP")
+            assert node_of_a_new_connection() is second

@@ -19,6 +19,7 @@ from test_alerts import RULES
 from test_archive import catch_up, follow
 from test_backup import run
 from test_full_disk import small_cluster, small_disks  # noqa: F401 (a fixture)
+from test_processes import wait_until_spread
 from waiting import wait_until
 
 USER = '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]'
@@ -139,8 +140,11 @@ def test_a_leaked_root_token_ends_with_a_rolling_restart(tmp_path):
         assert run(cluster, "token", "ls", "--token", "a" * 48).returncode == 1
 
 
-def test_rolling_restarts_behind_haproxy_cost_redis_py_no_error(tmp_path):
-    with BalancedNodes(tmp_path, USER) as nodes:
+@pytest.mark.parametrize("processes", [1, 2])
+def test_rolling_restarts_behind_haproxy_cost_redis_py_no_error(tmp_path, processes):
+    nodes = BalancedNodes(tmp_path, USER, STEADY | {"processes": processes})
+    nodes.wait_whole = lambda: wait_until_spread(nodes, processes)
+    with nodes:
         client = redis.from_url(nodes.url("ada", "lovelace"), ssl_ca_certs=nodes.authority)
         stop, outcomes = threading.Event(), []
 
