@@ -570,5 +570,9 @@ def test_the_helm_chart_refuses_invalid_values_and_labels_the_metrics():
                    for setting in ("replicas=3", "replicas=5"))
     assert five["ConfigMap"]["data"] == {"replicas": "5"}
     assert five["StatefulSet"]["spec"]["template"] == three["StatefulSet"]["spec"]["template"]
+    for setting, address in [("replicas=3", "quorate.default.svc:7001"), ("tls.hosts={lb}", None),
+                             (r"settings.resp\.load_balancer=lb:1", "lb:1")]:
+        found = re.search(r'QUORATE_RESP_LOAD_BALANCER, value: "(.*)"', run(*command, setting))
+        assert (found and found[1]) == address
     endpoint, = objects["PodMonitor"]["spec"]["podMetricsEndpoints"]
     assert endpoint["relabelings"][0]["replacement"] == "quorate"

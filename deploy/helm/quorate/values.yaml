@@ -28,7 +28,9 @@ settings: {}
 tls:
   # A secret with ca.crt, tls.crt and tls.key. Default: the chart generates a CA and a certificate.
   existingSecret: ""
-  # Further DNS names for the generated certificate, such as that of a load balancer.
+  # Further DNS names for the generated certificate, such as that of a load balancer. A stopping
+  # node then no longer names the service to its clients: set resp.load_balancer to an address that
+  # all of them reach.
   hosts: []
 rootToken:
   # A secret whose key `token` has at least 32 characters. Default: the chart generates one.

@@ -112,7 +112,11 @@ spec:
             - {name: QUORATE_TLS_KEY, value: /tls/tls.key}
             - {name: QUORATE_ACCESS_CONTROL, value: "true"}
             - {name: QUORATE_ACCESS_ROOT_TOKEN_FILE, value: /private/root.token}
-            {{- range $key, $value := mergeOverwrite (dict "consensus.preset" "production") .Values.settings }}
+            {{- $defaults := dict "consensus.preset" "production" }}
+            {{- if not .Values.tls.hosts }}
+            {{- $_ := set $defaults "resp.load_balancer" (printf "%s.%s.svc:7001" $name .Release.Namespace) }}
+            {{- end }}
+            {{- range $key, $value := mergeOverwrite $defaults .Values.settings }}
             - {name: QUORATE_{{ $key | upper | replace "." "_" }}, value: {{ toJson $value | trimAll "\"" | quote }}}
             {{- end }}
           ports:
