@@ -32,7 +32,7 @@ connects to no machine, and prints only the Redis URL on standard output.
 
   quorate init db1.example db2.example db3.example
   quorate init db1,10.0.0.1 db2,10.0.0.2 db3,10.0.0.3 --hosts redis.example
-  quorate init --add db4
+  quorate init --add db4 --replace 2
 
 A HOST is the DNS name or IP address at which clients and other nodes reach a
 machine. Further names of that machine may follow after commas; its certificate
@@ -42,8 +42,9 @@ is valid for all of them.
   --hosts HOST,...  names that every certificate must also cover, such as the
                     name of a load balancer. A stopping node sends Redis clients
                     to port 7001 of the first one
-  --add             prepare one more machine for the cluster in DIR, also to
-                    replace another. It gets the --hosts of the other nodes
+  --add             prepare one more machine for the cluster in DIR. It gets the
+                    --hosts of the other nodes
+  --replace N       that machine replaces node N, and may have its name
   --node N          the number of that node. Default: the next free one in DIR
 
 Copy DIR/node-N to machine N, and run its script 'install' there as root. Keep
@@ -52,13 +53,18 @@ DIR secret: ca.key signs certificates, and root.token has all rights.
 Exit codes: 0 done; 1 failed; 2 wrong command line.
 )";
 
-constexpr cli::FlagSpec kInitFlags[] = {
-    {"--dir", "DIR", ""}, {"--hosts", "HOST,...", ""}, {"--add", "", ""}, {"--node", "N", ""}};
+constexpr cli::FlagSpec kInitFlags[] = {{"--dir", "DIR", ""},
+                                        {"--hosts", "HOST,...", ""},
+                                        {"--add", "", ""},
+                                        {"--replace", "N", ""},
+                                        {"--node", "N", ""}};
 
 constexpr uint16_t kInitRespPort = 7001;
 constexpr uint16_t kInitHttpPort = 8001;
 constexpr uint16_t kInitRaftPort = 9001;
 constexpr size_t kRootTokenBytes = 32;
+// The folder of a replaced node gets this suffix, so that a later --add ignores it.
+constexpr char kReplacedSuffix[] = ".replaced";
 
 // The paths and the user name must match deploy/systemd/quorate.service.
 constexpr std::string_view kInstallScript = R"sh(#!/bin/sh
@@ -124,8 +130,9 @@ Status check_new_cluster(const ClusterInitSpec& cluster) {
     std::string host = address.host;
     std::transform(host.begin(), host.end(), host.begin(), [](char c) { return std::tolower(c); });
     if (!seen.insert(host).second) {
-      return invalid("'" + address.host + "' is given twice; each node needs its own host" +
-                     (cluster.added_node == 0 ? "" : ". To rebuild a machine, install its folder"));
+      return invalid(
+          "'" + address.host + "' is given twice; each node needs its own host" +
+          (cluster.added_node == 0 ? "" : ". Install its folder again, or use --replace"));
     }
   }
   return Status::success();
@@ -317,10 +324,19 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
     return report_failure(status.with_message(
         status.message() + "; --dir must name the directory that 'quorate init' has created"));
   }
+  std::error_code ignored;
   uint32_t& node = cluster.added_node = cluster.machines.rbegin()->first + 1;
   if (const auto text = arguments.value("--node");
-      text && (!parse_whole_number(*text, node) || node == 0 || cluster.machines.contains(node))) {
+      text && (!parse_whole_number(*text, node) || node == 0 || cluster.machines.contains(node) ||
+               std::filesystem::exists(cluster.folder(node) + kReplacedSuffix, ignored))) {
     return report_usage_error("init", "--node must be a number that no node has had");
+  }
+  uint32_t replaced = 0;
+  if (const auto text = arguments.value("--replace");
+      text && (!parse_whole_number(*text, replaced) || cluster.machines.size() == 1 ||
+               cluster.machines.erase(replaced) == 0)) {
+    return report_usage_error(
+        "init", "--replace must be the number of one of several nodes in " + cluster.directory);
   }
   cluster.machines[node] = cli::split_comma_list(arguments.words[0]);
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
@@ -335,14 +351,20 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
                                   {.mode = 0600});
   }
   if (!status.ok()) {
-    std::error_code ignored;
     std::filesystem::remove_all(cluster.folder(node), ignored);
     return report_failure(status);
   }
-  std::cerr << "Copy this folder to " << cluster.machines[node].front()
-            << ", and run its script 'install' there as root. The node then joins.\n"
-               "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n"
-               "If it replaces the lost node N, then run: quorate cluster remove N --force\n";
+  std::cerr
+      << "Copy this folder to " << cluster.machines[node].front()
+      << ", and run its script 'install' there as root. The node then joins.\n"
+         "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n";
+  if (replaced != 0) {
+    std::filesystem::rename(cluster.folder(replaced), cluster.folder(replaced) + kReplacedSuffix,
+                            ignored);
+    std::cerr << "Run 'quorate cluster remove " << replaced
+              << "', with --force if that machine is lost.\n"
+                 "If the new machine has the same name, do that first.\n";
+  }
   std::cout << cluster.folder(node) << "\n";
   return 0;
 }
@@ -372,8 +394,8 @@ int init_main(const Args& args) {
   if (arguments->has("--add")) {
     return add_machine(*arguments, std::move(cluster));
   }
-  if (arguments->has("--node")) {
-    return report_usage_error("init", "--node needs --add");
+  if (arguments->has("--node") || arguments->has("--replace")) {
+    return report_usage_error("init", "--node and --replace need --add");
   }
   for (uint32_t node = 1; node <= arguments->words.size(); ++node) {
     cluster.machines[node] = cli::split_comma_list(arguments->words[node - 1]);

@@ -231,6 +231,29 @@ def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
         assert "https://" in as_operator(made, f'"$0" kv get a --node http://{hosts[2]}').stderr
 
 
+def test_a_replacement_takes_the_name_of_a_lost_machine_and_its_place_in_the_files(directory):
+    hosts, made = own_hosts(4), pathlib.Path(directory) / "cluster"
+    quorate("init", *hosts[:3], "--dir", made)
+
+    def add(host, *flags):
+        return quorate("init", "--add", host, *flags, "--dir", made)
+    with running(made / "node-1"), running(made / "node-2"):
+        with running(made / "node-3"):
+            assert as_operator(made, '"$0" kv put a 1 --timeout 60s').returncode == 0
+        assert "--replace" in add(hosts[2]).stderr
+        assert add(hosts[2], "--replace", "7").returncode == 2
+        assert add(hosts[2], "--replace", "3").stdout == f"{made}/node-4\n"
+        done = as_operator(made, '"$0" cluster remove 3 --force --timeout 60s')
+        assert done.returncode == 0, done.stderr
+        with running(made / "node-4"):
+            done = as_operator(made, f'"$0" kv get a --node {hosts[2]}:8001 --timeout 60s')
+            assert done.stdout == "1", done.stderr
+    assert add(hosts[3], "--node", "3").returncode == 2
+    assert add(hosts[3], "--replace", "4").stdout == f"{made}/node-5\n"
+    for path in "client.env", "node-5/quorate.conf":
+        assert f"{hosts[2]}:" not in (made / path).read_text()
+
+
 def test_a_reload_says_that_a_changed_root_token_needs_a_restart(directory, tmp_path):
     token = tmp_path / "root.token"
     token.touch(0o600)
