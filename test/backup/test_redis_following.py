@@ -7,6 +7,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -141,6 +142,16 @@ def test_a_change_in_the_target_is_a_difference(ours, tmp_path, direction):
             send(target, "SET changed 2", "SELECT 4", "SET added 1")
             said = finish(process, code=1)
     assert "'changed'" in said and "'added'" in said and "'kept'" not in said, said
+
+
+def test_the_verdict_counts_each_key_once(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        source, target, words = ends("import", ours.nodes[1].resp, old)
+        send(source, "MSET kept 1 gone 1")
+        send(target, "SET extra 1")
+        with following(ours, *words, "--mirror") as process:
+            catch_up(source, target, ["DEL gone", "INCR kept"])
+            assert "ok, 2 keys copied, 1 deleted;" in finish(process)
 
 
 def entries(key, count, text="a"):
@@ -289,3 +300,73 @@ def test_data_moves_in_and_out_again_although_leaders_are_killed(ours, tmp_path)
         assert_same(everything(ours.nodes[1].resp), everything(old))
         move("export", new)
         assert_same(everything(new), everything(ours.nodes[1].resp))
+
+
+# 267,000 keys in 270 MB. ARGV[1] is random text.
+FILL_SHOP = """
+local function text(size)
+  local at = math.random(#ARGV[1] - size)
+  return ARGV[1]:sub(at, at + size - 1)
+end
+for n = 1, 200000 do redis.call('SET', 'session:' .. n, text(500), 'EX', 86400) end
+for n = 1, 45000 do redis.call('HSET', 'user:' .. n, 'mail', text(20), 'visits', n) end
+for n = 1, 10000 do
+  redis.call('HEXPIRE', 'user:' .. n, 86400, 'FIELDS', 1, 'mail')
+  redis.call('SADD', 'tags:' .. n, text(4), text(4), text(4), text(4))
+  redis.call('RPUSH', 'recent:' .. n, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10)
+end
+for n = 1, 100000 do redis.call('RPUSH', 'jobs', text(200)) end
+for n = 1, 300000 do
+  redis.call('ZADD', 'scores', math.random(1000000), 'player:' .. n)
+  redis.call('XADD', 'events', n .. '-1', 'user', n, 'data', text(100))
+end
+redis.call('XGROUP', 'CREATE', 'events', 'billing', 0)
+redis.call('XREADGROUP', 'GROUP', 'billing', 'ada', 'COUNT', 1000, 'STREAMS', 'events', '>')
+redis.call('SELECT', 1)
+for n = 1, 2000 do redis.call('SET', 'page:' .. n, text(30000), 'EX', 86400) end
+"""
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="it needs micromamba to fetch Redis")
+@pytest.mark.parametrize("busy", ["stream", "sorted_set"])
+def test_the_final_pause_is_a_small_share_of_the_first_copy(directory, tmp_path, busy):
+    """Run it with -s for the figures. A busy sorted set is copied whole, so it has no bound."""
+    def step(n):
+        return [("INCR", "steps"), ("SET", f"session:{n * 7919 % 220_000}", n, "PXAT", FAR),
+                ("HINCRBY", f"user:{n * 7919 % 45_000}", "visits", 1),
+                ("XADD", "events", f"{300_000 + n}-1", "user", n),
+                *[("ZINCRBY", "scores", 1, f"player:{n}")] * (busy == "sorted_set")]
+
+    def move(direction, other):
+        """Returns the share, and the writer's steps."""
+        source, _, words = ends(direction, cluster.nodes[1].resp, other)
+        before = int(send(source, "GET steps")[0] or 0)
+        with contextlib.ExitStack() as writers:
+            writers.enter_context(writing(source, lambda n: step(before + n)))
+            begun = time.monotonic()
+            with following(cluster, *words) as process:
+                first_copy = time.monotonic() - begun
+                assert "behind" in process.stdout.readline()
+                writers.close()
+                stopped = time.monotonic()
+                finish(process)
+                pause = time.monotonic() - stopped
+        print(f"\n{direction}, busy {busy}: first copy {first_copy:.1f} s, pause {pause:.2f} s, "
+              f"share {pause / first_copy:.3f}")
+        return pause / first_copy, range(before + 1, int(send(source, "GET steps")[0]) + 1)
+
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(
+            Cluster(directory, settings={**STEADY, "cluster.partitions": 1})).start()
+        old, new = (RedisProcess(tmp_path, ['save ""', "enable-debug-command yes"],
+                                 program=redis_8_8()) for _ in range(2))
+        stack.callback(old.kill)
+        stack.callback(new.kill)
+        send(old.resp, ("EVAL", FILL_SHOP, 0, random.Random(1).randbytes(1 << 20).hex()))
+        print(re.search(rb"used_memory_human:\S+", send(old.resp, "INFO memory")[0])[0].decode())
+        share_in, _ = move("import", old.resp)
+        share_out, steps = move("export", new.resp)
+        send(old.resp, *(command for n in steps for command in step(n)))
+        assert send(new.resp, "DEBUG DIGEST") == send(old.resp, "DEBUG DIGEST")
+    assert busy == "sorted_set" or max(share_in, share_out) <= 0.1

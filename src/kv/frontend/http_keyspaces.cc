@@ -2,6 +2,7 @@
 #include "kv/frontend/http.h"
 
 #include <algorithm>
+#include <boost/json/value_to.hpp>
 #include <map>
 #include <memory>
 #include <optional>
@@ -105,23 +106,15 @@ Status read_settings_update(const boost::json::object& body,
   return read_optional_setting(body, "compress_above", requested.compress_above);
 }
 
-Result<std::vector<GroupId>> read_groups(const boost::json::object& body) {
-  const Status error(Code::kInvalidArgument, "'groups' must be a list of numbers of groups");
+Status read_groups(const boost::json::object& body, std::vector<GroupId>& groups) {
   const boost::json::value* const list = body.if_contains("groups");
-  std::vector<GroupId> groups;
-  if (list == nullptr) {
-    return groups;
+  const auto numbers =
+      boost::json::try_value_to<std::vector<uint32_t>>(list ? *list : boost::json::array());
+  if (!numbers) {
+    return Status(Code::kInvalidArgument, "'groups' must be a list of numbers of groups");
   }
-  if (!list->is_array()) {
-    return error;
-  }
-  for (const boost::json::value& item : list->get_array()) {
-    if (!item.is_int64() || item.get_int64() < 0 || item.get_int64() > UINT32_MAX) {
-      return error;
-    }
-    groups.emplace_back(static_cast<uint32_t>(item.get_int64()));
-  }
-  return groups;
+  groups = std::vector<GroupId>(numbers->begin(), numbers->end());
+  return Status::success();
 }
 
 Status create(const KeyspaceHandlers& handlers, const Request& request,
@@ -133,7 +126,8 @@ Status create(const KeyspaceHandlers& handlers, const Request& request,
                                  "volatile", "local_reads", "groups"}));
   kv::Keyspaces::CreateRequest create_request;
   create_request.name = errors(text_field(body, "name")).value_or("");
-  create_request.groups = errors(read_groups(body));
+  RETURN_IF_ERROR(errors.status());
+  RETURN_IF_ERROR(read_groups(body, create_request.groups));
   const uint64_t partitions = errors(number_field(body, "partitions"))
                                   .value_or(std::max<size_t>(create_request.groups.size(), 1));
   RETURN_IF_ERROR(errors.status());

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
 #include "programs/cli/commands/kv.h"
+#include "programs/cli/table.h"
 #include "programs/system/stop_signal.h"
 
 namespace quorate::cli {
@@ -71,12 +72,42 @@ class RedisEnd final : public CopyEnd {
     return "database " + std::to_string(db) + " of Redis";
   }
 
+  // Uses CLIENT TRACKING in broadcast mode, which names no database and omits the changes of
+  // consumer groups. In RESP2, invalidations only arrive as Pub/Sub messages, so the connection
+  // names itself as the REDIRECT target, and subscribes.
   Status start_tracking() override {
     calls_ = fetch_call_counts();
-    return tracker_.emplace().start(url_, ca_file_, is_quorate);
+    RETURN_IF_ERROR(tracker_.emplace().connect(url_, ca_file_));
+    if (is_quorate) {
+      RETURN_IF_ERROR(tracker_->run_one({"HELLO", "3"}));
+      return tracker_->run_one(barrier()).status();
+    }
+    const Result<ReplyTree> id = tracker_->run_one({"CLIENT", "ID"});
+    RETURN_IF_ERROR(id);
+    RETURN_IF_ERROR(tracker_->run_one({"CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", id->text}));
+    return tracker_->run_one({"SUBSCRIBE", "__redis__:invalidate"}).status();
   }
 
-  Status poll(KeyChanges& changes) override { return tracker_->poll(changes); }
+  // Reads the invalidations up to the reply to barrier(). This takes two of them, because Redis
+  // sends invalidations at the end of an event loop iteration, possibly after the first reply.
+  Status poll(KeyChanges& changes) override {
+    for (int count = 0; count < 2; ++count) {
+      Result<std::vector<ReplyTree>> replies = tracker_->run({barrier()});
+      RETURN_IF_ERROR(replies);
+      for (ReplyTree& reply = replies->front(); reply.at(0).text != "pong" && reply.text != "OK";) {
+        if (reply.at(0).text != "message" && reply.at(0).text != "invalidate") {
+          return Status(Code::kUnavailable,
+                        "Redis has stopped reporting changes: " + escape_for_terminal(reply.text));
+        }
+        changes.is_incomplete = changes.is_incomplete || reply.items.back().is_null();
+        for (const ReplyTree& key : reply.items.back().items) {
+          changes.keys.insert(key.text);
+        }
+        RETURN_IF_ERROR(tracker_->receive(reply));
+      }
+    }
+    return Status::success();
+  }
 
   // Redis does not report the keys that SWAPDB changes, so this function watches the SWAPDB counter
   // in INFO commandstats. If Redis has no statistics, the result is true only in the last round.
@@ -102,6 +133,12 @@ class RedisEnd final : public CopyEnd {
 
  private:
   using CallCounts = std::map<std::string, int64_t>;
+
+  // A node of Quorate may answer a PING before it knows of the latest writes, but CLIENT TRACKING
+  // waits for them. Only RESP3 allows that command between invalidations.
+  [[nodiscard]] Strings barrier() const {
+    return is_quorate ? Strings{"CLIENT", "TRACKING", "ON", "BCAST"} : Strings{"PING"};
+  }
 
   // Returns the number of calls of each command, or nothing if the server does not report them.
   CallCounts fetch_call_counts() {
@@ -156,7 +193,7 @@ class RedisEnd final : public CopyEnd {
   std::string ca_file_;
   RdbLoaderProcess rdb_loader_;
   RedisServerEndpoint server_;
-  std::optional<RedisChangeTracker> tracker_;
+  std::optional<RedisServerEndpoint> tracker_;
   CallCounts calls_;          // when this round began
   CallCounts earlier_calls_;  // when the previous round began
 };
@@ -234,10 +271,9 @@ class KeyspaceEnd final : public CopyEnd {
   Status poll(KeyChanges& changes) override {
     const std::lock_guard lock(mutex_);
     RETURN_IF_ERROR(read_feed());
-    KeyChanges read = std::exchange(changes_, {});
-    changes.keys.merge(read.keys);
-    changes.new_keys.merge(read.new_keys);
-    changes.is_incomplete = changes.is_incomplete || read.is_incomplete;
+    changes.keys.merge(changes_.keys);
+    changes.new_keys.merge(changes_.new_keys);
+    changes.is_incomplete |= std::exchange(changes_, {}).is_incomplete;
     return Status::success();
   }
 
@@ -255,7 +291,9 @@ class KeyspaceEnd final : public CopyEnd {
           url.add("after", std::to_string(*positions_[partition]));
         }
         const auto response = feed_client_.call({.target = url.text(), .idempotent = true});
-        if (response.status().code() == Code::kPreconditionFailed &&
+        // A keyspace that was dropped may be created again, with other keys and revisions.
+        if (const Code code = response.status().code();
+            (code == Code::kPreconditionFailed || code == Code::kNotFound) &&
             std::exchange(positions_[partition], std::nullopt).has_value()) {
           changes_.is_incomplete = true;
           counted_databases_ = 0;

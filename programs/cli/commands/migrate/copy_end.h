@@ -14,6 +14,13 @@
 
 namespace quorate::cli {
 
+// The keys that have changed, in any database.
+struct KeyChanges {
+  std::set<std::string> keys;
+  std::set<std::string> new_keys;  // those that are known to have been created or emptied
+  bool is_incomplete = false;      // any other key may have changed too, for example by a flush
+};
+
 class CopyEnd : public RedisEndpoint {
  public:
   // Directs run() and list_keys() to a database. Fails with kPreconditionFailed if there is none.

@@ -78,7 +78,7 @@ class CollectionReader {
     if (is_stream) {
       RETURN_IF_ERROR(read_consumer_groups());
     }
-    if (is_stream && sink_.skips_entries) {
+    if (is_stream && sink_.skips_entries(key_)) {
       const ReplyTree& length = stream_info_.field("length");
       copied_entry_count_ = static_cast<uint64_t>(length.number);
       RETURN_IF_ERROR(
@@ -358,7 +358,8 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
     } else if (!type.has_value() && type_name.text != "none") {
       sink.failures.emplace(keys[at], "its type " + type_name.text + " belongs to a Redis module");
     } else if (type.has_value() && expiry.number != -2) {
-      const uint64_t limit = type == Type::kStream && sink.skips_entries ? 1 : kElementsPerCommand;
+      const uint64_t limit =
+          type == Type::kStream && sink.skips_entries(keys[at]) ? 1 : kElementsPerCommand;
       keys_to_read.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = limit},
                                 std::max<int64_t>(expiry.number, 0));
       commands.push_back(keys_to_read.back().first.command());
@@ -481,13 +482,13 @@ Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySi
   return Status::success();
 }
 
-Result<std::map<std::string, std::string>> compare_keys(RedisEndpoint& source,
-                                                        RedisEndpoint& target,
-                                                        std::span<const std::string> keys,
-                                                        bool skips_entries) {
+Result<std::map<std::string, std::string>> compare_keys(
+    RedisEndpoint& source, RedisEndpoint& target, std::span<const std::string> keys,
+    const std::set<std::string>& verified_streams) {
   FingerprintSink source_sink;
   FingerprintSink target_sink;
-  source_sink.skips_entries = target_sink.skips_entries = skips_entries;
+  source_sink.skips_entries =
+      target_sink.skips_entries = [&](auto& key) { return verified_streams.contains(key); };
   // The two servers work at the same time, unless that is not worth a thread.
   std::future<Status> source_status =
       std::async(keys.size() > kKeysPerPipeline ? std::launch::async : std::launch::deferred,

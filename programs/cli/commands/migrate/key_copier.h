@@ -5,8 +5,10 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -23,8 +25,8 @@ class KeySink {
   [[nodiscard]] virtual Status add_command(const std::string& key, Strings command) = 0;
 
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied
-  // If set, the entries of a stream are replaced by {"XLEN", key, length, first ID}.
-  bool skips_entries = false;
+  // The entries of these streams are replaced by {"XLEN", key, length, first ID}.
+  std::function<bool(const std::string& key)> skips_entries = [](auto&) { return false; };
 };
 
 // The number of keys that are read with one batch of pipelined commands.
@@ -56,11 +58,11 @@ class KeyWriter final : public KeySink {
 };
 
 // Compares the keys on both sides. Returns a description of the difference for each key that
-// differs. `skips_entries` is for streams whose copies are verified; see stream_updater.h.
+// differs. It does not read the entries of `verified_streams`; see stream_updater.h.
 // `source` may be used from another thread.
 [[nodiscard]] Result<std::map<std::string, std::string>> compare_keys(
     RedisEndpoint& source, RedisEndpoint& target, std::span<const std::string> keys,
-    bool skips_entries);
+    const std::set<std::string>& verified_streams);
 // Returns the subset of `keys` that exist on the peer.
 [[nodiscard]] Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys);
 // Returns the source code of each Redis function library, by the library's name.

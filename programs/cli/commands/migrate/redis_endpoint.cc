@@ -239,48 +239,6 @@ Status RedisServerEndpoint::receive(ReplyTree& reply) {
   return Status::success();
 }
 
-// ---- RedisChangeTracker -------------------------------------------------------------------------
-
-// Turns on CLIENT TRACKING. In RESP2, invalidations only arrive as Pub/Sub messages, so the
-// connection names itself as the REDIRECT target, and subscribes.
-//
-// A node of Quorate may answer a PING before it knows of the latest writes, but CLIENT TRACKING
-// waits for them. Only RESP3 allows that command between invalidations.
-Status RedisChangeTracker::start(const RedisUrl& url, const std::string& ca_file, bool is_quorate) {
-  RETURN_IF_ERROR(peer_.connect(url, ca_file));
-  if (is_quorate) {
-    barrier_ = {"CLIENT", "TRACKING", "ON", "BCAST"};
-    RETURN_IF_ERROR(peer_.run_one({"HELLO", "3"}));
-    return peer_.run_one(barrier_).status();
-  }
-  const Result<ReplyTree> id = peer_.run_one({"CLIENT", "ID"});
-  RETURN_IF_ERROR(id);
-  RETURN_IF_ERROR(peer_.run_one({"CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", id->text}));
-  return peer_.run_one({"SUBSCRIBE", "__redis__:invalidate"}).status();
-}
-
-// Reads all pending invalidations, using the reply to `barrier_` as the end marker. This takes two
-// of them, because Redis sends broadcast invalidations at the end of an event loop iteration,
-// possibly after its reply to the first.
-Status RedisChangeTracker::poll(KeyChanges& changes) {
-  for (int count = 0; count < 2; ++count) {
-    Result<std::vector<ReplyTree>> replies = peer_.run({barrier_});
-    RETURN_IF_ERROR(replies);
-    for (ReplyTree& reply = replies->front(); reply.at(0).text != "pong" && reply.text != "OK";) {
-      if (reply.at(0).text != "message" && reply.at(0).text != "invalidate") {
-        return Status(Code::kUnavailable,
-                      "Redis has stopped reporting changes: " + escape_for_terminal(reply.text));
-      }
-      changes.is_incomplete = changes.is_incomplete || reply.items.back().is_null();
-      for (const ReplyTree& key : reply.items.back().items) {
-        changes.keys.insert(key.text);
-      }
-      RETURN_IF_ERROR(peer_.receive(reply));
-    }
-  }
-  return Status::success();
-}
-
 // ---- RdbLoaderProcess ---------------------------------------------------------------------------
 
 RdbLoaderProcess::~RdbLoaderProcess() {

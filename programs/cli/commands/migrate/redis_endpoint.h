@@ -5,7 +5,6 @@
 
 #include <memory>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
@@ -85,27 +84,6 @@ class RedisServerEndpoint final : public RedisEndpoint {
   std::string name_;
   std::string received_;
   size_t parsed_bytes_ = 0;  // the bytes of received_ that have been parsed
-};
-
-// The keys that have changed, in any database.
-struct KeyChanges {
-  std::set<std::string> keys;
-  std::set<std::string> new_keys;  // those that are known to have been created or emptied
-  bool is_incomplete = false;      // any other key may have changed too, for example by a flush
-};
-
-// Reports the keys that change on a Redis server, using CLIENT TRACKING in broadcast mode. Redis
-// does not say in which database a key has changed, and does not report changes of consumer groups.
-class RedisChangeTracker {
- public:
-  [[nodiscard]] Status start(const RedisUrl& url, const std::string& ca_file, bool is_quorate);
-  // Adds the invalidations for all writes so far. Call it often, because Redis disconnects a
-  // subscriber with too many unread messages.
-  [[nodiscard]] Status poll(KeyChanges& changes);
-
- private:
-  RedisServerEndpoint peer_;
-  Strings barrier_ = {"PING"};
 };
 
 // Runs the locally installed redis-server or valkey-server in order to read an RDB file. That

@@ -8,8 +8,10 @@
 #include <cstdlib>
 #include <map>
 #include <random>
+#include <ranges>
 #include <set>
 #include <thread>
+#include <unordered_set>
 
 #include "base/hash.h"
 #include "base/text.h"
@@ -37,21 +39,22 @@ namespace {
 // Passes commands on to a KeyWriter, and notes which keys exist in the source, and their sizes.
 class KeyRecordingSink final : public KeySink {
  public:
+  struct Size {
+    size_t bytes = 0;           // of a reply with all elements, roughly
+    size_t stream_entries = 0;  // roughly; zero only for other types
+  };
+
   explicit KeyRecordingSink(KeyWriter& writer) : writer_(writer) {}
   Status add_command(const std::string& key, Strings command) override {
-    size_t& bytes = bytes_by_key[key];
+    Size& size = sizes[key];
     for (size_t at = 2; at < command.size(); ++at) {
-      bytes += redis::bulk_bytes(command[at]);
+      size.bytes += redis::bulk_bytes(command[at]);
     }
-    if (command.front() == "XSETID" || command.front() == "XADD") {
-      ++stream_sizes[key];
-    }
+    size.stream_entries += command.front() == "XSETID" || command.front() == "XADD" ? 1 : 0;
     return writer_.add_command(key, std::move(command));
   }
 
-  // With the approximate size of a reply with all elements.
-  std::map<std::string, size_t> bytes_by_key;
-  std::map<std::string, size_t> stream_sizes;  // roughly the number of entries
+  std::map<std::string, Size> sizes;
 
  private:
   KeyWriter& writer_;
@@ -119,8 +122,8 @@ class DatabaseCopier {
     return Status::success();
   }
 
-  uint64_t copied = 0;
-  uint64_t deleted = 0;
+  uint64_t copied = 0;   // each key once, and not those that the source has deleted again
+  uint64_t deleted = 0;  // keys that the target had before
   uint64_t libraries = 0;
   uint64_t failed = 0;
 
@@ -138,6 +141,7 @@ class DatabaseCopier {
     std::set<std::string> streams = {};
     std::set<std::string> verified_streams = {};  // those that update_stream() accepts
     std::set<std::string> large_keys = {};        // those that warn_if_large() has reported
+    std::unordered_set<std::string> copied_keys = {};
     // The failures that a change in the target has caused, such as an eviction. They are reported,
     // and not repaired, because the cause would remain.
     std::set<std::string> disturbed_keys = {};
@@ -347,7 +351,6 @@ class DatabaseCopier {
   }
 
   Result<Failures> copy_whole(Database& database, Keys keys) {
-    constexpr size_t kShortStreamEntries = 100;  // copying these takes less time than an update
     KeyWriter writer(target_);
     KeyRecordingSink sink(writer);
     RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
@@ -356,28 +359,37 @@ class DatabaseCopier {
     std::vector<Strings> deletions;
     for (const std::string& key : keys) {
       database.streams.erase(key);
-      if (!writer.failures.contains(key) && sink.bytes_by_key.contains(key)) {
-        ++copied;
-        warn_if_large(database, key, sink.bytes_by_key.at(key));
-      } else if (!writer.failures.contains(key) && deletes_extra_keys()) {
+      if (writer.failures.contains(key)) {
+        copied -= database.copied_keys.erase(key);
+      } else if (const auto found = sink.sizes.find(key); found != sink.sizes.end()) {
+        record_copy(database, key, found->second);
+      } else if (deletes_extra_keys()) {
         deletions.push_back({"DEL", key});
-      }
-    }
-    for (const auto& [key, size] : sink.stream_sizes) {
-      database.streams.insert(key);
-      if (follows_ && size > kShortStreamEntries && !writer.failures.contains(key) &&
-          verify_stream(source_, target_, key)) {
-        database.verified_streams.insert(key);
       }
     }
     const Result<std::vector<ReplyTree>> replies = target_.run(deletions);
     RETURN_IF_ERROR(replies);
-    for (const ReplyTree& reply : *replies) {  // a failed DEL shows up in the later comparison
-      if (reply.number == 1) {
+    for (size_t at = 0; at < deletions.size(); ++at) {  // a failed DEL shows up in the comparison
+      if (database.copied_keys.erase(deletions[at][1]) != 0) {
+        --copied;
+      } else if ((*replies)[at].number == 1) {
         ++deleted;
       }
     }
     return std::move(writer.failures);
+  }
+
+  void record_copy(Database& database, const std::string& key, KeyRecordingSink::Size size) {
+    constexpr size_t kShortStreamEntries = 100;  // copying these takes less time than an update
+    copied += database.copied_keys.insert(key).second ? 1 : 0;
+    warn_if_large(database, key, size.bytes);
+    if (size.stream_entries > 0) {
+      database.streams.insert(key);
+    }
+    if (follows_ && size.stream_entries > kShortStreamEntries &&
+        verify_stream(source_, target_, key)) {
+      database.verified_streams.insert(key);
+    }
   }
 
   // Compares these keys at both ends. A key that differs is compared a second time, because a hash
@@ -392,23 +404,11 @@ class DatabaseCopier {
       }
       return differences;
     }
-    Strings streams;
-    Strings others;
-    for (const std::string& key : keys) {
-      (database.verified_streams.contains(key) ? streams : others).push_back(key);
-    }
-    const Result<Failures> first = compare_keys(source_, target_, others, false);
+    const Result<Failures> first = compare_keys(source_, target_, keys, database.verified_streams);
     RETURN_IF_ERROR(first);
-    Strings recheck_keys;
-    for (const auto& [key, reason] : *first) {
-      recheck_keys.push_back(key);
-    }
-    Result<Failures> differences = compare_keys(source_, target_, recheck_keys, false);
-    RETURN_IF_ERROR(differences);
-    Result<Failures> stream_differences = compare_keys(source_, target_, streams, true);
-    RETURN_IF_ERROR(stream_differences);
-    differences->merge(*stream_differences);
-    return differences;
+    const auto differing = std::views::keys(*first);
+    return compare_keys(source_, target_, Strings(differing.begin(), differing.end()),
+                        database.verified_streams);
   }
 
   // Sorts and deduplicates the list database.keys. Drops from the list the keys that are already
@@ -787,34 +787,25 @@ ExitCode kv_copy(CommandContext& context, bool is_export) {
 // single database: "shop:db3" is database 3 of the keyspace "shop", and "default" is database 0 of
 // the default keyspace.
 Status export_resp(CommandContext& context, const ExportOutput& output, uint64_t& exported) {
-  const std::optional<std::string> only_keyspace = context.arguments().value("--keyspace");
+  const std::optional<std::string> keyspace = context.arguments().value("--keyspace");
+  const auto source = open_keyspace_end(context, keyspace.value_or(name_of_database(0)));
   RespExportSink sink(output);
   if (!context.arguments().has("--prefix")) {
-    KeyspaceEndpoint endpoint(context, only_keyspace.value_or(name_of_database(0)));
-    const auto libraries = libraries_of(endpoint);
+    const auto libraries = libraries_of(*source);
     RETURN_IF_ERROR(libraries);
     for (const auto& [name, code] : *libraries) {
       RETURN_IF_ERROR(sink.add_command({}, {"FUNCTION", "LOAD", "REPLACE", code}));
     }
   }
-  const bool is_single_database =
-      only_keyspace.has_value() &&
-      (*only_keyspace == kv::kDefaultKeyspace || kv::parse_database_name(*only_keyspace) != 0);
-  for (uint32_t number = 0; number < (is_single_database ? 1 : redis::kDatabaseCount); ++number) {
-    const std::string keyspace =
-        name_of_database(number, only_keyspace.value_or(name_of_database(0)));
-    KeyspaceEndpoint source(context, keyspace);
-    bool is_selected = number == 0;
-    const auto write_page = [&](const json::array& items) {
-      Strings keys;
-      for (const json::value& item : items) {
-        keys.push_back(get_bytes(item.as_object(), "key"));
-      }
+  for (uint32_t db = 0; db == 0 || (keyspace != kv::kDefaultKeyspace && source->select(db).ok());
+       ++db) {
+    bool is_selected = db == 0;
+    const auto write_page = [&](Strings keys) {
       if (!keys.empty() && !std::exchange(is_selected, true)) {
-        RETURN_IF_ERROR(sink.add_command({}, {"SELECT", std::to_string(number)}));
+        RETURN_IF_ERROR(sink.add_command({}, {"SELECT", std::to_string(db)}));
       }
       exported += keys.size();
-      RETURN_IF_ERROR(read_keys(source, keys, sink));
+      RETURN_IF_ERROR(read_keys(*source, keys, sink));
       const auto failure = sink.failures.begin();
       if (!sink.failures.empty()) {
         return Status(Code::kPreconditionFailed,
@@ -822,7 +813,7 @@ Status export_resp(CommandContext& context, const ExportOutput& output, uint64_t
       }
       return Status::success();
     };
-    RETURN_IF_ERROR(for_each_page(context, keyspace, true, write_page));
+    RETURN_IF_ERROR(source->list_keys(write_page));
   }
   return Status::success();
 }

@@ -61,7 +61,7 @@ Result<EntryPage> find_missing_entries(RedisEndpoint& peer, const std::string& k
 class StreamOutline final : public KeySink {
  public:
   [[nodiscard]] bool read(RedisEndpoint& peer, const std::string& key) {
-    skips_entries = true;
+    skips_entries = [](auto&) { return true; };
     return read_keys(peer, std::span(&key, 1), *this).ok() && failures.empty() && length > 0;
   }
 
