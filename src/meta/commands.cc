@@ -7,7 +7,7 @@
 namespace quorate::meta {
 
 uint8_t level_of(const Command& command) {
-  return command.index() >= verb::position_of<CreateKeyspace, Command>() ? kPlacementLevel : 0;
+  return command.index() >= verb::position_of<CreateKeyspace, Command>() ? kLevel4 : 0;
 }
 
 std::string encode_command(const Command& command) {

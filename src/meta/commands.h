@@ -346,8 +346,8 @@ using Command =
                  SetNodeLocation, SetLeaderZones, EvictNode, CreateKeyspace, PinLeader,
                  ReportGroupUse, ExpireTokens>;
 
-// The format level of CreateKeyspace and the commands after it.
-inline constexpr uint8_t kPlacementLevel = 4;
+// This format level adds CreateKeyspace and the commands after it, and lets tokens expire.
+inline constexpr uint8_t kLevel4 = 4;
 // Returns the format level that the command needs.
 [[nodiscard]] uint8_t level_of(const Command& command);
 

@@ -165,7 +165,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
     return Status(Code::kUnavailable, "the cluster has not been created yet");
   }
   // The leader may not have noticed the expiry yet, but such a token must not take up a place.
-  if (std::holds_alternative<PutPrincipal>(command) && context.level >= kTokenExpiryLevel) {
+  if (std::holds_alternative<PutPrincipal>(command) && context.level >= kLevel4) {
     (void)handle(ExpireTokens(), context.at);
   }
   return std::visit([&](const auto& typed) { return handle(typed, context.at); }, command);
@@ -497,7 +497,7 @@ std::string State::encode_header() const {
   std::string bytes;
   encode(map(), bytes);
   write_value(object_id_last_, bytes);
-  // Only commands of kPlacementLevel set a rule, so older releases never meet this list.
+  // Only commands of kLevel4 set a rule, so older releases never meet this list.
   std::vector<LeaderRule> rules;
   for (const Group& group : map().groups) {
     rules.push_back(group.leader_rule);

@@ -26,8 +26,6 @@ namespace quorate::meta {
 
 class State {
  public:
-  static constexpr uint8_t kTokenExpiryLevel = 4;
-
   using Command = meta::Command;
   using Query = meta::Query;
   using Answer = meta::Answer;
@@ -49,8 +47,10 @@ class State {
   [[nodiscard]] std::string due_command(Stamp now) const {
     return next_due() <= now ? encode_command(ExpireTokens()) : "";
   }
-  // Returns the format level that the result of due_command() needs.
-  static uint8_t level_of(std::string_view) { return kTokenExpiryLevel; }
+  [[nodiscard]] state::ExpiryDecision expiry_decision(Stamp now,
+                                                      const state::HeartbeatView&) const {
+    return {.command = due_command(now), .level = level_of(ExpireTokens())};
+  }
 
   // Starts a snapshot. The topology is encoded immediately, which takes tens of microseconds per
   // hundred groups. The table is encoded incrementally, and may be modified in the meantime. Only

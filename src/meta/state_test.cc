@@ -401,7 +401,7 @@ TEST(meta, expired_tokens_are_removed_and_do_not_count_against_the_limit) {
     ASSERT_TRUE(put_token(state, std::to_string(number), past, 3).ok());
   }
   EXPECT_EQ(put_token(state, "new", future, 3).code(), Code::kQuotaExceeded);
-  EXPECT_TRUE(put_token(state, "new", future, State::kTokenExpiryLevel).ok());
+  EXPECT_TRUE(put_token(state, "new", future, kLevel4).ok());
 
   State imported;
   ASSERT_TRUE(imported.apply(Bootstrap{{1}, 1, {{NodeId(1), {"n1:900", "", ""}}}}, {}).ok());

@@ -454,7 +454,7 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
 }
 
 meta::GroupUse PlacementDriver::use_of(GroupId id) const {
-  if (id == meta::kMetaGroup || node_.active_level() < meta::kPlacementLevel) {
+  if (id == meta::kMetaGroup || node_.active_level() < meta::kLevel4) {
     return {};
   }
   return {state()->keyspace_count(id, node_.identity().partitions) > 0,

@@ -456,8 +456,7 @@ void Keyspaces::create_object(const CreateRequest& create_request, const SharedC
   if (!command.candidates.empty()) {
     return propose(command);
   }
-  if (create_request.partitions == proposer_.groups() ||
-      proposer_.active_level() < meta::kPlacementLevel) {
+  if (create_request.partitions == proposer_.groups() || proposer_.active_level() < meta::kLevel4) {
     return propose(command.object);  // there is no choice, or the hash of the name makes it
   }
   measure_groups(std::move(command), propose);

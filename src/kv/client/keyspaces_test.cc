@@ -118,7 +118,7 @@ TEST_P(KeyspacesTest, a_retried_creation_succeeds_although_the_sizes_have_change
 }
 
 TEST_P(KeyspacesTest, before_an_upgrade_is_finalized_the_name_chooses_the_group) {
-  cluster.level = meta::kPlacementLevel - 1;
+  cluster.level = meta::kLevel4 - 1;
   ASSERT_TRUE(create("users").ok());
   EXPECT_EQ(last.partitions, std::vector{GroupId(4)});
 }
