@@ -78,12 +78,12 @@ void ApiBase::send_heartbeat(GroupId group, Encodable query, const CallOptions& 
 }
 
 void ApiBase::send_to_all(Encodable query, const CallOptions& options,
-                          const GatheredAnswersPtr& gathered) {
+                          WhenAll<GatheredAnswers>& all) {
   std::string body;
   Query request = encode_query({}, query, options, body);
-  for (size_t at = 0; at < gathered->answers.size(); ++at) {
-    request.group = GroupId(static_cast<uint32_t>(at + 1));
-    gather(proposer_, request, gathered, at);
+  for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
+    request.group = GroupId(number);
+    gather(proposer_, request, all);
   }
 }
 

@@ -96,8 +96,8 @@ class ApiBase : public PolledApi {
   void send_command(GroupId group, Encodable command, const CallOptions& options, Done&& done);
   void send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done);
   void send_heartbeat(GroupId group, Encodable query, const CallOptions& options, Done&& done);
-  // Sends the query to every group, and collects the answers in `gathered`.
-  void send_to_all(Encodable query, const CallOptions& options, const GatheredAnswersPtr& gathered);
+  // Sends the query to every group, and collects the answers in `all`.
+  void send_to_all(Encodable query, const CallOptions& options, WhenAll<GatheredAnswers>& all);
 
  private:
   template <class Variant, class V>
@@ -573,15 +573,16 @@ struct Api<M>::PageCodec {
 template <class M>
 template <class V>
 void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const auto gathered = std::make_shared<GatheredAnswers>(proposer().groups());
+  WhenAll<GatheredAnswers> all;
   auto on_merged = [done = std::move(done)](const Status& failure, const typename V::Answer& merged,
                                             const AnswerOrigin& origin) mutable {
     done(failure.ok() ? Result<typename V::Answer>(merged) : Result<typename V::Answer>(failure),
          origin);
   };
-  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(on_merged),
-               *gathered);
-  send_to_all(encodable<typename M::Query>(verb), options, gathered);
+  auto finish = gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)},
+                             std::move(on_merged), all.total());
+  send_to_all(encodable<typename M::Query>(verb), options, all);
+  all.then(std::move(finish));
 }
 
 // Selects the Api class of a state machine: M::Api if the machine declares one, and otherwise

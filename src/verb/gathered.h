@@ -7,13 +7,13 @@
 #pragma once
 
 #include <algorithm>
-#include <memory>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/function.h"
 #include "base/limits.h"
+#include "base/when_all.h"
 #include "state/proposer.h"
 
 namespace quorate::verb {
@@ -21,9 +21,6 @@ namespace quorate::verb {
 inline constexpr size_t kGatheredBytesMax = 2 * limits::kRequestBytesMax;
 
 struct GatheredAnswers {
-  explicit GatheredAnswers(size_t groups) : groups_left(groups), answers(groups) {}
-  // The number of groups that have not answered yet.
-  size_t groups_left;
   Status failure;
   AnswerOrigin origin;  // after a failure, that of the group that has failed
   // The encoded answer of each group; empty if it has not arrived, or was merged into another
@@ -33,10 +30,7 @@ struct GatheredAnswers {
   // Called to save memory when `bytes`, the total size of `answers`, exceeds kGatheredBytesMax.
   // Merges the answers that have arrived into one, and updates `bytes`.
   UniqueFunction<void(GatheredAnswers&)> merge;
-  UniqueFunction<void(GatheredAnswers&)> finish;
 };
-
-using GatheredAnswersPtr = std::shared_ptr<GatheredAnswers>;
 
 // Merges the metadata of one group's answer (`part`) into the metadata of the combined answer
 // (`combined`). The combined answer is as stale as its stalest part.
@@ -49,9 +43,10 @@ inline void merge_origin(const AnswerOrigin& part, AnswerOrigin& combined) {
 
 // Sets up `gathered` to merge answers that are pages of one list, such as a listing of queues from
 // each group. `codec` must provide the type Page and the methods decode(bytes, page, failure),
-// merge(pages) and encode(page, bytes). `done` gets the merged page once all groups have answered.
+// merge(pages) and encode(page, bytes). Returns the function for WhenAll::then(), which passes the
+// merged page to `done`.
 template <class PageCodec, class Done>
-void gather_pages(PageCodec codec, Done done, GatheredAnswers& gathered) {
+[[nodiscard]] auto gather_pages(PageCodec codec, Done done, GatheredAnswers& gathered) {
   const auto merge_answers = [codec](GatheredAnswers& results) {
     std::vector<typename PageCodec::Page> parts;
     for (const std::string& answer : results.answers) {
@@ -72,34 +67,32 @@ void gather_pages(PageCodec codec, Done done, GatheredAnswers& gathered) {
     results.bytes = combined.size();
     *first = std::move(combined);
   };
-  gathered.finish = [merge_answers, done = std::move(done)](GatheredAnswers& results) mutable {
+  return [merge_answers, done = std::move(done)](GatheredAnswers& results) mutable {
     const typename PageCodec::Page combined = merge_answers(results);
     done(results.failure, combined, results.origin);
   };
 }
 
-// Sends the query to one group, and stores its answer in gathered->answers[answer_index]. The last
-// answer to arrive calls gathered->finish.
-inline void gather(Proposer& proposer, const Query& query, const GatheredAnswersPtr& gathered,
-                   size_t answer_index) {
-  proposer.query(query, [gathered, answer_index](const Status& status, std::string_view answer,
-                                                 const AnswerOrigin& origin) {
+// Sends the query to one group. The answers are stored in the order of these calls.
+inline void gather(Proposer& proposer, const Query& query, WhenAll<GatheredAnswers>& all) {
+  const size_t index = all.total().answers.size();
+  all.total().answers.emplace_back();
+  const auto collect = [index](GatheredAnswers& gathered, const Status& status,
+                               std::string_view answer, const AnswerOrigin& origin) {
     if (!status.ok()) {
-      gathered->failure = status;
-      gathered->origin = origin;
+      gathered.failure = status;
+      gathered.origin = origin;
     }
-    if (gathered->failure.ok()) {
-      merge_origin(origin, gathered->origin);
-      gathered->answers[answer_index] = answer;
-      gathered->bytes += answer.size();
+    if (gathered.failure.ok()) {
+      merge_origin(origin, gathered.origin);
+      gathered.answers[index] = answer;
+      gathered.bytes += answer.size();
     }
-    if (gathered->bytes > kGatheredBytesMax && gathered->merge) {
-      gathered->merge(*gathered);
+    if (gathered.bytes > kGatheredBytesMax && gathered.merge) {
+      gathered.merge(gathered);
     }
-    if (--gathered->groups_left == 0) {
-      gathered->finish(*gathered);
-    }
-  });
+  };
+  proposer.query(query, all.add(collect));
 }
 
 }  // namespace quorate::verb

@@ -50,11 +50,6 @@ void add_to_total(const KeyspaceUsage& part, KeyspaceUsage& sum) {
   sum.saved_bytes += part.saved_bytes;
 }
 
-struct GatherTarget {
-  size_t answer_index;
-  GroupId group;
-};
-
 // Wraps one group's part of a split request in Validated<>, the type for validated requests.
 // REQUIRES: the whole request has been validated.
 template <class Verb>
@@ -64,17 +59,19 @@ Validated<Verb> as_validated(const Verb& part) {
 
 template <class Verb>
 void send_gather_query(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
-                       const GatheredAnswersPtr& gathered, GatherTarget part) {
+                       const std::vector<GroupId>& groups, WhenAll<GatheredAnswers>& all) {
   std::string body;
   encode(Query(*query), body);
-  verb::gather(proposer,
-               {.group = part.group,
-                .service = ServiceId::kKv,
-                .mode = options.mode,
-                .body = body,
-                .timeout = options.timeout,
-                .user_hash = user_hash_of(options.caller)},
-               gathered, part.answer_index);
+  for (const GroupId group : groups) {
+    verb::gather(proposer,
+                 {.group = group,
+                  .service = ServiceId::kKv,
+                  .mode = options.mode,
+                  .body = body,
+                  .timeout = options.timeout,
+                  .user_hash = user_hash_of(options.caller)},
+                 all);
+  }
 }
 
 // Decodes the answer of one group. An error is stored in `failure` and fails the whole request.
@@ -434,13 +431,21 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     positions.emplace_back(group, part.keys.size());
     part.keys.push_back(key);
   }
-  auto gathered = std::make_shared<GatheredAnswers>(parts.size());
+  WhenAll<GatheredAnswers> all;
+  // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
+  // return a partial result, so the answers are freed and the request fails.
+  all.total().merge = [](GatheredAnswers& gathered_answers) {
+    gathered_answers.failure = Status(Code::kTooLarge, kResponseTooLargeError);
+    std::vector<std::string>(gathered_answers.answers.size()).swap(gathered_answers.answers);
+    gathered_answers.bytes = 0;
+  };
   std::vector<GroupId> groups;
   for (const auto& [group, part] : parts) {
     groups.push_back(group);
+    send_gather_query(proposer_, as_validated(part), options, {group}, all);
   }
-  gathered->finish = [groups, positions = std::move(positions),
-                      done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
+  all.then([groups, positions = std::move(positions),
+            done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
     std::map<GroupId, GetManyResult> by_group;
     for (size_t at = 0; at < groups.size() && gathered_answers.failure.ok(); ++at) {
       (void)decode_part(gathered_answers.answers[at], by_group[groups[at]],
@@ -462,18 +467,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
       }
     }
     done(value_or_failure(gathered_answers.failure, std::move(items)), gathered_answers.origin);
-  };
-  // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
-  // return a partial result, so the answers are freed and the request fails.
-  gathered->merge = [](GatheredAnswers& gathered_answers) {
-    gathered_answers.failure = Status(Code::kTooLarge, kResponseTooLargeError);
-    std::vector<std::string>(gathered_answers.answers.size()).swap(gathered_answers.answers);
-    gathered_answers.bytes = 0;
-  };
-  size_t at = 0;
-  for (const auto& [group, part] : parts) {
-    send_gather_query(proposer_, as_validated(part), options, gathered, {at++, group});
-  }
+  });
 }
 
 void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done) {
@@ -486,12 +480,12 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
     send_query(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
-  gather_pages(PageCodec<ScanPage, Item>{page_limits_of(query), {&ScanPage::items, &Item::key}},
-               page_callback(std::move(done)), *gathered);
-  for (size_t at = 0; at < groups.size(); ++at) {
-    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
-  }
+  WhenAll<GatheredAnswers> all;
+  auto finish =
+      gather_pages(PageCodec<ScanPage, Item>{page_limits_of(query), {&ScanPage::items, &Item::key}},
+                   page_callback(std::move(done)), all.total());
+  send_gather_query(proposer_, *checked, options, groups, all);
+  all.then(std::move(finish));
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
@@ -519,9 +513,9 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
   if (!checked) {
     return;
   }
-  const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
-  gathered->finish = [done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
+  WhenAll<GatheredAnswers> all;
+  send_gather_query(proposer_, *checked, options, groups_of(query.keyspace, {}), all);
+  all.then([done = std::move(done)](GatheredAnswers& gathered_answers) mutable {
     IndexList list;
     for (size_t at = 0; at < gathered_answers.answers.size() && gathered_answers.failure.ok();
          ++at) {
@@ -533,10 +527,7 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
       }
     }
     done(value_or_failure(gathered_answers.failure, std::move(list)), gathered_answers.origin);
-  };
-  for (size_t at = 0; at < groups.size(); ++at) {
-    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
-  }
+  });
 }
 
 void Api::find_by_index(const Find& query, const ReadOptions& options, DoneOf<Find> done) {
@@ -549,13 +540,13 @@ void Api::find_by_index(const Find& query, const ReadOptions& options, DoneOf<Fi
     send_query(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto gathered = std::make_shared<GatheredAnswers>(groups.size());
-  gather_pages(PageCodec<FindResult, IndexHit>{page_limits_of(query),
-                                               {&FindResult::hits, &IndexHit::sort_key}},
-               page_callback(std::move(done)), *gathered);
-  for (size_t at = 0; at < groups.size(); ++at) {
-    send_gather_query(proposer_, *checked, options, gathered, {at, groups[at]});
-  }
+  WhenAll<GatheredAnswers> all;
+  auto finish =
+      gather_pages(PageCodec<FindResult, IndexHit>{page_limits_of(query),
+                                                   {&FindResult::hits, &IndexHit::sort_key}},
+                   page_callback(std::move(done)), all.total());
+  send_gather_query(proposer_, *checked, options, groups, all);
+  all.then(std::move(finish));
 }
 
 void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> done) {
