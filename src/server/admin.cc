@@ -200,6 +200,21 @@ Result<http::PlannedMoveCounts> planned_moves_of(const meta::Answer& answer) {
   return counts;
 }
 
+// The processes of a machine stop together, so the warning of one holds for all.
+void block_stop_if_unsaved(const http::NodeStatus& reporter,
+                           const std::vector<std::string>& warnings, http::ClusterStatus& status) {
+  if (std::ranges::none_of(warnings,
+                           [](auto& text) { return text.starts_with(kUnsavedWarning); })) {
+    return;
+  }
+  for (http::NodeStatus& node : status.nodes) {
+    if (node.id == reporter.id ||
+        (!node.host.empty() && node.host == reporter.host && node.zone == reporter.zone)) {
+      node.stop_blocked_reason = "write_back values cannot be saved now";
+    }
+  }
+}
+
 }  // namespace
 
 NodeAdmin::NodeAdmin(const Dependencies& deps)
@@ -403,12 +418,13 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
     }
     deps_.node.dispatcher().query_node(
         node.id, encode(request), kConfirmTimeout + node.round_trip.value_or(Duration()),
-        all.add([&node](http::ClusterStatus&, const Status&, std::string_view bytes) {
+        all.add([&node](http::ClusterStatus& total, const Status&, std::string_view bytes) {
           const Result<NodeSample> sample = decode_sample(bytes);
           node.not_ready_reason = sample.ok() ? sample->unready_reason : kNoResponse;
           node.ready = node.not_ready_reason.empty();
           if (sample.ok()) {
             node.version = sample->version;
+            block_stop_if_unsaved(node, sample->warnings, total);
           }
         }));
   }
@@ -434,13 +450,17 @@ void NodeAdmin::find_ready_machine(UniqueFunction<void(bool)> done) {
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node
 // to which a client is connected can name the client of a long command.
 void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
-  std::ranges::move(overload_warnings(deps_.node, deps_.long_commands),
-                    std::back_inserter(status.warnings));
+  const auto add = [&status](const http::NodeStatus& node, const std::vector<std::string>& texts) {
+    std::ranges::copy(texts, std::back_inserter(status.warnings));
+    block_stop_if_unsaved(node, texts, status);
+  };
   for (const http::NodeStatus& node : status.nodes) {
     const NodeSample* const node_sample =
         metrics_view_ == nullptr ? nullptr : metrics_view_->latest_sample(node.id);
-    if (node_sample != nullptr && node.alive && node.id != status.node) {
-      std::ranges::copy(node_sample->warnings, std::back_inserter(status.warnings));
+    if (node.id == status.node) {
+      add(node, overload_warnings(deps_.node, deps_.long_commands));
+    } else if (node_sample != nullptr && node.alive) {
+      add(node, node_sample->warnings);
     }
   }
 }

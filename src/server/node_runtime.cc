@@ -69,13 +69,14 @@ constexpr Duration kProgressInterval = Duration::seconds(2);
 constexpr Duration kRefusalLogInterval = Duration::seconds(30);
 constexpr Duration kDropLogInterval = Duration::seconds(10);
 constexpr Duration kAuditSyncInterval = Duration::seconds(1);
-// How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
-// stop_timeout is left for requests in progress.
+// How long a shutdown waits for other nodes to take over this node's leaderships, and for progress
+// in saving write-back values. The rest of stop_timeout is left for requests in progress.
 constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
 // How long clients have after the message MOVING. With the default drain time and stop_timeout, a
 // stop takes at most 18 s, and the systemd unit allows 20 s.
 constexpr Duration kMovingTime = Duration::seconds(3);
 constexpr Duration kMovingPollInterval = Duration::millis(100);
+constexpr Duration kStopPollInterval = Duration::millis(20);
 // A deletion that is repeated within this time has one event, so that a loop cannot displace
 // others.
 constexpr Duration kEqualDeletionInterval = Duration::seconds(10);
@@ -913,8 +914,7 @@ Status NodeRuntime::load_certificates() {
 void NodeRuntime::stop(PeerShutdown peer_shutdown) {
   if (stopping_) {
     log_.warning("stop", {{"how", "at once"}});
-    loop_->stop();
-    return;
+    return end_loop();
   }
   stopping_ = true;
   transfers_leadership_ = peer_shutdown == PeerShutdown::kKeepRunning;
@@ -952,15 +952,21 @@ void NodeRuntime::move_clients(const resp::Frontend::Moving& moving, Instant dea
 }
 
 void NodeRuntime::stop_serving() {
-  const Instant now = clock_.now();
-  const Instant deadline = now + config_.stop_timeout;
-  loop_->start(deadline, [this] {
+  loop_->start(clock_.now() + config_.stop_timeout, [this] {
     log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().leader_count()}});
-    loop_->stop();
+    end_loop();
   });
   caches_->flush_write_back();
-  write_back_deadline_ = std::min(deadline, now + kLeaderHandoverTimeout);
-  finish_stop(transfers_leadership_ ? write_back_deadline_ : now);
+  hand_over();
+}
+
+// The deadline moves while the unsaved values become fewer, so that a large backlog is not cut off.
+bool NodeRuntime::may_wait_for_handover() {
+  if (const size_t unsaved = caches_->unsaved_count(); unsaved < fewest_unsaved_) {
+    fewest_unsaved_ = unsaved;
+    handover_deadline_ = clock_.now() + kLeaderHandoverTimeout;
+  }
+  return clock_.now() < handover_deadline_;
 }
 
 bool NodeRuntime::can_transfer_leadership() const {
@@ -979,37 +985,42 @@ bool NodeRuntime::can_transfer_leadership() const {
 
 // Waits until other nodes have taken over the leaderships, and then closes the client connections.
 // The node still forwards requests meanwhile.
-void NodeRuntime::finish_stop(Instant deadline) {
-  // Save the unsaved values of write-back caches before transferring the leaderships. Only this
-  // node has those values, so the next leader could not save them.
-  const bool is_saving = caches_->unsaved_count() != 0 && clock_.now() < write_back_deadline_;
-  if (is_saving || (can_transfer_leadership() && clock_.now() < deadline)) {
+void NodeRuntime::hand_over() {
+  if (may_wait_for_handover() && transfers_leadership_ && can_transfer_leadership()) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
-    if (!is_saving) {
-      node_->replicas().transfer_all_leaderships();
-    }
-    loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
+    node_->replicas().transfer_all_leaderships(/*saves_first=*/true);
+    loop_->start(clock_.now() + kStopPollInterval, [this] { hand_over(); });
     return;
   }
   keep_transferring_leadership();
-  const auto on_drained = [this] {
-    if (const uint64_t unsaved = caches_->unsaved_count(); unsaved != 0) {
-      log_.error(
-          "cache",
-          {{"lost_writes", unsaved},
-           {"what", "the node is stopping, and some write_back cache values could not be saved"}});
-    }
-    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
-    loop_->stop();
-  };
-  drain_frontends(on_drained);
+  drain_frontends([this] { finish_stop(); });
+}
+
+// A node that could not transfer its groups has accepted write-back values until now.
+void NodeRuntime::finish_stop() {
+  if (caches_->unsaved_count() != 0 && may_wait_for_handover()) {
+    loop_->start(clock_.now() + kStopPollInterval, [this] { finish_stop(); });
+    return;
+  }
+  end_loop();
+  log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
+}
+
+void NodeRuntime::end_loop() {
+  if (const uint64_t unsaved = caches_->unsaved_count(); unsaved != 0) {
+    log_.error(
+        "cache",
+        {{"lost_writes", unsaved},
+         {"what", "the node is stopping, and some write_back cache values could not be saved"}});
+  }
+  loop_->stop();
 }
 
 // Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
 // this node while it finishes its clients' requests.
 void NodeRuntime::keep_transferring_leadership() {
   if (transfers_leadership_ && can_transfer_leadership()) {
-    node_->replicas().transfer_all_leaderships();
+    node_->replicas().transfer_all_leaderships(/*saves_first=*/may_wait_for_handover());
   }
   loop_->start(clock_.now() + Duration::millis(100), [this] { keep_transferring_leadership(); });
 }

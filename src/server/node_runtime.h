@@ -157,8 +157,11 @@ class NodeRuntime {
   void check_root_token();
   void move_clients(const resp::Frontend::Moving& moving, Instant deadline);
   void stop_serving();
-  void finish_stop(Instant deadline);
+  [[nodiscard]] bool may_wait_for_handover();
+  void hand_over();
   void keep_transferring_leadership();
+  void finish_stop();
+  void end_loop();
   void drain_frontends(UniqueFunction<void()> done);
   // True if this node leads a group in which another node could take over the leadership.
   [[nodiscard]] bool can_transfer_leadership() const;
@@ -226,7 +229,8 @@ class NodeRuntime {
   Instant next_equal_deletion_at_;
   bool stopping_ = false;
   bool transfers_leadership_ = false;
-  Instant write_back_deadline_;
+  size_t fewest_unsaved_ = SIZE_MAX;  // the lowest number of write-back values during the stop
+  Instant handover_deadline_;
 };
 
 }  // namespace quorate::server

@@ -52,6 +52,16 @@ const Backlog::Write* Backlog::find(std::string_view key) const {
   return nullptr;
 }
 
+Status WriteBuffer::save_error() const {
+  for (const auto& [keyspace, backlog] : backlogs) {
+    if (backlog.size() != 0 && backlog.is_delayed && delegate != nullptr) {
+      RETURN_IF_ERROR(backlog.failure);
+      RETURN_IF_ERROR(delegate->check_backing(keyspace));
+    }
+  }
+  return Status::success();
+}
+
 size_t WriteBuffer::unsaved_count() const {
   size_t count = 0;
   for (const auto& [keyspace, backlog] : backlogs) {
@@ -66,6 +76,16 @@ size_t WriteBuffer::bytes() const {
     sum += backlog.bytes();
   }
   return sum;
+}
+
+bool is_too_much_for_a_stop(const std::vector<std::shared_ptr<WriteBuffer>>& buffers) {
+  size_t count = 0;
+  size_t bytes = 0;
+  for (const auto& buffer : buffers) {
+    count += buffer->unsaved_count();
+    bytes += buffer->bytes();
+  }
+  return count >= Backlog::kWritesMax || bytes >= Backlog::kBytesMax;
 }
 
 }  // namespace quorate::state

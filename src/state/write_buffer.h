@@ -13,6 +13,7 @@
 
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -100,6 +101,8 @@ struct WriteBuffer {
     ~Delegate() = default;
   };
 
+  // Returns an error if some writes are known to be impossible to save now.
+  [[nodiscard]] Status save_error() const;
   [[nodiscard]] size_t unsaved_count() const;
   [[nodiscard]] size_t bytes() const;
 
@@ -112,5 +115,9 @@ struct WriteBuffer {
   std::map<uint32_t, Backlog> backlogs = {};  // by keyspace
   Delegate* delegate = nullptr;
 };
+
+// True if a node's buffers together exceed the limits of one Backlog. A stop may not have the time
+// to save that much, so the node saves it at once.
+[[nodiscard]] bool is_too_much_for_a_stop(const std::vector<std::shared_ptr<WriteBuffer>>& buffers);
 
 }  // namespace quorate::state

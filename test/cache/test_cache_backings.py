@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cache regions in volatile keyspaces: without a backing store, backed by a real Redis, or by a
 durable keyspace."""
+import contextlib
+import itertools
 import shutil
 import socketserver
 import subprocess
@@ -247,6 +249,83 @@ def test_a_graceful_stop_flushes_dirty_values(tmp_path):
         assert len(cache.get_many([f"k{number}" for number in range(100)])) == 100
 
 
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, server, count):
+    acknowledged, stop = [], threading.Event()
+
+    def write(name):
+        with quorate.Cache("later", nodes_of(cluster), timeout=30) as cache:
+            for batch in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
+                keys = [f"{name}:{batch}:{number}" for number in range(20)]
+                with contextlib.suppress(quorate.Error):
+                    cache.put_many(dict.fromkeys(keys, "v"))
+                    acknowledged.extend(keys)
+    with Cluster(tmp_path / "cluster", count, CALM) as cluster:
+        region(cluster.start().wait_settled(), "later", backing="redis", write_back="1h",
+               redis=f"redis://127.0.0.1:{server.port}/0")
+        node = cluster.leader(1)
+        writers = [threading.Thread(target=write, args=(name,)) for name in "abcd"]
+        for writer in writers:
+            writer.start()
+        try:
+            wait_until(lambda: len(acknowledged) > 2_000)
+            assert node.stop() == 0
+            node.start()
+        finally:
+            stop.set()
+            for writer in writers:
+                writer.join()
+        quorate.Cache("later", nodes_of(cluster), timeout=30).drop()  # saves the rest
+        assert server.client.exists(*acknowledged) == len(acknowledged)
+
+
+def test_a_node_may_not_stop_while_its_values_cannot_be_saved(shared, server):
+    def must_run():
+        return {(node.number, each["id"]) for node in shared.nodes.values()
+                for each in node.status(30)["nodes"] if "write_back" in each["may_stop_why"]}
+    server.kill()
+    cache = region(shared, "unsaved", backing="redis", write_back="1h",
+                   redis=f"redis://127.0.0.1:{server.port}/4")
+    cache.put("k", "1")
+    holder, = (each["node"] for each in cache.stats()["nodes"] if each["modified"])
+    wait_until(lambda: must_run() == {(number, holder) for number in shared.nodes})
+    assert "cannot be reached" in " ".join(shared.nodes[holder].status(30)["warnings"])
+    server.start()
+    wait_until(lambda: not must_run())
+    cache.drop()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("action", ["stop at once", "stop when it may", "transfer"])
+def test_a_large_backlog_is_saved_after_an_outage(tmp_path, server, action):
+    """One node leads all groups, and so has all 300,000 unsaved values."""
+    patience = {"stop_timeout": "25s"} if action == "stop at once" else {}
+    with Cluster(tmp_path / "cluster", settings=CALM | patience) as cluster:
+        node, groups = cluster.start().nodes[1], range(1, GROUPS + 1)
+
+        def pin(target):
+            for group in groups:
+                assert node.client(30).post("/cluster/pin", {"group": group, "to": target}).ok
+            wait_until(lambda: all(cluster.leader(group).number == target for group in groups),
+                       within=120)
+        pin(1)
+        server.kill()
+        cache = region(cluster, "later", backing="redis", write_back="1h",
+                       redis=f"redis://127.0.0.1:{server.port}/0")
+        for batch in range(300):
+            cache.put_many({f"{batch}:{number}": "v" * 100 for number in range(1_000)})
+        assert not node.status(30)["nodes"][0]["may_stop"]
+        server.start()
+        if action == "stop when it may":
+            wait_until(lambda: node.status(30)["nodes"][0]["may_stop"])
+        if action == "transfer":
+            pin(2)
+        else:
+            assert node.stop() == 0
+        assert "lost_writes" not in node.log_text()
+        assert len(server.client.keys("[0-9]*")) == 300_000
+
+
 def test_a_leadership_transfer_flushes_dirty_values(steady):
     cache = region(steady.wait_settled(), "moved", write_back="60s")
     values = {b"k%d" % number: b"%d" % number for number in range(2_000)}
@@ -261,8 +340,11 @@ def test_a_leadership_transfer_flushes_dirty_values(steady):
 
 
 def test_only_cache_commands_can_use_a_backed_keyspace(shared):
-    region(shared, "private", backing_keyspace="public").put("k", "1")
     node = shared.nodes[2]
+    with pytest.raises(quorate.Error, match="keyspace create public"):
+        region(shared, "private", backing_keyspace="public")
+    assert node.client(30).post("/v1/keyspaces", {"name": "public"}).ok
+    region(shared, "private", backing_keyspace="public").put("k", "1")
     assert node.client().get("/v1/kv/k?keyspace=public").body == b"1"
     for refused in (node.client().get("/v1/kv/k?keyspace=private"),
                     node.client().put("/v1/kv/k?keyspace=private", "2"),

@@ -17,7 +17,9 @@ constexpr service::cache::Configure kBackedRegions[] = {
     {.region = "saved-later",
      .entries_max = kWriteBackEntriesMax,
      .write_back_delay = kWriteBackDelay},
-    {.region = "saved-at-once", .entries_max = kWriteBackEntriesMax, .backing_keyspace = "store"}};
+    {.region = "saved-at-once",
+     .entries_max = kWriteBackEntriesMax,
+     .backing_keyspace = "saved-at-once.saved"}};
 
 std::string_view backed_region_of(uint32_t client) { return kBackedRegions[client % 2].region; }
 

@@ -161,7 +161,7 @@ class GroupCacheGate final : public CacheGate {
       const GroupState& state, std::shared_ptr<state::WriteBuffer> buffer) override;
   void on_leadership_changed(Instant now) override;
   void close(Instant now) override { protocol_.home().end_leadership(group_.id(), now); }
-  Result<bool> prepare_transfer(NodeId target, Instant now) override;
+  Result<bool> prepare_transfer(NodeId target, bool is_stopping) override;
   void tick(Instant now) override;
   bool is_blocking() const override {
     return term_state_.has_blocked_entry || !term_state_.transferee.none();
@@ -398,7 +398,7 @@ std::unique_ptr<VolatileCacheGate> GroupCacheGate::make_volatile_gate(
   return gate;
 }
 
-Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
+Result<bool> GroupCacheGate::prepare_transfer(NodeId target, bool is_stopping) {
   if (!term_state_.transferee.none()) {
     return false;
   }
@@ -406,7 +406,8 @@ Result<bool> GroupCacheGate::prepare_transfer(NodeId target, Instant now) {
       MUTANT(cache_transfers_skip_the_flush)) {  // [29]
     return true;
   }
-  if (now < next_drain_at_) {
+  const Instant now = context_.clock.now();
+  if (now < next_drain_at_ && !is_stopping) {
     return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
   }
   term_state_.transferee = target;

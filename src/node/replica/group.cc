@@ -201,8 +201,8 @@ Status Group::propose_config(const raft::ConfigChange& change) {
   return proposed;
 }
 
-Status Group::transfer_leadership(NodeId target) {
-  const Result<bool> is_ready = cache_gate_->prepare_transfer(target, context_.clock.now());
+Status Group::transfer_leadership(NodeId target, bool is_stopping) {
+  const Result<bool> is_ready = cache_gate_->prepare_transfer(target, is_stopping);
   if (is_ready.ok() && *is_ready) {
     return transfer_without_flush(target);
   }

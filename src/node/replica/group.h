@@ -184,7 +184,7 @@ class Group final : public Tickable,
   // Both functions transfer the leadership. transfer_leadership() first saves the unsaved values of
   // write-back caches, which no other node has; if the backing store does not respond, this node
   // remains the leader. transfer_without_flush() skips that step.
-  [[nodiscard]] Status transfer_leadership(NodeId target);
+  [[nodiscard]] Status transfer_leadership(NodeId target, bool is_stopping = false);
   [[nodiscard]] Status transfer_without_flush(NodeId target);
   void wake(Instant now);
   // Retries a write that cannot be proposed until other nodes have dropped the affected values from

@@ -472,10 +472,15 @@ NodeId Replicas::pick_transferee(const Group& group, const IsSuitable& is_suitab
   return best->node;
 }
 
-void Replicas::transfer_all_leaderships() {
-  for_each([this](Group& group) {
+void Replicas::transfer_all_leaderships(bool saves_first) {
+  for_each([this, saves_first](Group& group) {
     const NodeId transferee = pick_transferee(group, [](const raft::PeerView&) { return true; });
-    if (!transferee.none()) {
+    if (transferee.none()) {
+      return;
+    }
+    if (saves_first) {
+      (void)group.transfer_leadership(transferee, /*is_stopping=*/true);
+    } else {
       (void)group.transfer_without_flush(transferee);
     }
   });

@@ -83,8 +83,9 @@ class CacheGate : public WriteGate {
   virtual void on_leadership_changed(Instant now) = 0;
   // Returns true if the leadership may be transferred now. Returns false while a backed keyspace
   // has unsaved writes, because no other node has them. In that case, tick() starts the transfer
-  // once the values are saved. Returns an error if a recent attempt to save the values has failed.
-  [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
+  // once the values are saved. Returns an error if a recent attempt to save the values has failed,
+  // unless the node is stopping.
+  [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, bool is_stopping) = 0;
 
   // ---- time -------------------------------------------------------------------------------------
   virtual void tick(Instant now) = 0;

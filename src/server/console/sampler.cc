@@ -42,6 +42,16 @@ struct RequestTotals {
   Histogram latency;
 };
 
+Status check_write_back(const node::Node& node) {
+  for (const auto& buffer : node.cache().write_buffers()) {
+    RETURN_IF_ERROR(buffer->save_error());
+  }
+  if (state::is_too_much_for_a_stop(node.cache().write_buffers())) {
+    return Status(Code::kResourceExhausted, "the backing store has not caught up yet");
+  }
+  return Status::success();
+}
+
 }  // namespace
 
 std::optional<TrafficClass> classify_command(std::string_view command) {
@@ -175,6 +185,11 @@ std::vector<std::string> overload_warnings(const node::Node& node,
     warnings.push_back("Writes are slow on node " + std::to_string(node.id().value()) +
                        ": they wait for " + std::string(stall->description) + " (" +
                        std::string(stall->label) + ").");
+  }
+  if (const Status error = check_write_back(node); !error.ok()) {
+    warnings.push_back(std::string(kUnsavedWarning) + " on node " +
+                       std::to_string(node.id().value()) +
+                       ", and a stop would lose them: " + error.message() + ".");
   }
   return warnings;
 }

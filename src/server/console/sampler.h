@@ -127,7 +127,9 @@ class LagMonitor {
 };
 
 // Returns a sentence for each long command that the node is running. If its writes are slow,
-// another sentence names the main reason.
+// another sentence names the main reason. One that begins with kUnsavedWarning says that a stop
+// would lose write-back values.
+inline constexpr std::string_view kUnsavedWarning = "Cached values cannot be saved";
 [[nodiscard]] std::vector<std::string> overload_warnings(const node::Node& node,
                                                          const LongCommandMonitor& long_commands);
 

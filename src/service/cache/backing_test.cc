@@ -47,7 +47,7 @@ class BackingTest : public ::testing::Test {
     caches.set_front(node);
     caches.set_redis_store(redis);
     const Configure regions[] = {
-        {.region = "through", .backing_keyspace = "store"},
+        {.region = "through", .backing_keyspace = "through.saved"},
         {.region = "back", .write_back_delay = kDelay},
         {.region = "redis", .backing = BackingKind::kRedis, .redis_url = kServer},
         {.region = "redis_back",
@@ -254,6 +254,18 @@ TEST_F(BackingTest, write_back_saves_the_newest_value_after_its_delay) {
   EXPECT_EQ(get("back.saved"), "2");
 }
 
+TEST_F(BackingTest, a_node_does_not_delay_more_values_than_a_stop_could_save) {
+  const std::string value(state::Backlog::kBytesMax / 32, 'v');
+  for (int number = 0; number < 32; ++number) {
+    EXPECT_TRUE(redis.values.empty()) << "no partition is half full by itself";
+    EXPECT_EQ(put("redis_back", value, std::to_string(number)), "stored");
+  }
+  for (int poll = 0; poll < 3; ++poll) {
+    pass(kDelay / 10);
+  }
+  EXPECT_EQ(redis.values.size(), 32u);
+}
+
 TEST_F(BackingTest, a_stopping_node_and_a_former_leader_save_at_once) {
   EXPECT_EQ(put("back", "1"), "stored");
   node.elect();
@@ -354,7 +366,7 @@ TEST_F(BackingTest, a_caller_needs_all_rights_over_an_existing_backing_keyspace)
   const Caller writer("bill", {{.every_scope = true, .prefix = "", .rights = rights::kWrite}});
   EXPECT_EQ(put("through", "secret"), "stored");
   EXPECT_EQ(ask(Load{"through", "k"}, {.caller = &writer}), "permission_denied");
-  const Configure spy{.region = "spy", .backing_keyspace = "store"};
+  const Configure spy{.region = "spy", .backing_keyspace = "through.saved"};
   EXPECT_EQ(ask(spy, {.caller = &writer}), "permission_denied");
   EXPECT_EQ(ask(spy, {.caller = &admin}), "created");
 }
@@ -367,6 +379,7 @@ TEST_F(BackingTest, the_store_and_the_mode_of_a_region_cannot_change) {
                               {.region = "back", .write_back_delay = Duration()},
                               {.region = "through", .backing_keyspace = "other"},
                               {.region = "default", .write_back_delay = kDelay},
+                              {.region = "new", .backing_keyspace = "mistyped"},
                               {.region = "new", .backing_keyspace = "back"}}) {
     EXPECT_EQ(ask(change), "precondition_failed") << change.region;
   }

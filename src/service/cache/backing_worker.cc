@@ -70,6 +70,7 @@ void BackingWorker::poll(Instant now) {
   }
   now_ = now;
   next_poll_ = Instant::never();
+  has_large_backlog_ = state::is_too_much_for_a_stop(front_->write_buffers());
   std::vector<Partition> partitions;
   for (const auto& buffer : front_->write_buffers()) {
     for (const auto& [keyspace, backlog] : buffer->backlogs) {
@@ -189,7 +190,8 @@ bool BackingWorker::is_due(const Partition& partition, const Region& region) con
     return false;
   }
   return !backlog.is_delayed || !backlog.saving().empty() || backlog.is_half_full() ||
-         is_expedited_ || partition.buffer->is_draining || partition.buffer->is_orphaned ||
+         has_large_backlog_ || is_expedited_ || partition.buffer->is_draining ||
+         partition.buffer->is_orphaned ||
          backlog.pending_since() + region.settings.write_back_delay <= regions_.now();
 }
 

@@ -69,6 +69,7 @@ class BackingWorker final : public Polled, private state::WriteBuffer::Delegate 
   Instant next_poll_ = Instant::never();
   Instant now_;  // the time of the last poll
   bool is_expedited_ = false;
+  bool has_large_backlog_ = false;  // as of the last poll
   ObjectLifetime lifetime_;
 };
 

@@ -396,6 +396,13 @@ void RegionCatalog::create_backing_keyspace(const ConfigurationRef& configuratio
     if (status.code() != Code::kNotFound) {
       return on_found(status, keyspace);
     }
+    if (name != configuration->current.name + std::string(kBackingKeyspaceSuffix)) {
+      return on_found(
+          {Code::kPreconditionFailed,
+           "the backing keyspace does not exist; check its name, or run: quorate keyspace create " +
+               name},
+          {});
+    }
     keyspaces_.create({.name = name, .partitions = cluster_.groups()},
                       [=, this](const Status& created, const kv::Keyspace&) {
                         if (created.ok()) {

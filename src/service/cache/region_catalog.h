@@ -102,8 +102,9 @@ class RegionCatalog {
   // Returns the current time, as reported by a local read of the meta group.
   [[nodiscard]] Stamp now() const { return read_local_catalog().now; }
 
-  // Creates or changes the region's settings. Also creates its keyspace and its backing keyspace if
-  // they are missing. The caller must have all rights over a backing keyspace that exists.
+  // Creates or changes the region's settings. Also creates its keyspace, and a backing keyspace
+  // with the default name, if they are missing. The caller must have all rights over a backing
+  // keyspace that exists.
   void configure(const Configure& verb, const Caller* caller, ConfigureCallback done);
   // Returns the regions that have settings. The page is valid while `done` runs.
   using ListCallback = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;

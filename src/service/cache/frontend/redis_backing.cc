@@ -95,8 +95,10 @@ RedisLink* RedisBacking::connection_for(const Region& region) {
   if (!parsed.ok()) {
     return nullptr;
   }
-  return connections_.emplace(address, std::make_shared<RedisLink>(environment_, *parsed))
-      .first->second.get();
+  const auto connection = std::make_shared<RedisLink>(environment_, *parsed);
+  // Connect now, so that check_ready() knows of an outage before the first delayed save.
+  connection->call({"PING"}, [](const Status&, const RedisReply&) {});
+  return (connections_[address] = connection).get();
 }
 
 Status RedisBacking::check_ready(const Region& region) {
