@@ -63,8 +63,8 @@ constexpr uint16_t kInitRespPort = 7001;
 constexpr uint16_t kInitHttpPort = 8001;
 constexpr uint16_t kInitRaftPort = 9001;
 constexpr size_t kRootTokenBytes = 32;
-// The folder of a replaced node gets this suffix, so that a later --add ignores it.
-constexpr char kReplacedSuffix[] = ".replaced";
+// The folder of a replaced node gets a file of this name, so that a later --add ignores it.
+constexpr char kReplacedMarker[] = "/replaced";
 
 // The paths and the user name must match deploy/systemd/quorate.service.
 constexpr std::string_view kInstallScript = R"sh(#!/bin/sh
@@ -295,7 +295,9 @@ Status read_cluster_files(ClusterInitSpec& cluster) {
   std::error_code ignored;
   for (const auto& entry : std::filesystem::directory_iterator(cluster.directory, ignored)) {
     const std::string name = entry.path().filename();
-    if (uint32_t node = 0; name.starts_with("node-") && parse_whole_number(name.substr(5), node)) {
+    if (uint32_t node = 0;
+        name.starts_with("node-") && parse_whole_number(name.substr(5), node) &&
+        !std::filesystem::exists(cluster.folder(node) + kReplacedMarker, ignored)) {
       const Result<std::set<std::string>> names = read_node_folder(node, cluster);
       RETURN_IF_ERROR(names);
       for (const std::string& host : *names) {
@@ -327,8 +329,8 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
   std::error_code ignored;
   uint32_t& node = cluster.added_node = cluster.machines.rbegin()->first + 1;
   if (const auto text = arguments.value("--node");
-      text && (!parse_whole_number(*text, node) || node == 0 || cluster.machines.contains(node) ||
-               std::filesystem::exists(cluster.folder(node) + kReplacedSuffix, ignored))) {
+      text && (!parse_whole_number(*text, node) || node == 0 ||
+               std::filesystem::exists(cluster.folder(node), ignored))) {
     return report_usage_error("init", "--node must be a number that no node has had");
   }
   uint32_t replaced = 0;
@@ -350,6 +352,9 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
     status = system::replace_file(cluster.directory + "/client.env", client_variables(cluster),
                                   {.mode = 0600});
   }
+  if (status.ok() && replaced != 0) {
+    status = write_new_file(cluster.folder(replaced) + kReplacedMarker, "", 0644);
+  }
   if (!status.ok()) {
     std::filesystem::remove_all(cluster.folder(node), ignored);
     return report_failure(status);
@@ -359,8 +364,6 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
       << ", and run its script 'install' there as root. The node then joins.\n"
          "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n";
   if (replaced != 0) {
-    std::filesystem::rename(cluster.folder(replaced), cluster.folder(replaced) + kReplacedSuffix,
-                            ignored);
     std::cerr << "Run 'quorate cluster remove " << replaced
               << "', with --force if that machine is lost.\n"
                  "If the new machine has the same name, do that first.\n";
