@@ -29,6 +29,14 @@ def quorate(node, *words, code=0):
     return done.stdout + done.stderr
 
 
+def status(node):
+    """The exit code is 3 in the moment of a transfer, when the group has no leader."""
+    done = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
+                          capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode in (0, 3) and "MAY STOP" in done.stdout, done
+    return done.stdout
+
+
 def placements(node):
     rows = map(json.loads, quorate(node, "keyspace", "list", "--json").splitlines())
     return {row["name"]: row["placement"] for row in rows}
@@ -68,15 +76,15 @@ def test_a_pinned_leader_returns_after_a_transfer_unless_it_has_volatile_keys(sh
     outsider, = set(shared.nodes) - set(voters)
     assert "is not a voter" in quorate(node, "cluster", "pin", 12, outsider, code=1)
     quorate(node, "cluster", "pin", 12, first)
-    wait_until(lambda: f"12 is pinned to node {first}\n" in quorate(node, "cluster", "status"))
+    wait_until(lambda: f"12 is pinned to node {first}\n" in status(node))
     assert "balancer may undo" in quorate(node, "cluster", "transfer", 12, second)
     wait_until(lambda: shared.leader(12).number == second)
     wait_until(lambda: shared.leader(12).number == first)
 
     quorate(node, "keyspace", "create", "pages", "--volatile", "--group", 12)
     quorate(node, "cluster", "transfer", 12, second)
-    wait_until(lambda: "volatile keys keep its leader" in quorate(node, "cluster", "status"))
+    wait_until(lambda: "volatile keys keep its leader" in status(node))
     quorate(node, "keyspace", "drop", "pages")
     wait_until(lambda: shared.leader(12).number == first)
     quorate(node, "cluster", "pin", 12, "none")
-    wait_until(lambda: "pinned" not in quorate(node, "cluster", "status"))
+    wait_until(lambda: "pinned" not in status(node))
