@@ -635,8 +635,8 @@ void Keyspaces::drop_unless_cached(const Keyspace& keyspace, const std::string& 
     }
     for (const meta::CatalogObject& region : page->objects) {
       Reader settings(region.options);
-      const bool is_backing =
-          settings.u8() == kRegionWithBackingKeyspace && settings.bytes() == keyspace.name;
+      const bool is_backing = settings.u8() == kRegionWithBackingKeyspace &&
+                              parent_name(settings.bytes()) == keyspace.name;
       if (is_backing || region.name == keyspace.name) {
         return (*done)(used_by_cache_error(region.name, is_backing), {});
       }
