@@ -92,7 +92,8 @@ def test_the_option_follow_clock_needs_a_constant_delay(tmp_path):
 
 @pytest.mark.parametrize("offset, seconds, late", [
     (0, [-60, 3600, -30, 7200, 600, -20], []), (0, [3600, -60, -30], []),
-    (7200, [0, 1, 30, 2], [(3,)]), (7200, [0, 1, 3600, 2, 3], [])])
+    (0, [3600, 3601, -60, -30], []), (7200, [0] * 100 + [30, 31, 2], [(102,)]),
+    (7200, [0] * 100 + [1, 3600, 2, 540, 3], [])])
 def test_future_times_advance_the_watermark_only_if_all_are_ahead(tmp_path, offset, seconds, late):
     script = source() + "SELECT n FROM e_late; SELECT n FROM (FROM e ORDER BY t) WHERE n < 0;"
     assert rows(run(tmp_path, script, lines(events([offset + one for one in seconds])))) == late
@@ -114,7 +115,7 @@ def test_a_restarted_job_remembers_that_its_times_were_correct(tmp_path, cluster
 
 
 def test_the_status_and_a_metric_say_that_event_time_is_ahead(tmp_path, cluster, client):
-    add(client, "e", events([9000, 9001]))
+    add(client, "e", events([9000] * 100))
     with Workers(cluster, tmp_path) as workers:
         workers.start()
         submit(cluster, tmp_path, "ahead", source("connector = 'stream'")

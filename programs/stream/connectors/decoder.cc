@@ -135,9 +135,6 @@ constexpr kernel::Time kDefaultWatermarkAheadMax = 24 * 3'600 * kernel::Time{1'0
 
 // Clocks that are set correctly differ by less than this.
 constexpr kernel::Time kClockSkewMax = 1'000'000;
-// Among times that are ahead, a larger leap counts only once the next row confirms it. It is less
-// than the difference between any two time zones.
-constexpr kernel::Time kUnconfirmedLeapMax = 600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =
     ". If times are numbers, such as milliseconds since 1970, set the option timestamps = 'ms'";
@@ -164,7 +161,7 @@ size_t next_line_at(std::span<const size_t> line_indexes, size_t at) {
 }  // namespace
 
 FutureTimeFilter::FutureTimeFilter(kernel::Time saved_watermark, kernel::Time now) {
-  if (saved_watermark == kernel::kBeginOfTime || saved_watermark > now + kClockSkewMax) {
+  if (saved_watermark > now + kClockSkewMax) {
     rows_ahead_ = kConfirmingRows - 2;
   }
 }
@@ -178,7 +175,7 @@ kernel::Time FutureTimeFilter::accept(kernel::Time watermark, kernel::Time now) 
   if (++rows_ahead_ < kConfirmingRows) {
     return kernel::kBeginOfTime;
   }
-  return watermark > previous + kUnconfirmedLeapMax ? previous : watermark;
+  return std::min(watermark, previous);  // the clock cannot vouch for it, so the next row must
 }
 
 Result<std::unique_ptr<RowDecoder>> RowDecoder::make(kernel::Engine& engine,

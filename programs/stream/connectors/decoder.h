@@ -72,7 +72,7 @@ class FutureTimeFilter {
   [[nodiscard]] kernel::Time accept(kernel::Time watermark, kernel::Time now);
 
  private:
-  // This many consecutive rows must be ahead. Two suffice if no row has had a correct time.
+  // This many consecutive rows must be ahead. Two suffice if the saved watermark is ahead too.
   static constexpr size_t kConfirmingRows = 100;
   size_t rows_ahead_ = 0;
   kernel::Time previous_ = kernel::kBeginOfTime;
