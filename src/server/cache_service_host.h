@@ -49,6 +49,7 @@ class CacheServiceHost {
   // Starts to save the write-back values that only this node has. A stopping node calls this,
   // because the next leader would not have them.
   void flush_write_back() { caches_.expedite_flush(); }
+  void close_backings() { caches_.close_backings(); }
   [[nodiscard]] size_t unsaved_count() const { return caches_.unsaved_count(); }
 
  private:

@@ -72,6 +72,8 @@ constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
 // stop_timeout is left for requests in progress.
 constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
+// How long a stopping node accepts writes to backed keyspaces, if it has not lost their groups.
+constexpr Duration kBackedWritesTime = Duration::seconds(2);
 // How long clients have after the message MOVING. With the default drain time and stop_timeout, a
 // stop takes at most 18 s, and the systemd unit allows 20 s.
 constexpr Duration kMovingTime = Duration::seconds(3);
@@ -952,14 +954,22 @@ void NodeRuntime::move_clients(const resp::Frontend::Moving& moving, Instant dea
 
 void NodeRuntime::stop_serving() {
   const Instant now = clock_.now();
-  const Instant deadline = now + config_.stop_timeout;
-  loop_->start(deadline, [this] {
+  loop_->start(now + config_.stop_timeout, [this] {
+    log_unsaved_writes();
     log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   });
   caches_->flush_write_back();
-  write_back_deadline_ = std::min(deadline, now + kLeaderHandoverTimeout);
-  finish_stop(transfers_leadership_ ? write_back_deadline_ : now);
+  finish_stop(now, now, caches_->unsaved_count());
+}
+
+void NodeRuntime::log_unsaved_writes() {
+  if (const uint64_t unsaved = caches_->unsaved_count(); unsaved != 0) {
+    log_.error(
+        "cache",
+        {{"lost_writes", unsaved},
+         {"what", "the node is stopping, and some write_back cache values could not be saved"}});
+  }
 }
 
 bool NodeRuntime::can_transfer_leadership() const {
@@ -976,28 +986,34 @@ bool NodeRuntime::can_transfer_leadership() const {
   return false;
 }
 
-// Waits until other nodes have taken over the leaderships, and then closes the client connections.
-// The node still forwards requests meanwhile.
-void NodeRuntime::finish_stop(Instant deadline) {
-  // Save the unsaved values of write-back caches before transferring the leaderships. Only this
-  // node has those values, so the next leader could not save them.
-  const bool is_saving = caches_->unsaved_count() != 0 && clock_.now() < write_back_deadline_;
-  if (is_saving || (can_transfer_leadership() && clock_.now() < deadline)) {
+// Waits until the writes of backed keyspaces are saved and other nodes have taken over the
+// leaderships, and then closes the client connections. The node still forwards requests meanwhile.
+// `progress_at` is when the number of unsaved writes last fell.
+void NodeRuntime::finish_stop(Instant begun_at, Instant progress_at, size_t unsaved_before) {
+  const Instant now = clock_.now();
+  const size_t unsaved = caches_->unsaved_count();
+  if (unsaved < unsaved_before) {
+    progress_at = now;
+  }
+  const bool can_transfer = transfers_leadership_ && can_transfer_leadership();
+  const bool keeps_waiting =
+      (can_transfer || unsaved != 0) && now < progress_at + kLeaderHandoverTimeout;
+  // A transfer holds new writes back for the next leader. Without one, they must be refused.
+  if (!keeps_waiting || !can_transfer || now >= begun_at + kBackedWritesTime) {
+    caches_->close_backings();
+  }
+  if (keeps_waiting) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
-    if (!is_saving) {
-      node_->replicas().transfer_all_leaderships();
+    if (can_transfer) {
+      node_->replicas().transfer_all_leaderships(/*saves_first=*/true);
     }
-    loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
+    loop_->start(now + Duration::millis(20),
+                 [=, this] { finish_stop(begun_at, progress_at, unsaved); });
     return;
   }
   keep_transferring_leadership();
   const auto on_drained = [this] {
-    if (const uint64_t unsaved = caches_->unsaved_count(); unsaved != 0) {
-      log_.error(
-          "cache",
-          {{"lost_writes", unsaved},
-           {"what", "the node is stopping, and some write_back cache values could not be saved"}});
-    }
+    log_unsaved_writes();
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
     loop_->stop();
   };

@@ -157,7 +157,8 @@ class NodeRuntime {
   void check_root_token();
   void move_clients(const resp::Frontend::Moving& moving, Instant deadline);
   void stop_serving();
-  void finish_stop(Instant deadline);
+  void log_unsaved_writes();
+  void finish_stop(Instant begun_at, Instant progress_at, size_t unsaved_before);
   void keep_transferring_leadership();
   void drain_frontends(UniqueFunction<void()> done);
   // True if this node leads a group in which another node could take over the leadership.
@@ -226,7 +227,6 @@ class NodeRuntime {
   Instant next_equal_deletion_at_;
   bool stopping_ = false;
   bool transfers_leadership_ = false;
-  Instant write_back_deadline_;
 };
 
 }  // namespace quorate::server

@@ -93,8 +93,8 @@ struct WriteBuffer {
   class Delegate {
    public:
     virtual void on_work(bool is_urgent) = 0;
-    // Returns an error if the keyspace's backing store is known to be unreachable.
-    [[nodiscard]] virtual Status check_backing(uint32_t keyspace) = 0;
+    // Returns an error if it is known that a write could not be saved in time.
+    [[nodiscard]] virtual Status check_backing(uint32_t keyspace, bool is_delayed) = 0;
 
    protected:
     ~Delegate() = default;

@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cache regions in volatile keyspaces: without a backing store, backed by a real Redis, or by a
 durable keyspace."""
+import itertools
+import select
 import shutil
+import socket
 import socketserver
 import subprocess
 import threading
 import time
+from contextlib import suppress
 
 import pytest
 import redis
@@ -245,6 +249,64 @@ def test_a_graceful_stop_flushes_dirty_values(tmp_path):
             node.start()
             cluster.wait_healthy()
         assert len(cache.get_many([f"k{number}" for number in range(100)])) == 100
+
+
+@pytest.fixture
+def distant(server):
+    """The URL of a relay that delays each request to the Redis server by 0.1 s."""
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection(("127.0.0.1", server.port)) as link, suppress(OSError):
+                while True:
+                    source = select.select([link, self.request], [], [])[0][0]
+                    time.sleep(0 if source is link else 0.1)
+                    if not (data := source.recv(1 << 24)):
+                        return
+                    (self.request if source is link else link).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        yield f"redis://127.0.0.1:{relay.server_address[1]}/0"
+        relay.shutdown()
+
+
+@pytest.mark.parametrize("count, backlog", [(1, 0), (3, 20_000)])
+def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
+        tmp_path, server, distant, count, backlog):
+    def write():
+        with redis.Redis(port=entry.resp) as client:
+            for key in itertools.takewhile(lambda _: not done.wait(0.005), itertools.count()):
+                with suppress(redis.RedisError):
+                    client.execute_command("CACHE.PUT", "later", f"{{a}}new{key}", 1)
+                    acknowledged.append(f"{{a}}new{key}")
+
+    with Cluster(tmp_path / "cluster", count, {**CALM, "stop_timeout": "25s"}) as cluster:
+        cache = region(cluster.start().wait_settled(), "later", backing="redis", redis=distant,
+                       write_back="1h")
+        acknowledged, done = [f"{{a}}{key}" for key in range(backlog + 1)], threading.Event()
+        for begin in range(0, len(acknowledged), 500):
+            cache.put_many(dict.fromkeys(acknowledged[begin:begin + 500], "1"))
+        stopping = cluster.nodes[max(cache.stats()["nodes"], key=lambda n: n["modified"])["node"]]
+        entry = next((node for node in cluster.running() if node is not stopping), stopping)
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            wait_until(lambda: len(acknowledged) > backlog + 10)
+            stopping.stop()
+        finally:
+            done.set()
+            writer.join()
+        for node in cluster.running():
+            node.stop()
+        assert server.client.exists(*acknowledged) == len(acknowledged)
+
+
+def test_a_keyspace_cannot_be_dropped_while_one_of_its_databases_is_a_backing(shared):
+    client = shared.nodes[1].client(30)
+    assert client.post("/v1/keyspaces", {"name": "shop"}).ok
+    region(shared, "prices", backing_keyspace="shop:db1")
+    refused = client.call("DELETE", "/v1/keyspaces/shop")
+    assert refused.status == 412 and b"cache rm prices" in refused.body, refused
 
 
 def test_a_leadership_transfer_flushes_dirty_values(steady):

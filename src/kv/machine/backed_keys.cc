@@ -74,8 +74,9 @@ Status BackedKeys::admit_write(KeyspaceId keyspace, bool is_removal) const {
   if (mode == BackingMode::kClosed) {
     return Status(Code::kUnavailable, "the region is being removed");
   }
-  if (mode == BackingMode::kWriteThrough && buffer_->delegate != nullptr) {
-    RETURN_IF_ERROR(buffer_->delegate->check_backing(keyspace.value()));
+  if (buffer_->delegate != nullptr) {
+    RETURN_IF_ERROR(
+        buffer_->delegate->check_backing(keyspace.value(), mode == BackingMode::kWriteBack));
   }
   const state::Backlog* const backlog = find_backlog(keyspace);
   if (backlog == nullptr) {

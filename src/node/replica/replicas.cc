@@ -472,11 +472,12 @@ NodeId Replicas::pick_transferee(const Group& group, const IsSuitable& is_suitab
   return best->node;
 }
 
-void Replicas::transfer_all_leaderships() {
-  for_each([this](Group& group) {
+void Replicas::transfer_all_leaderships(bool saves_first) {
+  for_each([this, saves_first](Group& group) {
     const NodeId transferee = pick_transferee(group, [](const raft::PeerView&) { return true; });
     if (!transferee.none()) {
-      (void)group.transfer_without_flush(transferee);
+      (void)(saves_first ? group.transfer_leadership(transferee)
+                         : group.transfer_without_flush(transferee));
     }
   });
 }

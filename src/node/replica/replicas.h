@@ -69,7 +69,8 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   // Removes the replica and all of its files.
   void destroy(GroupId id);
   // Transfers the leadership of every group that this node leads to a live peer, if there is one.
-  void transfer_all_leaderships();
+  // With `saves_first`, a group stays until it has saved the writes of its backed keyspaces.
+  void transfer_all_leaderships(bool saves_first = false);
 
   // ---- for recovery -----------------------------------------------------------------------------
   // Makes find() and add() accept the group ids from 0 to `max_group_id`.

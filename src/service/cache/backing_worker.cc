@@ -49,8 +49,12 @@ void BackingWorker::on_work(bool is_urgent) {
   }
 }
 
-Status BackingWorker::check_backing(uint32_t keyspace) {
-  const Region* const region = regions_.find_backed(kv::KeyspaceId(keyspace));
+Status BackingWorker::check_backing(uint32_t keyspace, bool is_delayed) {
+  if (is_closed_) {
+    return Status(Code::kUnavailable, "the leader of the key is stopping; retry");
+  }
+  const Region* const region =
+      is_delayed ? nullptr : regions_.find_backed(kv::KeyspaceId(keyspace));
   return region == nullptr ? Status() : store_of(*region).check_ready(*region);
 }
 

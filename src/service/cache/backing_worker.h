@@ -31,6 +31,8 @@ class BackingWorker final : public Polled, private state::WriteBuffer::Delegate 
   void set_redis_store(BackingStore& store) { redis_store_ = &store; }
   // Called when the node is about to stop. From then on, writes are saved without delay.
   void expedite();
+  // Called when the node could no longer save a new write, which is refused from then on.
+  void close() { is_closed_ = true; }
 
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override { return next_poll_; }
@@ -48,7 +50,7 @@ class BackingWorker final : public Polled, private state::WriteBuffer::Delegate 
   using SaveResults = std::vector<std::pair<std::string, Status>>;
 
   void on_work(bool is_urgent) override;
-  [[nodiscard]] Status check_backing(uint32_t keyspace) override;
+  [[nodiscard]] Status check_backing(uint32_t keyspace, bool is_delayed) override;
   void poll_partition(const Partition& partition);
   void fetch(const Partition& partition, const Region& region, const state::Backlog::Load& load);
   void fill(const Partition& partition, const state::Backlog::Load& load, const Status& status,
@@ -69,6 +71,7 @@ class BackingWorker final : public Polled, private state::WriteBuffer::Delegate 
   Instant next_poll_ = Instant::never();
   Instant now_;  // the time of the last poll
   bool is_expedited_ = false;
+  bool is_closed_ = false;
   ObjectLifetime lifetime_;
 };
 

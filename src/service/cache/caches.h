@@ -162,6 +162,8 @@ class Caches final : public PolledApi {
   // A write-back region acknowledges a write from memory and saves it later. This makes all such
   // regions save at once, because the node is stopping.
   void expedite_flush() { worker_.expedite(); }
+  // Refuses further writes to the backed keyspaces that this node leads.
+  void close_backings() { worker_.close(); }
   [[nodiscard]] size_t unsaved_count() const { return worker_.unsaved_count(); }
   // Looks up a region (a named cache) and passes it to `done`.
   void find_region(std::string_view name, RegionCatalog::FindCallback done) {
