@@ -93,6 +93,15 @@ constexpr Duration kConfirmTimeout = Duration::millis(500);
 // possible data loss. An empty directory is normal while a new node is joining.
 constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
+constexpr char kSavingBeforeStop[] = "the node is saving cached values before it stops";
+
+const char* describe_stop(node::Node& node, bool is_draining) {
+  const auto has_unsaved = [](const auto& buffer) { return buffer->unsaved_count() != 0; };
+  if (std::ranges::any_of(node.cache().write_buffers(), has_unsaved)) {
+    return kSavingBeforeStop;
+  }
+  return is_draining ? "the node is draining before it stops" : "the node is stopping";
+}
 
 std::string request_timeout_reason(const node::Node& node, Instant now) {
   const std::optional<node::LastTimedOutRequest> last = node.last_timed_out_request();
@@ -431,6 +440,14 @@ void NodeAdmin::find_ready_machine(UniqueFunction<void(bool)> done) {
   });
 }
 
+void NodeAdmin::find_saving_peer(UniqueFunction<void(bool)> done) {
+  fetch_fresh_status([done = std::move(done)](const http::ClusterStatus& status) mutable {
+    done(std::ranges::any_of(status.nodes, [&](const http::NodeStatus& node) {
+      return node.id != status.node && node.not_ready_reason == kSavingBeforeStop;
+    }));
+  });
+}
+
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node
 // to which a client is connected can name the client of a long command.
 void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
@@ -558,8 +575,7 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
     return false;
   }
   if (stopping_) {
-    not_ready_reason =
-        is_draining_ ? "the node is draining before it stops" : "the node is stopping";
+    not_ready_reason = describe_stop(deps_.node, is_draining_);
     return false;
   }
   if (const Duration age = deps_.node.flush_age(); age >= kHungDiskTimeout) {

@@ -114,6 +114,8 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] bool is_draining() const override { return is_draining_; }
   // Asks the other nodes whether one on another machine could serve this node's clients.
   void find_ready_machine(UniqueFunction<void(bool is_found)> done);
+  // Asks whether another node is stopping too, and still has write_back values to save.
+  void find_saving_peer(UniqueFunction<void(bool is_found)> done);
 
   void add_node(const http::AddNodeRequest& request, Done done) override;
   void remove_node(NodeId node, bool force, Done done) override;

@@ -74,6 +74,9 @@ constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
 // How long a stopping node accepts writes to backed keyspaces, if it has not lost their groups.
 constexpr Duration kBackedWritesTime = Duration::seconds(2);
+// A stopping node asks more than once whether a peer is saving, whose signal may come a bit later.
+constexpr int kSavingPeerChecks = 2;
+constexpr Duration kSavingPeerCheckInterval = Duration::millis(100);
 // How long clients have after the message MOVING. With the default drain time and stop_timeout, a
 // stop takes at most 18 s, and the systemd unit allows 20 s.
 constexpr Duration kMovingTime = Duration::seconds(3);
@@ -134,6 +137,15 @@ std::vector<node::PeerAddresses> initial_nodes(const Config& config) {
                      config.http_advertise.value_or(config.http_listen).text(), ""});
   }
   return peers;
+}
+
+bool has_write_back(const meta::State* catalogue) {
+  const auto is_delayed = [](const meta::CatalogObject& region) {
+    const auto settings = service::cache::decode_settings(region.options);
+    return settings.ok() && settings->write_back_delay != Duration();
+  };
+  return catalogue != nullptr &&
+         std::ranges::any_of(catalogue->objects(state::ServiceId::kCache), is_delayed);
 }
 
 node::PlacementOptions placement_options(const Config& config) {
@@ -1012,12 +1024,21 @@ void NodeRuntime::finish_stop(Instant begun_at, Instant progress_at, size_t unsa
     return;
   }
   keep_transferring_leadership();
-  const auto on_drained = [this] {
+  const int checks = has_write_back(placement_->state()) ? kSavingPeerChecks : 0;
+  drain_frontends([this, checks] { end_stop(checks); });
+}
+
+// If the whole cluster stops, a peer needs this node's replicas to save its values in a keyspace.
+void NodeRuntime::end_stop(int checks_left) {
+  if (checks_left == 0) {
     log_unsaved_writes();
     log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
-    loop_->stop();
-  };
-  drain_frontends(on_drained);
+    return loop_->stop();
+  }
+  admin_->find_saving_peer([this, checks_left](bool is_found) {
+    loop_->start(clock_.now() + kSavingPeerCheckInterval,
+                 [=, this] { end_stop(is_found ? checks_left : checks_left - 1); });
+  });
 }
 
 // Keeps giving up leaderships until the loop stops, because leader balancing may move some back to

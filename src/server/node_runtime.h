@@ -159,6 +159,7 @@ class NodeRuntime {
   void stop_serving();
   void log_unsaved_writes();
   void finish_stop(Instant begun_at, Instant progress_at, size_t unsaved_before);
+  void end_stop(int checks_left);
   void keep_transferring_leadership();
   void drain_frontends(UniqueFunction<void()> done);
   // True if this node leads a group in which another node could take over the leadership.

@@ -4,6 +4,7 @@ durable keyspace."""
 import itertools
 import select
 import shutil
+import signal
 import socket
 import socketserver
 import subprocess
@@ -14,7 +15,7 @@ from contextlib import suppress
 import pytest
 import redis
 
-from cluster import GROUPS, Cluster, free_port
+from cluster import GROUPS, STOP_WITHIN, Cluster, free_port
 from locking import nodes_of, quorate
 from waiting import wait_until
 
@@ -299,6 +300,21 @@ def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
         for node in cluster.running():
             node.stop()
         assert server.client.exists(*acknowledged) == len(acknowledged)
+
+
+def test_a_cluster_that_stops_as_a_whole_saves_its_values(tmp_path):
+    """One node has all the values, and needs the others for a majority."""
+    with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
+        cache = region(cluster.start().wait_settled(), "later", write_back="1h")
+        values = {b"{a}%d" % number: b"1" for number in range(2_000)}
+        cache.put_many(values)
+        saving = max(cache.stats()["nodes"], key=lambda node: node["modified"])["node"]
+        nodes = sorted(cluster.running(), key=lambda node: node.number != saving)
+        for node in nodes:
+            node.process.send_signal(signal.SIGUSR1)
+        assert [node.process.wait(STOP_WITHIN) for node in nodes] == [0, 0, 0]
+        cluster.start()
+        assert cache.get_many(values) == values
 
 
 def test_a_keyspace_cannot_be_dropped_while_one_of_its_databases_is_a_backing(shared):
