@@ -72,6 +72,11 @@ constexpr Duration kAuditSyncInterval = Duration::seconds(1);
 // How long a shutdown waits for other nodes to take over this node's leaderships, and for progress
 // in saving write-back values. The rest of stop_timeout is left for requests in progress.
 constexpr Duration kLeaderHandoverTimeout = Duration::seconds(3);
+// How long a stopping node accepts writes to backed keyspaces, if it has not lost their groups.
+constexpr Duration kBackedWritesTime = Duration::seconds(2);
+// A stopping node asks more than once whether a peer is saving, whose signal may come a bit later.
+constexpr int kSavingPeerChecks = 2;
+constexpr Duration kSavingPeerCheckInterval = Duration::millis(100);
 // How long clients have after the message MOVING. With the default drain time and stop_timeout, a
 // stop takes at most 18 s, and the systemd unit allows 20 s.
 constexpr Duration kMovingTime = Duration::seconds(3);
@@ -133,6 +138,15 @@ std::vector<node::PeerAddresses> initial_nodes(const Config& config) {
                      config.http_advertise.value_or(config.http_listen).text(), ""});
   }
   return peers;
+}
+
+bool has_write_back(const meta::State* catalogue) {
+  const auto is_delayed = [](const meta::CatalogObject& region) {
+    const auto settings = service::cache::decode_settings(region.options);
+    return settings.ok() && settings->write_back_delay != Duration();
+  };
+  return catalogue != nullptr &&
+         std::ranges::any_of(catalogue->objects(state::ServiceId::kCache), is_delayed);
 }
 
 node::PlacementOptions placement_options(const Config& config) {
@@ -957,7 +971,7 @@ void NodeRuntime::stop_serving() {
     end_loop();
   });
   caches_->flush_write_back();
-  hand_over();
+  hand_over(clock_.now() + kBackedWritesTime);
 }
 
 // The deadline moves while the unsaved values become fewer, so that a large backlog is not cut off.
@@ -985,22 +999,36 @@ bool NodeRuntime::can_transfer_leadership() const {
 
 // Waits until other nodes have taken over the leaderships, and then closes the client connections.
 // The node still forwards requests meanwhile.
-void NodeRuntime::hand_over() {
-  if (may_wait_for_handover() && transfers_leadership_ && can_transfer_leadership()) {
+void NodeRuntime::hand_over(Instant backed_writes_until) {
+  const bool transfers =
+      may_wait_for_handover() && transfers_leadership_ && can_transfer_leadership();
+  // A transfer holds new writes back for the next leader. Without one, they must be refused.
+  if (!transfers || clock_.now() >= backed_writes_until) {
+    caches_->close_backings();
+  }
+  if (transfers) {
     // The transfer is requested again at each poll, because the chosen peer may be stopping too.
     node_->replicas().transfer_all_leaderships(/*saves_first=*/true);
-    loop_->start(clock_.now() + kStopPollInterval, [this] { hand_over(); });
+    loop_->start(clock_.now() + kStopPollInterval, [=, this] { hand_over(backed_writes_until); });
     return;
   }
   keep_transferring_leadership();
-  drain_frontends([this] { finish_stop(); });
+  const int peer_checks = has_write_back(placement_->state()) ? kSavingPeerChecks : 0;
+  drain_frontends([=, this] { finish_stop(peer_checks); });
 }
 
-// A node that could not transfer its groups has accepted write-back values until now.
-void NodeRuntime::finish_stop() {
+// Waits for the write-back values of the groups that have stayed. If the whole cluster stops, a
+// peer also needs this node's replicas to save its own values in a keyspace.
+void NodeRuntime::finish_stop(int peer_checks) {
   if (caches_->unsaved_count() != 0 && may_wait_for_handover()) {
-    loop_->start(clock_.now() + kStopPollInterval, [this] { finish_stop(); });
+    loop_->start(clock_.now() + kStopPollInterval, [=, this] { finish_stop(peer_checks); });
     return;
+  }
+  if (peer_checks > 0) {
+    return admin_->find_saving_peer([=, this](bool is_found) {
+      loop_->start(clock_.now() + kSavingPeerCheckInterval,
+                   [=, this] { finish_stop(is_found ? peer_checks : peer_checks - 1); });
+    });
   }
   end_loop();
   log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});

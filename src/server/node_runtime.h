@@ -158,9 +158,9 @@ class NodeRuntime {
   void move_clients(const resp::Frontend::Moving& moving, Instant deadline);
   void stop_serving();
   [[nodiscard]] bool may_wait_for_handover();
-  void hand_over();
+  void hand_over(Instant backed_writes_until);
   void keep_transferring_leadership();
-  void finish_stop();
+  void finish_stop(int peer_checks);
   void end_loop();
   void drain_frontends(UniqueFunction<void()> done);
   // True if this node leads a group in which another node could take over the leadership.

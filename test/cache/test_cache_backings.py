@@ -1,18 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cache regions in volatile keyspaces: without a backing store, backed by a real Redis, or by a
 durable keyspace."""
-import contextlib
 import itertools
+import select
 import shutil
+import signal
+import socket
 import socketserver
 import subprocess
 import threading
 import time
+from contextlib import suppress
 
 import pytest
 import redis
 
-from cluster import GROUPS, Cluster, free_port
+from cluster import GROUPS, STOP_WITHIN, Cluster, free_port
 from locking import nodes_of, quorate
 from waiting import wait_until
 
@@ -257,7 +260,7 @@ def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, serv
         with quorate.Cache("later", nodes_of(cluster), timeout=30) as cache:
             for batch in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
                 keys = [f"{name}:{batch}:{number}" for number in range(20)]
-                with contextlib.suppress(quorate.Error):
+                with suppress(quorate.Error):
                     cache.put_many(dict.fromkeys(keys, "v"))
                     acknowledged.extend(keys)
     with Cluster(tmp_path / "cluster", count, CALM) as cluster:
@@ -324,6 +327,79 @@ def test_a_large_backlog_is_saved_after_an_outage(tmp_path, server, action):
             assert node.stop() == 0
         assert "lost_writes" not in node.log_text()
         assert len(server.client.keys("[0-9]*")) == 300_000
+
+
+@pytest.fixture
+def distant(server):
+    """The URL of a relay that delays each request to the Redis server by 0.1 s."""
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection(("127.0.0.1", server.port)) as link, suppress(OSError):
+                while True:
+                    source = select.select([link, self.request], [], [])[0][0]
+                    time.sleep(0 if source is link else 0.1)
+                    if not (data := source.recv(1 << 24)):
+                        return
+                    (self.request if source is link else link).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        yield f"redis://127.0.0.1:{relay.server_address[1]}/0"
+        relay.shutdown()
+
+
+@pytest.mark.parametrize("count, backlog", [(1, 0), (3, 20_000)])
+def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
+        tmp_path, server, distant, count, backlog):
+    def write():
+        with redis.Redis(port=entry.resp) as client:
+            for key in itertools.takewhile(lambda _: not done.wait(0.005), itertools.count()):
+                with suppress(redis.RedisError):
+                    client.execute_command("CACHE.PUT", "later", f"{{a}}new{key}", 1)
+                    acknowledged.append(f"{{a}}new{key}")
+
+    with Cluster(tmp_path / "cluster", count, {**CALM, "stop_timeout": "25s"}) as cluster:
+        cache = region(cluster.start().wait_settled(), "later", backing="redis", redis=distant,
+                       write_back="1h")
+        acknowledged, done = [f"{{a}}{key}" for key in range(backlog + 1)], threading.Event()
+        for begin in range(0, len(acknowledged), 500):
+            cache.put_many(dict.fromkeys(acknowledged[begin:begin + 500], "1"))
+        stopping = cluster.nodes[max(cache.stats()["nodes"], key=lambda n: n["modified"])["node"]]
+        entry = next((node for node in cluster.running() if node is not stopping), stopping)
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            wait_until(lambda: len(acknowledged) > backlog + 10)
+            stopping.stop()
+        finally:
+            done.set()
+            writer.join()
+        for node in cluster.running():
+            node.stop()
+        assert server.client.exists(*acknowledged) == len(acknowledged)
+
+
+def test_a_cluster_that_stops_as_a_whole_saves_its_values(tmp_path):
+    """One node has all the values, and needs the others for a majority."""
+    with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
+        cache = region(cluster.start().wait_settled(), "later", write_back="1h")
+        values = {b"{a}%d" % number: b"1" for number in range(2_000)}
+        cache.put_many(values)
+        saving = max(cache.stats()["nodes"], key=lambda node: node["modified"])["node"]
+        nodes = sorted(cluster.running(), key=lambda node: node.number != saving)
+        for node in nodes:
+            node.process.send_signal(signal.SIGUSR1)
+        assert [node.process.wait(STOP_WITHIN) for node in nodes] == [0, 0, 0]
+        cluster.start()
+        assert cache.get_many(values) == values
+
+
+def test_a_keyspace_cannot_be_dropped_while_one_of_its_databases_is_a_backing(shared):
+    client = shared.nodes[1].client(30)
+    assert client.post("/v1/keyspaces", {"name": "shop"}).ok
+    region(shared, "prices", backing_keyspace="shop:db1")
+    refused = client.call("DELETE", "/v1/keyspaces/shop")
+    assert refused.status == 412 and b"cache rm prices" in refused.body, refused
 
 
 def test_a_leadership_transfer_flushes_dirty_values(steady):
