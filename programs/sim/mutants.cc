@@ -172,7 +172,7 @@ constexpr MutantSpec kMutants[] = {
      "a node reports an unknown outcome while the leader can still apply the volatile write"},
     {"peer_commands_are_forwarded", "redis_volatile", 40,
      "a deposed leader sends another node's write to its successor"},
-    {"expiry_interrupts_scripts", "redis_volatile", 4,
+    {"expiry_interrupts_scripts", "redis_volatile", 100,
      "an expiry command is logged during a script"},
     {"reads_report_expiry_early", "redis_cache", 4,
      "a read reports that a key has expired before the log has reached that time"},

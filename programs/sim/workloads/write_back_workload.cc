@@ -119,6 +119,7 @@ void WriteBackWorkload::begin_operation(Client& client) {
   const uint64_t step = ++client.step;
   world_.schedule_after(cluster_.incarnation(id), Duration(), [this, &client, id, step, is_read] {
     if (client.step == step && cluster_.is_alive(id)) {
+      check_handover(id);
       if (is_read && prng_.bernoulli(kWriteBackEvictionsPercent, 100)) {
         evict(client, *cluster_.frontend<CacheFrontend>(id));
       } else if (is_read) {
@@ -136,6 +137,20 @@ void WriteBackWorkload::begin_operation(Client& client) {
       schedule_next(client);
     }
   });
+}
+
+// A former leader nearly always saves its writes before its successor fences it off, so reads alone
+// would not notice a transfer that has left some behind.
+void WriteBackWorkload::check_handover(NodeId id) {
+  if (cluster_.plan().write_back_is_lossless == 0) {
+    return;
+  }
+  for (const auto& buffer : cluster_.node(id)->cache().write_buffers()) {
+    if (buffer->is_orphaned && buffer->unsaved_count() != 0) {
+      report_violation("node " + std::to_string(id.value()) +
+                       " has transferred a group with unsaved writes");
+    }
+  }
 }
 
 void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {

@@ -50,6 +50,7 @@ class WriteBackWorkload final : public Workload {
   void toggle_region_settings();
   void schedule_next(Client& client);
   void begin_operation(Client& client);
+  void check_handover(NodeId id);
   void write(Client& client, CacheFrontend& frontend);
   void read(Client& client, CacheFrontend& frontend);
   void evict(Client& client, CacheFrontend& frontend);
