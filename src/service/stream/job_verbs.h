@@ -138,8 +138,8 @@ struct Submit {
     io("drop_state", self.drop_state, kDropState);
   }
   [[nodiscard]] FieldError error() const {
-    if (!drop_state.empty() && (from_job.empty() || !runner.empty())) {
-      return {Code::kInvalidArgument, "'drop_state' needs 'from', and is not supported in Flink"};
+    if (!drop_state.empty() && from_job.empty()) {
+      return {Code::kInvalidArgument, "'drop_state' needs 'from'"};
     }
     return {};
   }

@@ -220,8 +220,8 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   JobRecord existing_job;
   JobSpec existing_spec;
   const bool exists = find(RecordKind::kJob, scoped_name, existing_job);
-  const bool is_edit = context.level >= kEditLevel && command.from_job == command.job &&
-                       command.runner.empty() && !is_on_hold;
+  const bool is_edit =
+      context.level >= kEditLevel && command.from_job == command.job && !is_on_hold;
   const bool was_running = exists && existing_job.job_status.state == JobState::kRunning;
   if (exists && (is_on_hold || is_active(existing_job.job_status.state))) {
     (void)find(RecordKind::kSpec, scoped_name, existing_spec);
