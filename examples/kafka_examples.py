@@ -3,13 +3,14 @@
 consumer groups.
 
     export PYTHONPATH=clients/python
-    python3 examples/kafka_examples.py NAME BROKERS [NODES]
+    python3 examples/kafka_examples.py NAME BROKERS [NODES [RUNNER]]
 
 NAME is simple_pipeline, word_count, windowed_aggregation, stateful_deduplication or stream_join.
 With NODES, the job is submitted to that cluster, which needs a
 `quorate stream worker --python python3`. Otherwise it runs on this machine, with checkpoints in the
 folder NAME. The jobs deliver at least once, because the platform's Kafka client would pass the
-markers of transactions on as messages.
+markers of transactions on as messages. With a RUNNER such as flink=http://127.0.0.1:8083, the job
+runs in Apache Flink.
 """
 import datetime
 import sys
@@ -115,14 +116,14 @@ def job_of(name, brokers, **source_options):
     return topics.job
 
 
-def main(name, brokers, nodes=None):
+def main(name, brokers, nodes=None, runner=None):
     if nodes is None:
         job_of(name, brokers).run(checkpoints=name)
     else:
-        job_of(name, brokers).submit(nodes).close()
+        job_of(name, brokers).submit(nodes, runner=runner).close()
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (3, 4) or sys.argv[1] not in EXAMPLES:
+    if len(sys.argv) not in (3, 4, 5) or sys.argv[1] not in EXAMPLES:
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -22,7 +22,7 @@ WINDOW_SECONDS = 10  # as in benchmark_jobs.stateful
 TIMEOUT_SECONDS = 120
 # Flink's four Java processes and their Python processes share the machine with the load.
 FLINK_RATE, FLINK_WARM_UP_SECONDS = 1_000, 30
-FLINK_SETTINGS = "taskmanager.numberOfTaskSlots: 2\npython.fn-execution.bundle.time: 50"
+FLINK_SETTINGS = "taskmanager.numberOfTaskSlots: 2"
 
 
 def percentiles(name, delays):

@@ -54,8 +54,6 @@ execution.checkpointing.storage: filesystem
 execution.checkpointing.dir: file://{directory}/checkpoints
 execution.checkpointing.interval: 10 s
 io.tmp.dirs: {directory}/tmp
-python.executable: {python}
-python.client.executable: {python}
 """
 OPENED = ("lang", "lang.reflect", "net", "io", "nio", "text", "time", "util", "util.concurrent",
           "util.concurrent.atomic", "util.concurrent.locks")
@@ -85,19 +83,17 @@ def install_step(title, *words):
 
 
 def fetch():
-    """Installs PyFlink (about 1 GB) once, with the libraries of a cluster. Returns its folder."""
+    """Installs Flink's jars (about 400 MB) once, and returns their parent folder."""
     packages = FETCHED / "lib/python{}.{}/site-packages".format(*sys.version_info)
     libraries = packages / "pyflink/lib"
     lacking = [tool for tool in ("java", "javac", "mvn") if shutil.which(tool) is None]
     if lacking:
         raise Missing("not installed: " + ", ".join(lacking))
-    python_jar = f"flink-python-{VERSION}.jar"
-    if not (libraries / python_jar).exists():
+    if not (libraries / f"flink-dist-{VERSION}.jar").exists():
         FETCHED.mkdir(parents=True, exist_ok=True)
         install_step(f"creating {FETCHED}", sys.executable, "-m", "venv", ".")
-        install_step(f"installing Apache Flink {VERSION}, about 1 GB", PYTHON, "-u", "-m", "pip",
-                     "install", "--progress-bar", "off", f"apache-flink=={VERSION}")
-        os.link(libraries.parent / "opt" / python_jar, libraries / python_jar)
+        install_step(f"installing Apache Flink {VERSION}, about 300 MB", PYTHON, "-u", "-m", "pip",
+                     "install", "--progress-bar", "off", f"apache-flink-libraries=={VERSION}")
     for jar in JARS:
         name = "-".join(jar.split(":")[1:]) + ".jar"
         if not (libraries / name).exists():
@@ -107,7 +103,6 @@ def fetch():
     changed = max(source.stat().st_mtime for source in OUR_SOURCES.rglob("*"))
     if not ours.exists() or ours.stat().st_mtime < changed:
         install_step(f"compiling {ours.name}", OUR_SOURCES / "build", libraries)
-    (packages / "quorate.pth").write_text(f"{ROOT}/clients/python\n")
     return libraries.parent
 
 
@@ -123,7 +118,7 @@ class Flink:
         self.conf.mkdir(parents=True, exist_ok=True)
         shutil.rmtree(directory / "tmp", ignore_errors=True)
         (directory / "tmp").mkdir()
-        text = CONFIG.format(rpc=free_port(), rest=free_port(), directory=directory, python=PYTHON)
+        text = CONFIG.format(rpc=free_port(), rest=free_port(), directory=directory)
         config = dict(line.split(": ", 1) for line in (text + settings).splitlines() if line)
         (self.conf / "config.yaml").write_text("".join(f"{k}: {v}\n" for k, v in config.items()))
         self.rest = int(config["rest.port"])
@@ -155,7 +150,9 @@ class Flink:
         self.processes.remove(process)
 
     def environment(self):
-        return {**os.environ, "FLINK_CONF_DIR": str(self.conf)}
+        """Functions run in the Python that runs this program, with its packages."""
+        path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
+        return {**os.environ, "FLINK_CONF_DIR": str(self.conf), "PATH": path}
 
     def __enter__(self):
         sizes = subprocess.run(
@@ -167,8 +164,9 @@ class Flink:
                  if line.startswith("BASH_JAVA_UTILS_EXEC_RESULT:")]
         if len(found) != 2:
             raise Missing("Flink did not tell its memory settings: " + sizes.stderr[-300:])
-        self.start(self.java(["-Xmx512m"], "runtime.entrypoint.StandaloneSessionClusterEntrypoint",
-                             "--configDir", str(self.conf)))
+        self.job_manager = self.start(self.java(
+            ["-Xmx512m"], "runtime.entrypoint.StandaloneSessionClusterEntrypoint", "--configDir",
+            str(self.conf)))
         self.manager_command = self.java(found[0], "runtime.taskexecutor.TaskManagerRunner",
                                          "--configDir", str(self.conf), *found[1])
         self.managers = [self.start(self.manager_command) for _ in range(self.count)]
@@ -186,6 +184,12 @@ class Flink:
         self.managers.remove(manager)
         self.kill(manager)
         self.managers.append(self.start(self.manager_command))
+
+    def restart(self):
+        """Kills the job manager and the task managers, which forget all jobs, and starts them."""
+        for process in [self.job_manager, *self.managers]:
+            self.kill(process)
+        self.__enter__()
 
     def replace_dead_managers(self):
         for manager in [one for one in self.managers if one.poll() is not None]:

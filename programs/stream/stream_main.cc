@@ -19,7 +19,7 @@
 #include "clients/http/node_discovery.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
 #include "programs/stream/flink/client.h"
-#include "programs/stream/flink/translate.h"
+#include "programs/stream/flink/job.h"
 #include "programs/stream/job/job.h"
 #include "programs/stream/plan/edit.h"
 #include "programs/stream/plan/plan_windows.h"
@@ -442,8 +442,11 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
       return fail(runner.status());
     }
   }
+  const auto fact = [&facts](const std::string& name) {
+    return facts.contains(name) ? facts.find(name)->second : "";
+  };
   if (std::cin && is_for_flink) {
-    const quorate::Status status = quorate::stream::flink::translate(scripts, "").status();
+    const quorate::Status status = check_flink_job(scripts, fact("--from"), fact("--drop-state"));
     if (!status.ok()) {
       return fail(status);
     }
@@ -454,11 +457,9 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     return kExitUsage;
   }
   (*engine)->enable_validation_mode();
-  const auto drop_state = facts.find("--drop-state");
-  const auto job = Job::make({.scripts = scripts,
-                              .output = OutputMode::kReject,
-                              .drop_state = drop_state == facts.end() ? "" : drop_state->second},
-                             std::move(*engine));
+  const auto job = Job::make(
+      {.scripts = scripts, .output = OutputMode::kReject, .drop_state = fact("--drop-state")},
+      std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }

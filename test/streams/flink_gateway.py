@@ -16,6 +16,7 @@ class Gateway:
         self.latest = {}  # the last checkpoint and savepoint, by job id
         self.error = ""  # it has occurred at the time 5
         self.rows = 0
+        self.version = "2.3.1"  # of the job manager
         self.results = {}
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
@@ -105,7 +106,9 @@ class Gateway:
         if self.is_away:
             return 503, {"errors": ["Away."]}
         if path == "/config":
-            return 200, {"refresh-interval": 0}
+            return 200, {"refresh-interval": 0, "flink-version": self.version}
+        if path == "/v1/info":
+            return 200, {"version": "2.3.0"}
         if path == "/jobs/overview":
             return 200, {"jobs": [dict(zip(("jid", "name", "state"), job)) for job in self.jobs]}
         if match := re.fullmatch("/jobs/([0-9a-f]+)(.*)", path):

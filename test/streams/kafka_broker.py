@@ -151,9 +151,10 @@ class Broker:
         lines = map(str.split, self.consumer_groups("--describe", "--group", group).splitlines())
         return {int(line[2]): (int(line[3]), int(line[5])) for line in lines if line[:1] == [group]}
 
-    def producer(self):
+    def producer(self, **options):
         """Returns an idempotent producer, which sends no duplicates when the broker is killed."""
-        return KafkaProducer(bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE)
+        return KafkaProducer(bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE,
+                             **options)
 
     def read(self, topic, isolation="read_committed"):
         """Returns all current messages of the topic as (key, value)."""

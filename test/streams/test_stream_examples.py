@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares examples/kafka_examples.py with plain Python, with a real broker."""
+"""Compares examples/kafka_examples.py with plain Python, in the engine and in a real Flink."""
 import collections
 import datetime
 import json
@@ -12,13 +12,14 @@ import pytest
 
 from cluster import BINARY
 from test_stream import ENGINE, ROOT
-from test_stream_kafka import broker, pytestmark
+from test_stream_cluster import pytestmark
+from test_stream_flink import WITHIN, site
 
 sys.path[:0] = [str(ROOT / "clients/python"), str(ROOT / "examples")]
 
 import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 
-assert broker and pytestmark  # a fixture, and the skip if the stream engine is not built
+assert site and pytestmark  # a fixture, and the skip if the stream engine is not built
 
 BEGIN_MILLIS = 1_767_225_600_000
 CHANCE = random.Random(5)
@@ -33,18 +34,22 @@ def text_of(millis):
     return str(datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=millis))
 
 
-def results(broker, directory, name, inputs, output):
-    """`inputs` has the arguments of each message to send, by topic."""
-    producer = broker.producer()
+def results(site, name, inputs, output):
+    """`inputs` has the arguments of each message to send, by topic. Returns the engine's messages,
+    after it has checked that Flink appends the same ones."""
     for topic, messages in inputs.items():
-        broker.create(topic)
+        site.broker.create(topic)
         for message in messages:
-            producer.send(topic, **message)
-    producer.flush()
-    broker.create(output)
-    job = kafka_examples.job_of(name, broker.address, stop="latest")
-    job.run(checkpoints=directory / name, program=BINARY)
-    return broker.read(output)
+            site.producer.send(topic, **message)
+    site.producer.flush()
+    site.broker.create(output)
+    job = kafka_examples.job_of(name, site.broker.address, stop="latest")
+    job.run(checkpoints=site.directory / name, program=BINARY)
+    found = site.broker.read(output)
+    with job.submit(site.node, runner=site.runner, program=BINARY) as submitted:
+        submitted.wait(WITHIN)
+    assert collections.Counter(site.broker.read(output)[len(found):]) == collections.Counter(found)
+    return found
 
 
 def as_messages(events):
@@ -62,28 +67,28 @@ def test_each_example_can_be_submitted(name):
 
 
 @pytest.mark.soak
-def test_the_simple_pipeline_copies_each_message(tmp_path, broker):
+def test_the_simple_pipeline_copies_each_message(site):
     sent = [(CHANCE.randbytes(i % 5), CHANCE.randbytes(i % 50)) for i in range(3000)]
     inputs = {"input-data": [{"key": key, "value": value} for key, value in sent]}
-    assert results(broker, tmp_path, "simple_pipeline", inputs, "output-data") == sent
+    assert results(site, "simple_pipeline", inputs, "output-data") == sent
 
 
 @pytest.mark.soak
-def test_the_word_count_finds_the_frequent_words_of_each_window(tmp_path, broker):
+def test_the_word_count_finds_the_frequent_words_of_each_window(site):
     words = ["Tea,", "tea,", '"cake"', "Früh", "{", *map(str, range(40))]
     lines = [(time, " ".join(CHANCE.choices(words, k=time % 4))) for time in times(2000, 50)]
     counts = collections.Counter((word.lower(), time // 10_000 * 10_000)
                                  for time, line in lines for word in line.split())
     inputs = {"input-text": [{"value": line.encode(), "timestamp_ms": time}
                              for time, line in lines]}
-    found = rows_of(results(broker, tmp_path, "word_count", inputs, "word-count-output"))
+    found = rows_of(results(site, "word_count", inputs, "word-count-output"))
     assert found == sorted((word, text_of(begin), text_of(begin + 10_000), n)
                            for (word, begin), n in counts.items() if n > 5)
     assert 0 < len(found) < len(counts)
 
 
 @pytest.mark.soak
-def test_the_windowed_aggregation_averages_each_sliding_window(tmp_path, broker):
+def test_the_windowed_aggregation_averages_each_sliding_window(site):
     events = [{"sensor_id": f"s{CHANCE.randrange(5)}", "temperature": CHANCE.randrange(160) / 4,
                "timestamp": time} for time in times(2000, 100)]
     windows = collections.defaultdict(list)
@@ -91,7 +96,7 @@ def test_the_windowed_aggregation_averages_each_sliding_window(tmp_path, broker)
         for back in range(3):
             begin = (event["timestamp"] // 10_000 - back) * 10_000
             windows[event["sensor_id"], begin].append(event["temperature"])
-    found = results(broker, tmp_path, "windowed_aggregation", {"sensor-data": as_messages(events)},
+    found = results(site, "windowed_aggregation", {"sensor-data": as_messages(events)},
                     "sensor-aggregates")
     assert rows_of(found) == sorted(
         (sensor, text_of(begin), text_of(begin + 30_000), statistics.fmean(values), len(values))
@@ -99,7 +104,7 @@ def test_the_windowed_aggregation_averages_each_sliding_window(tmp_path, broker)
 
 
 @pytest.mark.soak
-def test_the_deduplication_remembers_the_last_ids_of_each_user(tmp_path, broker):
+def test_the_deduplication_remembers_the_last_ids_of_each_user(site):
     events = [{"user_id": f"u{n % 2}", "event_id": CHANCE.randrange(15_000), "more": {"n": n}}
               for n in range(60_000)]
     recent, expected = collections.defaultdict(dict), []
@@ -109,18 +114,18 @@ def test_the_deduplication_remembers_the_last_ids_of_each_user(tmp_path, broker)
             ids[event["event_id"]] = True
             if len(ids) > kafka_examples.REMEMBERED_IDS:
                 del ids[next(iter(ids))]
-    found = results(broker, tmp_path, "stateful_deduplication",
+    found = results(site, "stateful_deduplication",
                     {"user-events": as_messages(events)}, "unique-events")
     assert [json.loads(value) for _, value in found] == expected
 
 
 @pytest.mark.soak
-def test_the_stream_join_pairs_clicks_with_impressions(tmp_path, broker):
+def test_the_stream_join_pairs_clicks_with_impressions(site):
     clicks = [{"user_id": f"u{n}", "ad_id": f"a{CHANCE.randrange(50)}", "timestamp": time}
               for n, time in enumerate(times(500, 4000))]
     shown = [{"ad_id": f"a{CHANCE.randrange(50)}", "timestamp": time} for time in times(2000, 1000)]
     inputs = {"ad-clicks": as_messages(clicks), "ad-impressions": as_messages(shown)}
-    assert rows_of(results(broker, tmp_path, "stream_join", inputs, "click-attribution")) == sorted(
+    assert rows_of(results(site, "stream_join", inputs, "click-attribution")) == sorted(
         (*click.values(), one["timestamp"], click["timestamp"] - one["timestamp"])
         for click in clicks for one in shown
         if click["ad_id"] == one["ad_id"] and abs(click["timestamp"] - one["timestamp"]) <= 300_000)

@@ -240,7 +240,8 @@ def test_a_query_that_flink_would_get_wrong_is_refused(query, said):
 
 
 def check_random_job(site, seed, refusals):
-    """Returns how many queries were accepted. With an odd seed, a task manager is killed."""
+    """Returns how many queries were accepted. In the middle of its input, the job loses a task
+    manager if the seed is odd, and is otherwise cancelled, and resumed with another parallelism."""
     events = FlinkEvents(seed, site.directory, site.topic)
     queries = []
     for number in range(QUERIES_PER_JOB):
@@ -259,6 +260,10 @@ def check_random_job(site, seed, refusals):
         if half and seed % 2:
             site.flink.replace_manager()
             assert site.wait(name, lambda: site.counts(job)["restored"])
+        elif half:
+            site.cancel(name)
+            assert quorate(site.cluster, "resume", name, "--parallel", "1").returncode == 0
+            job = site.job_of(name, 1)
         site.checkpoints(name, job, 3 if half else 2)
 
     def wrong():

@@ -5,7 +5,6 @@ import datetime
 import json
 import pathlib
 import random
-import runpy
 import sys
 import time
 import urllib.parse
@@ -21,6 +20,7 @@ from test_stream_jobs import submit
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
 import benchmark_jobs  # noqa: E402  pylint: disable=wrong-import-position
+import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 import stream_jobs  # noqa: E402  pylint: disable=wrong-import-position
 from quorate import streams  # noqa: E402  pylint: disable=wrong-import-position
 
@@ -88,6 +88,11 @@ def test_the_example_benchmark_jobs_are_accepted(name):
     assert not refusal_of(benchmark_jobs.job_of(name, KAFKA, KAFKA).sql())
 
 
+@pytest.mark.parametrize("name", kafka_examples.EXAMPLES)
+def test_the_examples_for_kafka_are_accepted(name):
+    assert not refusal_of(kafka_examples.job_of(name, KAFKA["brokers"]).sql())
+
+
 @pytest.mark.parametrize("result, query, said", [
     ("DOUBLE[]", "SELECT count(*) FROM e GROUP BY f(n)", "a key of the type DOUBLE[]"),
     ("INT", "SELECT [f(i) FOR i IN [n]] FROM e", "the expression list_apply(")])
@@ -96,19 +101,6 @@ def test_a_value_of_python_that_flink_cannot_handle_is_refused(result, query, sa
     assert f"does not support {said}" in refusal_of(
         function(f"f(n INT) RETURNS {result}", "pass")
         + f"CREATE TABLE e (n INT) {topic}; CREATE MATERIALIZED VIEW v {topic} AS {query};")
-
-
-def test_a_function_reads_and_writes_encoded_values():
-    program = runpy.run_path(ROOT / "programs/stream/python/quorate_function.py")
-    skipped, texts = [], ["LIST", ["VARCHAR"]]
-    call = program["FlinkFunction"](
-        {"name": "f", "label": "f", "signature": [texts, texts], "script": "job.sql", "line": 1,
-         "source": "def f(v): return v + [v[0] * 2] if v else [1]", "on_error": "skip",
-         "is_step": False, "takes_lists": False, "concurrency": 1, "key": None},
-        lambda: skipped.append(1))
-    assert json.loads(call('{"c0": ["a,", "", null]}')) == [["a,", "", None, "a,a,"]]
-    assert (call(None), skipped) == (None, [])
-    assert (call('{"c0": []}'), skipped) == ("[null]", [1])
 
 
 def events():
@@ -218,6 +210,8 @@ CALLS = {
     "lists": "SELECT id, unnest(letters(k)) AS v FROM e",
     "windows": "SELECT narrow(id) AS v, window_end, sum(twice(id)) AS total "
                "FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY v, window_end",
+    "sessions": "SELECT k, window_end, sum(twice(id)) AS total "
+                "FROM session(e, t, INTERVAL 2 SECOND, k) GROUP BY k, window_end",
     "updates": "SELECT k, twice(count(*)) AS v FROM e GROUP BY k"}
 
 
@@ -311,7 +305,7 @@ def test_a_benchmark_job_is_exact_although_a_task_manager_is_killed(site, name):
     vertex = f"{job}/vertices/{site.flink.ask(job)['vertices'][0]['id']}"
     assert len({one["taskmanager-id"] for one in site.flink.ask(vertex)["subtasks"]}) == 2
     metric = next(one["id"] for one in site.flink.ask(vertex + "/subtasks/metrics")
-                  if one["id"].startswith("Python") and one["id"].endswith(".numRecordsIn"))
+                  if one["id"].startswith("AsyncCorrelate") and one["id"].endswith(".numRecordsIn"))
     assert site.flink.ask(f"{vertex}/subtasks/metrics?get={urllib.parse.quote(metric)}")[0]["min"]
     written = len(site.broker.read(sink["topic"], "read_uncommitted"))
     site.send(source["topic"], records[2000:4000], 4)
@@ -427,7 +421,6 @@ taskmanager.memory.jvm-metaspace.size: 128m
 taskmanager.memory.jvm-overhead.min: 48m
 taskmanager.memory.framework.heap.size: 64m
 taskmanager.memory.framework.off-heap.size: 64m
-python.fn-execution.bundle.size: 100
 """
 
 

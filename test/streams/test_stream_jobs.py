@@ -361,11 +361,48 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
         flink.end("FAILED")
         assert "no broker" in failure()
         python = "CREATE FUNCTION f() RETURNS INT LANGUAGE python AS $$ $$;"
-        for script, said in [(FLINK.replace("sum(", "max("), "belongs to other queries"),
-                             (python + FLINK, "Python is not allowed")]:
-            submit(cluster, tmp_path, "new", script, "--name", "pages", "--from", "pages", *runner)
-            assert said in failure()
+        submit(cluster, tmp_path, "new", python + FLINK, "--name", "pages", "--from", "pages",
+               *runner)
+        assert "Python is not allowed" in failure()
+        flink.version = "2.4.0"
+        submit(cluster, tmp_path, "pages", FLINK, "--from", "pages", *runner)
+        assert "needs Flink 2.3.x, but the cluster runs Flink 2.4.0" in failure()
+        flink.version = "2.3.0"
         assert restart("submit", tmp_path / "pages.sql", "--from", "pages", *runner)[0] == "chk-7"
+        flink.jobs = [("0", "Flink has restarted", "FINISHED")] * len(flink.jobs)
+        lost = f"file:///state/{len(flink.jobs):032x}/"
+        wait_until(lambda: flink.settings["execution.state-recovery.path"] == lost)
+        keep(cluster)
+
+
+def test_an_edit_that_would_lose_state_in_flink_leaves_the_run_alone(tmp_path, directory, keep):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        edit = ("submit", tmp_path / "pages.sql", "--from", "pages", "--runner",
+                f"flink={flink.url}")
+        filtered = FLINK.replace("GROUP BY", "WHERE price > 0 GROUP BY")
+        for script, said in [(FLINK.replace("sum(", "max("), "the step pages has changed"),
+                             (filtered, "only if no query changes")]:
+            (tmp_path / "pages.sql").write_text(script)
+            done = quorate(cluster, *edit)
+            assert said in done.stderr and "--drop-state pages" in done.stderr, done.stderr
+        assert status(cluster, "pages")["attempt"] == 1
+
+        assert quorate(cluster, *edit, "--no-check").returncode == 0
+        wait_until(lambda: status(cluster, "pages")["state"] == "failed")
+        assert "may still run in Flink" in status(cluster, "pages")["error"]
+        assert status(cluster, "pages")["script"].strip() == FLINK.strip()
+        assert [state for _, _, state in flink.jobs] == ["RUNNING"]
+
+        source = next(one for one in flink.statements if "scan.startup.mode" in one)
+        assert quorate(cluster, *edit, "--drop-state", "pages").returncode == 0
+        wait_until(lambda: len(flink.jobs) == 2)
+        assert flink.settings["execution.state-recovery.path"] == "savepoint-1"
+        assert flink.settings["execution.state-recovery.ignore-unclaimed-state"] == "true"
+        assert flink.statements.count(source) == 2  # it has kept its name
         keep(cluster)
 
 
@@ -395,7 +432,6 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
 def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, directory, keep):
     """test_stream_flink.py checks the results in a real Flink."""
     refused = [("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
-               ("watermark =", "start = '2026-01-01', watermark =", "start = '2026-01-01'"),
                ("seen - INTERVAL 2 SECOND", "date_trunc(''hour'', seen)", "the watermark"),
                ("sum(price)", "max(epoch(now()))", "the expression"),
                ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),

@@ -205,14 +205,9 @@ def test_the_rows_on_which_a_step_fails_go_to_another_sink(tmp_path, step):
     assert errors == {n: f"ValueError: {n} is odd" for n in range(1, 12, 2)}
 
 
-def test_flink_refuses_state_concurrent_calls_and_dead_letters(tmp_path):
-    for step, reason in ((bursts, "state and timers"),
-                         (lambda rows: rows.map(halve, concurrency=2), "concurrent calls"),
-                         (lambda rows: rows.map(halve).failures(), "failed rows are kept")):
-        job = streams.Job("flink")
-        step(events_of(job, tmp_path, [])).sink("out", connector="file", path="out")
-        with pytest.raises(streams.JobFailed, match=reason):
-            job.submit("127.0.0.1:1", runner="flink=http://127.0.0.1:1", program=BINARY)
+def test_submit_refuses_a_malformed_runner(tmp_path):
+    job = streams.Job("flink")
+    bursts(events_of(job, tmp_path, [])).sink("out", connector="file", path="out")
     with pytest.raises(streams.JobFailed, match="there is no runner 'http"):
         job.submit("127.0.0.1:1", runner="http://127.0.0.1:1", program=BINARY)
 

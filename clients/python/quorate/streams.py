@@ -424,10 +424,8 @@ class Job:
         connection: Options = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
         if check and (engine := _engine_beside(program)):
-            inputs = [(self.name, script.encode())]
-            if not runner:
-                inputs += job._facts(state_of, savepoint, drop_state)
-            _check(engine, inputs, runner)
+            facts = job._facts(state_of, savepoint, drop_state)
+            _check(engine, [(self.name, script.encode()), *facts], runner)
         job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
                    drop_state=drop_state, runner=runner,
                    interval=None if interval is None else _seconds(interval))

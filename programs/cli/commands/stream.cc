@@ -93,8 +93,6 @@ bool validate_scripts(const std::vector<SqlScript>& scripts,
   return !process.ok() || process->wait().code != static_cast<int>(ExitCode::kRefused);
 }
 
-// A placeholder handler for commands that quorate-stream runs. They are in kStreamCommands only so
-// that the help lists them.
 // Checks the scripts by themselves, which needs no cluster, and then against the cluster.
 ExitCode check_submission(CommandContext& context, std::vector<SqlScript> scripts,
                           uint64_t savepoint) {
@@ -103,8 +101,7 @@ ExitCode check_submission(CommandContext& context, std::vector<SqlScript> script
     context.io().error("Nothing was submitted. Fix the error, or skip the check: --no-check\n");
     return ExitCode::kRefused;
   }
-  const Result<std::vector<SqlScript>> facts =
-      runner ? std::vector<SqlScript>() : cluster_facts(context, savepoint);
+  const Result<std::vector<SqlScript>> facts = cluster_facts(context, savepoint);
   if (!facts.ok()) {
     return context.fail(facts.status());
   }
@@ -116,6 +113,8 @@ ExitCode check_submission(CommandContext& context, std::vector<SqlScript> script
   return ExitCode::kDone;
 }
 
+// A placeholder handler for commands that quorate-stream runs. They are in kStreamCommands only so
+// that the help lists them.
 ExitCode engine_command_stub(CommandContext& context) {
   return context.usage_error("this command is run by the program quorate-stream");
 }

@@ -17,6 +17,8 @@ namespace {
 namespace json = boost::json;
 
 constexpr auto kOperationPollInterval = std::chrono::milliseconds(100);
+// The classes in java/ depend on internals of this release (java/Executor.java).
+constexpr std::string_view kFlinkRelease = "2.3.";
 
 // Returns the value at a JSON pointer, or null.
 json::value value_at(const json::value& root, const std::string& pointer) {
@@ -51,9 +53,9 @@ json::array list_at(const json::value& root, const std::string& pointer) {
   return std::move(value.get_array());
 }
 
-// Returns the root cause in a Java stack trace, or the report of a Python function that has failed.
+// Returns the root cause in a Java stack trace.
 std::string root_cause(std::string text) {
-  for (const std::string_view marker : {"Caused by: ", "quorate_program.Failed: "}) {
+  for (const std::string_view marker : {"Caused by: ", "quorate.flink.Failure: "}) {
     if (const size_t found = text.rfind(marker); found != std::string::npos) {
       text.erase(0, found + marker.size());
     }
@@ -117,7 +119,7 @@ uint64_t* total_for_metric(std::string_view metric, FlinkMetrics& totals) {
   if (!metric.starts_with("Source__")) {
     return nullptr;
   }
-  if (metric.ends_with(".numRecordsOutPerSecond")) {
+  if (metric.ends_with(".numRecordsInPerSecond")) {
     return &totals.rows_per_second;
   }
   return metric.ends_with(".pendingRecords") ? &totals.lag : nullptr;
@@ -135,6 +137,8 @@ Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
       options.gateway = value;
     } else if (option.starts_with("web=") && is_http_url(value)) {
       options.job_manager_url = value.substr(0, value.find_last_not_of('/') + 1);
+    } else if (option.starts_with("checkpoint=") && !value.empty()) {
+      options.checkpoint = value;
     } else if (option == "state=rocksdb") {
       options.state_backend = value;
     } else {
@@ -146,7 +150,7 @@ Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
     return Status(Code::kInvalidArgument,
                   "there is no runner '" + std::string(text) +
                       "'. Write flink=http://GATEWAY:8083, optionally followed by ,state=rocksdb "
-                      "and ,web=http://JOBMANAGER:8081");
+                      "or ,web=http://JOBMANAGER:8081 or ,checkpoint=PATH");
   }
   return options;
 }
@@ -169,10 +173,37 @@ Result<std::unique_ptr<FlinkClient>> FlinkClient::connect(const RunnerOptions& r
                                 ? job_manager_url_of(*settings, runner.gateway)
                                 : runner.job_manager_url;
   flink->job_manager_ = std::make_unique<client::HttpClient>(endpoint_of(flink->job_manager_url_));
-  flink->savepoint_directory_ =
-      text_at(*settings, "/properties/execution.checkpointing.savepoint-dir",
-              text_at(*settings, "/properties/execution.checkpointing.dir"));
+  flink->gateway_settings_ = *settings;
   return flink;
+}
+
+std::string FlinkClient::gateway_setting(const std::string& name,
+                                         const std::string& fallback) const {
+  return text_at(gateway_settings_, "/properties/" + name, fallback);
+}
+
+std::string FlinkClient::checkpoint_folder(const std::string& id) const {
+  const std::string root = gateway_setting("execution.checkpointing.dir");
+  if (root.empty()) {
+    return "";
+  }
+  return root.substr(0, root.find_last_not_of('/') + 1) + "/" + id + "/";
+}
+
+Status FlinkClient::check_version() {
+  const auto gateway = call_api(gateway_, "GET", "/v1/info");
+  RETURN_IF_ERROR(gateway);
+  const auto job_manager = call_api(*job_manager_, "GET", "/config");
+  RETURN_IF_ERROR(job_manager);
+  for (const std::string& version :
+       {text_at(*gateway, "/version"), text_at(*job_manager, "/flink-version")}) {
+    if (!version.starts_with(kFlinkRelease)) {
+      return Status(Code::kPreconditionFailed, "this release of Quorate needs Flink " +
+                                                   std::string(kFlinkRelease) +
+                                                   "x, but the cluster runs Flink " + version);
+    }
+  }
+  return Status::success();
 }
 
 Result<std::string> FlinkClient::open_session(const Settings& settings) {
@@ -186,7 +217,10 @@ Result<std::string> FlinkClient::open_session(const Settings& settings) {
 }
 
 Result<std::string> FlinkClient::submit(const std::vector<std::string>& statements,
-                                        const Settings& settings) {
+                                        Settings settings) {
+  RETURN_IF_ERROR(check_version());
+  settings["execution.target"] = "quorate";
+  settings["quorate.target"] = gateway_setting("execution.target", "remote");
   const auto session = open_session(settings);
   RETURN_IF_ERROR(session);
   Result<json::value> result = json::value();
@@ -194,6 +228,13 @@ Result<std::string> FlinkClient::submit(const std::vector<std::string>& statemen
     result = run(*session, statements[i]);
   }
   (void)call_api(gateway_, "DELETE", *session);
+  for (const char* const symptom : {"ClassNotFoundException: quorate.", "identifier 'quorate"}) {
+    if (result.status().message().find(symptom) != std::string::npos) {
+      return Status(Code::kPreconditionFailed,
+                    "Flink lacks quorate-flink.jar, or has that of another release of Quorate. "
+                    "Build it from the worker's release, and restart Flink");
+    }
+  }
   RETURN_IF_ERROR(result);  // the error must not quote the statement, which may have a password
   const std::string id = text_at(*result, "/jobID");
   if (id.empty()) {
@@ -224,12 +265,14 @@ Result<json::value> FlinkClient::run(const std::string& session, const std::stri
 }
 
 Status FlinkClient::stop(const std::string& id) {
-  if (savepoint_directory_.empty()) {
+  const std::string directory = gateway_setting("execution.checkpointing.savepoint-dir",
+                                                gateway_setting("execution.checkpointing.dir"));
+  if (directory.empty()) {
     return cancel(id);
   }
   // Requests with the same trigger id share one savepoint.
   auto result = call_api(*job_manager_, "POST", "/jobs/" + id + "/stop",
-                         {{"targetDirectory", savepoint_directory_}, {"triggerId", id}});
+                         {{"targetDirectory", directory}, {"triggerId", id}});
   while (result.ok() && text_at(*result, "/status/id") != "COMPLETED") {
     std::this_thread::sleep_for(kOperationPollInterval);
     result = call_api(*job_manager_, "GET", "/jobs/" + id + "/savepoints/" + id);

@@ -16,12 +16,13 @@
 
 namespace quorate::stream::flink {
 
-// The value of `--runner`: flink=URL[,state=rocksdb][,web=URL].
+// The value of `--runner`: flink=URL[,state=rocksdb][,web=URL][,checkpoint=PATH].
 struct RunnerOptions {
   std::string gateway;
   // The URL of the job manager; empty: as in the gateway's configuration.
   std::string job_manager_url;
   std::string state_backend;  // the state backend; empty: Flink's default
+  std::string checkpoint;     // the state to continue from, if the job has lost its path
 
   [[nodiscard]] static Result<RunnerOptions> parse(std::string_view text);
 };
@@ -69,7 +70,7 @@ class FlinkClient {
   // Runs the statements, the last of which starts a job, and returns the job's id. Fails with
   // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
   [[nodiscard]] Result<std::string> submit(const std::vector<std::string>& statements,
-                                           const Settings& settings);
+                                           Settings settings);
   // Stops the job with a savepoint. If that fails, it cancels the job, which keeps its last
   // checkpoint. The job ends shortly after the call. Several processes may stop the same job.
   [[nodiscard]] Status stop(const std::string& id);
@@ -84,6 +85,8 @@ class FlinkClient {
   [[nodiscard]] Result<FlinkError> last_error(const std::string& id);
   [[nodiscard]] Result<FlinkMetrics> metrics(const std::string& id);
   [[nodiscard]] std::string web_ui_url(const FlinkJobStatus& job) const;
+  // Returns the folder of the job's checkpoints, or "" if Flink keeps them in memory.
+  [[nodiscard]] std::string checkpoint_folder(const std::string& id) const;
 
  private:
   explicit FlinkClient(const std::string& gateway);
@@ -91,12 +94,15 @@ class FlinkClient {
   [[nodiscard]] Result<std::string> open_session(const Settings& settings);
   [[nodiscard]] Result<boost::json::value> run(const std::string& session,
                                                const std::string& statement);
+  [[nodiscard]] Status check_version();
+  [[nodiscard]] std::string gateway_setting(const std::string& name,
+                                            const std::string& fallback = "") const;
   [[nodiscard]] Status add_metrics(const std::string& vertex, FlinkMetrics& metrics);
 
   client::HttpClient gateway_;
   std::unique_ptr<client::HttpClient> job_manager_;
   std::string job_manager_url_;
-  std::string savepoint_directory_;
+  boost::json::value gateway_settings_;
 };
 
 }  // namespace quorate::stream::flink

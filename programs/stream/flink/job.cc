@@ -26,6 +26,8 @@ constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
 constexpr auto kFlinkMetricsInterval = std::chrono::seconds(5);
 // A cancelled job occupies its worker's slot for this long if Flink does not respond.
 constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
+// The engine's timeout, and the time for which Flink's counts may be outdated.
+constexpr auto kFlinkStallTimeout = StallDetector::kTimeout + 4 * kFlinkMetricsInterval;
 // The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kCheckpointIntervalMillisMin = 1'000;
 
@@ -42,16 +44,22 @@ struct FlinkRunKey {
 
 // FlinkRun is the content of our checkpoints.
 struct FlinkRun {
+  static constexpr verb::Rule kAppended = {.since = 1};
   FlinkRunKey key = {};
   std::string id = {};  // empty before the first run
   // The state from which the next run starts; empty: none. Until this run completes a checkpoint,
-  // it is the state from which this run has started.
+  // it is the state from which this run has started. A path that ends with a slash stands for the
+  // newest checkpoint in that folder, which java/Executor.java looks for.
   std::string state_path = {};
   bool has_checkpoint = false;
   bool has_ended = false;
-  bool was_stopped = false;         // the run was told to end, and has not finished or failed
-  uint64_t fingerprint = 0;         // see flink::TranslatedJob
-  std::string table_versions = {};  // see TableVersionGuard::save()
+  bool was_stopped = false;          // the run was told to end, and has not finished or failed
+  uint64_t unused = 0;               // 0.2.0 stored its fingerprint here
+  std::string table_versions = {};   // see TableVersionGuard::save()
+  std::string layout = {};           // a flink::StateLayout; 0.2.0 had none
+  bool is_edited = false;            // the state has parts that are not in the layout
+  std::string named_path = {};       // the last flink::RunnerOptions::checkpoint that was used
+  std::string last_known_path = {};  // the state_path before Flink forgot the run
   static void fields(auto& self, auto& io) {
     io("submitted_at_ms", self.key.submitted_at_ms);
     io("checkpoint", self.key.checkpoint);
@@ -61,10 +69,26 @@ struct FlinkRun {
     io("has_checkpoint", self.has_checkpoint);
     io("has_ended", self.has_ended);
     io("was_stopped", self.was_stopped);
-    io("fingerprint", self.fingerprint);
+    io("unused", self.unused);
     io("marks", self.table_versions);
+    io("layout", self.layout, kAppended);
+    io("is_edited", self.is_edited, kAppended);
+    io("named_path", self.named_path, kAppended);
+    io("last_known_path", self.last_known_path, kAppended);
   }
 };
+
+// Returns the layout of the state that the run has left, or may still leave.
+Result<std::optional<flink::StateLayout>> saved_layout(const FlinkRun& run) {
+  std::optional<flink::StateLayout> layout;
+  const bool has_state = !run.state_path.empty() || (!run.id.empty() && !run.has_ended);
+  if (has_state && !verb::read_value(run.layout, layout.emplace())) {
+    return Status(
+        Code::kPreconditionFailed,
+        "the job's state in Flink belongs to another release of Quorate. Start the job over");
+  }
+  return layout;
+}
 
 bool is_transient(const Status& status) {
   return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
@@ -93,6 +117,7 @@ class FlinkAttempt {
         checkpoint_number_(assignment.checkpoint_number) {}
 
   Status run();
+  [[nodiscard]] bool is_refused() const { return is_refused_; }
 
  private:
   [[nodiscard]] bool is_run_current() const {
@@ -103,9 +128,11 @@ class FlinkAttempt {
   [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
   // Returns the last error, or the reason why the run makes no progress. It is usually empty.
   [[nodiscard]] std::string status_message() const;
+  [[nodiscard]] std::string lost_state_hint() const;
   [[nodiscard]] Status connect_to_flink();
   [[nodiscard]] Status ensure_current_run();
   [[nodiscard]] Status adopt_unrecorded_run();
+  [[nodiscard]] Result<flink::TranslatedJob> translate(TableVersionGuard* guard);
   // Starts a run and records it. If `id` is not empty, Flink has started that run already.
   [[nodiscard]] Status start_run(const FlinkRunKey& key, std::string id = {});
   [[nodiscard]] Result<std::string> submit(const FlinkRunKey& key, const flink::TranslatedJob& job);
@@ -115,6 +142,7 @@ class FlinkAttempt {
   [[nodiscard]] Status monitor_run();
   [[nodiscard]] Status poll();
   [[nodiscard]] Status read_progress();
+  void report_stall();
   [[nodiscard]] Status record_lost_run();
   [[nodiscard]] Status commit_run_record();
   [[nodiscard]] Status handle_unassignment();
@@ -132,6 +160,9 @@ class FlinkAttempt {
   flink::FlinkMetrics metrics_;
   std::string error_;
   std::chrono::steady_clock::time_point metrics_due_ = {};
+  std::chrono::steady_clock::time_point progress_at_ = std::chrono::steady_clock::now();
+  std::string reported_stall_;
+  bool is_refused_ = false;
 };
 
 Status FlinkAttempt::run() {
@@ -154,6 +185,16 @@ Status FlinkAttempt::ensure_current_run() {
   }
   if (is_run_current()) {
     return Status::success();
+  }
+  // An edit that is refused leaves the run alone.
+  if (const Status checked = translate(nullptr).status(); !checked.ok()) {
+    is_refused_ = true;
+    if (run_.id.empty() || run_.has_ended) {
+      return checked;
+    }
+    return checked.with_message(
+        checked.message() +
+        "\nThe previous script may still run in Flink. Resume the job to monitor or cancel it");
   }
   RETURN_IF_ERROR(stop_run());
   // A run may end by itself just before a rescale. Another run would read all input again.
@@ -208,20 +249,36 @@ Status FlinkAttempt::adopt_unrecorded_run() {
   return Status::success();
 }
 
+// Without a guard, the script is only checked.
+Result<flink::TranslatedJob> FlinkAttempt::translate(TableVersionGuard* guard) {
+  auto saved = saved_layout(run_);
+  RETURN_IF_ERROR(saved);
+  flink::TranslationOptions options = {.submitted_at_ms = assignment_.submitted_at_ms,
+                                       .saved = std::move(*saved),
+                                       .drop_state = assignment_.drop_state};
+  if (guard != nullptr) {
+    options.job = assignment_.worker.pool + "/" + assignment_.job;
+    options.inspect = [&](const std::vector<kernel::Statement>& statements) {
+      return guard->open(statements, run_.table_versions, true);
+    };
+  }
+  return flink::translate({{assignment_.job, assignment_.script}}, options);
+}
+
 Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
+  // The option stays in the job's runner, but must not take a later run back to the same state.
+  if (!runner_.checkpoint.empty() && runner_.checkpoint != run_.named_path) {
+    if (run_.id.empty()) {
+      return Status(Code::kInvalidArgument,
+                    "checkpoint=PATH needs --from, with the job that has written the checkpoint");
+    }
+    run_.state_path = run_.named_path = runner_.checkpoint;
+  }
   TableVersionGuard guard([this](const std::string&) { return Result<Client*>(&client_); },
                           &assignment_);
-  const auto job = flink::translate({{assignment_.job, assignment_.script}},
-                                    assignment_.worker.pool + "/" + assignment_.job,
-                                    [&](const std::vector<kernel::Statement>& statements) {
-                                      return guard.open(statements, run_.table_versions);
-                                    });
+  const auto job = translate(&guard);
   RETURN_IF_ERROR(job);
-  if (!run_.state_path.empty() && job->fingerprint != run_.fingerprint) {
-    return Status(Code::kPreconditionFailed,
-                  "the state in Flink belongs to other queries or tables. Only the source of "
-                  "Python functions may change. Undo the change, or start the job over");
-  }
+  run_.is_edited |= job->is_edited;
   if (id.empty()) {
     RETURN_IF_ERROR(guard.publish());
     const auto submitted = submit(key, *job);
@@ -237,8 +294,10 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
   run_ = {.key = key,
           .id = id,
           .state_path = run_.state_path,
-          .fingerprint = job->fingerprint,
-          .table_versions = guard.save()};
+          .table_versions = guard.save(),
+          .layout = verb::encode_record(job->layout),
+          .is_edited = run_.is_edited,
+          .named_path = run_.named_path};
   job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
@@ -276,7 +335,7 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
       {"execution.checkpointing.interval",
        to_string(std::max(assignment_.interval_ms, kCheckpointIntervalMillisMin)) + " ms"},
       {"execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"},
-      {"execution.checkpointing.num-retained", "1"},  // see record_lost_run()
+      {"execution.checkpointing.num-retained", "1"},  // an older one would repeat rows
       // By default, Flink restarts a failing job forever.
       {"restart-strategy.type", details->failures_max == 0 ? "none" : "exponential-delay"},
       {backoff_prefix + "attempts-before-reset-backoff", to_string(details->failures_max)},
@@ -291,9 +350,25 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   }
   if (!run_.state_path.empty()) {
     settings["execution.state-recovery.path"] = run_.state_path;
+    settings["execution.state-recovery.ignore-unclaimed-state"] = run_.is_edited ? "true" : "false";
   }
   RETURN_IF_ERROR(check_assignment(client_, assignment_));
-  return submit_once(job.statements, std::move(settings));
+  auto submitted = submit_once(job.statements, std::move(settings));
+  if (submitted.status().code() != Code::kInvalidArgument || !run_.state_path.ends_with('/')) {
+    return submitted;
+  }
+  return submitted.status().with_message(submitted.status().message() + "\n" + lost_state_hint());
+}
+
+std::string FlinkAttempt::lost_state_hint() const {
+  std::string hint =
+      "Name the job's newest checkpoint or savepoint: quorate stream submit SCRIPT --name " +
+      assignment_.job + " --from " + assignment_.job + " --runner flink=" + runner_.gateway +
+      ",checkpoint=PATH";
+  if (run_.last_known_path.empty()) {
+    return hint + "\nIf it has none, start the job over";
+  }
+  return hint + "\nThe last one that was recorded is " + run_.last_known_path;
 }
 
 // The gateway may still be planning this run for a worker that has died. Both submissions get the
@@ -332,6 +407,7 @@ Status FlinkAttempt::stop_run() {
 Status FlinkAttempt::monitor_run() {
   for (; !is_stop_requested(); std::this_thread::sleep_for(kStatusPollInterval)) {
     const Status polled = poll();
+    report_stall();
     if (is_transient(polled)) {
       continue;
     }
@@ -340,7 +416,8 @@ Status FlinkAttempt::monitor_run() {
       continue;
     }
     if (run_.was_stopped) {
-      return Status(Code::kUnavailable, "the job was stopped in Flink, and will be resumed");
+      return Status(Code::kUnavailable,
+                    "Flink has stopped or forgotten the job, which will be resumed");
     }
     if (job_status_.state != "FINISHED") {
       return Status(Code::kInvalidArgument,
@@ -371,11 +448,18 @@ Status FlinkAttempt::poll() {
     }
   }
   const auto previous_progress = std::pair(checkpoint_.number, status_message());
+  const uint64_t previous_rows = metrics_.rows;
   job_status_ = *job;
   RETURN_IF_ERROR(read_progress());
+  if (job_status_.state != "RUNNING" || job_status_.waits_for_slots ||
+      metrics_.rows != previous_rows ||
+      (metrics_.lag == 0 && checkpoint_.number != previous_progress.first)) {
+    progress_at_ = std::chrono::steady_clock::now();
+  }
   if (checkpoint_.number != 0) {
     run_.state_path = checkpoint_.path;
     run_.has_checkpoint = true;
+    run_.is_edited = false;
   }
   run_.has_ended = job_status_.has_ended();
   run_.was_stopped |= checkpoint_.is_final_savepoint;
@@ -423,15 +507,34 @@ Status FlinkAttempt::read_progress() {
   return Status::success();
 }
 
-// The recorded checkpoint may not be the run's last one. Resuming from it is still safe: Flink has
-// then deleted it, and refuses to start. That does not hold for the state from which a run began.
-Status FlinkAttempt::record_lost_run() {
-  if (!run_.has_checkpoint) {
-    return Status(Code::kNotFound, "Flink does not know the job " + run_.id +
-                                       " any more, and none of its checkpoints was recorded. "
-                                       "Start the job over");
+// A step that hangs may have received all input already. It then shows as a missing checkpoint. A
+// failed report is repeated, as in the engine.
+void FlinkAttempt::report_stall() {
+  const auto interval = std::chrono::milliseconds(metrics_.lag > 0 ? 0 : assignment_.interval_ms);
+  std::string stall;
+  if (std::chrono::steady_clock::now() > progress_at_ + kFlinkStallTimeout + interval) {
+    stall = metrics_.lag > 0 ? "Flink, which does not read the unread rows"
+                             : "Flink, which neither reads rows nor completes a checkpoint";
   }
-  run_.has_ended = true;
+  const verbs::ReportHealth report = {.worker = assignment_.worker.name,
+                                      .pool = assignment_.worker.pool,
+                                      .job = assignment_.job,
+                                      .token = Token(assignment_.token),
+                                      .stalled_on = stall};
+  if (stall != reported_stall_ && send_request(client_, report).wait().ok()) {
+    reported_stall_ = stall;
+  }
+}
+
+// Flink has restarted without high availability, or the run has ended long ago. The recorded state
+// is probably not its last one, and would repeat rows.
+Status FlinkAttempt::record_lost_run() {
+  std::string folder = flink_->checkpoint_folder(run_.id);
+  if (run_.has_checkpoint) {
+    folder = run_.state_path.substr(0, run_.state_path.rfind('/') + 1);
+  }
+  run_.last_known_path = std::exchange(run_.state_path, folder.empty() ? "<lost>" : folder);
+  run_.has_ended = run_.was_stopped = true;
   job_status_ = {run_.id, "", "unknown"};
   return commit_run_record();
 }
@@ -482,17 +585,23 @@ Status FlinkAttempt::commit_run_record() {
   return Status::success();
 }
 
-// Stops the run if the user has cancelled, removed or resubmitted the job. If the job was rescaled
-// or has moved to another worker, the next attempt takes the run over.
+// Stops the run if the user has cancelled or removed the job, or started it over. If the job was
+// rescaled or edited, or has moved to another worker, the next attempt takes the run over.
 Status FlinkAttempt::handle_unassignment() {
   const auto job =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status();
   }
-  const bool has_next_attempt =
-      job.ok() && is_active(job->job_status.state) &&
-      static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
+  bool has_next_attempt = false;
+  if (job.ok()) {
+    const bool is_same =
+        static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment_.submitted_at_ms;
+    const bool is_edit = !is_same && job->progress.checkpoint != 0;
+    has_next_attempt = is_active(job->job_status.state)
+                           ? is_same || is_edit
+                           : is_edit && job->job_status.state == verbs::JobState::kFailed;
+  }
   const auto deadline = std::chrono::steady_clock::now() + kFlinkStopTimeout;
   while (!has_next_attempt && is_transient(stop_run()) &&
          std::chrono::steady_clock::now() < deadline) {
@@ -503,10 +612,25 @@ Status FlinkAttempt::handle_unassignment() {
 
 }  // namespace
 
-Status supervise_flink_job(Client& client, const Assignment& assignment) {
+Status supervise_flink_job(Client& client, const Assignment& assignment, bool& is_refused) {
   const auto runner = flink::RunnerOptions::parse(assignment.runner);
   RETURN_IF_ERROR(runner);
-  return FlinkAttempt(client, assignment, *runner).run();
+  FlinkAttempt attempt(client, assignment, *runner);
+  const Status status = attempt.run();
+  is_refused = attempt.is_refused();
+  return status;
+}
+
+Status check_flink_job(const std::vector<SqlScript>& scripts, std::string_view checkpoint,
+                       const std::string& drop_state) {
+  // The checkpoint of the engine has another format. The cluster refuses to move it.
+  FlinkRun run;
+  if (!verb::read_value(checkpoint, run)) {
+    run = {};
+  }
+  auto saved = saved_layout(run);
+  RETURN_IF_ERROR(saved);
+  return flink::translate(scripts, {.saved = std::move(*saved), .drop_state = drop_state}).status();
 }
 
 }  // namespace quorate::stream

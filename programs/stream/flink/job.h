@@ -7,10 +7,17 @@
 #pragma once
 
 #include "programs/stream/connectors/cluster/assignment.h"
+#include "programs/stream/plan/job_plan.h"
 
 namespace quorate::stream {
 
 // Starts a run, or takes over that of an earlier attempt. Returns when the run has ended.
-[[nodiscard]] Status supervise_flink_job(Client& client, const Assignment& assignment);
+// Sets `is_refused` if the script is invalid, or cannot continue from the job's state.
+[[nodiscard]] Status supervise_flink_job(Client& client, const Assignment& assignment,
+                                         bool& is_refused);
+
+// Checks that Flink can run the scripts, and continue from our checkpoint unless that is empty.
+[[nodiscard]] Status check_flink_job(const std::vector<SqlScript>& scripts,
+                                     std::string_view checkpoint, const std::string& drop_state);
 
 }  // namespace quorate::stream

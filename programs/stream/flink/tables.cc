@@ -9,6 +9,7 @@
 
 #include "base/text.h"
 #include "programs/stream/connectors/kafka/client.h"
+#include "programs/stream/connectors/kafka/source.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
@@ -26,7 +27,7 @@ using kernel::FlinkValue;
 using Properties = std::map<std::string, std::string>;
 
 // Raise it, here and in flink/java/Format.java, when a job needs a change in that folder.
-constexpr const char* kLibraryVersion = "1";
+constexpr const char* kLibraryVersion = "2";
 constexpr kernel::Time kDefaultFutureSkewMaxMicros = kernel::Time{86'400} * 1'000'000;
 
 // Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
@@ -63,6 +64,7 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
       {"sasl.password", ""},
       {"socket.nagle.disable", ""},  // Java always disables it
       {"client.id", "client.id"},
+      {"group.id", "group.id"},
       {"compression.type", "compression.type"},
       {"linger.ms", "linger.ms"},
       {"ssl.ca.pem", "ssl.truststore.certificates"},
@@ -138,6 +140,29 @@ std::string create_table(const std::string& name, const std::string& columns,
          ")";
 }
 
+// The rows of `query` go through the operators that `options` select, and become the table `name`.
+struct Bridge {
+  std::string name;
+  std::string query = {};
+  std::string input_columns = {};
+  std::string output_columns = {};
+  bool has_rowtime = false;
+  Properties options = {};
+
+  void define(FlinkStatements& statements) {
+    options.insert({{"connector", "quorate-bridge"}, {"bridge", name}});
+    if (has_rowtime) {
+      add_item(output_columns, "WATERMARK FOR " + flink_identifier(kernel::kFlinkRowtime) +
+                                   " AS SOURCE_WATERMARK()");
+    }
+    statements.definitions.push_back(create_table(name + "$input", input_columns, options));
+    statements.definitions.push_back(create_table(name, output_columns, options));
+    statements.inserts.push_back("INSERT INTO " + flink_identifier(name + "$input") + " " + query);
+  }
+};
+
+std::string rowtime_column() { return flink_identifier(kernel::kFlinkRowtime) + " TIMESTAMP(3)"; }
+
 // The columns that one instance of the format reads or writes: a message, or its key.
 struct FormatColumns {
   std::string definitions;
@@ -177,25 +202,33 @@ Result<FlinkValue> value_of_type(kernel::Engine& engine, const std::string& type
   return value;
 }
 
-// A source is a table of parsed messages, and a view that adds the computed columns.
+// A source is a table of parsed messages, and a view that adds the computed columns. A bridge
+// between them ensures that Flink reads the messages once, and so has one position for them.
 class SourceTranslator {
  public:
-  SourceTranslator(kernel::Engine& engine, const kernel::ConnectorTable& table, Properties options)
-      : engine_(engine),
-        table_(table),
-        skips_errors_(option(table, "on_error") == "skip"),
-        is_debezium_(option(table, "format") == "debezium"),
+  SourceTranslator(const TableContext& context, Properties options)
+      : engine_(context.engine),
+        table_(context.table),
+        state_name_(context.state.name),
+        skips_errors_(option(table_, "on_error") == "skip"),
+        is_debezium_(option(table_, "format") == "debezium"),
         options_(std::move(options)),
-        from_(flink_identifier(table.name + "$messages")) {}
+        bridge_{.name = table_.name + "$messages", .options = {{"state", state_name_}}},
+        from_(flink_identifier(bridge_.name)) {}
 
-  Result<std::vector<std::string>> translate(const kernel::FlinkQuery& combined_query) {
+  Status translate(const kernel::FlinkQuery& combined_query, FlinkStatements& statements) {
     RETURN_IF_ERROR(add_fields());
     RETURN_IF_ERROR(add_message_key());
+    bridge_.input_columns = definitions_;
     RETURN_IF_ERROR(add_metadata());
     const bool has_time = !table_.event_time.empty() && !table_.is_changelog;
     if (has_time) {
       RETURN_IF_ERROR(add_watermark(combined_query));
     }
+    bridge_.query = "SELECT * FROM " + flink_identifier(state_name_);
+    bridge_.output_columns = bridge_.input_columns;
+    bridge_.has_rowtime = has_time;
+    RETURN_IF_ERROR(add_arrival());
     for (const kernel::ComputedColumn& column : table_.computed_columns) {
       RETURN_IF_ERROR(add_computed(column));
     }
@@ -213,8 +246,12 @@ class SourceTranslator {
     }
     const auto view = table_.is_changelog ? last_row_of_each_key(rows) : Result<std::string>(rows);
     RETURN_IF_ERROR(view);
-    return std::vector{create_table(table_.name + "$messages", definitions_, options_),
-                       "CREATE TEMPORARY VIEW " + flink_identifier(table_.name) + " AS " + *view};
+    statements.definitions.push_back(create_table(state_name_, definitions_, options_));
+    bridge_.define(statements);
+    statements.definitions.push_back("CREATE TEMPORARY VIEW " + flink_identifier(table_.name) +
+                                     " AS " + *view);
+    statements.queries += statements.definitions.back();
+    return Status::success();
   }
 
  private:
@@ -316,8 +353,10 @@ class SourceTranslator {
       auto value = value_of_type(engine_, column.type, name);
       RETURN_IF_ERROR(value);
       const bool is_headers = column.name == "_headers";
-      add_item(definitions_, name + " " + (is_headers ? "MAP<STRING, BYTES>" : value->flink_type) +
-                                 " METADATA FROM '" + column.name.substr(1) + "' VIRTUAL");
+      const std::string definition =
+          name + " " + (is_headers ? "MAP<STRING, BYTES>" : value->flink_type);
+      add_item(bridge_.input_columns, definition);
+      add_item(definitions_, definition + " METADATA FROM '" + column.name.substr(1) + "' VIRTUAL");
       if (is_headers) {
         value->sql = flink_call("read_headers", value->descriptor, {name});
       }
@@ -326,13 +365,29 @@ class SourceTranslator {
     return Status::success();
   }
 
+  // The operator appends the time of arrival, and appends it again if it is the rowtime.
+  Status add_arrival() {
+    if (table_.arrival_column.empty()) {
+      return Status::success();
+    }
+    const auto value = value_of_type(engine_, "TIMESTAMP", "`$arrival`");
+    RETURN_IF_ERROR(value);
+    values_[table_.arrival_column] = *value;
+    add_item(bridge_.output_columns, value->sql + " " + value->flink_type);
+    const bool is_rowtime = bridge_.has_rowtime && table_.event_time == table_.arrival_column;
+    add_item(bridge_.output_columns, is_rowtime ? rowtime_column() : "");
+    bridge_.options["arrival"] = is_rowtime ? "rowtime" : "column";
+    return Status::success();
+  }
+
   // The format derives the rowtime from a field, because Flink would compute an expression again
   // for each use. Any other event time must be one expression over the table of messages.
   Status add_rowtime() {
     const std::string time = flink_identifier(kernel::kFlinkRowtime);
+    add_item(bridge_.input_columns, rowtime_column());
     if (values_.contains(table_.event_time)) {
       options_[value_prefix(table_) + "quorate.time"] = table_.event_time;
-      add_item(definitions_, time + " TIMESTAMP(3)");
+      add_item(definitions_, rowtime_column());
       return Status::success();
     }
     kernel::FlinkValues values = values_;
@@ -362,9 +417,21 @@ class SourceTranslator {
       return unsupported("the watermark of table " + table_.name +
                          ", which must be a column minus a constant number of milliseconds");
     }
+    const kernel::Time delay = *table_.watermark_delay;
+    const kernel::Time lag =
+        delay + (combined_query.has_session ? 2 : 1) * kernel::kFlinkTimeUnitMicros;
+    bridge_.options["lag"] = std::to_string(lag / kernel::kFlinkTimeUnitMicros);
+    if (table_.event_time == table_.arrival_column) {
+      return Status::success();
+    }
+    if (table_.follows_clock && is_unbounded(table_)) {
+      bridge_.options["follow-clock"] = "true";
+      std::ranges::copy_if(
+          options_, std::inserter(bridge_.options, bridge_.options.end()),
+          [](const auto& entry) { return entry.first.starts_with("properties."); });
+    }
     RETURN_IF_ERROR(add_rowtime());
     const std::string time = flink_identifier(kernel::kFlinkRowtime);
-    const kernel::Time delay = *table_.watermark_delay;
     const kernel::Time future_skew_max =
         table_.future_skew_max > 0 ? table_.future_skew_max : kDefaultFutureSkewMaxMicros;
     add_item(definitions_, "WATERMARK FOR " + time + " AS CASE WHEN " +
@@ -372,9 +439,7 @@ class SourceTranslator {
                                                "an event time must be after the start of 1970") +
                                " AND " + time + " <= LOCALTIMESTAMP + " +
                                flink_interval(delay + future_skew_max) + " THEN " + time + " - " +
-                               flink_interval(delay + (combined_query.has_session ? 2 : 1) *
-                                                          kernel::kFlinkTimeUnitMicros) +
-                               " END");
+                               flink_interval(lag) + " END");
     // There is no default: Flink's timeout also expires for a partition with unread messages, whose
     // rows are then dropped as late.
     if (const std::string idle = option(table_, "idle"); !idle.empty()) {
@@ -426,9 +491,11 @@ class SourceTranslator {
 
   kernel::Engine& engine_;
   const kernel::ConnectorTable& table_;
+  const std::string& state_name_;
   const bool skips_errors_;
   const bool is_debezium_;
   Properties options_;
+  Bridge bridge_;
   std::string definitions_;     // the columns of the table of messages
   std::string from_;            // that table, with the computed columns so far
   kernel::FlinkValues values_;  // the columns and the metadata, as expressions over from_
@@ -437,10 +504,10 @@ class SourceTranslator {
 // A sink's columns are the value of a message, followed by its key and its metadata.
 class SinkTranslator {
  public:
-  SinkTranslator(kernel::Engine& engine, const kernel::ConnectorTable& table, Properties options)
-      : engine_(engine), table_(table), options_(std::move(options)) {}
+  SinkTranslator(const TableContext& context, Properties options)
+      : engine_(context.engine), table_(context.table), options_(std::move(options)) {}
 
-  Result<FlinkSink> translate(const kernel::Plan& plan) {
+  Status translate(const kernel::Plan& plan, const std::string& name, FlinkStatements& statements) {
     for (const kernel::ColumnSpec& column : table_.columns) {
       const auto value = value_of_type(engine_, column.type, "r" + std::to_string(columns_.size()));
       RETURN_IF_ERROR(value);
@@ -457,14 +524,18 @@ class SinkTranslator {
       options_.erase("key.fields");
       add_item(definitions_, "PRIMARY KEY (" + *key + ") NOT ENFORCED");
     }
-    const std::string name = table_.name + "$sink";
     std::string rows = "(" + plan.flink.select + ")";
     if (writes_changes && plan.flink.is_updating) {
       rows = "TO_CHANGELOG(input => " + rows + ")";
     }
-    return FlinkSink{create_table(name, definitions_, options_),
-                     "INSERT INTO " + flink_identifier(name) + " SELECT " + select_list_ +
-                         " FROM " + rows + joins_};
+    const std::string definition = create_table(name, definitions_, options_);
+    if (std::ranges::count(statements.definitions, definition) == 0) {
+      statements.definitions.push_back(definition);
+    }
+    const std::string query = "SELECT " + select_list_ + " FROM " + rows + joins_;
+    statements.inserts.push_back("INSERT INTO " + flink_identifier(name) + " " + query);
+    statements.queries += query;
+    return Status::success();
   }
 
  private:
@@ -580,11 +651,33 @@ class SinkTranslator {
   size_t value_count_ = 0;  // the number of values
 };
 
-// Flink fails on a topic that does not exist yet, but waits for one that matches a pattern.
-void use_topic_pattern(Properties& options) {
-  options["topic-pattern"] = "\\Q" + options["topic"] + "\\E";
-  options["scan.topic-partition-discovery.interval"] = "10 s";
-  options.erase("topic");
+// The worker resolves a time or a group to offsets, by the rules of the engine. Flink's own modes
+// would accept a misspelt group, and skip to the end of a partition whose messages have expired.
+Status set_kafka_range(const TableContext& context, Properties& options) {
+  const kernel::ConnectorTable& table = context.table;
+  std::string& offsets = context.state.start_offsets;
+  if (context.state.is_new && !context.job.empty() &&
+      (table.start_time || option(table, "start") == "group")) {
+    const auto found = kafka::find_start_offsets(context.engine, table);
+    RETURN_IF_ERROR(found);
+    for (const auto& [partition, offset] : *found) {
+      offsets += ";partition:" + std::to_string(partition) + ",offset:" + std::to_string(offset);
+    }
+  }
+  options.insert({{"scan.startup.mode",
+                   option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
+                  {"scan.bounded.mode", is_unbounded(table) ? "unbounded" : "latest-offset"},
+                  {"scan.topic-partition-discovery.interval", "10 s"},
+                  {"properties.isolation.level", "read_committed"}});
+  if (!offsets.empty()) {
+    options["scan.startup.mode"] = "specific-offsets";
+    options["scan.startup.specific-offsets"] = offsets.substr(1);
+  } else if (is_unbounded(table)) {
+    // Flink fails on a topic that does not exist yet, but waits for one that matches a pattern.
+    options["topic-pattern"] = "\\Q" + options["topic"] + "\\E";
+    options.erase("topic");
+  }
+  return Status::success();
 }
 
 }  // namespace
@@ -595,13 +688,12 @@ Status unsupported(const std::string& feature) {
 
 Status check_table(const kernel::ConnectorTable& table) {
   static const std::set<std::string> kSupportedOptions = {
-      "ahead", "brokers",   "changes",   "connector",  "delivery", "format",   "headers",
-      "idle",  "keep",      "key",       "on_error",   "path",     "settings", "start",
-      "stop",  "state_ttl", "timestamp", "timestamps", "topic",    "value",    "watermark"};
+      "ahead",      "brokers",  "changes", "connector", "delivery",  "follow_clock",
+      "format",     "headers",  "idle",    "keep",      "key",       "on_error",
+      "path",       "settings", "start",   "stop",      "state_ttl", "timestamp",
+      "timestamps", "topic",    "value",   "watermark"};
   static const std::map<std::string, std::set<std::string>> kSupportedValues = {
-      {"connector", {"kafka", "file"}},
-      {"format", {"json", "debezium", "text", "raw"}},
-      {"start", {"earliest", "latest"}}};
+      {"connector", {"kafka", "file"}}, {"format", {"json", "debezium", "text", "raw"}}};
   const std::string table_suffix = " of table " + table.name;
   for (const auto& [name, values] : kSupportedValues) {
     if (table.options.contains(name) && !values.contains(option(table, name))) {
@@ -613,41 +705,29 @@ Status check_table(const kernel::ConnectorTable& table) {
       return unsupported("the option " + name + table_suffix);
     }
   }
-  if (!table.arrival_column.empty()) {
-    return unsupported("_arrival, in the column " + table.arrival_column + table_suffix);
-  }
   return Status::success();
 }
 
-Result<std::vector<std::string>> define_source(kernel::Engine& engine,
-                                               const kernel::ConnectorTable& table,
-                                               const std::string& job,
-                                               const kernel::FlinkQuery& combined_query) {
-  auto options = connector_options(table, job);
+Status define_source(const TableContext& context, const kernel::FlinkQuery& combined_query,
+                     FlinkStatements& statements) {
+  auto options = connector_options(context.table, context.job);
   RETURN_IF_ERROR(options);
-  if (is_in_kafka(table)) {
-    const bool is_bounded = option(table, "stop") == "latest";
-    options->insert({{"scan.startup.mode",
-                      option(table, "start") == "latest" ? "latest-offset" : "earliest-offset"},
-                     {"scan.bounded.mode", is_bounded ? "latest-offset" : "unbounded"},
-                     {"properties.auto.offset.reset", "none"},
-                     {"properties.isolation.level", "read_committed"}});
-    if (!is_bounded) {  // a bounded source would end at once, as if the topic were empty
-      use_topic_pattern(*options);
-    }
+  if (is_in_kafka(context.table)) {
+    RETURN_IF_ERROR(set_kafka_range(context, *options));
   }
-  return SourceTranslator(engine, table, std::move(*options)).translate(combined_query);
+  return SourceTranslator(context, std::move(*options)).translate(combined_query, statements);
 }
 
-Result<FlinkSink> define_sink(kernel::Engine& engine, const kernel::ConnectorTable& table,
-                              const std::string& job, const kernel::Plan& plan) {
-  auto options = connector_options(table, job);
+Status define_sink(const TableContext& context, const kernel::Plan& plan,
+                   FlinkStatements& statements) {
+  const kernel::ConnectorTable& table = context.table;
+  auto options = connector_options(table, context.job);
   RETURN_IF_ERROR(options);
   if (is_in_kafka(table)) {
     options->insert(
         {{"sink.delivery-guarantee",
           option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
-         {"sink.transactional-id-prefix", "quorate-" + job + "/" + table.name},
+         {"sink.transactional-id-prefix", "quorate-" + context.job + "/" + table.name},
          // The timeout must be long enough for a transaction to survive a restart of the job. 15
          // minutes is the maximum that brokers allow by default.
          {"properties.transaction.timeout.ms", "900000"}});
@@ -658,7 +738,21 @@ Result<FlinkSink> define_sink(kernel::Engine& engine, const kernel::ConnectorTab
   } else {
     (*options)["connector"] = "quorate-file";  // see java/FileSinkFactory.java
   }
-  return SinkTranslator(engine, table, std::move(*options)).translate(plan);
+  return SinkTranslator(context, std::move(*options))
+      .translate(plan, context.state.name, statements);
+}
+
+void define_keyed_step(const kernel::FlinkKeyedStep& step, kernel::Time ttl, const StateName& state,
+                       FlinkStatements& statements) {
+  Bridge{
+      .name = step.table,
+      .query = step.input,
+      .input_columns = "`time` TIMESTAMP(6), `hash` INT, `arguments` STRING",
+      .output_columns = "`time` TIMESTAMP(6), `result` STRING, " + rowtime_column(),
+      .has_rowtime = true,
+      .options = {{"state", state.name}, {"function", step.function}, {"ttl", std::to_string(ttl)}}}
+      .define(statements);
+  statements.queries += step.input;
 }
 
 }  // namespace quorate::stream::flink

@@ -17,33 +17,19 @@ using kernel::flink_identifier;
 using kernel::flink_string;
 
 // The functions in flink/java that translated queries call, by their names in SQL.
-const std::map<std::string, std::string> kJavaFunctions = {{"$call", "Call"},
-                                                           {"$duckdb_batch", "DuckDbBatch"},
-                                                           {"$duckdb_row", "DuckDbRow"},
-                                                           {"$elements", "Elements"},
-                                                           {"$lookup", "Lookup"},
-                                                           {"$moments", "Moments"}};
+const std::map<std::string, std::string> kJavaFunctions = {
+    {"$call", "Call"},         {"$batch_call", "BatchCall"}, {"$row_call", "RowCall"},
+    {"$elements", "Elements"}, {"$lookup", "Lookup"},        {"$moments", "Moments"}};
 
 const std::map<std::string, std::string> kFixedSettings = {
     {"table.local-time-zone", "UTC"},
     {"table.exec.sink.require-on-conflict", "false"},
-    // This many rows may wait for DuckDB. A timeout would cost a timer for each of them.
-    {"table.exec.async-table.max-concurrent-operations", "2048"},
-    {"table.exec.async-table.timeout", "0 s"},
-    {"table.exec.async-table.retry-strategy", "NO_RETRY"}};
-
-Status check_function(const kernel::PythonFunction& function) {
-  if (function.is_keyed()) {
-    return unsupported("a Python function with state and timers for each key");
-  }
-  if (function.options.contains("concurrency")) {
-    return unsupported("concurrent calls of a Python function");
-  }
-  if (function.option("on_error") == "return") {
-    return unsupported("a Python function whose failed rows are kept (on_error = 'return')");
-  }
-  return Status::success();
-}
+    // The operators in java/ depend on these.
+    {"pipeline.object-reuse", "false"},
+    {"pipeline.operator-chaining.enabled", "true"},
+    {"execution.checkpointing.unaligned.enabled", "false"},
+    {"table.exec.simplify-operator-name-enabled", "true"},
+    {"table.exec.sink.rowtime-inserter", "DISABLED"}};
 
 // Returns the definition of a materialized view, which other queries read like a source.
 std::string view_statement(const kernel::ConnectorTable& view, const kernel::FlinkQuery& query) {
@@ -61,73 +47,93 @@ std::string view_statement(const kernel::ConnectorTable& view, const kernel::Fli
 // The statements for one job.
 class FlinkTranslation {
  public:
-  FlinkTranslation(kernel::Engine& engine, std::string job)
-      : engine_(engine), job_(std::move(job)) {}
+  FlinkTranslation(const JobPlan& plan, const TranslationOptions& options)
+      : plan_(plan), options_(options) {}
 
-  Status add(const kernel::Statement& statement) {
-    using enum kernel::Statement::Kind;
-    switch (statement.kind) {
-      case kFunction:
-        functions_.push_back(&statement.function);
-        return check_function(statement.function);
-      case kExplain: return unsupported("EXPLAIN");
-      case kQuery: return add_query(statement);
-      case kTable:
-        tables_[statement.table.name] = &statement.table;
-        return check_table(statement.table);
-      default: return Status::success();  // views and macros are expanded in the plans
+  Result<TranslatedJob> run() {
+    auto layout = plan_layout(plan_, options_.saved, options_.submitted_at_ms);
+    RETURN_IF_ERROR(layout);
+    result_.layout = std::move(*layout);
+    for (const kernel::Statement& statement : plan_.statements()) {
+      const Status status = add(statement);
+      if (statement.location.empty()) {
+        RETURN_IF_ERROR(status);
+      } else {
+        RETURN_IF_ERROR(kernel::error_at(statement.location, status));
+      }
     }
-  }
-
-  Result<TranslatedJob> finish() {
-    if (inserts_.empty()) {
+    if (result_.sinks.empty()) {
       return Status(Code::kInvalidArgument, "the script has no INSERT INTO, so there is no job");
     }
-    add_functions();
-    std::string queries = inserts_;
-    for (const std::string& view : views_) {
-      queries += view;
-    }
-    std::vector<std::string>& statements = result_.statements;
-    for (const std::string& name : sources_) {
-      const auto source = define_source(engine_, *tables_.at(name), job_, combined_query_);
-      RETURN_IF_ERROR(source);
-      statements.insert(statements.end(), source->begin(), source->end());
-      queries += source->back();
-    }
-    statements.insert(statements.end(), views_.begin(), views_.end());
-    statements.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts_ + "END");
     RETURN_IF_ERROR(add_state_ttl());
-    result_.settings.insert(kFixedSettings.begin(), kFixedSettings.end());
-    result_.fingerprint = crc32c(queries);
-    for (const auto& [name, table] : tables_) {
-      result_.fingerprint =
-          crc32c(option(*table, "topic") + option(*table, "path"), result_.fingerprint);
+    RETURN_IF_ERROR(add_statements());
+    if (options_.saved) {
+      RETURN_IF_ERROR(check_sql_state(plan_, *options_.saved, result_.layout));
+      result_.is_edited = *options_.saved != result_.layout;
     }
+    result_.settings.insert(kFixedSettings.begin(), kFixedSettings.end());
+    result_.settings["quorate.fingerprint"] = std::to_string(result_.layout.fingerprint);
     return result_;
   }
 
  private:
+  Status add(const kernel::Statement& statement) {
+    using enum kernel::Statement::Kind;
+    switch (statement.kind) {
+      case kFunction:
+        parameters_["quorate.program"] = kFunctionRunnerSource;
+        parameters_["quorate.function." + statement.function.name] =
+            definition_json(statement.function);
+        result_.has_python = true;
+        return Status::success();
+      case kExplain: return unsupported("EXPLAIN");
+      case kQuery: return add_query(statement);
+      case kTable: return check_table(statement.table);
+      default: return Status::success();  // views and macros are expanded in the plans
+    }
+  }
+
+  TableContext context_of(const std::string& table, const std::string& part) {
+    return {plan_.engine(), plan_.tables().at(table), options_.job, result_.layout.state_of(part)};
+  }
+
   Status add_query(const kernel::Statement& query) {
     const kernel::FlinkQuery& flink = query.plan.flink;
     for (const kernel::PlanNode& node : query.plan.nodes) {
-      if (node.kind == kernel::PlanNode::Kind::kSource && !tables_.at(node.table)->is_view) {
+      if (node.kind == kernel::PlanNode::Kind::kSource && !plan_.tables().at(node.table).is_view) {
         sources_.insert(node.table);
       }
     }
     combined_query_.has_session |= flink.has_session;
     combined_query_.needs_event_time |= flink.needs_event_time;
     combined_query_.has_permanent_state |= flink.has_permanent_state;
-    combined_query_.python_functions.insert(flink.python_functions.begin(),
-                                            flink.python_functions.end());
-    combined_query_.static_tables.insert(flink.static_tables.begin(), flink.static_tables.end());
+    parameters_.insert(flink.parameters.begin(), flink.parameters.end());
     combined_query_.window_delay =
         std::max(combined_query_.window_delay, views_delay_ + flink.window_delay);
+    RETURN_IF_ERROR(add_keyed_steps(query.plan, query_count_++));
     if (!query.plan.is_view) {
       return add_insert(query);
     }
-    views_.push_back(view_statement(*tables_.at(query.target), flink));
+    queries_.definitions.push_back(view_statement(plan_.tables().at(query.target), flink));
+    queries_.queries += queries_.definitions.back();
     views_delay_ += flink.window_delay;
+    return Status::success();
+  }
+
+  // Both planners visit the calls of one function in the same order.
+  Status add_keyed_steps(const kernel::Plan& plan, size_t query_index) {
+    std::multimap<std::string, size_t> nodes;
+    for (size_t i = 0; i < plan.nodes.size(); ++i) {
+      nodes.emplace(plan.nodes[i].function_name, i);
+    }
+    for (const kernel::FlinkKeyedStep& step : plan.flink.keyed_steps) {
+      if (!nodes.contains(step.function)) {
+        return unsupported("a keyed function whose results this query would compute twice");
+      }
+      const size_t node = nodes.extract(nodes.lower_bound(step.function)).mapped();
+      define_keyed_step(step, plan.nodes[node].ttls[0],
+                        result_.layout.state_of(step_part(query_index, node)), queries_);
+    }
     return Status::success();
   }
 
@@ -137,50 +143,53 @@ class FlinkTranslation {
           "this query: it should emit only final rows, but Flink would write rows and retract them "
           "later, as it does for a GROUP BY without a window");
     }
-    const kernel::ConnectorTable& table = *tables_.at(query.target);
-    const auto sink = define_sink(engine_, table, job_, query.plan);
-    RETURN_IF_ERROR(sink);
-    if (result_.sinks.insert(table.name).second) {
-      result_.statements.push_back(sink->definition);
-    } else if (is_in_kafka(table) && option(table, "delivery") != "at_least_once") {
+    const TableContext sink = context_of(query.target, sink_part(query.target));
+    if (!result_.sinks.insert(query.target).second && is_in_kafka(sink.table) &&
+        option(sink.table, "delivery") != "at_least_once") {
       return unsupported(
           "two queries that write to the same topic with exactly-once delivery. Combine them with "
           "UNION ALL");
     }
-    inserts_ += sink->insert + ";\n";
+    return define_sink(sink, query.plan, queries_);
+  }
+
+  // Flink translates the inserts in order, so each bridge is written before it is read.
+  Status add_statements() {
+    add_functions();
+    FlinkStatements sources;
+    for (const std::string& name : sources_) {
+      RETURN_IF_ERROR(define_source(context_of(name, source_part(name)), combined_query_, sources));
+    }
+    std::string inserts;
+    for (const FlinkStatements* const part : {&sources, &queries_}) {
+      std::ranges::copy(part->definitions, std::back_inserter(result_.statements));
+      for (const std::string& insert : part->inserts) {
+        inserts += insert + ";\n";
+      }
+    }
+    result_.statements.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts + "END");
+    result_.layout.fingerprint = crc32c(sources.queries + queries_.queries);
     return Status::success();
   }
 
-  // Fixed tables and the source of Python functions travel in the job's parameters, from which
-  // flink/java/Lookup.java and the module quorate.flink of the Python client load them.
+  // Fixed tables and Python functions travel in the job's parameters, from which
+  // flink/java/Lookup.java and flink/java/PythonProcess.java load them.
   void add_functions() {
-    const auto define = [this](const std::string& name, const std::string& definition) {
-      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_identifier(name) +
-                                   " AS " + definition);
-    };
     for (const auto& [name, java_class] : kJavaFunctions) {
-      define(name, flink_string("quorate.flink." + java_class));
+      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_identifier(name) +
+                                   " AS " + flink_string("quorate.flink." + java_class));
     }
-    for (const std::string& name : combined_query_.python_functions) {
-      define(name, flink_string("quorate.flink." + name) + " LANGUAGE PYTHON");
-    }
-    std::map<std::string, std::string> parameters = combined_query_.static_tables;
-    for (const kernel::PythonFunction* const function : functions_) {
-      parameters["quorate.program"] = kFunctionRunnerSource;
-      parameters["quorate.function." + function->name] = definition_json(*function);
-    }
-    for (const auto& [name, value] : parameters) {
+    for (const auto& [name, value] : parameters_) {
       add_item(result_.settings["pipeline.global-job-parameters"],
                name + ":" + base64_encode(value));
     }
-    result_.has_python = !functions_.empty();
   }
 
   // Flink has one TTL for all state of a job.
   Status add_state_ttl() {
     std::set<kernel::Time> ttls;
     for (const std::string& name : sources_) {
-      ttls.insert(tables_.at(name)->state_ttl);
+      ttls.insert(plan_.tables().at(name).state_ttl);
     }
     if (ttls.empty() || *ttls.rbegin() == 0) {
       return Status::success();
@@ -198,46 +207,38 @@ class FlinkTranslation {
     return Status::success();
   }
 
-  kernel::Engine& engine_;
-  const std::string job_;
-  std::map<std::string, const kernel::ConnectorTable*> tables_;
+  const JobPlan& plan_;
+  const TranslationOptions& options_;
   std::set<std::string> sources_;
-  std::vector<const kernel::PythonFunction*> functions_;
-  std::vector<std::string> views_;
+  std::map<std::string, std::string> parameters_;
+  size_t query_count_ = 0;
   kernel::Time views_delay_ = 0;       // the time by which all views together can delay a row
   kernel::FlinkQuery combined_query_;  // the properties of all queries together
-  std::string inserts_;
+  FlinkStatements queries_;
   TranslatedJob result_;
 };
 
 }  // namespace
 
-Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts, const std::string& job,
-                                const InspectJobCallback& inspect) {
+Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts,
+                                const TranslationOptions& options) {
   auto engine = kernel::Engine::open();
   RETURN_IF_ERROR(engine);
-  kernel::Engine& validator = **engine;
-  validator.enable_validation_mode();
-  validator.translate_for_flink();
+  (*engine)->enable_validation_mode();
+  (*engine)->translate_for_flink();
   Activity activity;
-  JobPlan plan({scripts, OutputMode::kReject}, activity);
+  JobPlan plan(
+      {.scripts = scripts, .output = OutputMode::kReject, .drop_state = options.drop_state},
+      activity);
   RETURN_IF_ERROR(plan.load(std::move(*engine)));
-  if (validator.has_stopped_checking()) {
+  if (plan.engine().has_stopped_checking()) {
     return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
-  FlinkTranslation translation(validator, job);
-  for (const kernel::Statement& statement : plan.statements()) {
-    const Status status = translation.add(statement);
-    if (statement.location.empty()) {
-      RETURN_IF_ERROR(status);
-    } else {
-      RETURN_IF_ERROR(kernel::error_at(statement.location, status));
-    }
+  auto job = FlinkTranslation(plan, options).run();
+  if (job.ok() && options.inspect) {
+    RETURN_IF_ERROR(options.inspect(plan.statements()));
   }
-  if (inspect) {
-    RETURN_IF_ERROR(inspect(plan.statements()));
-  }
-  return translation.finish();
+  return job;
 }
 
 }  // namespace quorate::stream::flink

@@ -5,12 +5,13 @@
 
 #include <functional>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <vector>
 
 #include "base/status.h"
-#include "programs/stream/plan/job_plan.h"
+#include "programs/stream/flink/state_layout.h"
 
 namespace quorate::stream::flink {
 
@@ -19,17 +20,23 @@ struct TranslatedJob {
   std::map<std::string, std::string> settings;
   std::set<std::string> sinks;
   bool has_python = false;
-  // A checksum of the queries and of the names of their topics and files. Flink assigns saved state
-  // to operators by their position, so it would give a changed query the state of the old one.
-  uint32_t fingerprint = 0;
+  StateLayout layout;
+  bool is_edited = false;  // the saved state may have parts that the job does not need any more
 };
 
-// Fails with the name of the first feature that cannot be translated. `job` names the job's Kafka
-// transactions. If `job` is empty, the scripts are only checked, and no local file is read. If
-// `inspect` is set, it is called with the parsed statements of the scripts.
-using InspectJobCallback = std::function<Status(const std::vector<kernel::Statement>&)>;
+struct TranslationOptions {
+  // Names the job's Kafka transactions. If it is empty, the scripts are only checked, and neither
+  // local files nor brokers are read.
+  std::string job = {};
+  uint64_t submitted_at_ms = 0;
+  std::optional<StateLayout> saved = {};  // that of the state from which the job continues
+  std::string drop_state = {};            // see JobSpec
+  // If set, it is called with the parsed statements of the scripts.
+  std::function<Status(const std::vector<kernel::Statement>&)> inspect = {};
+};
+
+// Fails with the name of the first feature that cannot be translated, or if state would be lost.
 [[nodiscard]] Result<TranslatedJob> translate(const std::vector<SqlScript>& scripts,
-                                              const std::string& job,
-                                              const InspectJobCallback& inspect = {});
+                                              const TranslationOptions& options);
 
 }  // namespace quorate::stream::flink

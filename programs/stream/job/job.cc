@@ -8,6 +8,7 @@
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/job/parallel_readers.h"
 #include "programs/stream/job/restore.h"
+#include "programs/system/stop_signal.h"
 
 namespace quorate::stream {
 namespace {
@@ -231,6 +232,10 @@ Status Job::maybe_checkpoint(bool is_last) {
   RETURN_IF_ERROR(checkpoints_->commit(is_last || is_full));
   dataflow_.load_meter().add_blocked(Checkpointer::Clock::now() - begin);
   dataflow_.measure_latency();
+  // Here, the sources have released exactly the rows that the sinks have written.
+  if (!is_last && system::StopSignal::is_pending()) {
+    return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
+  }
   if (!is_last && !is_full && !checkpointer.is_due(buffered > 0)) {
     return Status::success();
   }

@@ -598,6 +598,7 @@ struct Engine::Body {
   ExternalFunctions* functions = nullptr;
   bool is_validating = false;
   bool is_for_flink = false;
+  size_t flink_step_count = 0;
   PushDown push_down = PushDown::kThroughSubqueries;
   std::map<std::string, FlinkQuery> flink_views;  // the materialized views without a connector
   // True once validation has reached a statement that can only be checked on the machine that will
@@ -741,7 +742,8 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
   connection.BeginTransaction();
   try {
     FlinkQuery query = flink_query(connection, std::move(plan), tables, flink_views,
-                                   {is_view, result_properties.event_time});
+                                   {is_view, result_properties.event_time, flink_step_count});
+    flink_step_count += query.keyed_steps.size();
     connection.Commit();
     return query;
   } catch (...) {

@@ -168,6 +168,7 @@ struct PlanNode {
   uint64_t offset = 0;     // kLimit: OFFSET; the next field is LIMIT
   uint64_t limit = 0;
   std::function<ExternalFunctions::Call()> function_factory;  // kKeyedFunction
+  std::string function_name;                                  // kKeyedFunction
   // kNetChanges, kCheckUnique: computes each row's key in the target table, as a string.
   std::optional<FilterProjectChain> sink_key;
 

@@ -1358,6 +1358,7 @@ Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest
   node.result_codec = codec_of(output.types);
   node.ttls = {ttl_of(node.inputs[0])};
   node.function_factory = keyed_function_of(call)->instantiate;
+  node.function_name = keyed_function_of(call)->definition.name;
   nodes_.push_back(std::move(node));
   return {nodes_.size() - 1, output.columns, output.types};
 }

@@ -174,7 +174,9 @@ Status KeyedFunctionOperator::exchange(std::string_view request) {
   if (reader.u8() == kMissingKeysResponse) {
     load_request = load_keys(reader);
   } else {
-    for (uint32_t left = reader.u32(); left > 0 && reader.ok(); --left) {
+    const uint32_t count = reader.u32();
+    (void)reader.raw(sizeof(uint32_t) * count);
+    for (uint32_t i = 0; i < count && reader.ok(); ++i) {
       save_key(reader);
     }
   }

@@ -11,14 +11,15 @@
 //             before `until`, arguments if there are rows. The response is `missing` or `done`
 //   missing:  0, ids, and for each the index u32 of a row with that key (-1: none). `load` follows
 //   load:     2, for each missing key the number u32 of its parts (0: it is new), all these parts
-//   done:     1, the number u32 of saved keys, these keys, then result batches
+//   done:     1, the number u32 of saved keys, a row index for each, these keys, result batches
 //   key:      the id; has_timer u8; time i64 of its first timer, or else of its last call; the
 //             number u32 of its parts (0: delete it); the number u32 of changed parts, and for
 //             each its number u32 and bytes. The id and the bytes each begin with a length u32
 //   upgrade:  0, the entries that 0.2.0 stored, as a list. The response is `done`
 //
 // A list of ids or parts is a count u32, a length u32 for each, and then all bytes.
-// kernel/functions.h describes arguments and result batches.
+// kernel/functions.h describes arguments and result batches. flink/java/KeyedOperator.java speaks
+// the same protocol, and finds the key group of an id by the index of its row.
 #pragma once
 
 #include <functional>

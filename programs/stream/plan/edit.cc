@@ -98,7 +98,7 @@ class TransferPlanner {
     std::string names;
     for (const auto& [name, reason] : losses_) {
       names += (names.empty() ? "" : ",") + name;
-      if (("," + job_.spec().drop_state + ",").find("," + name + ",") == std::string::npos) {
+      if (!may_drop_state(job_, name)) {
         reasons += "\n  " + reason;
       }
     }
@@ -307,6 +307,15 @@ Result<StateTransfer> plan_transfer(const CheckpointImage& image, const JobPlan&
     return Status(Code::kPreconditionFailed, "the checkpoint was written by another release");
   }
   return TransferPlanner(job, saved, current).run(image.engine_version);
+}
+
+Result<StateTransfer> plan_transfer(const StateDescription& saved, const JobPlan& job) {
+  const StateDescription current = describe_state(job);
+  return TransferPlanner(job, saved, current).run(kernel::engine_version());
+}
+
+bool may_drop_state(const JobPlan& job, const std::string& name) {
+  return ("," + job.spec().drop_state + ",").find("," + name + ",") != std::string::npos;
 }
 
 }  // namespace quorate::stream

@@ -31,5 +31,10 @@ struct StateTransfer {
 // Fails if state would be lost that JobSpec::drop_state does not name. It needs only the outline of
 // the checkpoint (CheckpointImage::outline()).
 [[nodiscard]] Result<StateTransfer> plan_transfer(const CheckpointImage& image, const JobPlan& job);
+// Does the same for a state that does not depend on the version of DuckDB.
+[[nodiscard]] Result<StateTransfer> plan_transfer(const StateDescription& saved,
+                                                  const JobPlan& job);
+// Returns true if JobSpec::drop_state has this name.
+[[nodiscard]] bool may_drop_state(const JobPlan& job, const std::string& name);
 
 }  // namespace quorate::stream

@@ -44,6 +44,14 @@ std::string label_of(const kernel::PythonFunction& function) {
   return step.empty() ? "the function " + function.name : "the step " + step;
 }
 
+std::chrono::seconds timeout_of(const kernel::PythonFunction& function) {
+  uint32_t seconds = 0;
+  if (!parse_whole_number(function.option("timeout"), seconds)) {
+    return kFunctionTimeout;
+  }
+  return std::chrono::seconds(seconds);
+}
+
 bool is_valid_option(const std::string& name, const std::string& value) {
   uint32_t number = 0;
   const bool is_positive = parse_whole_number(value, number) && number > 0;
@@ -92,6 +100,7 @@ std::string definition_json(const kernel::PythonFunction& function) {
          ",\"source\":" + json_string(function.source) +
          ",\"script\":" + json_string(escape_if_binary(function.script)) +
          ",\"line\":" + std::to_string(function.line) +
+         ",\"timeout\":" + std::to_string(timeout_of(function).count()) +
          ",\"on_error\":" + json_string(function.option("on_error")) +
          ",\"concurrency\":" + std::to_string(concurrency_of(function)) + ",\"key\":" + key +
          ",\"is_keyed\":" + json_bool(function.is_keyed()) +
@@ -128,14 +137,8 @@ PythonProcess::PythonProcess(std::string interpreter, kernel::PythonFunction fun
                              Activity& activity)
     : interpreter_(std::move(interpreter)),
       function_(std::move(function)),
-      step_(activity.add_step(label_of(function_))) {
-  uint32_t seconds = 0;
-  if (parse_whole_number(function_.option("timeout"), seconds)) {
-    timeout_ = std::chrono::seconds(seconds);
-  } else {
-    timeout_ = kFunctionTimeout;
-  }
-}
+      step_(activity.add_step(label_of(function_))),
+      timeout_(timeout_of(function_)) {}
 
 Status PythonProcess::start() {
   const std::lock_guard lock(mutex_);

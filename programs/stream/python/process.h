@@ -76,7 +76,7 @@ class PythonProcess {
   const std::string interpreter_;
   const kernel::PythonFunction function_;
   const Activity::Step step_;
-  std::chrono::seconds timeout_;
+  const std::chrono::seconds timeout_;
   // Serializes the calls of the Python function. They normally come from one thread, but a SQL
   // script can configure DuckDB to use several.
   std::recursive_mutex mutex_;

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs one function of a script for the stream engine, with the standard library only.
 
-process.h describes the messages, and kernel/functions.h the columns in them. Apache Flink
-loads this program too, and uses FlinkFunction.
+process.h describes the messages, and kernel/functions.h the columns in them. In Apache Flink,
+flink/java/PythonProcess.java sends the same messages.
 """
 import array
 import bisect
@@ -17,7 +17,6 @@ import linecache
 import os
 import pickle
 import signal
-import socket
 import struct
 import sys
 import textwrap
@@ -640,7 +639,7 @@ class KeyedFunction(Function):
         self.has_ended = False  # no row will follow, so timers must not set new ones for ever
         # The other fields belong to the current request `process`.
         self.until, self.ttl, self.is_last = 0, 0, False
-        self.rows, self.used, self.missing = [], {}, []
+        self.rows, self.used, self.missing, self.rows_by_id = [], {}, [], {}
         self.timers = []  # a heap of (time, id), in which entries may be outdated
         self.results = []  # (time, value, arguments)
 
@@ -665,7 +664,7 @@ class KeyedFunction(Function):
             else:
                 states[key_id].last_call = value
             self.calls += 1
-        return self.done(states)
+        return self.done(states, [-1] * len(states))
 
     def unpickle(self, entry):
         self.calls += 1
@@ -678,7 +677,7 @@ class KeyedFunction(Function):
         for key_id in self.read_list(source):
             self.recent.pop(key_id, None)
             self.older.pop(key_id, None)
-        rows_by_id = dict.fromkeys(self.read_list(source), -1)
+        rows_by_id = self.rows_by_id = dict.fromkeys(self.read_list(source), -1)
         columns = self.read_arguments(source)[0] if source.at < len(source.view) else [[], []]
         keys = columns[1]
         ids = list(map(ascii if set(map(type, keys)) <= {int, str} else id_of, keys))
@@ -716,7 +715,7 @@ class KeyedFunction(Function):
             self.invoke(self.on_row, now, state, key, arguments)
         self.has_ended = self.is_last
         self.fire_timers(self.until)
-        return self.done(self.used)
+        return self.done(self.used, self.rows_by_id.values())
 
     def fire_timers(self, before):
         while self.timers and self.timers[0][0] < before:
@@ -743,8 +742,9 @@ class KeyedFunction(Function):
             heapq.heappush(self.timers, (state.timers[0], state.id))
         self.calls += 1
 
-    def done(self, states):
-        parts, results, self.results = [struct.pack("=BI", 1, len(states))], self.results, []
+    def done(self, states, row_indexes):
+        parts = [struct.pack("=BI", 1, len(states)), Numbers("i").write_values(row_indexes)]
+        results, self.results = self.results, []
         for state in states.values():
             parts.append(state._save())
             self.calls += 1
@@ -753,87 +753,6 @@ class KeyedFunction(Function):
             parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
                       self.encode(self.result.element, list(values), arguments.__getitem__)]
         return b"".join(parts)
-
-
-def read_uuid(text):
-    import uuid
-    return uuid.UUID(text)
-
-
-def write_blob(value):
-    return "".join([chr(byte) if 32 <= byte <= 126 and byte not in b"\"'\\" else f"\\x{byte:02X}"
-                    for byte in value])
-
-
-TEXT_CODECS = {
-    **dict.fromkeys([*NUMBERS, "HUGEINT"], (int, str)),
-    **dict.fromkeys(["FLOAT", "DOUBLE"], (float, repr)),
-    "BOOLEAN": (lambda text: text == "true", json.dumps),
-    "DECIMAL": (decimal.Decimal, "{:f}".format),
-    "VARCHAR": (str, str),
-    "BLOB": (lambda text: text.encode().decode("unicode_escape").encode("latin-1"), write_blob),
-    "UUID": (read_uuid, str),
-    "JSON": (json.loads, json.JSONEncoder(separators=(",", ":")).encode),
-    "DATE": (datetime.date.fromisoformat, str),
-    "TIMESTAMP": (datetime.datetime.fromisoformat, str),
-    "TIMESTAMPTZ": (lambda text: datetime.datetime.fromisoformat(text + "+00:00"), str),
-}
-
-
-def convert(kind, direction):
-    """Returns a function that reads (direction 0) or writes (1) the encoding of a value in Flink,
-    as JSON that is parsed already (kernel/flink/types.h)."""
-    if kind[0] == "LIST":
-        element = convert(kind[1], direction)
-        def function(values):
-            return [element(one) for one in values]
-    elif kind[0] == "STRUCT":
-        fields = {urllib.parse.unquote(name): convert(one, direction)
-                  for name, one in kind[1].items()}
-        def function(row):
-            return {name: field(one) for (name, field), one in zip(fields.items(), row.values())}
-    elif kind[0] == "MAP":
-        key, value = (convert(one, direction) for one in kind[1:])
-        def function(pairs):
-            return {key(name): value(one) for name, one in pairs.items()}
-    else:
-        function = TEXT_CODECS[kind[0]][direction]
-    return lambda one: None if one is None else function(one)
-
-
-class FlinkFunction:
-    """Calls a function for one row. The result passes through the engine's encoding, so that it is
-    checked and converted by the same rules."""
-
-    def __init__(self, description, count_skipped):
-        self.label, self.count_skipped = description["label"], count_skipped
-        self.has_skipped = False
-        result, *parameters = description["signature"]
-        self.write, self.readers = convert(result, 1), [convert(one, 0) for one in parameters]
-        self.function = self.reporting(Function, description)
-
-    def __call__(self, arguments):
-        """`arguments` is None for a row that must not reach the function."""
-        return None if arguments is None else self.reporting(self.call, arguments)
-
-    def call(self, arguments):
-        function = self.function
-        values = zip(self.readers, json.loads(arguments).values())
-        encoded = function.evaluate([[read(one)] for read, one in values], 1)
-        if function.failures:
-            self.count_skipped()
-            if not self.has_skipped:
-                print(f"{self.label} has skipped a row:\n{function.first_failure}", file=sys.stderr)
-            self.has_skipped = True
-        value, = function.result.read(Bytes(encoded), 1)
-        return json.dumps([self.write(value)])
-
-    def reporting(self, call, argument):
-        try:
-            return call(argument)
-        except BaseException as error:  # also sys.exit()
-            text = text_of(error)
-        raise Failed(f"{self.label} has failed:\n{text}")
 
 
 def confine():
@@ -868,12 +787,18 @@ def confine():
 
 
 class Connection:
-    """The socket to the engine (process.h)."""
+    """The channel to the engine (process.h). Java can only pass the standard streams."""
 
     def __init__(self):
-        os.set_inheritable(3, False)
-        self.socket = socket.socket(fileno=3)
-        self.requests = self.socket.makefile("rb")
+        if sys.argv[1:] == ["--stdio"]:
+            requests, responses = os.dup(0), os.dup(1)
+            os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+            os.dup2(2, 1)
+        else:
+            os.set_inheritable(3, False)
+            requests = responses = 3
+        self.requests = open(requests, "rb", closefd=False)
+        self.responses = open(responses, "wb", closefd=False)
         self.lock = threading.Lock()
         self.is_awaited = False  # the engine waits for a response
 
@@ -885,7 +810,11 @@ class Connection:
     def respond(self, response):
         with self.lock:
             self.is_awaited = False
-            self.socket.sendall(struct.pack("Q", len(response)) + response)
+            self.send(response)
+
+    def send(self, message):
+        self.responses.write(struct.pack("Q", len(message)) + message)
+        self.responses.flush()
 
     def report_progress(self, function):
         """Runs on a thread of its own."""
@@ -894,7 +823,7 @@ class Connection:
             time.sleep(PROGRESS_SECONDS)
             with self.lock:
                 if self.is_awaited and function.progress() != last:
-                    self.socket.sendall(bytes(8))
+                    self.send(b"")
                 last = function.progress()
 
 

@@ -70,7 +70,7 @@ void exit_when_worker_dies(const WorkerOptions& worker) {
 Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel::Engine> engine,
            bool& is_refused) {
   if (!assignment.runner.empty()) {
-    return supervise_flink_job(client, assignment);
+    return supervise_flink_job(client, assignment, is_refused);
   }
   ClusterTableConnector table_connector(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
@@ -113,7 +113,7 @@ int run_assigned_job() {
   // Make this process non-dumpable, so that Python functions of other jobs, which run as the same
   // user, cannot read the worker's access token from its memory.
   ::prctl(PR_SET_DUMPABLE, 0);
-  // SIGTERM must be blocked before the engine starts its threads, in case the job runs on Flink.
+  // SIGTERM must be blocked before the engine starts its threads, in case the job handles it.
   std::optional<system::StopSignal> stop(std::vector<int>{SIGTERM});
   // The worker starts this process ahead of time, so the engine is open before a job arrives.
   auto engine = kernel::Engine::open();
@@ -127,7 +127,7 @@ int run_assigned_job() {
     std::cerr << readiness.message() << "\n";
     return 1;
   }
-  if (assignment->runner.empty()) {
+  if (!assignment->stops_gracefully()) {
     stop.reset();
   }
   ::prctl(PR_SET_DUMPABLE, assignment->worker.python.empty() ? 1 : 0);

@@ -140,6 +140,8 @@ namespace {
 // short so that the job of a dead worker produces results again within two seconds.
 constexpr auto kLeaseTtl = std::chrono::milliseconds(1000);
 constexpr auto kHeartbeatInterval = kLeaseTtl / 5;
+// Enough to commit a transaction and the offsets of a consumer group.
+constexpr auto kGracefulStopTimeout = std::chrono::seconds(15);
 // How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
 constexpr auto kLeasePollTimeout = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
@@ -312,7 +314,7 @@ void Worker::reap() {
       ++job;
       continue;
     }
-    if (!job->second.is_revoked && !status->is_success()) {
+    if (!job->second.revoked_at && !status->is_success()) {
       std::string reason = "its process ended with an error";
       if (job->second.is_over_memory_limit) {
         reason = memory_limit_message(options_.memory_bytes);
@@ -377,12 +379,15 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
     return !assigned_tokens.contains(entry.first) || jobs_.contains(entry.first);
   });
   for (auto& [token, job] : jobs_) {
-    if (!assigned_tokens.contains(token) && job.started_at < heartbeat_at_ && !job.is_revoked) {
-      job.is_revoked = true;
+    if (!assigned_tokens.contains(token) && job.started_at < heartbeat_at_ && !job.revoked_at) {
+      job.revoked_at = Clock::now();
       log_line(job.assignment.job + " has ended or was cancelled, or another worker has it");
-      // A job that runs on Flink would keep running if we killed the local process that monitors
-      // it. Send that process SIGTERM, so that it can stop the Flink job before it exits.
-      job.process.child.signal(job.assignment.runner.empty() ? SIGKILL : SIGTERM);
+      job.process.child.signal(job.assignment.stops_gracefully() ? SIGTERM : SIGKILL);
+    }
+    // A savepoint in Flink may take much longer, and has a timeout of its own.
+    if (job.revoked_at && job.assignment.runner.empty() &&
+        Clock::now() > *job.revoked_at + kGracefulStopTimeout) {
+      job.process.child.signal(SIGKILL);
     }
   }
 }

@@ -87,8 +87,8 @@ class Worker {
     Assignment assignment;
     Process process;
     Clock::time_point started_at;
-    bool is_revoked = false;            // killed because the cluster no longer lists it
-    bool is_over_memory_limit = false;  // killed for exceeding its memory limit
+    std::optional<Clock::time_point> revoked_at = {};  // since then, the cluster does not list it
+    bool is_over_memory_limit = false;                 // killed for exceeding its memory limit
   };
 
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,

@@ -65,6 +65,12 @@ struct Assignment {
   std::string checkpoint_path = {};
   std::string checkpoint_bytes = {};
   std::string drop_state = {};
+
+  // Returns true if the job has work to finish when it loses the assignment: to stop its run in
+  // Flink, or to commit the offsets of its last rows, from which another consumer may continue.
+  [[nodiscard]] bool stops_gracefully() const {
+    return !runner.empty() || script.find("group.id") != std::string::npos;
+  }
   static void fields(auto& self, auto& io) {
     io("worker", self.worker);
     io("job", self.job);

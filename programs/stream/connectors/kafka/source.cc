@@ -329,6 +329,14 @@ class KafkaSource final : public Source {
     return Status::success();
   }
 
+  [[nodiscard]] std::map<int32_t, int64_t> next_offsets() const {
+    Offsets offsets;
+    for (const auto& [id, partition] : partitions_) {
+      offsets[id] = partition.next_offset;
+    }
+    return offsets;
+  }
+
  private:
   using Offsets = std::map<int32_t, int64_t>;  // by partition
   struct SavedPosition {
@@ -629,10 +637,8 @@ class KafkaSource final : public Source {
   std::future<Result<Offsets>> probe_result_;
 };
 
-}  // namespace
-
-Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
-                                            const kernel::ConnectorTable& table) {
+Result<std::unique_ptr<KafkaSource>> open_topic(kernel::Engine& engine,
+                                                const kernel::ConnectorTable& table) {
   auto client = connect(table, RD_KAFKA_CONSUMER,
                         {{"enable.partition.eof", "true"},
                          {"auto.offset.reset", "error"},
@@ -640,7 +646,24 @@ Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
   RETURN_IF_ERROR(client);
   auto source = std::make_unique<KafkaSource>(engine, table, std::move(*client));
   RETURN_IF_ERROR(source->open());
-  return std::unique_ptr<Source>(std::move(source));
+  return source;
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
+                                            const kernel::ConnectorTable& table) {
+  auto source = open_topic(engine, table);
+  RETURN_IF_ERROR(source);
+  return std::unique_ptr<Source>(std::move(*source));
+}
+
+Result<std::map<int32_t, int64_t>> find_start_offsets(kernel::Engine& engine,
+                                                      const kernel::ConnectorTable& table) {
+  const auto source = open_topic(engine, table);
+  RETURN_IF_ERROR(source);
+  RETURN_IF_ERROR((*source)->check_start());
+  return (*source)->next_offsets();
 }
 
 }  // namespace quorate::stream::kafka

@@ -23,7 +23,7 @@ import org.apache.flink.table.types.DataType;
 /** The format "quorate", which reads and writes messages by the rules of the built-in engine. */
 public final class Format implements DeserializationFormatFactory, SerializationFormatFactory {
   /** The same number as kLibraryVersion in flink/tables.cc. */
-  private static final int LIBRARY_VERSION = 1;
+  private static final int LIBRARY_VERSION = 2;
 
   private static final ConfigOption<Integer> VERSION =
       ConfigOptions.key("version").intType().noDefaultValue();

@@ -22,6 +22,7 @@ import java.util.function.LongBinaryOperator;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.core.JsonParser;
+import org.apache.flink.util.MathUtils;
 
 /**
  * The frequent functions of DuckDB that Flink lacks or defines differently, and those that the
@@ -41,6 +42,7 @@ final class Functions {
       case "greatest" -> present(a).max(Functions::compare).orElse(null);
       case "least" -> present(a).min(Functions::compare).orElse(null);
       case "sort_key" -> sortKey(a[0], (Boolean) a[1], (Boolean) a[2]);
+      case "key_hash" -> MathUtils.bitMix(keyHash(a[0], Type.of((String) a[1])));
       default -> hasNull(a) ? null : callStrict(name, type, a);
     };
   }
@@ -130,6 +132,35 @@ final class Functions {
       throw new IllegalArgumentException(encoded.substring(DuckDb.FAILURE.length()));
     }
     return Json.member(encoded, index, type);
+  }
+
+  /**
+   * Returns equal hashes for the keys that Python finds equal, such as 0 and -0, or maps in
+   * another order. It decides the key group of saved state, so it must not change.
+   */
+  private static int keyHash(Object value, Type type) throws IOException {
+    if (value instanceof Number number) {
+      return Double.hashCode(number.doubleValue() + 0.0);
+    }
+    if (value == null || !(type.isNested() || type.kind == Type.Kind.JSON)) {
+      return value == null ? 0 : Text.of(value).hashCode();
+    }
+    int sum = 0;
+    try (JsonParser parser = Json.parser((String) value)) {
+      for (int i = 0; type.isNested() && !parser.nextValue().isStructEnd(); i++) {
+        Object member = Json.read(parser, type.child(i), Json.Dialect.ENCODED);
+        sum += MathUtils.bitMix(keyHash(member, type.child(i)));
+      }
+      for (; !type.isNested() && parser.hasCurrentToken(); parser.nextToken()) {
+        sum += MathUtils.bitMix(switch (parser.currentToken()) {
+          case VALUE_NUMBER_INT, VALUE_NUMBER_FLOAT, VALUE_TRUE, VALUE_FALSE ->
+              keyHash(parser.getValueAsDouble(), type);
+          case VALUE_NULL -> 0;
+          default -> parser.getText().hashCode();
+        });
+      }
+    }
+    return sum;
   }
 
   // ---- Order
@@ -312,7 +343,7 @@ final class Functions {
         Math.floorMod(micros, 1_000_000) * 1000, ZoneOffset.UTC);
   }
 
-  private static long micros(LocalDateTime time) {
+  static long micros(LocalDateTime time) {
     return time.toEpochSecond(ZoneOffset.UTC) * 1_000_000 + time.getNano() / 1000;
   }
 

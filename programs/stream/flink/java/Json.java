@@ -176,6 +176,13 @@ final class Json {
     return text.append(isStruct ? '}' : ']').toString();
   }
 
+  /** Returns the encoding of a list with one element. */
+  static String listOf(Type element, Object value) {
+    StringBuilder text = new StringBuilder("[");
+    append(text, element, value);
+    return text.append(']').toString();
+  }
+
   static void append(StringBuilder text, Type type, Object value) {
     if (value == null || type.isNested()) {
       text.append(value);

@@ -61,6 +61,7 @@ final class Text {
   static Object parseCanonical(Type type, String text) {
     return switch (type.kind) {
       case BLOB, UUID, JSON, OTHER -> text;
+      case TINYINT, SMALLINT, INTEGER, BIGINT -> type.fit(Long.parseLong(text));
       default -> {
         Object value = parseUsual(type, text);
         if (value == null) {

@@ -98,6 +98,17 @@ final class Type {
     return name.equals("HUGEINT") ? Kind.DECIMAL : Kind.OTHER;
   }
 
+  /** Returns the size of a DECIMAL or an UNSIGNED in DuckDB. */
+  int decimalBytes() {
+    if (kind == Kind.UNSIGNED) {
+      return UNSIGNED_BITS.get(name) / Byte.SIZE;
+    }
+    if (precision <= 9) {
+      return precision <= 4 ? 2 : 4;
+    }
+    return precision <= 18 ? 8 : 16;
+  }
+
   boolean isNested() {
     return kind == Kind.STRUCT || !children.isEmpty();
   }

@@ -135,11 +135,11 @@ class FallbackQuery {
 }  // namespace
 
 std::string duckdb_join(const std::string& arguments, const std::string& result_column) {
-  return flink_async_join("`$duckdb_batch`(" + arguments + ")", result_column);
+  return flink_async_join("`$batch_call`(" + arguments + ")", result_column);
 }
 
 std::string call_duckdb_by_row(const std::string& arguments) {
-  return "`$duckdb_row`(" + arguments + ")";
+  return "`$row_call`(" + arguments + ")";
 }
 
 std::string call_duckdb(const std::vector<const duckdb::Expression*>& expressions,

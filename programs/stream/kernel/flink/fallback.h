@@ -18,7 +18,7 @@ namespace quorate::stream::kernel {
 using FlinkColumnNamer = std::function<std::string(const duckdb::ColumnBinding&)>;
 
 // Takes the SQL of a query and of its input, and returns SQL for the result. The usual one adds a
-// duckdb_join() to the FROM clause.
+// duckdb_join() to the FROM clause. The query may also name a Python function (python.h).
 using DuckDbCaller = std::function<std::string(const std::string& arguments)>;
 // Returns a join that lets DuckDB compute the column `result_column` in batches.
 [[nodiscard]] std::string duckdb_join(const std::string& arguments,

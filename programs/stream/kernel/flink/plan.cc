@@ -10,6 +10,7 @@
 #include "programs/stream/kernel/flink/fallback.h"
 #include "programs/stream/kernel/flink/python.h"
 #include "programs/stream/kernel/flink/relation.h"
+#include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/planner.h"
 #include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/rewrite.h"
@@ -424,6 +425,7 @@ class FlinkPlanner {
 
   FlinkQuery run(duckdb::LogicalOperator& plan, FlinkTarget target) {
     context_.is_view = target.is_view;
+    context_.first_step = target.first_step;
     FlinkRelation rows = translate(plan);
     context_.query.select =
         target.is_view ? rows.view_result_sql(target.event_time) : rows.result_sql();
@@ -676,6 +678,10 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& op) {
   FlinkRelation rows = translate_input(op);
   const duckdb::Expression& list =
       *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
+  if (keyed_function_of(list)) {
+    call_keyed_function(op, list.Cast<duckdb::BoundFunctionExpression>(), rows);
+    return rows;
+  }
   const auto* const hop = as_call(list, "stream_window_begins");
   const auto* const pane = hop ? as_call(*hop->GetChildren()[0], "stream_window_begin") : nullptr;
   const auto* const elements = as_call(list, "list_value");
@@ -1161,7 +1167,7 @@ std::vector<std::string> FlinkPlanner::add_table_lookup(const FlinkStaticTable& 
   }
   const std::string name =
       "quorate.table." + std::to_string(list.size()) + "." + std::to_string(crc32c(list));
-  context_.query.static_tables[name] = "[" + list + "]";
+  context_.query.parameters[name] = "[" + list + "]";
   std::vector<std::string> rows;
   while (rows.size() < matches) {
     rows.push_back("`$lookup`('" + name + "', " + flink_string(flink_descriptor(key.type())) +

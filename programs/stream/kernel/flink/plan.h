@@ -14,6 +14,7 @@ namespace quorate::stream::kernel {
 struct FlinkTarget {
   bool is_view = false;                   // a materialized view without a connector, not a sink
   std::optional<size_t> event_time = {};  // the index of the view's event time column
+  size_t first_step = 0;                  // the number of keyed steps in earlier queries
 };
 
 // Translates `plan` to Flink SQL, or throws a BinderException if that is not possible. `tables` has

@@ -15,14 +15,25 @@ bool is_python_call(const duckdb::Expression& expression) {
     return false;
   }
   const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
-  return is_external_call(call) && call.Function().GetName().GetIdentifierName() != "get_key";
+  return is_external_call(call) && !keyed_function_of(call) &&
+         call.Function().GetName().GetIdentifierName() != "get_key";
+}
+
+// Returns the name of the function.
+std::string declare_types(const duckdb::BoundFunctionExpression& call, const FlinkRow& arguments,
+                          FlinkRelation& rows) {
+  const std::string name = call.Function().GetName().GetIdentifierName();
+  rows.set_parameter("quorate.types." + name,
+                     "{\"arguments\":" + flink_descriptor(arguments.type()) +
+                         ",\"result\":" + flink_descriptor(call.GetReturnType()) + "}");
+  return name;
 }
 
 class PythonCallExtractor {
  public:
   using ExpressionPtr = duckdb::unique_ptr<duckdb::Expression>;
 
-  PythonCallExtractor(FlinkRelation& rows, bool is_scalar) : rows_(rows), is_scalar_(is_scalar) {}
+  explicit PythonCallExtractor(FlinkRelation& rows) : rows_(rows) {}
 
   // `guard` is the SQL condition under which the expression is evaluated. A function must not see
   // the rows that a CASE, AND, OR or coalesce() keeps from it, because it may fail on them.
@@ -61,13 +72,14 @@ class PythonCallExtractor {
   }
 
   ExpressionPtr add_call(const duckdb::BoundFunctionExpression& call, const std::string& guard) {
-    const std::string name = call.Function().GetName().GetIdentifierName();
     FlinkRow arguments;
+    rows_.clear_session_if_bound_used(call);
     for (const ExpressionPtr& argument : call.GetChildren()) {
       arguments.add(rows_.translate(*argument), argument->GetReturnType());
     }
-    const std::string result = rows_.call_python(
-        name, "CASE WHEN " + guard + " THEN " + arguments.encoded() + " END", is_scalar_);
+    const std::string result =
+        rows_.call_python(declare_types(call, arguments, rows_),
+                          "CASE WHEN " + guard + " THEN " + arguments.encoded() + " END");
     (void)rows_.add(flink_member(result, 0, call.GetReturnType()),
                     flink_type_of(call.GetReturnType()));
     rows_.flush();
@@ -78,7 +90,6 @@ class PythonCallExtractor {
   }
 
   FlinkRelation& rows_;
-  const bool is_scalar_;
 };
 
 }  // namespace
@@ -93,7 +104,7 @@ void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
   if (!is_volatile) {
     return;
   }
-  PythonCallExtractor extractor(input, op.type == LOGICAL_AGGREGATE_AND_GROUP_BY);
+  PythonCallExtractor extractor(input);
   std::string guard = "TRUE";
   duckdb::LogicalOperatorVisitor::EnumerateExpressions(
       op, [&](PythonCallExtractor::ExpressionPtr* expression) {
@@ -102,6 +113,36 @@ void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input) {
           guard += " AND " + input.translate(**expression);
         }
       });
+}
+
+// The arguments have the names of their parameters, so that saved rows survive an edit.
+void call_keyed_function(const duckdb::LogicalOperator& unnest,
+                         const duckdb::BoundFunctionExpression& call, FlinkRelation& rows) {
+  const std::vector<std::string>& names = keyed_function_of(call)->definition.parameters;
+  FlinkRow arguments;
+  FlinkFields values;
+  for (const auto& argument : call.GetChildren()) {
+    const size_t index = values.size();
+    values.push_back(rows.ensure_field(*argument));
+    arguments.add(values.back().name, argument->GetReturnType(),
+                  index < 2 ? "#" + std::to_string(index) : names[index]);
+  }
+  const std::string hash = flink_call(
+      "key_hash", R"("INTEGER")",
+      {values[1].name, flink_string(flink_descriptor(call.GetChildren()[1]->GetReturnType()))});
+  rows.call_keyed(declare_types(call, arguments, rows), values[0],
+                  hash + ", " + arguments.encoded());
+  const FlinkFields results = std::exchange(rows.fields, {});
+  // The planner has checked that the query uses no other input column than the time.
+  for (const duckdb::ColumnBinding& column : unnest.children[0]->GetColumnBindings()) {
+    if (column == values[0].binding) {
+      rows.fields.push_back(results[0]);
+    } else {
+      (void)rows.add("0", "INT");
+    }
+  }
+  const duckdb::LogicalType& type = unnest.types.back();
+  (void)rows.add(flink_member(results[1].name, 0, type), flink_type_of(type));
 }
 
 bool is_python_result(const FlinkField& field) {

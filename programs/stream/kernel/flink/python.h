@@ -2,11 +2,8 @@
 // Translates the calls of Python functions to Apache Flink SQL.
 //
 // A function takes its arguments as an encoded struct (types.h), and returns its result in an
-// encoded list. PyFlink's own conversions of types therefore never apply.
-//
-// Flink's optimizer may copy a scalar call into each expression that uses its result. So a call
-// becomes a join with a table function, which runs once for each row. Only the calls inside an
-// aggregation are scalar, because Flink does not recognize a window behind such a join.
+// encoded list. It is called like DuckDB (fallback.h), with "python NAME" in place of a query. The
+// job parameter quorate.types.NAME describes a struct of the arguments and the result.
 //
 // A function in a materialized view must run once for all readers of the view. Flink expands a view
 // for each reader, and then merges the steps that are still equal. So no filter of a reader may
@@ -20,6 +17,10 @@ namespace quorate::stream::kernel {
 // Appends a field to `input` for each Python call in `op`, and replaces the call by a reference
 // to that field.
 void extract_python_calls(duckdb::LogicalOperator& op, FlinkRelation& input);
+
+// Translates the clause `unnest`, whose list is the result of this call of a keyed function.
+void call_keyed_function(const duckdb::LogicalOperator& unnest,
+                         const duckdb::BoundFunctionExpression& call, FlinkRelation& rows);
 
 // Returns true for a field that extract_python_calls() has appended.
 [[nodiscard]] bool is_python_result(const FlinkField& field);

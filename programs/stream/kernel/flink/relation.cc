@@ -193,23 +193,16 @@ void FlinkRelation::filter(const std::string& condition) {
   select_ = "SELECT *" + flush_to_from_clause() + " WHERE " + condition;
 }
 
-std::string FlinkRelation::call_python(const std::string& name, const std::string& argument,
-                                       bool is_scalar) {
-  is_scalar &= !context_->is_view;
-  const std::string function = (is_scalar ? "scalar_" : "table_") + name;
-  context_->query.python_functions.insert(function);
+std::string FlinkRelation::call_python(const std::string& name, const std::string& argument) {
+  if (context_->is_view) {
+    clear_window();
+  }
   flush();
-  const std::string call = flink_identifier(function) + "(" + add(argument, "STRING").name + ")";
+  const std::string arguments =
+      flink_string("python " + name) + ", " + add(argument, "STRING").name;
   fields.pop_back();
   flush();
-  if (is_scalar) {
-    clear_session();
-    return call;
-  }
-  clear_window();
-  const std::string result_column = new_name();
-  select_ = "SELECT *" + flush_to_from_clause() + " CROSS JOIN LATERAL TABLE(" + call + ") AS t(" +
-            result_column + ")";
+  const std::string result_column = duckdb_caller()(arguments);
   // A filter stays above the call if its fields seem to depend on the result.
   const std::string always_true = "COALESCE(CHAR_LENGTH(" + result_column + "), 0) >= 0";
   for (size_t i = 0; context_->is_view && i < fields.size(); ++i) {
@@ -219,6 +212,24 @@ std::string FlinkRelation::call_python(const std::string& name, const std::strin
     fields[i].name = copy.name;
   }
   return result_column;
+}
+
+void FlinkRelation::call_keyed(const std::string& name, const FlinkField& time,
+                               const std::string& values) {
+  if (is_updating_ || time.rowtime.empty() || time.offset != 0) {
+    throw_unsupported_in_flink("a keyed function over rows that an earlier operator has buffered");
+  }
+  std::vector<FlinkKeyedStep>& steps = context_->query.keyed_steps;
+  const std::string table = "$step" + std::to_string(context_->first_step + steps.size());
+  steps.push_back({table, name, "SELECT " + time.name + ", " + values + flush_to_from_clause()});
+  select_ = "SELECT * FROM " + flink_identifier(table);
+  window_.reset();
+  fields = {{.name = "`time`",
+             .type = time.type,
+             .rowtime = flink_identifier(kFlinkRowtime),
+             .retention = time.retention},
+            {"`result`", "STRING"}};
+  rename_fields();
 }
 
 std::string FlinkRelation::unnest(const std::string& list, const duckdb::LogicalType& element) {

@@ -51,6 +51,7 @@ using FlinkFields = std::vector<FlinkField>;
 struct FlinkQueryContext {
   size_t name_count = 0;  // the number of column names that are in use
   bool is_view = false;
+  size_t first_step = 0;  // see FlinkTarget
   FlinkQuery query;
 };
 
@@ -113,8 +114,13 @@ class FlinkRelation {
   void rename_fields();
   void filter(const std::string& condition);
   // Calls a Python function for each row (python.h), and returns SQL for its result.
-  [[nodiscard]] std::string call_python(const std::string& name, const std::string& argument,
-                                        bool is_scalar);
+  [[nodiscard]] std::string call_python(const std::string& name, const std::string& argument);
+  // Passes these values to a keyed function (FlinkKeyedStep). Its results replace the rows, whose
+  // fields are then their event time and an encoded list with one result.
+  void call_keyed(const std::string& name, const FlinkField& time, const std::string& values);
+  void set_parameter(const std::string& name, std::string value) {
+    context_->query.parameters[name] = std::move(value);
+  }
   // Repeats each row for each element of a list, and returns SQL for that element.
   [[nodiscard]] std::string unnest(const std::string& list, const duckdb::LogicalType& element);
   // Assigns rows to windows, and appends the window's start and end as fields. A `slide` of 0 means

@@ -4,7 +4,6 @@
 
 #include <map>
 #include <optional>
-#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -20,6 +19,13 @@ inline constexpr const char* kFlinkValueSuffix = "$value";
 inline constexpr const char* kFlinkRowtime = "$rowtime";
 inline constexpr Time kFlinkTimeUnitMicros = 1'000;
 
+// A call of a keyed Python function, which runs in flink/java/KeyedOperator.java.
+struct FlinkKeyedStep {
+  std::string table;  // the query reads the results from this table: `time`, `result` and a rowtime
+  std::string function;
+  std::string input;  // a query for the event time, the hash of the key and the encoded arguments
+};
+
 struct FlinkQuery {
   std::string select;        // its columns are named r0, r1 and so on
   bool is_updating = false;  // Flink may retract its rows
@@ -28,10 +34,9 @@ struct FlinkQuery {
   bool has_permanent_state = false;
   bool has_session = false;
   bool needs_event_time = false;  // a row whose event time is NULL would give a wrong result
-  // The functions of the Python module quorate.flink that it calls.
-  std::set<std::string> python_functions;
-  // The fixed tables that it reads, by the name of the job parameter that must carry each one.
-  std::map<std::string, std::string> static_tables;
+  std::vector<FlinkKeyedStep> keyed_steps;  // each one follows the steps that it reads
+  // The job parameters that it needs: fixed tables, and the types of Python functions.
+  std::map<std::string, std::string> parameters;
   // For a materialized view: the index of the column whose rowtime follows the other columns.
   std::optional<size_t> event_time;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row
@@ -61,6 +66,7 @@ void add_item(std::string& list, const std::string& item);
 [[nodiscard]] std::string flink_call(std::string_view name, const std::string& descriptor,
                                      const std::vector<std::string>& arguments);
 // Returns a left join with an asynchronous table function, whose column is named `result_column`.
+// It runs in flink/java/BatchOperator.java.
 [[nodiscard]] std::string flink_async_join(const std::string& call,
                                            const std::string& result_column);
 // Returns a condition that is true if `test` is, and otherwise fails the job with `message`.

@@ -167,8 +167,10 @@ std::string flink_member(const std::string& encoded, size_t index,
   return flink_call("member", flink_descriptor(type), {encoded, std::to_string(index)});
 }
 
-std::string FlinkRow::add(std::string sql, const duckdb::LogicalType& type) {
-  const std::string name = "c" + std::to_string(fields_.size());
+std::string FlinkRow::add(std::string sql, const duckdb::LogicalType& type, std::string name) {
+  if (name.empty()) {
+    name = "c" + std::to_string(fields_.size());
+  }
   fields_.emplace_back(duckdb::Identifier(name), type);
   values_.push_back(std::move(sql));
   return name;

@@ -42,8 +42,8 @@ namespace quorate::stream::kernel {
 // FlinkRow collects values for an encoded struct with the fields c0, c1 and so on.
 class FlinkRow {
  public:
-  // Returns the name of the field.
-  std::string add(std::string sql, const duckdb::LogicalType& type);
+  // Returns the name of the field, which is `name` if that is given.
+  std::string add(std::string sql, const duckdb::LogicalType& type, std::string name = {});
 
   [[nodiscard]] duckdb::LogicalType type() const { return duckdb::LogicalType::STRUCT(fields_); }
   [[nodiscard]] bool empty() const { return values_.empty(); }

@@ -1,24 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 package quorate.flink;
 
+import java.io.IOException;
 import java.sql.SQLException;
 import java.util.List;
 import org.apache.flink.table.functions.FunctionContext;
 import org.apache.flink.table.functions.ScalarFunction;
 
-/** Lets DuckDB evaluate a query for one row, where Flink does not allow a DuckDbBatch. */
-public final class DuckDbRow extends ScalarFunction {
+/** Evaluates a query for one row, where Flink does not allow a BatchCall. */
+public final class RowCall extends ScalarFunction {
   private static final long serialVersionUID = 1;
 
-  private transient DuckDb duckDb;
+  private transient Evaluator evaluator;
 
   @Override
   public void open(FunctionContext context) {
-    duckDb = new DuckDb();
+    evaluator = new Evaluator(context);
   }
 
-  public String eval(String query, String row) {
-    return duckDb.evaluate(query, List.of(row)).get(0);
+  public String eval(String query, String row) throws IOException {
+    return row == null ? null : evaluator.evaluate(query, List.of(row)).get(0);
   }
 
   @Override
@@ -28,8 +29,8 @@ public final class DuckDbRow extends ScalarFunction {
 
   @Override
   public void close() throws SQLException {
-    if (duckDb != null) {
-      duckDb.close();
+    if (evaluator != null) {
+      evaluator.close();
     }
   }
 }
