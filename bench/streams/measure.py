@@ -460,7 +460,7 @@ def measure_all(report, directory, options):
             measure_kafka(report, directory, events, options)
         if report.wants(*runner.SQL_ROWS, *runner.PYTHON_ROWS):
             with kafka_broker.Broker(directory / "runner_kafka") as broker:
-                runner.measure(report, directory, broker, min(events, 500_000))
+                runner.measure(report, directory, broker, min(events, 500_000), options.old)
     except pytest.skip.Exception as lack:
         print(f"Kafka is not measured: {lack}")
     except flink.Missing as lack:

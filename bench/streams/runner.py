@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """When Flink pays: the same jobs in the built-in engine, in the runner, and in Flink's own SQL.
 
-The times include the start of each job. For Flink, they are those of one warm task manager and its
-Python processes. The jobs in SQL take turns, and each figure is a median.
+The times include the start of each job. For Flink, they are those of the job manager, and of one
+warm task manager with its Python processes. The jobs in SQL take turns, and each figure is a
+median. The jobs in Python are long, so that their start matters little.
 """
 import datetime
+import functools
 import json
+import multiprocessing
 import os
 import pathlib
 import resource
@@ -15,19 +18,21 @@ import time
 import urllib.request
 
 import flink
+import pipeline
 import slow_paths
 from cluster import STEADY, Cluster
 from quorate import streams
-from test_stream_cluster import Workers, quorate, status
+from test_stream_cluster import Workers, quorate, status, wait_until
 
 SQL_ROWS = ("runner_engine", "runner_sql", "runner_by_hand", "runner_ratio", "runner_duckdb")
-PYTHON_ROWS = ("runner_python", "runner_python_engine")
+PYTHON_ROWS = ("runner_python", "runner_keyed", "runner_uncached", "runner_latency")
 RATE = "rows/cpu-s"
 WARM_UP_RUNS = 2
-PYTHON_SHARE = 5  # the jobs in Python read a fifth of the messages
+# The keys of the keyed job. Python caches 50,000 at most.
+KEYS = {"runner_keyed": 20_000, "runner_uncached": 600_000}
 LOAD = """CREATE TABLE made (n BIGINT) WITH (connector = 'generator', values = 'n', rows = {count});
 CREATE MATERIALIZED VIEW {topic} WITH ({kafka}) AS SELECT md5(n::VARCHAR) AS event_id,
-  n % 9973 AS uid, '/p/' || n % 500 AS page, 'https://search.example/?q=red+shoes' AS referrer,
+  {uid} AS uid, '/p/' || n % 500 AS page, 'https://search.example/?q=red+shoes' AS referrer,
   'Mozilla/5.0 (X11; Linux x86_64; rv:121.0) Gecko/20100101 Firefox/121.0' AS agent,
   ['DE', 'US', 'JP', 'BR'][n % 4 + 1] AS country, n % 900 AS ms, 1772323200000 + n AS t
   FROM made;"""
@@ -55,21 +60,30 @@ def ask(url, body=None):
         return json.load(response)
 
 
-def ticks_in_session(session):
-    """Returns the processor time of each process in a session."""
-    ticks = {}
-    for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = path.read_text().rsplit(")", 1)[1].split()
-        except OSError:
-            continue
-        if int(fields[3]) == session:
-            ticks[path] = int(fields[11]) + int(fields[12])
-    return ticks
+def seconds_of(process):
+    """Returns the processor time of a process, and of its children that have ended."""
+    fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def double(row):
     return {**row, "ms": row["ms"] * 2}
+
+
+def on_view_with(pause):
+    """Sums the views of a user until a pause."""
+    def on_view(row, context):
+        state = context.state
+        if "due" in state:
+            context.cancel_timer(state["due"])
+        state["due"], state["ms"] = context.time + pause, state.get("ms", 0) + row["ms"]
+        context.set_timer(state["due"])
+    return on_view
+
+
+def on_pause(context):
+    yield {"uid": context.key, "ms": context.state["ms"]}
+    context.state.clear()
 
 
 class Contest:
@@ -89,31 +103,36 @@ class Contest:
         seconds = method(out, script_of and script_of(out))
         return seconds, sum(json.loads(value)["ms"] for _, value in self.broker.read(out))
 
-    def fill(self, topic, count):
+    def fill(self, topic, count, uid="n % 9973"):
         self.broker.create(topic)
         slow_paths.seconds_of(self.directory,
-                              LOAD.format(topic=topic, count=count, kafka=self.kafka))
+                              LOAD.format(topic=topic, count=count, kafka=self.kafka, uid=uid))
 
     def sql(self, condition):
         return lambda out: OURS.format(kafka=self.kafka, out=out, condition=condition)
 
-    def python(self, out):
-        job, kafka = streams.Job(out), {"connector": "kafka", "brokers": self.broker.address}
-        views = job.source("few", {"uid": int, "ms": int, "t": datetime.datetime}, time="t",
-                           timestamps="ms", stop="latest", **kafka)
-        views.map(double).filter(lambda row: row["uid"] % 10 == 0).sink(out, **kafka)
-        return job.sql()
+    def python(self, topic, steps):
+        def script_of(out):
+            job, kafka = streams.Job(out), {"connector": "kafka", "brokers": self.broker.address}
+            steps(job.source(topic, {"uid": int, "ms": int, "t": datetime.datetime}, time="t",
+                             delay=2, timestamps="ms", stop="latest", **kafka)).sink(out, **kafka)
+            return job.sql()
+        return script_of
 
-    def in_engine(self, _, script):
+    def in_engine(self, _, script, engine=slow_paths.ENGINE):
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        slow_paths.seconds_of(self.directory, script)
+        slow_paths.seconds_of(self.directory, script, engine)
         return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
 
-    def in_runner(self, out, script):
+    def submit(self, out, script):
         (self.directory / f"{out}.sql").write_text(script)
         done = quorate(self.cluster, "submit", self.directory / f"{out}.sql", "--runner",
-                       f"flink={self.gateway}", "--interval", "1s", "--failures-max", "0")
+                       f"flink={self.gateway}" + ",state=rocksdb" * ("keyed = " in script),
+                       "--interval", "1s", "--failures-max", "0")
         assert done.returncode == 0, done.stderr
+
+    def in_runner(self, out, script):
+        self.submit(out, script)
         return self.seconds_of_next_job(lambda: status(self.cluster, out)["state"] == "failed")
 
     def by_hand(self, out, _):
@@ -131,19 +150,18 @@ class Contest:
         return self.seconds_of_next_job(lambda: ask(operation)["status"] == "ERROR")
 
     def seconds_of_next_job(self, has_failed):
-        """Python's processes end with the job, so their times are sampled while it runs."""
-        session, jobs = self.apache.managers[0].pid, self.apache.finished_jobs()
-        before, ticks = ticks_in_session(session), {}
+        processes = [self.apache.job_manager, *self.apache.managers]
+        before, jobs = sum(map(seconds_of, processes)), self.apache.finished_jobs()
         deadline = time.monotonic() + flink.JOB_WITHIN
         while self.apache.finished_jobs() == jobs:
             assert not has_failed() and time.monotonic() < deadline, "a job in Flink has failed"
             time.sleep(0.5)
-            ticks |= ticks_in_session(session)
-        used = sum(now - before.get(one, 0) for one, now in ticks.items())
-        return used / os.sysconf("SC_CLK_TCK")
+        time.sleep(0.5)  # Python's processes end
+        return sum(map(seconds_of, processes)) - before
 
 
-def measure(report, directory, broker, count):
+def measure(report, directory, broker, count, old_engine):
+    """The jobs in SQL read `count` messages, and those in Python two or four times as many."""
     with flink.Flink(directory / "runner") as apache, \
             Cluster(directory / "runner_cluster", 1, settings=STEADY) as cluster, \
             Workers(cluster.start(), directory) as workers:
@@ -151,8 +169,12 @@ def measure(report, directory, broker, count):
         contest = Contest(directory, broker, apache, cluster)
         if report.wants(*SQL_ROWS):
             compare_sql(report, contest, count)
-        if report.wants(*PYTHON_ROWS):
-            compare_python(report, contest, count // PYTHON_SHARE)
+        if report.wants("runner_python"):
+            compare_python(report, contest, 4 * count)
+        for name in filter(report.wants, KEYS):
+            compare_keyed(report, contest, name, 2 * count, old_engine)
+        if report.wants("runner_latency"):
+            measure_latency(report, contest)
 
 
 def compare_sql(report, contest, count):
@@ -179,13 +201,68 @@ def compare_sql(report, contest, count):
             [contest.run(contest.in_runner, regex) for _ in range(2)][1:])
 
 
+def compare_in_turn(report, name, what, runs, proof):
+    """`runs` has the results of Contest.run() by the suffix of their row. `proof` has the number of
+    messages, and the expected sum."""
+    count, expected = proof
+    for suffix, (seconds, found) in runs.items():
+        place = {"": "Flink", "_engine": "the engine", "_old": "the engine of --old"}[suffix]
+        report.add(name + suffix, count / seconds, (RATE, None),
+                   f"{what}, {count:,} messages, in {place}", ("as a sum", found, expected))
+
+
 def compare_python(report, contest, count):
-    contest.fill("few", count)
-    doubled = sum(n % 900 * 2 for n in range(count) if n % 9973 % 10 == 0)
-    for name, method, what in (("runner_python_engine", contest.in_engine, "the engine"),
-                               ("runner_python", contest.in_runner, "Flink")):
-        if report.wants(name):
-            seconds, found = contest.run(method, contest.python)
-            report.add(name, count / seconds, (RATE, None),
-                       f"map and filter in Python over {count:,} such messages, in {what}",
-                       ("as the sum of a column", found, doubled))
+    def steps(views):
+        return views.map(double).filter(lambda row: row["uid"] % 10 == 0)
+    contest.fill("few", count // 20)
+    contest.fill("many", count)
+    short = [contest.run(contest.in_runner, contest.python("few", steps)) for _ in range(2)]
+    runs = {"_engine": contest.run(contest.in_engine, contest.python("many", steps)),
+            "": contest.run(contest.in_runner, contest.python("many", steps))}
+    proof = count, sum(n % 900 * 2 for n in range(count) if n % 9973 % 10 == 0)
+    compare_in_turn(report, "runner_python", "map and filter in Python", runs, proof)
+    report.add("runner_python_steady", (count - count // 20) / (runs[""][0] - short[-1][0]),
+               (RATE, None), "the same without its start", ("as a sum", runs[""][1], proof[1]))
+
+
+def compare_keyed(report, contest, name, count, old_engine):
+    """A user's views are on average as many milliseconds apart as there are users."""
+    def steps(views):
+        pause = datetime.timedelta(milliseconds=KEYS[name] * 3 // 4)
+        return views.key_by("uid").process(on_view_with(pause), {"uid": int, "ms": int},
+                                           on_timer=on_pause)
+    contest.fill(name, count, f"(hash(n) % {KEYS[name]})::BIGINT")
+    script_of = contest.python(name, steps)
+    runs = {"_engine": contest.run(contest.in_engine, script_of)}
+    if old_engine:
+        runs["_old"] = contest.run(functools.partial(contest.in_engine, engine=old_engine),
+                                   script_of)
+    runs[""] = contest.run(contest.in_runner, script_of)
+    compare_in_turn(report, name, f"state and a timer for {KEYS[name]:,} keys", runs,
+                    (count, sum(n % 900 for n in range(count))))
+
+
+def measure_latency(report, contest, count=600):
+    """The events are sent one by one, 20 each second. The first third is not counted."""
+    brokers = contest.broker.address
+    job, kafka = streams.Job("latency"), {"connector": "kafka", "brokers": brokers}
+    for topic in ("latency_in", "latency_out"):
+        contest.broker.create(topic)
+    job.source("latency_in", {"id": int, "value": int, "due": int}, **kafka).map(
+        pipeline.double).filter(pipeline.is_kept).sink("latency_out", **kafka)
+    contest.submit("latency", job.sql())
+    wait_until(lambda: status(contest.cluster, "latency").get("state_bytes", 0) > 0
+               and status(contest.cluster, "latency")["checkpoint"] > 3, flink.JOB_WITHIN)
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        receiving = pool.apply_async(pipeline.receive,
+                                     (brokers, "latency_out", count, "read_uncommitted"))
+        producer = pipeline.producer_of(brokers)
+        for number in range(count):
+            time.sleep(0.05)
+            pipeline.produce(producer, "latency_in",
+                             {"id": number, "value": number, "due": time.time_ns()})
+        delays = [delay for number, delay in receiving.get(120).items() if number >= count // 3]
+    quorate(contest.cluster, "cancel", "latency")
+    report.add("runner_latency", statistics.median(delays), ("ms", 100),
+               "the median latency of map and filter in Flink, to uncommitted rows",
+               ("rows", len(delays), count * 6 // 10))
