@@ -56,7 +56,8 @@ Status WriteBuffer::save_error() const {
   for (const auto& [keyspace, backlog] : backlogs) {
     if (backlog.size() != 0 && backlog.is_delayed && delegate != nullptr) {
       RETURN_IF_ERROR(backlog.failure);
-      RETURN_IF_ERROR(delegate->check_backing(keyspace));
+      // Ask whether a write could be saved right now.
+      RETURN_IF_ERROR(delegate->check_backing(keyspace, /*is_delayed=*/false));
     }
   }
   return Status::success();
