@@ -2,7 +2,8 @@
 // Permit: checks whether a caller may use a command or query (a "verb"). The fields that name the
 // objects that a verb acts on, such as a queue, are marked as resources in their Rule. The caller
 // needs Verb::rights for every such name. If the required rights depend on the fields, the verb has
-// a method `uint8_t rights() const` instead. No caller may use an internal verb.
+// a method `uint8_t rights() const` instead. No caller may use an internal verb, unless it declares
+// the rights that it requires with need().
 #pragma once
 
 #include <string>
@@ -166,11 +167,11 @@ class PermissionCheck {
 
   template <class V>
   void verb(const V& verb) {
-    if constexpr (!DeclaredVerb<V>) {
+    if constexpr (!DeclaredVerb<V> && !kHooksOf<V>.need) {
       verb_ = "an internal command";
       refuse("");
     } else {
-      verb_ = V::kVerb.name;
+      verb_ = verb_of<V>().name;
       report_required_rights(verb, *this);
     }
   }

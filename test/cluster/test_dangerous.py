@@ -88,6 +88,7 @@ def test_a_denied_command_cannot_be_reached_by_another_route(node):
     attempts = [(way, words) for way in WAYS.values() for words in ON_KEYS]
     attempts += [(WAYS[name], words) for name in ("plain", "multi") for words in ON_SCRIPTS]
     attempts += [(WAYS["plain"], words) for words in (
+        ("FLUSHALL", "ASYNC"), ("FLUSHDB", "ASYNC"),
         ("CACHE.INVALIDATE", "default", "l"), ("KV.TXN", "THEN", 2, "SORT", "list"),
         ("READ", "EVENTUAL", "SORT_RO", "list"), ("ONCE", "id", "EVAL", SCRIPT, 0, "FLUSHALL"))]
     for way, words in attempts:
@@ -98,6 +99,21 @@ def test_a_denied_command_cannot_be_reached_by_another_route(node):
     assert client.eval("return redis.acl_check_cmd('flushall')", 0) is None
     assert list(client.scan_iter()) == [b"list"] and client.delete("list") == 1
     assert "flushall default" not in " ".join(audited(node, "careful"))
+
+
+@pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB"])
+@pytest.mark.parametrize("mode", ["SYNC", "ASYNC"])
+def test_a_flush_needs_the_right_to_write_every_key(node, command, mode):
+    writer, partial = (
+        redis.Redis(port=node.resp, socket_timeout=30, password=token_of(
+            node, f"{command}-{mode}-{prefix}".lower(), "--grant", f"writer:kv:{prefix}"))
+        for prefix in ("", "a"))
+    writer.set("a", 1)
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        partial.execute_command(command, mode)
+    assert writer.exists("a")
+    writer.execute_command(command, mode)
+    assert not writer.exists("a")
 
 
 def test_another_grant_does_not_override_a_denial(node):

@@ -131,7 +131,7 @@ struct Flush {
   using Answer = DeleteResult;
   static constexpr uint8_t kLevel = 3;
   static constexpr Verb kInternal = {
-      .name = {}, .text = {}, .levels = {kLevel}, .hooks = {.need = true}};
+      .name = "flush", .text = {}, .levels = {kLevel}, .hooks = {.need = true}};
   KeyspaceId keyspace = {};
   bool include_all_databases = false;  // also flush the other Redis databases of the keyspace
   void need(auto& needs) const { needs.range(DeleteRange::kVerb.rights, keyspace, "", ""); }
