@@ -6,7 +6,6 @@
 #include <boost/asio/post.hpp>
 
 #include <algorithm>
-#include <csignal>
 #include <ctime>
 #include <deque>
 #include <string>
@@ -14,6 +13,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "env/thread.h"
 #include "listener/poller.h"
 #include "listener/socket_stream.h"
 
@@ -96,14 +96,9 @@ auto relay_through(Mailbox& mailbox, Stream::Done done) {
 struct IoThreads::Worker {
   explicit Worker(asio::io_context& node_loop) : loop(node_loop) {}
 
-  // The thread blocks all signals, so that they are delivered to the threads that expect them.
   void start(const std::string& name) {
-    sigset_t all_signals;
-    sigset_t old_mask;
-    sigfillset(&all_signals);
-    pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
-    thread = std::thread([this] { context.run(); });  // the poller never runs out of work
-    pthread_sigmask(SIG_SETMASK, &old_mask, nullptr);
+    // The poller never runs out of work.
+    thread = env::start_thread_without_signals([this] { context.run(); });
     (void)pthread_setname_np(thread.native_handle(), name.c_str());
   }
 

@@ -2,8 +2,6 @@
 #include "os/file.h"
 
 #include <fcntl.h>
-#include <pthread.h>
-#include <signal.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -16,6 +14,7 @@
 
 #include "base/assert.h"
 #include "base/lifetime.h"
+#include "env/thread.h"
 
 namespace quorate::os {
 namespace {
@@ -436,19 +435,8 @@ void BackgroundThread::run(Job job, Done done) {
   }
   wake_.notify_one();
   if (!thread_.joinable()) {
-    start_thread();
+    thread_ = env::start_thread_without_signals([this] { worker_loop(); });
   }
-}
-
-// Starts the thread with all signals blocked, so that they are delivered to the event loop's
-// thread.
-void BackgroundThread::start_thread() {
-  sigset_t all_signals;
-  sigset_t old_mask;
-  sigfillset(&all_signals);
-  pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
-  thread_ = std::thread([this] { worker_loop(); });
-  pthread_sigmask(SIG_SETMASK, &old_mask, nullptr);
 }
 
 void BackgroundThread::worker_loop() {

@@ -232,7 +232,6 @@ class BackgroundThread {
     Done done;
   };
 
-  void start_thread();
   void worker_loop();
   void run_task(Task& task);
 

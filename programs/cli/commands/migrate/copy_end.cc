@@ -8,10 +8,10 @@
 #include <thread>
 
 #include "base/text.h"
+#include "env/thread.h"
 #include "kv/client/keyspaces.h"
 #include "programs/cli/commands/kv.h"
 #include "programs/cli/table.h"
-#include "programs/system/stop_signal.h"
 
 namespace quorate::cli {
 namespace {
@@ -258,13 +258,13 @@ class KeyspaceEnd final : public CopyEnd {
     changes_ = {};
     counted_databases_ = 0;
     RETURN_IF_ERROR(read_feed());
-    const system::StopSignal blocked_in_new_thread;
-    feed_thread_ = std::jthread([this](const std::stop_token& stop) {
+    const auto read_until_stopped = [this](const std::stop_token& stop) {
       for (; !stop.stop_requested(); std::this_thread::sleep_for(std::chrono::milliseconds(30))) {
         const std::lock_guard lock(mutex_);
         (void)read_feed();
       }
-    });
+    };
+    feed_thread_ = env::start_thread_without_signals<std::jthread>(read_until_stopped);
     return Status::success();
   }
 
