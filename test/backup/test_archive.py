@@ -442,6 +442,29 @@ def wait_for_word(archiver, word):
     raise AssertionError(f"the archiver ended without saying {word}")
 
 
+def test_an_archive_has_no_gap_while_the_disk_of_its_cluster_is_nearly_full(directory, small_disk):
+    with Cluster(f"{directory}/source", count=1, data={1: small_disk / "data"},
+                 settings={"storage.segment_bytes": "1MiB"}) as source:
+        node = source.start().nodes[1]
+        archiver = follow(source, f"{directory}/archive")
+        try:
+            wait_for_word(archiver, b"base")
+            with http_to(source) as http:
+                write(http, "PUT", "/v1/kv/key", content=b"0")
+                (small_disk / "filler").write_bytes(
+                    bytes(shutil.disk_usage(small_disk).free - (1 << 20)))
+                wait_until(lambda: "nearly full" in node.log_text())
+                end = time.monotonic() + 5  # the node compacts its log every second
+                while time.monotonic() < end:
+                    write(http, "PUT", "/v1/kv/key", content=b"1")
+                    time.sleep(0.005)
+            wait_until_archived(source, f"{directory}/archive", moment(source))
+        finally:
+            archiver.send_signal(signal.SIGTERM)
+            said = archiver.communicate()[0]
+        assert b"gap" not in said
+
+
 def test_an_archive_has_no_hole_where_its_disk_was_full(source, directory, small_disk):
     with http_to(source) as http:
         write(http, "PUT", "/v1/kv/before", content=b"1")

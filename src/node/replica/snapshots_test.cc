@@ -107,17 +107,25 @@ TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
     EXPECT_GT(node_->counters().snapshots_taken, before + 2);
     EXPECT_LT(node_->counters().snapshots_taken, before + 10);
   };
-  EXPECT_TRUE(retention.set_readers({{kGroup, Index(1)}}, UINT64_MAX).empty());
+  const auto set_reader = [&](uint64_t position, uint64_t bytes_max) {
+    return retention.set_readers({{kGroup, Index(position)}}, bytes_max, world_.now());
+  };
+  EXPECT_TRUE(set_reader(1, UINT64_MAX).empty());
   write_and_take_snapshots();
   EXPECT_TRUE(wal.read(kGroup, Index(2), Index(2), 1).ok());
   EXPECT_GT(retention.retained_bytes(), 50'000u);
 
-  EXPECT_TRUE(retention.set_readers({{kGroup, Index(100)}}, UINT64_MAX).empty());
+  EXPECT_TRUE(set_reader(100, UINT64_MAX).empty());
   EXPECT_GT(wal.compacted(kGroup), Index(1));
   EXPECT_LE(wal.compacted(kGroup), Index(100));
 
-  EXPECT_EQ(retention.set_readers({{kGroup, Index(100)}}, 1'000), std::vector{kGroup});
+  EXPECT_TRUE(set_reader(100, 1'000).empty()) << "a running archiver gets a grace period";
+  world_.run_until(world_.now() + Duration::seconds(3));
+  EXPECT_EQ(set_reader(100, 1'000), std::vector{kGroup});
   write_and_take_snapshots();
+  EXPECT_GT(retention.retained_bytes(), 0u) << "the reported position may be outdated";
+  world_.run_until(world_.now() + Duration::seconds(3));
+  EXPECT_TRUE(set_reader(100, UINT64_MAX).empty());
   EXPECT_EQ(retention.retained_bytes(), 0u) << "the reader has a gap anyway";
 }
 

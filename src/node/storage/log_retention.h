@@ -39,9 +39,9 @@ class LogRetention {
   void forget(GroupId group);
   // Sets the positions of the log readers, and compacts the entries that none of them needs. If
   // more than `bytes_max` bytes are still retained, it also drops the oldest entries of the groups
-  // that retain the most. Returns the groups in which unread entries were dropped since the last
-  // call.
-  [[nodiscard]] std::vector<GroupId> set_readers(Readers readers, uint64_t bytes_max);
+  // that retain the most, after a short grace period. Returns the groups in which unread entries
+  // were dropped since the last call.
+  [[nodiscard]] std::vector<GroupId> set_readers(Readers readers, uint64_t bytes_max, Instant now);
 
   [[nodiscard]] uint64_t retained_bytes() const;
   // Like Wal::bytes_of(), but does not count entries that are kept only for backups and archivers.
@@ -51,17 +51,21 @@ class LogRetention {
   struct LogPoint {
     Index index;
     Term term;
+    Instant released_at;
+    uint64_t wal_bytes_at_release = 0;
   };
   struct RetainedLog {
     std::deque<LogPoint> compaction_points;
     uint64_t bytes = 0;
   };
 
-  [[nodiscard]] bool is_needed(GroupId group, Index last_index) const;
+  [[nodiscard]] bool is_in_grace_period(const LogPoint& point) const;
+  [[nodiscard]] bool is_needed(GroupId group, const LogPoint& point) const;
   void compact_unneeded(GroupId group);
   void compact_oldest(GroupId group);
 
   wal::Wal& wal_;
+  Instant now_;                            // the time of the last set_readers()
   std::optional<Readers> readers_;         // empty until the readers are known
   std::map<GroupId, RetainedLog> groups_;  // only the groups whose compaction is postponed
   std::vector<GroupId> groups_with_unread_dropped_;

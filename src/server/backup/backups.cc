@@ -637,7 +637,7 @@ void Backups::update_log_retention() {
     readers.emplace(group, deps_.node.storage().wal().compacted(group));
   }
   const std::vector<GroupId> dropped_groups =
-      deps_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
+      deps_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_, now_);
   for (const GroupId group : archives_loaded_ ? dropped_groups : std::vector<GroupId>()) {
     ++log_drops_;
     deps_.log.warning(
