@@ -201,8 +201,8 @@ def test_haproxy_follows_dns_and_serves_names_that_dns_lacks(directory, tmp_path
                          "db1:8001": f"{name}:{node.http}"}.items():
             text = text.replace(old, new)
         (tmp_path / "haproxy.cfg").write_text(
-            "".join(line for line in text.splitlines(True) if " db2:" not in line
-                    and " db3:" not in line))
+            "".join(line for line in text.splitlines(True) if "db2:" not in line
+                    and "db3:" not in line))
         log = tmp_path / "log"
         with open(log, "w") as output, running("env", "QUORATE_COMPOSE=1", "haproxy", "-db", "-f",
                                                tmp_path / "haproxy.cfg", stdout=output):
