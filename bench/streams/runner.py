@@ -261,6 +261,7 @@ def measure_latency(report, contest, count=600):
             time.sleep(0.05)
             pipeline.produce(producer, "latency_in",
                              {"id": number, "value": number, "due": time.time_ns()})
+        producer.flush()
         delays = [delay for number, delay in receiving.get(120).items() if number >= count // 3]
     quorate(contest.cluster, "cancel", "latency")
     report.add("runner_latency", statistics.median(delays), ("ms", 100),
