@@ -56,17 +56,26 @@ Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
   return cutoffs;
 }
 
+// A backup reads each group from one replica, and gets kNotFound if that replica is removed or its
+// node restarts. It then starts again, unless a pipe has already received a part.
 Result<BackupSummary> write_backup(CommandContext& context, const std::string& path,
                                    const BackupJob::Options& options) {
-  Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kPublishOnFinish);
-  RETURN_IF_ERROR(file);
-  ProgressReporter progress(&context.io());
-  BackupJob job(context, std::move(*file), options, progress);
-  for (;;) {
-    const Result<bool> is_complete = job.step();
-    RETURN_IF_ERROR(is_complete);
-    if (*is_complete) {
+  constexpr int kAttemptsMax = 3;
+  for (int attempt = 1;; ++attempt) {
+    Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kPublishOnFinish);
+    RETURN_IF_ERROR(file);
+    const bool may_start_again = !file->is_pipe() && attempt < kAttemptsMax;
+    ProgressReporter progress(&context.io());
+    BackupJob job(context, std::move(*file), options, progress);
+    Result<bool> is_complete = false;
+    while (is_complete.ok() && !*is_complete) {
+      is_complete = job.step();
+    }
+    if (is_complete.ok()) {
       return BackupSummary{job.at_ms(), job.bytes(), job.unchecked_nodes()};
+    }
+    if (is_complete.status().code() != Code::kNotFound || !may_start_again) {
+      return is_complete.status();
     }
   }
 }

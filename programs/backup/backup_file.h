@@ -92,6 +92,7 @@ class BlockWriter {
   [[nodiscard]] Status sync();
   [[nodiscard]] Status finish();
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
+  [[nodiscard]] bool is_pipe() const { return is_pipe_; }
 
  private:
   BlockWriter() = default;

@@ -569,6 +569,25 @@ def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory
         assert done.returncode == 4 and b"the restore is incomplete" in done.stderr, done
 
 
+def test_a_backup_starts_again_if_its_node_loses_the_snapshots(directory, tmp_path):
+    requests = []
+
+    def restart_once(path, _):
+        if path.startswith("/cluster/backup/snapshot"):
+            requests.append(path)
+            if len(requests) == 1:
+                cluster.nodes[1].kill()
+                cluster.start()
+        return False
+    with Cluster(directory, count=1) as cluster:
+        assert run(cluster.start(), "kv", "put", "key", "value").returncode == 0
+        with Interfering(cluster.nodes[1], restart_once) as proxy:
+            subprocess.run([BINARY, "backup", tmp_path / "all.qb", "--node", proxy.address,
+                            "--timeout", "60s"], timeout=120, check=True)
+        assert len(requests) > 1
+        assert run(cluster, "backup", "verify", tmp_path / "all.qb").returncode == 0
+
+
 @pytest.mark.soak
 def test_a_slow_backup_keeps_its_snapshots_on_all_nodes(directory):
     with Cluster(directory, settings={**STEADY, "cluster.replication": 1}) as cluster:
