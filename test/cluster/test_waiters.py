@@ -1,9 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A client that waits is served alike at every node, and is told when its node is cut off."""
 import binascii
-import http.client
 import itertools
-import json
 import os
 import pathlib
 import resource
@@ -30,16 +28,8 @@ def send(node, *words):
     return connection
 
 
-def get_stream(node, path):
-    link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=120)
-    link.request("GET", path)
-    response = link.getresponse()
-    assert response.status == 200
-    return (json.loads(line) for line in response if line.strip())
-
-
 def watch(node, path):
-    events = get_stream(node, path)
+    events = node.client(120).stream(path)
     assert next(event for event in events if event["type"] != "lock")["type"] == "ready"
     return events
 
@@ -71,27 +61,6 @@ def own_nodes(directory, keep):
     with Cluster(directory, 4, SETTINGS) as cluster:
         yield roles(cluster.start())
         keep(cluster)
-
-
-@pytest.fixture(params=["follower", "without"])
-def node(nodes, request):
-    return nodes[request.param]
-
-
-def test_a_watch_receives_a_backlog_among_idle_watches(nodes, node):
-    prefix = name_in(KEYS_GROUP)
-    idle = [watch(node, f"/v1/kv:watch?prefix={prefix}-idle{n}") for n in range(20)]
-    events, writer = watch(node, f"/v1/kv:watch?prefix={prefix}/"), connect(nodes["leader"])
-    puts = (event["key"] for event in events if event["type"] != "progress")
-    for start in range(0, 20_000, 5_000):
-        keys = [f"{prefix}/{number}" for number in range(start, start + 5_000)]
-        with writer.pipeline(transaction=False) as pipeline:
-            for key in keys:
-                pipeline.set(key, "x")
-            pipeline.execute()
-        assert list(itertools.islice(puts, len(keys))) == keys
-    writer.set(f"{prefix}-idle7", "x")
-    assert next(event for event in idle[7] if event["type"] != "progress")["type"] == "put"
 
 
 def test_an_idle_watch_ends_when_its_keyspace_is_dropped(nodes):
@@ -159,7 +128,7 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
     assert http_client.post("/v1/runs/run/tasks", {"tasks": [{"name": "task"}]}).ok
     watches, closed, failed, runs = [], [], [], []
     for node in survivors:
-        runs.append(get_stream(node, "/v1/runs/run/follow"))
+        runs.append(node.client(120).stream("/v1/runs/run/follow"))
         watches += [watch(node, "/v1/kv:watch"), watch(node, "/v1/locks:watch?name=other")]
         tracking = send(node, "CLIENT", "TRACKING", "ON")
         assert tracking.read_response() == b"OK"

@@ -6,33 +6,56 @@ kind of keyspace. Each class below changes one of them, and proves that its chan
 combination inherits from one class of each dimension.
 """
 import contextlib
-import http.client
 import itertools
 import json
 import os
+import random
+import signal
 import subprocess
 import time
+import types
 
 import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster
 from network import Network, inside
-from test_processes import wait_until_spread
+from test_cache_backings import RedisServer
+from test_dangerous import ROOT, secured
+from test_processes import children, wait_until_spread
 from waiting import wait_until
 
 # A waiting client gets a result or an error well within this time, also if its node is cut off.
 RESPONSE_WITHIN = 60
+# The roles of nodes are those in this group.
 GROUP = 1
 _numbers = itertools.count()
 
 
 class Refused(Exception):
-    """An HTTP request has failed with an error that allows a retry."""
+    """A request has failed with an error that allows a retry, or a watch has ended."""
 
 
 class Rejected(Exception):
-    """An HTTP request has failed with any other error."""
+    """A request has failed with any other error."""
+
+
+ERRORS = Refused, redis.ConnectionError, redis.ResponseError
+
+
+def escape(path):
+    return path.replace("{", "%7B").replace("}", "%7D")
+
+
+def raise_error(response):
+    if error := response.get("error"):
+        raise (Rejected if error["retry"] == "no" else Refused)(error["message"])
+    return response
+
+
+def cluster_of(node):
+    """Stands for a cluster in a helper that should know only this node."""
+    return types.SimpleNamespace(nodes={node.number: node})
 
 
 class Situation:
@@ -42,68 +65,130 @@ class Situation:
     count = 3
     settings = {**STEADY, "cluster.groups": 1, "cluster.partitions": 1}
     keyspace_options = {}
+    keyspace, region = "app", "later"
+    token = None
     may_refuse = False
 
-    def __init__(self, directory, store):
-        self.directory, self.store = directory, store
+    def __init__(self, directory):
+        self.directory = directory
         self.resources = contextlib.ExitStack()  # of the cluster
-        self.connections = contextlib.ExitStack()  # of one test
-        self.cluster = self.node = self.peer = None
-        self.keyspace, self.region = "app", "later"
+        self.cleanup = contextlib.ExitStack()  # of one test
+        self.cluster = self.store = self.node = self.peer = None
+        self.first_term = self.last_term = None  # when the nodes were chosen, and after the change
         self.longest_round = 0
 
     # ---- what tests use -------------------------------------------------------------------------
 
     def new_name(self):
-        """Returns a name for a key, lock, queue or run. Keys with this prefix share a partition."""
+        """Returns a name for a key, lock, queue or pool. Keys with this prefix share a group."""
         return f"{{n{next(_numbers)}}}"
 
-    def redis(self, node, protocol=2):
-        with self._reaching(node):
+    def new_queue(self):
+        return self.new_name()
+
+    def reaching(self, node):
+        """Sockets and processes that are created in this context can reach the node."""
+        return inside(node.namespace) if node.namespace else contextlib.nullcontext()
+
+    def redis(self, node, protocol=2, token=None):
+        with self.reaching(node):
             client = redis.Redis(port=node.resp, socket_timeout=RESPONSE_WITHIN, retry=None,
                                  single_connection_client=True, decode_responses=True,
-                                 protocol=protocol)
-        self.connections.callback(client.close)
+                                 protocol=protocol, password=token or self.token)
+        self.cleanup.callback(client.close)
         client.execute_command("KV.USE", self.keyspace)
+        return client
+
+    def http(self, node, token=None):
+        client = self.cleanup.enter_context(contextlib.closing(node.client(RESPONSE_WITHIN)))
+        if token:
+            client.headers["Authorization"] = f"Bearer {token}"
         return client
 
     def call(self, node, request, **body):
         """Returns the JSON response to a request such as "GET /v1/locks/a"."""
-        with contextlib.closing(self._send(node, request, body)) as link:
-            return self._check(json.load(link.getresponse()))
+        with contextlib.closing(node.client(RESPONSE_WITHIN)) as client:
+            answer = client.call(*escape(request).split(), json.dumps(body) if body else None)
+        return raise_error(answer.json())
 
-    def stream(self, node, path):
+    def watch(self, node, path, token=None):
         """Returns the events of a watch, without those that only report progress."""
-        link = self.connections.enter_context(contextlib.closing(self._send(node, "GET " + path)))
-        lines = link.getresponse()
+        lines = self.http(node, token).stream(escape(path))
 
         def next_event():
             deadline = time.monotonic() + RESPONSE_WITHIN
-            while (event := self._check(json.loads(lines.readline())))["type"] == "progress":
+            for event in map(raise_error, lines):
+                if event["type"] != "progress":
+                    return event
                 assert time.monotonic() < deadline, "the watch reports progress, but no event"
-            return event
+            raise Refused("the watch has ended")
         return iter(next_event, None)
 
+    def run(self, node, *words):
+        """Runs the command line, and returns its output."""
+        token = ["--token", self.token] if self.token else []
+        with self.reaching(node):
+            done = subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}", *token],
+                                  capture_output=True, text=True, timeout=120, check=False)
+        if done.returncode != 0:
+            raise (Refused if done.returncode in (3, 4) else Rejected)(done.stdout + done.stderr)
+        return done.stdout
+
+    def saved_value(self, node, key):  # pylint: disable=unused-argument
+        """Returns what the backing of `region` has."""
+        return self.store.client.get(key)
+
     def rounds(self, count=10):
-        """Yields at least `count` numbers, and goes on while the situation changes."""
+        """Yields at least `count` numbers. The situation begins to change after the first two, and
+        the rounds go on until it has changed."""
         for number in itertools.count():
             if number == 2:
                 self.begin_change()
             if number >= count and self.has_changed():
-                return
+                break
             begun = time.monotonic()
             yield number
             self.longest_round = max(self.longest_round, time.monotonic() - begun)
+        self.last_term = self.group()["term"]
+
+    @contextlib.contextmanager
+    def changing(self):
+        """Replaces rounds() in a test that does one thing while the situation changes."""
+        self.begin_change()
+        yield
+        wait_until(self.has_changed)
+        self.last_term = self.group()["term"]
+
+    @contextlib.contextmanager
+    def allowing_errors(self):
+        """Ends its block at an error, if the client's node may return one. A timeout is no such
+        error."""
+        try:
+            yield
+        except ERRORS:
+            if not self.may_refuse:
+                raise
+            self.last_term = self.group()["term"]
+
+    def group(self, group=GROUP):
+        return self.peer.status(30)["groups"][group]
 
     def leader(self):
         return self.cluster.leader(GROUP)
 
-    def transfer_leadership(self):
-        leader = self.leader()
-        heir = next(node for node in self.cluster.running()
-                    if node is not leader and node.has_replica(GROUP))
-        wait_until(lambda: leader.client(30).post("/cluster/transfer",
-                                                  {"group": GROUP, "to": heir.number}).ok)
+    def leader_of(self, key):
+        slot = redis.crc.key_slot(key.encode())
+        port = next(leader[1] for first, last, leader, *_
+                    in self.redis(self.peer).execute_command("KV.SLOTS") if first <= slot <= last)
+        return next(node for node in self.cluster.running() if node.resp == port)
+
+    def transfer_leaderships(self):
+        def transfer(group):
+            row = self.group(group)
+            heir = next(voter for voter in row["voters"] if voter != row["leader"])
+            return self.http(self.peer).post("/cluster/transfer", {"group": group, "to": heir}).ok
+        for group in range(1, self.settings["cluster.groups"] + 1):
+            wait_until(lambda group=group: transfer(group))
 
     @contextlib.contextmanager
     def without_a_minority(self):
@@ -121,48 +206,57 @@ class Situation:
                 node.start()
             self.wait_ready()
 
-    def _reaching(self, node):
-        return inside(node.namespace) if node.namespace else contextlib.nullcontext()
-
-    def _send(self, node, request, body=None):
-        link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=RESPONSE_WITHIN)
-        with self._reaching(node):
-            link.request(*request.replace("{", "%7B").replace("}", "%7D").split(),
-                         json.dumps(body) if body else None)
-        return link
-
-    @staticmethod
-    def _check(response):
-        if error := response.get("error"):
-            raise (Rejected if error["retry"] == "no" else Refused)(error["message"])
-        return response
+    @contextlib.contextmanager
+    def separating(self, leader):
+        """Keeps the leader from responding for a while. Yields a node of the majority."""
+        pids = [leader.process.pid, *children(leader)]
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield next(node for node in (self.node, self.peer) if node is not leader)
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
+        self.wait_ready()
 
     # ---- the steps of a situation ---------------------------------------------------------------
 
     def start(self):
-        self.cluster = self.resources.enter_context(self.make_cluster(self.directory / "cluster"))
-        for node in self.cluster.nodes.values():
-            node.start()
+        self.store = RedisServer(self.directory).start()
+        self.resources.callback(self.store.kill)
+        self.cluster = self.resources.enter_context(self.make_cluster())
+        self.start_nodes(self.cluster)
         self.wait_ready()
         self.populate(self.cluster.nodes[1])
 
-    def make_cluster(self, directory, **options):
-        return Cluster(directory, self.count, self.settings, **options)
+    def make_cluster(self, **options):
+        return Cluster(self.directory / "cluster", self.count, self.settings, **options)
+
+    def start_nodes(self, cluster):
+        for node in cluster.nodes.values():
+            node.token = self.token
+            node.start()
 
     def wait_ready(self):
         self.cluster.wait_caught_up()
 
     def populate(self, node):
         self.create_keyspace(node)
-        self.call(node, f"PUT /v1/caches/{self.region}", backing="redis",
-                  redis=f"redis://127.0.0.1:{self.store.port}", write_back="10ms")
+        self.call(node, f"PUT /v1/caches/{self.region}", write_back="10ms", **self.backing())
+
+    def backing(self):
+        return {"backing": "redis", "redis": f"redis://127.0.0.1:{self.store.port}"}
 
     def create_keyspace(self, node):
         self.call(node, "POST /v1/keyspaces", name=self.keyspace, **self.keyspace_options)
 
     def arrange(self):
-        """Chooses the nodes for the next test."""
+        """Prepares the next test."""
         self.peer = self.leader()
+        self.first_term, self.last_term, self.longest_round = self.group()["term"], None, 0
+        self.choose_nodes()
+
+    def choose_nodes(self):
         self.node = next(node for node in self.cluster.running()
                          if node is not self.peer and node.has_replica(GROUP))
 
@@ -172,13 +266,27 @@ class Situation:
     def has_changed(self):
         return True
 
+    def kept_roles(self):
+        """The balancer may move a leader at any time. Such a test does not count."""
+        assert self.last_term, "the test has used neither rounds() nor changing()"
+        return self.last_term == self.first_term
+
     def prove(self):
         """Fails unless the situation has held during the test."""
-        assert all(node.running for node in self.cluster.nodes.values()), "a node has stopped"
+        assert len(self.cluster.running()) == self.count
 
     def reset(self):
-        self.connections.close()
-        self.longest_round = 0
+        """Undoes the change."""
+
+
+class Secured(Situation):
+    """The tests of access control add this to each situation."""
+    name = "secured"
+    token = ROOT
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.settings = {**self.settings, **secured(directory)}
 
 
 # ---- the role of the client's node --------------------------------------------------------------
@@ -186,42 +294,50 @@ class Situation:
 class Leads(Situation):
     name = "leader"
 
-    def arrange(self):
-        super().arrange()
+    def choose_nodes(self):
+        super().choose_nodes()
         self.node, self.peer = self.peer, self.node
 
 
-class HasNoReplica(Situation):
-    name = "no replica"
+class ThreeReplicas(Situation):
+    """The cluster has more nodes than replicas, and the client's node is one without."""
 
-    def __init__(self, *arguments):
-        super().__init__(*arguments)
+    def __init__(self, directory):
+        super().__init__(directory)
         self.count = max(self.count, 4)
         self.settings = {**self.settings, "cluster.replication": 3}
 
-    def arrange(self):
-        self.peer = self.leader()
+    def choose_nodes(self):
         self.node = wait_until(lambda: next(
             (node for node in self.cluster.running() if not node.has_replica(GROUP)), None))
 
     def is_voter(self):
-        groups = self.leader().status(30)["groups"]
-        return self.node.number in next(row for row in groups if row["id"] == GROUP)["voters"]
+        return self.node.number in self.group()["voters"]
 
     def set_replication(self, count):
         self.call(self.peer, "POST /cluster/replication", replicas=count)
 
 
-class ReceivesReplica(HasNoReplica):
+class HasNoReplica(ThreeReplicas):
+    name = "no replica"
+
+    def prove(self):
+        super().prove()
+        assert not self.node.has_replica(GROUP)
+
+
+class ReceivesReplica(ThreeReplicas):
     name = "arriving"
 
     def start(self):
         super().start()
-        with redis.Redis(port=self.leader().resp) as client:  # so that the copy takes a while
-            for number in range(30):
-                client.set(f"ballast{number}", os.urandom(1 << 20))
+        client = self.redis(self.leader())
+        client.execute_command("KV.USE", "default")
+        for number in range(30):  # so that the copy takes a while
+            client.set(f"ballast{number}", os.urandom(1 << 20))
 
     def begin_change(self):
+        assert not self.node.has_replica(GROUP)
         self.set_replication(5)
 
     def has_changed(self):
@@ -233,23 +349,20 @@ class ReceivesReplica(HasNoReplica):
         wait_until(lambda: not self.node.has_replica(GROUP))
 
 
-class LosesReplica(HasNoReplica):
+class LosesReplica(ThreeReplicas):
     name = "leaving"
 
-    def arrange(self):
-        super().arrange()
+    def choose_nodes(self):
+        super().choose_nodes()
         self.set_replication(5)
         wait_until(self.is_voter)
 
     def begin_change(self):
+        assert self.node.has_replica(GROUP)
         self.set_replication(3)
 
     def has_changed(self):
         return not self.node.has_replica(GROUP)
-
-    def reset(self):
-        super().reset()
-        self.set_replication(3)
 
 
 class IsCutOff(Situation):
@@ -257,17 +370,38 @@ class IsCutOff(Situation):
     name = "cut off"
     network = None
 
-    def make_cluster(self, directory, **options):
+    def make_cluster(self, **options):
         self.network = self.resources.enter_context(Network(self.count))
-        return super().make_cluster(directory, network=self.network, **options)
+        return super().make_cluster(network=self.network, **options)
+
+    def backing(self):
+        return {}  # a keyspace, because the nodes' networks have no Redis server
+
+    def saved_value(self, node, key):
+        answer = self.http(node).get(f"/v1/kv/{key}?keyspace={self.region}.saved")
+        return answer.body if answer.ok else None
 
     def begin_change(self):
         self.network.isolate(self.node.number)
         self.may_refuse = True
 
+    def without_a_minority(self):
+        return contextlib.nullcontext(self.peer)
+
+    @contextlib.contextmanager
+    def separating(self, leader):
+        yield self.peer
+        self.wait_until_cut_off()
+        self.network.heal()
+        self.wait_ready()
+        self.network.isolate(self.node.number)
+
+    def wait_until_cut_off(self):
+        wait_until(lambda: not self.node.ready())
+
     def prove(self):
         super().prove()
-        wait_until(lambda: not self.node.ready())
+        self.wait_until_cut_off()
 
     def reset(self):
         super().reset()
@@ -292,55 +426,72 @@ class SeveralProcesses(Situation):
         wait_until_spread(self.cluster, 2)
 
     def leader(self):
-        rows = self.cluster.running()[0].status(30)["groups"]
-        leader = next(row for row in rows if row["id"] == GROUP)["leader"]
+        node = self.cluster.running()[0]
+        leader = wait_until(lambda: node.status(30)["groups"][GROUP]["leader"])
         return self.cluster.nodes[leader % 1000]
 
-    def arrange(self):
-        self.peer, self.node = self.cluster.running()[:2]
+    def choose_nodes(self):
+        self.node = next(node for node in self.cluster.running() if node is not self.peer)
+
+    def prove(self):
+        super().prove()
+        assert len(self.node.status(30)["nodes"]) == 2 * self.count
 
 
 class Restored(Situation):
-    """The source of the backup had higher terms, and had used its cache's backing store."""
+    """The source of the backup had higher terms, and had used the backing of its cache."""
     name = "restored"
 
     def populate(self, node):
         backup = self.directory / "backup.qb"
         with Cluster(self.directory / "source", 1, self.settings) as source:
+            only = source.nodes[1]
             for _ in range(10):
-                source.nodes[1].kill()
-                source.start()
-            super().populate(source.nodes[1])
-            self.redis(source.nodes[1]).execute_command("CACHE.PUT", self.region, "key", "old")
-            wait_until(lambda: self.store.client.get("key") == b"old")
-            self._run(source.nodes[1], "backup", backup)
-        self._run(node, "restore", backup)
+                only.kill()
+                self.start_nodes(source)
+                source.wait_healthy()
+            super().populate(only)
+            self.call(only, "PUT /v1/kv/source", value="backup")
+            self.redis(only).execute_command("CACHE.PUT", self.region, "key", "old")
+            wait_until(lambda: self.saved_value(only, "key") == b"old")
+            self.run(only, "backup", backup)
+        self.run(node, "restore", backup)
 
-    def _run(self, node, *words):
-        with self._reaching(node):
-            subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], check=True,
-                           stdout=subprocess.DEVNULL)
+    def prove(self):
+        super().prove()
+        assert self.http(self.peer).get("/v1/kv/source").ok
 
 
 class Upgrading(Situation):
     """Only the client's node runs this release. QUORATE_OLD_BINARY has the previous one."""
     name = "upgrading"
 
-    def make_cluster(self, directory, **options):
+    def make_cluster(self, **options):
         if "QUORATE_OLD_BINARY" not in os.environ:
             pytest.skip("unsupported here: QUORATE_OLD_BINARY is not set")
-        cluster = super().make_cluster(directory, **options)
+        cluster = super().make_cluster(**options)
         for node in cluster.nodes.values():
             node.binary = os.environ["QUORATE_OLD_BINARY"]
         return cluster
 
+    def start(self):
+        super().start()
+        self.peer = self.leader()
+        # By then, the leader is the one that the balancer prefers.
+        wait_until(lambda: self.leader().status(30)["groups"][GROUP]["leader_uptime_seconds"] > 4)
+        self.node = self.cluster.followers(GROUP)[0]
+        self.node.stop()
+        self.node.binary = BINARY
+        self.node.start()
+        self.wait_ready()
+
     def arrange(self):
+        while self.leader() is self.node:
+            self.transfer_leaderships()
         super().arrange()
-        if self.node.binary != BINARY:
-            self.node.stop()
-            self.node.binary = BINARY
-            self.node.start()
-            self.wait_ready()
+
+    def choose_nodes(self):
+        pass
 
     def prove(self):
         super().prove()
@@ -367,13 +518,20 @@ class LocalReads(KeyspaceKind):
 
 
 class Partitioned(KeyspaceKind):
+    """Queues have partitions too."""
     name = "partitions"
     keyspace_options = {"partitions": 4}
     settings = {**Situation.settings, "cluster.groups": 4}
 
+    def new_queue(self):
+        name = self.new_name()
+        self.call(self.peer, f"PUT /v1/queues/{name}", partitions=4)
+        return name
+
 
 class Recreated(KeyspaceKind):
-    """The keyspace, and the queue that has each new name, were used and dropped before."""
+    """The keyspace was used and dropped before. So were the queue, the lock and the run that belong
+    to each new name."""
     name = "recreated"
 
     def arrange(self):
@@ -389,10 +547,16 @@ class Recreated(KeyspaceKind):
         return False
 
     def new_name(self):
-        name, client = super().new_name(), self.redis(self.node)
-        client.execute_command("QUEUE.PRODUCE", name, "old")
-        client.execute_command("QUEUE.PURGE", name)
-        client.execute_command("QUEUE.DROP", name)
+        name = super().new_name()
+        node = self.peer if self.may_refuse else self.node
+        self.call(node, f"POST /v1/queues/{name}/produce", messages=[{"body": "old", "id": "0"}])
+        self.call(node, f"DELETE /v1/queues/{name}/messages")
+        self.call(node, f"DELETE /v1/queues/{name}")
+        self.call(node, f"POST /v1/locks/{name}/acquire", owner=name)
+        self.call(node, f"POST /v1/locks/{name}/release", owner=name)
+        self.call(node, "PUT /v1/runs/run", pool=name)
+        self.call(node, "POST /v1/runs/run/cancel", pool=name)
+        self.call(node, f"DELETE /v1/runs/run?pool={name}")
         return name
 
 
@@ -404,3 +568,11 @@ SITUATIONS = Situation, *ROLES, *SHAPES, *KEYSPACES
 
 def combine(*kinds):
     return type("Combination", kinds, {"name": " + ".join(kind.name for kind in kinds)})
+
+
+def draw_combination():
+    """QUORATE_SITUATION names the combination instead. The other shapes choose the client's node
+    themselves."""
+    if names := os.environ.get("QUORATE_SITUATION"):
+        return combine(*(kind for kind in SITUATIONS if kind.name in names.split(" + ")))
+    return combine(*map(random.SystemRandom().choice, (ROLES, (FiveNodes, Restored), KEYSPACES)))

@@ -1,23 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
 """One test for each guarantee of docs/guarantees.md. The gate runs them in a few situations, and
 `./dev verify guarantees` in all."""
+import contextlib
+import json
+import pathlib
 import random
+import re
 import time
 
 import pytest
 import redis
 
-from situations import (KEYSPACES, ROLES, SITUATIONS, FiveNodes, HasNoReplica, IsCutOff, Recreated,
-                        Refused, Rejected, Restored, SeveralProcesses, Situation, Upgrading,
-                        Volatile, combine)
-from test_cache_backings import RedisServer
+from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads,
+                        Partitioned, Refused, Rejected, Secured, SeveralProcesses, Situation,
+                        Upgrading, Volatile, cluster_of, combine, draw_combination, escape)
+from test_redis_fuzz import SLOW_SCRIPTS
+from test_stream_cluster import ENGINE, Workers
 from waiting import wait_until
+from workers import Worker
 
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/guarantees.md"
 IN_GATE = Situation, HasNoReplica, Volatile
-# The longest round of a test that is about waiting clients. Only the soak checks it.
+# The longest round of a test that is about waiting clients. The gate does not check it.
 DELAY_MAX = 1.0
-NOT_APPLICABLE = "unsupported here: "
-WITHOUT_KEYS = {kind: "it uses no keyspace" for kind in KEYSPACES if kind is not Recreated}
+NOT_APPLICABLE = "unsupported here: it does not apply: "
+QUEUES_ONLY = dict.fromkeys((Volatile, LocalReads), "The test uses no keyspace")
+WITHOUT_KEYS = {**QUEUES_ONLY, Partitioned: "The test uses no keyspace"}
+DURABLE_ONLY = {Volatile: "A volatile keyspace does not offer this"}
 
 
 def parameters():
@@ -26,41 +35,77 @@ def parameters():
     yield pytest.param(None, id="random", marks=pytest.mark.soak)
 
 
+class Stage:
+    """Runs the cluster that the tests of one situation share."""
+
+    def __init__(self, kind, directories):
+        self.kind, self.directories, self.current = kind, directories, None
+
+    def enter(self, is_secured):
+        if self.current and isinstance(self.current, Secured) != is_secured:
+            self.close()
+        if not self.current:
+            kind = combine(Secured, self.kind) if is_secured else self.kind
+            self.current = kind(self.directories.mktemp("guarantees"))
+            self.current.start()
+        return self.current
+
+    def close(self, has_failed=False):
+        if situation := self.current:
+            self.current = None
+            if situation.cluster:
+                situation.cluster.keeps = has_failed
+            situation.cleanup.close()
+            situation.resources.close()
+
+
 @pytest.fixture(scope="module", params=parameters())
-def situation(request, tmp_path_factory):
-    chance = random.SystemRandom()
-    kind = request.param or combine(chance.choice(ROLES), chance.choice([FiveNodes, Restored]),
-                                    chance.choice(KEYSPACES))
-    print("situation:", kind.name)
-    directory = tmp_path_factory.mktemp("guarantees")
-    made = kind(directory, RedisServer(directory).start())
-    with made.resources:
-        made.resources.callback(made.store.kill)
-        made.start()
-        yield made
+def stage(request, tmp_path_factory):
+    made = Stage(request.param or draw_combination(), tmp_path_factory)
+    yield made
+    made.close()
 
 
-def guarantee(exceptions=None, is_prompt=False):
+def run_once(situation, check, delay_max):
+    """Returns false if the test has passed, but does not count."""
+    situation.arrange()
+    try:
+        with situation.cleanup, situation.allowing_errors():
+            check(situation)
+    finally:
+        for node in situation.cluster.nodes.values():
+            assert node.running, f"node {node.number} has stopped: {node.log_text()[-200:]}"
+    situation.prove()
+    if delay_max and not situation.may_refuse:
+        assert situation.longest_round <= delay_max, "a waiting client was served late"
+    situation.reset()
+    return situation.kept_roles()
+
+
+def guarantee(exceptions=None, is_prompt=False, is_secured=False):
     """`exceptions` has the reason for each situation in which the guarantee does not apply."""
     def decorate(check):
-        def test(situation, request):
+        def test(stage, request):
             for kind, reason in (exceptions or {}).items():
-                if isinstance(situation, kind):
+                if issubclass(stage.kind, kind):
                     pytest.skip(NOT_APPLICABLE + reason)
-            situation.arrange()
+            print(f"to repeat: QUORATE_SITUATION='{stage.kind.name}' pytest -m soak -k random")
+            is_timed = is_prompt and request.config.option.markexpr != "not soak"
             try:
-                try:
-                    check(situation)
-                except (Refused, redis.ConnectionError, redis.ResponseError):
-                    if not situation.may_refuse:
-                        raise
-                situation.prove()
-                if is_prompt and request.node.get_closest_marker("soak"):
-                    assert situation.may_refuse or situation.longest_round <= DELAY_MAX
-            finally:
-                situation.reset()
+                situation = stage.enter(is_secured)
+                assert any(run_once(situation, check, DELAY_MAX if is_timed else None)
+                           for _ in range(10)), "the leader keeps moving"
+            except BaseException:
+                stage.close(has_failed=True)  # so that the next test does not fail because of it
+                raise
         return test
     return decorate
+
+
+def test_the_page_links_each_guarantee_to_its_test():
+    linked = re.findall(r"Test: \[([\w ]+)\]\(\S+/test_guarantees.py\)", PAGE.read_text())
+    tests = [name for name, test in globals().items() if getattr(test, "__name__", "") == "test"]
+    assert ["test_" + name.replace(" ", "_") for name in linked] == tests and len(tests) <= 40
 
 
 def send(client, *words):
@@ -71,14 +116,23 @@ def receive(client):
     return client.connection.read_response(push_request=True)
 
 
+def expect_error(pattern, client, *words):
+    """Any other error is raised, since it may say that the client's node is cut off."""
+    with pytest.raises(redis.ResponseError) as caught:
+        client.execute_command(*words)
+    if not re.search(pattern, str(caught.value)):
+        raise caught.value
+
+
 # ---- keys ---------------------------------------------------------------------------------------
 
-@guarantee({Volatile: "its keys are not replicated", IsCutOff: "a node is lost already"})
+@guarantee(DURABLE_ONLY)
 def test_no_write_is_lost(s):
     client, keys = s.redis(s.node), []
-    for _ in s.rounds():
-        keys.append(s.new_name())
-        client.set(keys[-1], "value")
+    with s.allowing_errors():
+        for _ in s.rounds():
+            client.set(key := s.new_name(), "value")
+            keys.append(key)
     with s.without_a_minority() as survivor:
         reader = s.redis(survivor)
         assert [reader.get(key) for key in keys] == ["value"] * len(keys)
@@ -94,28 +148,46 @@ def test_no_read_is_stale(s):
         assert there.get(key) == str(-number)
 
 
-@guarantee({SeveralProcesses: "the test cannot address the leader's process"})
+@guarantee({Leads: "The client would have to stop waiting for its paused node"})
 def test_no_old_value_comes_back(s):
-    key, client = s.new_name(), s.redis(s.node)
+    key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
+    path = escape(f"/v1/kv/{key}?keyspace={s.keyspace}")
     for number in s.rounds():
-        client.set(key, number)
-    for _ in range(2):
-        s.transfer_leadership()
-        assert client.get(key) in (str(number), None if isinstance(s, Volatile) else str(number))
-        client.set(key, number := number + 1)
+        there.set(key, number)
+    leader = s.leader_of(key)
+    client, busy = (there, here) if leader is s.node else (here, there)
+    # The write waits behind a script when its leader stops responding.
+    send(busy, "EVAL", "for i = 1, 3e7 do end", 1, key)
+    time.sleep(0.02)
+    send(client, "SET", key, "old")
+    time.sleep(0.02)
+    with s.separating(leader) as node:
+        with contextlib.suppress(*ERRORS):
+            receive(client)
+        assert s.http(node).insist("PUT", path, "new").ok
+    with contextlib.suppress(*ERRORS):
+        receive(busy)
+    for _ in range(3):
+        answer = s.http(s.peer).insist("GET", path)
+        is_emptied = isinstance(s, Volatile) and answer.status == 404
+        assert answer.body == b"new" or is_emptied, "the overwritten value has come back"
+        s.transfer_leaderships()
 
 
-@guarantee({Upgrading: "the leader has the previous release"})
+@guarantee({Upgrading: "The leader's release, 0.2.0, lacks this"})
 def test_an_expired_key_stays_absent(s):
-    writer, reader = s.redis(s.node), s.redis(s.peer)
-    for _ in s.rounds(30):
-        writer.set(key := s.new_name(), "value", px=20)
+    """The TTL is extended at the last moment, while a reader keeps looking."""
+    writer, readers = s.redis(s.node), [s.redis(s.node), s.redis(s.peer)]
+    for number in s.rounds(100):
+        reader = readers[number % 2]
+        writer.set(key := s.new_name(), "value", px=15)
         while reader.pttl(key) > 1:
             pass
+        time.sleep(random.random() / 1000)
         send(writer, "PEXPIRE", key, 60_000)
         seen = [reader.get(key) for _ in range(10)]
         receive(writer)
-        assert None not in seen or reader.get(key) is None
+        assert None not in seen or reader.get(key) is None, "the expired key has come back"
 
 
 @guarantee()
@@ -126,15 +198,20 @@ def test_a_retry_runs_once(s):
             assert client.execute_command("ONCE", f"{key}{number}", "INCR", key) == number + 1
 
 
-@guarantee({Volatile: "it has no watches"}, is_prompt=True)
+@guarantee(DURABLE_ONLY, is_prompt=True)
 def test_a_watch_gets_every_change(s):
+    """Some rounds leave a backlog, while other watches are idle."""
     prefix, writer = s.new_name(), s.redis(s.peer)
-    events = s.stream(s.node, f"/v1/kv:watch?keyspace={s.keyspace}&prefix={prefix}")
-    assert next(events)["type"] == "ready"
+    events, *idle = (s.watch(s.node, f"/v1/kv:watch?keyspace={s.keyspace}&prefix={prefix}{at}/")
+                     for at in range(21))
+    assert all(next(each)["type"] == "ready" for each in (events, *idle))
     for number in s.rounds():
-        keys = [f"{prefix}{number}-{at}" for at in range(3_000 if number == 5 else 3)]
-        writer.mset(dict.fromkeys(keys, "value"))
+        keys = [f"{prefix}0/{number}-{at}" for at in range(5_000 if 5 <= number < 9 else 3)]
+        for begin in range(0, len(keys), 500):
+            writer.mset(dict.fromkeys(keys[begin:begin + 500], "value"))
         assert [next(events)["key"] for _ in keys] == keys
+    writer.set(f"{prefix}7/", "value")
+    assert next(idle[6])["type"] == "put"
 
 
 # ---- Redis commands and messages ----------------------------------------------------------------
@@ -152,14 +229,24 @@ def test_a_transaction_is_atomic(s):
         assert replies[-1] is None, "WATCH has missed the write"
 
 
+@guarantee()
+def test_a_slow_command_stops_no_node(s):
+    client = s.redis(s.node)
+    idle_loop, expiring_keys = SLOW_SCRIPTS[:2]
+    for _ in s.rounds(3):
+        for script in expiring_keys, idle_loop, idle_loop:
+            client.eval(script, 1, "{k}")
+
+
 @guarantee(is_prompt=True)
 def test_a_blocking_pop_gets_its_element(s):
     key, consumer, producer = s.new_name(), s.redis(s.node), s.redis(s.peer)
+    send(consumer, "BLPOP", key, 0)
     for number in s.rounds():
-        send(consumer, "BLPOP", key, 0)
-        time.sleep(0.01)
         producer.rpush(key, number)
         assert receive(consumer) == [key, str(number)]
+        send(consumer, "BLPOP", key, 0)
+        time.sleep(0.01)
 
 
 @guarantee(is_prompt=True)
@@ -171,15 +258,44 @@ def test_a_subscriber_gets_each_message_once(s):
         assert receive(subscriber) == ["message", channel, str(number)]
 
 
+@guarantee({SeveralProcesses: "Two connections may reach different processes"})
+def test_a_subscription_is_not_overtaken(s):
+    subscriber, publisher = s.redis(s.node), s.redis(s.node)
+    for _ in s.rounds(30):
+        send(subscriber, "SUBSCRIBE", s.new_name(), channel := s.new_name())
+        assert publisher.ping() and publisher.ping()  # the node has now read the other connection
+        assert publisher.publish(channel, "hello") == 1, "PUBLISH has overtaken SUBSCRIBE"
+        assert [receive(subscriber) for _ in range(3)][-1] == ["message", channel, "hello"]
+
+
+def start_tracking(s, on_invalidation):
+    client = s.redis(s.node, protocol=3)
+    client.connection._parser.set_invalidation_push_handler(on_invalidation)
+    client.execute_command("CLIENT", "TRACKING", "ON")
+    return client
+
+
 @guarantee(is_prompt=True)
 def test_a_tracked_key_is_invalidated(s):
-    client, writer = s.redis(s.node, protocol=3), s.redis(s.peer)
-    client.connection._parser.set_invalidation_push_handler(lambda push: push)
-    client.execute_command("CLIENT", "TRACKING", "ON")
+    client, writer = start_tracking(s, lambda push: push), s.redis(s.peer)
+    client.get(key := s.new_name())
     for _ in s.rounds():
-        client.get(key := s.new_name())
         writer.set(key, "value")
         assert receive(client) in (["invalidate", [key]], ["invalidate", None])
+        client.get(key := s.new_name())
+
+
+@guarantee()
+def test_a_tracking_client_sees_its_own_write(s):
+    invalidated = []
+    client = start_tracking(s, lambda push: invalidated.append(push[1]))
+    for _ in s.rounds(30):
+        invalidated.clear()
+        client.get(key := s.new_name())
+        client.set(key, "value")
+        while client.connection.can_read(0):
+            receive(client)
+        assert [key] in invalidated or None in invalidated, "the reply came before the invalidation"
 
 
 # ---- locks --------------------------------------------------------------------------------------
@@ -191,41 +307,64 @@ def acquire(s, node, lock, owner):
 @guarantee(WITHOUT_KEYS, is_prompt=True)
 def test_a_lock_has_one_holder(s):
     lock, waiter, tokens = s.new_name(), s.redis(s.node), []
-    for _ in s.rounds():
+
+    def begin_to_wait():
         tokens.append(acquire(s, s.peer, lock, lock + "first")["token"])
         send(waiter, "LOCK.ACQUIRE", lock, "EXCLUSIVE", lock + "second", "WAIT", 600_000)
         assert not waiter.connection.can_read(0.02)
+    begin_to_wait()
+    for _ in s.rounds():
         s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "first")
         tokens.append(receive(waiter))
         with pytest.raises(Rejected, match="not free"):
             acquire(s, s.peer, lock, lock + "third")
         s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "second")
+        begin_to_wait()
         assert tokens == sorted(set(tokens))
 
 
-@guarantee({Volatile: "it has no fences"})
+@guarantee(DURABLE_ONLY)
 def test_a_fence_rejects_a_former_holder(s):
     name, former, holder = s.new_name(), s.redis(s.node), s.redis(s.peer)
     for number in s.rounds():
         token = acquire(s, s.peer, name, name)["token"]
         holder.execute_command("FENCE", name, token, "SET", name, number)
-        with pytest.raises(redis.ResponseError):
-            former.execute_command("FENCE", name, token - 1, "SET", name, "late")
+        expect_error("PRECONDITION", former, "FENCE", name, token - 1, "SET", name, "late")
         assert holder.get(name) == str(number)
         s.call(s.peer, f"POST /v1/locks/{name}/release", owner=name)
 
 
+@guarantee(WITHOUT_KEYS)
+def test_a_deadlock_is_refused(s):
+    here, there = s.redis(s.node), s.redis(s.peer)
+    for _ in s.rounds():
+        first, second = s.new_name(), s.new_name()  # each is a lock, and the owner that holds it
+        for name in first, second:
+            acquire(s, s.peer, name, name)
+        send(there, "LOCK.ACQUIRE", second, "EXCLUSIVE", first, "WAIT", 600_000)
+        wait_until(lambda lock=second: s.call(s.peer, f"GET /v1/locks/{lock}")["waiter_count"])
+        expect_error("DEADLOCK", here, "LOCK.ACQUIRE", first, "EXCLUSIVE", second, "WAIT", 600_000)
+        here.execute_command("LOCK.RELEASE", second, second)
+        assert receive(there)
+
+
 @guarantee(WITHOUT_KEYS, is_prompt=True)
 def test_a_lock_watch_shows_the_holder(s):
+    def watch_held_lock(prefix):
+        events = s.watch(s.node, f"/v1/locks:watch?prefix={prefix}")
+        assert [next(events)["type"] for _ in range(2)] == ["lock", "ready"]
+        return events
     prefix = s.new_name()
     acquire(s, s.peer, prefix + "held", prefix)
-    events = s.stream(s.node, f"/v1/locks:watch?prefix={prefix}")
-    assert [next(events)["type"] for _ in range(2)] == ["lock", "ready"]
+    s.wait_ready()
+    events = watch_held_lock(prefix)
     for _ in s.rounds():
         acquire(s, s.peer, prefix + "other", prefix)
-        assert next(events)["name"] == prefix + "other"
+        assert (event := next(events))["name"] == prefix + "other", event
         s.call(s.peer, f"POST /v1/locks/{prefix}other/release", owner=prefix)
-        assert next(events)["name"] == prefix + "other"
+        assert (event := next(events))["name"] == prefix + "other", event
+    acquire(s, s.peer, newest := s.new_name(), prefix)
+    watch_held_lock(newest)
 
 
 # ---- queues -------------------------------------------------------------------------------------
@@ -234,9 +373,9 @@ def consume(s, node, queue, wait="10m"):
     return s.call(node, f"POST /v1/queues/{queue}/consume", lease="5m", wait=wait)["messages"]
 
 
-@guarantee(WITHOUT_KEYS, is_prompt=True)
+@guarantee(QUEUES_ONLY, is_prompt=True)
 def test_a_message_is_delivered_until_it_is_acknowledged(s):
-    queue, producer = s.new_name(), s.redis(s.peer)
+    queue, producer = s.new_queue(), s.redis(s.peer)
     for number in s.rounds():
         producer.execute_command("QUEUE.PRODUCE", queue, number)
         for action in "nack", "ack":
@@ -246,9 +385,9 @@ def test_a_message_is_delivered_until_it_is_acknowledged(s):
     assert not consume(s, s.peer, queue, "0s")
 
 
-@guarantee(WITHOUT_KEYS)
+@guarantee(QUEUES_ONLY)
 def test_messages_with_one_key_keep_their_order(s):
-    queue = s.new_name()
+    queue = s.new_queue()
     for _ in s.rounds():
         for node, body in (s.node, "first"), (s.peer, "second"):
             s.call(node, f"POST /v1/queues/{queue}/produce", messages=[{"body": body, "key": "k"}])
@@ -258,9 +397,9 @@ def test_messages_with_one_key_keep_their_order(s):
             s.call(s.node, f"POST /v1/queues/{queue}/ack", receipts=[message["receipt"]])
 
 
-@guarantee(WITHOUT_KEYS)
+@guarantee(QUEUES_ONLY)
 def test_a_message_id_is_enqueued_once(s):
-    queue = s.new_name()
+    queue = s.new_queue()
     for number in s.rounds():
         for node in s.peer, s.node:
             s.call(node, f"POST /v1/queues/{queue}/produce",
@@ -289,13 +428,13 @@ def test_one_client_loads_a_missing_value(s):
         assert s.call(s.node, load, key=key, wait="10m")["value"] == "v"
 
 
-@guarantee({**WITHOUT_KEYS, Upgrading: "a backing needs a finalized upgrade",
-            IsCutOff: "the test's Redis server is outside the nodes' networks"})
+@guarantee({**dict.fromkeys(WITHOUT_KEYS, "A region with a backing has its own keyspace"),
+            Upgrading: "A backing needs a finalized upgrade"})
 def test_a_backing_gets_every_write(s):
     client = s.redis(s.node)
-    for number in s.rounds():
-        client.execute_command("CACHE.PUT", s.region, "key", number)
-        wait_until(lambda number=number: s.store.client.get("key") == b"%d" % number, 20)
+    for _ in s.rounds():
+        client.execute_command("CACHE.PUT", s.region, "key", value := s.new_name().encode())
+        wait_until(lambda value=value: s.saved_value(s.peer, "key") == value, 20)
 
 
 # ---- tasks --------------------------------------------------------------------------------------
@@ -317,19 +456,168 @@ def test_a_task_has_one_result(s):
         pool = s.new_name()
         s.call(s.peer, "POST /v1/runs/run/tasks", pool=pool, last=True, tasks=[{"name": "t"}])
         [task] = take(s, s.node, pool, "worker", "10m")
+        events = s.http(s.node).stream(escape(f"/v1/runs/run/follow?pool={pool}&only_ends=true"))
         report(s, s.node, pool, task, "passed")
         report(s, s.peer, pool, task, "failed")
         counts = s.call(s.peer, f"GET /v1/runs/run?pool={pool}")
         assert (counts["passed"], counts["failed"]) == (1, 0), counts
+        assert [event["verdict"] for event in events if "task" in event] == ["passed"]
+
+
+def start_task_worker(s, node, pool, name):
+    # Only a worker that is cut off should lose its lease.
+    worker = Worker(cluster_of(node), s.directory / pool / name, name, "--pool", pool,
+                    lease="6s" if isinstance(s, IsCutOff) else "10m")
+    s.cleanup.callback(worker.kill)
+    with s.reaching(node):
+        worker.start()
 
 
 @guarantee(WITHOUT_KEYS)
 def test_tasks_that_share_a_lock_run_in_turn(s):
+    pool = s.new_name()
+    folder = s.directory / pool
+
+    def submit(worker, command):
+        payload = json.dumps({"command": command, "folder": str(folder)})
+        s.call(s.peer, "POST /v1/runs/run/tasks", pool=pool, tasks=[
+            {"name": worker, "labels": [worker], "locks": ["database"], "payload": payload}])
+    start_task_worker(s, s.node, pool, "first")
+    start_task_worker(s, s.peer, pool, "second")
+    submit("first", "flock file sh -c 'touch began; until [ -e end ]; do sleep 0.05; done'")
+    wait_until((folder / "began").exists)
+    submit("second", "flock -n file true || touch overlap; touch ended")
     for _ in s.rounds():
-        pool = s.new_name()
-        s.call(s.peer, "POST /v1/runs/run/tasks", pool=pool, last=True,
-               tasks=[{"name": name, "locks": ["database"]} for name in "ab"])
-        [first] = take(s, s.peer, pool, "first", "10m")
-        assert not take(s, s.node, pool, "second", "0s")
-        report(s, s.peer, pool, first, "passed")
-        assert take(s, s.node, pool, "third", "10m")
+        time.sleep(0.05)
+    if not s.may_refuse:
+        (folder / "end").touch()
+    wait_until((folder / "ended").exists)
+    assert not (folder / "overlap").exists(), "both tasks ran at the same time"
+
+
+# ---- streams ------------------------------------------------------------------------------------
+
+JOB = """
+CREATE TABLE events (n BIGINT) WITH (connector = 'stream', stream = 'NAMEin', keyspace = 'SPACE');
+CREATE MATERIALIZED VIEW copy WITH (connector = 'stream', stream = 'NAMEout', keyspace = 'SPACE')
+  AS FROM events;
+CREATE MATERIALIZED VIEW total
+  WITH (connector = 'keys', key = '''NAMEtotal''', value = 'n', keyspace = 'SPACE')
+  AS SELECT count(*) AS n FROM events;
+"""
+
+
+def start_stream_worker(s, node, pool):
+    workers = s.cleanup.enter_context(Workers(cluster_of(node), s.directory))
+    with s.reaching(node):
+        workers.start("--pool", pool, "--checkpoints", s.directory / "checkpoints")
+    return workers.running[0]
+
+
+@pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+@guarantee(DURABLE_ONLY)
+def test_a_stream_job_counts_each_event_once(s):
+    """The first worker is killed, unless it is cut off with its node."""
+    name, client = s.new_name(), s.redis(s.peer)
+    job = name.strip("{}")
+    first = start_stream_worker(s, s.node, job)
+    s.call(s.node, f"POST /v1/jobs/{job}/submit", pool=job,
+           script=JOB.replace("NAME", name).replace("SPACE", s.keyspace))
+    for number in s.rounds():
+        client.xadd(name + "in", {"n": number})
+        if number == 1:
+            wait_until(lambda: client.get(name + "total") == "2")
+        time.sleep(0.1)
+    if not s.may_refuse:
+        first.kill()
+    start_stream_worker(s, s.peer, job)
+    client.xadd(name + "in", {"n": (last := number + 1)})
+    wait_until(lambda: int(client.get(name + "total")) > last < client.xlen(name + "out"))
+    assert [int(row["n"]) for _, row in client.xrange(name + "out")] == list(range(last + 1))
+    assert client.get(name + "total") == str(last + 1)
+
+
+# ---- backups ------------------------------------------------------------------------------------
+
+def restore_key(s, source, key, *flags):
+    client = s.redis(s.peer)
+    client.delete(key)
+    s.run(s.peer, "restore", source, "--keyspace", s.keyspace, "--prefix", key, *flags)
+    return client.get(key)
+
+
+@guarantee(DURABLE_ONLY)
+def test_a_backup_has_every_write(s):
+    writer = s.redis(s.peer)
+    for _ in s.rounds(3):
+        writer.set(key := s.new_name(), "value")
+        s.run(s.node, "backup", backup := s.directory / f"{key}.qb")
+        assert restore_key(s, backup, key) == "value"
+        backup.unlink()
+
+
+@guarantee(DURABLE_ONLY)
+def test_an_archive_restores_any_time(s):
+    key, writer = s.new_name(), s.redis(s.peer)
+    archive = s.directory / key
+
+    def now_ms():
+        return s.call(s.peer, "GET /cluster/backup/position")["at_ms"]
+    name = s.run(s.node, "backup", "follow", archive, "--once").split("the name ")[1].split()[0]
+    s.cleanup.callback(s.run, s.peer, "backup", "forget", name)
+    for number in s.rounds(3):
+        writer.set(key, number)
+        at_ms = now_ms() + 20  # the clocks of the leaders may differ a little
+        wait_until(lambda at_ms=at_ms: now_ms() > at_ms + 20)
+        writer.set(key, "later")
+        s.run(s.node, "backup", "follow", archive, "--once")
+        assert restore_key(s, archive, key, "--at", f"@{at_ms / 1000:.3f}") == str(number)
+
+
+# ---- access control -----------------------------------------------------------------------------
+
+def create_reader(s, prefix):
+    """Returns an access token, once every process of the client's node knows it."""
+    token = s.call(s.peer, "POST /access/tokens", name=prefix.strip("{}"),
+                   grants=[{"rights": ["read"], "prefix": prefix}])["token"]
+    wait_until(lambda: all(s.http(s.node, token).get("/v1/keyspaces").ok for _ in range(20)))
+    return token
+
+
+@guarantee(is_secured=True)
+def test_a_request_needs_its_right(s):
+    own, other = s.new_name(), s.new_name()
+    token, root = create_reader(s, own), s.redis(s.node)
+    client, http = s.redis(s.node, token=token), s.http(s.node, token)
+    for number in s.rounds():
+        for key in own, other:
+            root.set(key, number)
+            assert root.get(key) == str(number)  # with local reads, the node now has a copy
+        assert client.get(own) == str(number)
+        for words in (["SET", own, 0], ["GET", other], ["CACHE.GET", s.keyspace, other],
+                      ["EVAL_RO", f"return redis.call('get', '{other}')", 0], ["BLPOP", own, 0],
+                      ["SUBSCRIBE", other], ["LOCK.ACQUIRE", own, "EXCLUSIVE", own],
+                      ["QUEUE.PRODUCE", own, 0], ["TASK.SUBMIT", own, "task", "payload"]):
+            expect_error("(?i)permission|may not|can't access", client, *words)
+        for path in f"/v1/kv/{other}?keyspace={s.keyspace}", f"/v1/kv:watch?prefix={other}":
+            assert http.get(escape(path)).status == 403
+            assert s.http(s.node, "a wrong token").get(escape(path)).status == 401
+
+
+@guarantee(is_secured=True)
+def test_a_revoked_right_ends(s):
+    key = s.new_name()
+    token = create_reader(s, key)
+    s.redis(s.peer).set(key, "secret")
+    reader, subscriber = s.redis(s.node, token=token), s.redis(s.node, token=token)
+    subscriber.execute_command("SUBSCRIBE", key)
+    events = s.watch(s.node, f"/v1/kv:watch?prefix={key}", token)
+    assert next(events)["type"] == "ready" and reader.get(key) == "secret"
+    with s.changing():
+        s.call(s.peer, "DELETE /access/tokens/" + key.strip("{}"))
+        with pytest.raises(ERRORS):
+            wait_until(lambda: reader.get(key) != "secret")
+        with pytest.raises(redis.ConnectionError):
+            receive(subscriber)
+        with pytest.raises((Refused, Rejected)):
+            next(events)

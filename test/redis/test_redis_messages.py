@@ -265,17 +265,6 @@ def test_no_message_is_lost_or_doubled_when_the_leader_is_killed(directory, keep
         keep(cluster)
 
 
-def test_a_node_without_a_replica_delivers_too(directory, keep):
-    with Cluster(directory, count=4, settings={**STEADY, **ONE_PARTITION}) as cluster:
-        cluster.start().wait_settled()
-        links = [Link(node, "subscribe all") for node in cluster.nodes.values()]
-        sender = Link(cluster.nodes[1])
-        assert [sender.ask(f"publish all {n}") for n in range(20)] == [4] * 20
-        for link in links:
-            assert [int(link.read()[2]) for _ in range(20)] == list(range(20))
-        keep(cluster)
-
-
 @pytest.mark.soak
 def test_subscriptions_need_no_log_writes_when_idle_and_expire_with_their_node(steady):
     steady.wait_settled()

@@ -44,6 +44,7 @@ class Client:
 
     def __init__(self, port, timeout=5.0, open_socket=socket.create_connection):
         self.port, self.timeout, self._open = port, timeout, open_socket
+        self.headers = {}  # of every request
         self._connection = None
 
     def close(self):
@@ -66,7 +67,7 @@ class Client:
     def call(self, method, path, body=None, headers=None):
         connection = self._connected()
         try:
-            connection.request(method, path, body, headers or {})
+            connection.request(method, path, body, {**self.headers, **(headers or {})})
             response = connection.getresponse()
             answer = Answer(response.status, response.headers, response.read())
         except (OSError, http.client.HTTPException) as error:
@@ -75,6 +76,12 @@ class Client:
         if response.will_close:
             self.close()
         return answer
+
+    def stream(self, path):
+        """Returns the JSON lines of a response as they arrive. An error is such a line too."""
+        connection = self._connected()
+        connection.request("GET", path, headers=self.headers)
+        return (json.loads(line) for line in connection.getresponse() if line.strip())
 
     def insist(self, method, path, body=None, within=60.0):
         """Retries with the same Idempotency-Key while the response is lost or allows a retry, as an

@@ -74,6 +74,7 @@ class Node:
         self.sentinel = free_port()  # used only if a setting of that section is given
         self.environment = {}  # added to the test's environment
         self.wrapper = []  # a command prefix that must exec the server
+        self.token = None  # the access token that client() sends
         self.process = None
         self.paused = False
 
@@ -144,8 +145,12 @@ class Node:
     def client(self, timeout=5.0):
         if self.namespace:
             from network import open_socket_in
-            return Client(self.http, timeout, open_socket_in(self.namespace))
-        return Client(self.http, timeout)
+            client = Client(self.http, timeout, open_socket_in(self.namespace))
+        else:
+            client = Client(self.http, timeout)
+        if self.token:
+            client.headers["Authorization"] = f"Bearer {self.token}"
+        return client
 
     def status(self, timeout=5.0):
         """Returns the response to GET /cluster/status, or None."""

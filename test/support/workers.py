@@ -20,11 +20,11 @@ def nodes_of(cluster):
 class Worker:
     """One worker with its own directory. It can be restarted after it has exited."""
 
-    def __init__(self, cluster, directory, name, *flags):
+    def __init__(self, cluster, directory, name, *flags, lease="2s"):
         self.name, self.directory = name, pathlib.Path(directory)
         self.command = ["setpriv", "--pdeathsig", "KILL", BINARY, "worker", "--name", name,
                         "--dir", str(self.directory), "--node", nodes_of(cluster),
-                        "--lease", "2s", *flags]
+                        "--lease", lease, *flags]
         self.log = self.directory / f"{name}.log"
         self.process = None
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests every guarantee of docs/guarantees.md in every situation, and prints the table. The exit
-code is 1 if a cell has failed."""
+code is 1 if a cell has failed, or could not run."""
 import argparse
 import os
 import pathlib
@@ -9,36 +9,44 @@ import sys
 
 import pytest
 
+from verify_report import replace_section, table
+
 HERE = pathlib.Path(__file__).resolve().parent
 PAGE = HERE.parents[1] / "docs/guarantees.md"
-BEGIN, END = "<!-- ./dev verify guarantees --publish writes this -->\n", "<!-- end -->\n"
+BEGIN = "<!-- ./dev verify guarantees --publish writes this -->\n"
 LAST_RELEASE = "aa94c305a0b70d2aae5be29ef28dba96ce455cda"  # 0.2.0
+PASSED, FAILED, NOT_RUN = "✓", "**FAILED**", "**NOT RUN**"
 
 
-class Table:
+class Results:
     """A plugin that collects the outcome of each test."""
 
     def __init__(self):
-        self.cells, self.reasons = {}, {}
+        self.rows, self.reasons = {}, {}
 
     def pytest_runtest_logreport(self, report):
         test, situation = re.search(r"::test_(\w+)\[(.+)\]", report.nodeid).groups()
-        row = self.cells.setdefault(test.replace("_", " "), {})
+        row = self.rows.setdefault(test.replace("_", " "), {})
         if report.failed:
-            row[situation] = "**FAILED**"
-        elif report.skipped:
-            reason = report.longrepr[2].rpartition(": ")[2]
+            row[situation] = FAILED
+        elif report.skipped and (reason := report.longrepr[2].partition("does not apply: ")[2]):
             row[situation] = f"({self.reasons.setdefault(reason, len(self.reasons) + 1)})"
+        elif report.skipped:
+            row[situation] = NOT_RUN
         elif report.when == "call":
-            row[situation] = "✓"
+            row[situation] = PASSED
+
+    def count(self, outcome):
+        return sum(list(row.values()).count(outcome) for row in self.rows.values())
 
     def text(self):
-        situations = list(next(iter(self.cells.values())))
-        rows = [["test", *situations], ["---"] * (1 + len(situations)),
-                *([test, *map(row.get, situations)] for test, row in self.cells.items())]
-        reasons = "; ".join(f"({number}) {reason}" for reason, number in self.reasons.items())
-        return ("".join(f"| {' | '.join(row)} |\n" for row in rows) +
-                f"\nA guarantee does not apply where {reasons}.\n")
+        situations = list(dict.fromkeys(name for row in self.rows.values() for name in row))
+        rows = [[test, *(row.get(name, "") for name in situations)]
+                for test, row in self.rows.items()]
+        reasons = "".join(f"{number}. {reason}.\n" for reason, number in self.reasons.items())
+        return (f"{self.count(PASSED)} cells passed, and {self.count(FAILED)} failed. "
+                f"A number says why a test does not apply.\n\n"
+                f"{table(['test', *situations], rows)}\n{reasons}")
 
 
 def main():
@@ -50,14 +58,15 @@ def main():
         from upgrade import build_commit
         options.old = build_commit(LAST_RELEASE, "release")
     os.environ["QUORATE_OLD_BINARY"] = str(options.old.resolve())
-    table = Table()
-    code = pytest.main([str(HERE.parent / "guarantees"), "-q", "-rN", "--tb=short", "-m", "", "-k",
-                        "not random"], [table])
-    print("\n" + table.text())
-    if options.publish and code == 0:
-        head, _, rest = PAGE.read_text().partition(BEGIN)
-        PAGE.write_text(f"{head}{BEGIN}\n{table.text()}\n{END}{rest.partition(END)[2]}")
-    return min(code, 1)
+    results = Results()
+    code = pytest.main([str(HERE.parent / "guarantees"), "-v", "-rN", "--tb=short", "-m", "", "-k",
+                        "not random and not the_page"], [results])
+    print("\n" + results.text())
+    if code != 0 or results.count(NOT_RUN) > 0:
+        return 1
+    if options.publish:
+        replace_section(PAGE, BEGIN, f"\n{results.text()}\n")
+    return 0
 
 
 if __name__ == "__main__":
