@@ -27,6 +27,7 @@ from waiting import wait_until
 
 # A waiting client gets a result or an error well within this time, also if its node is cut off.
 RESPONSE_WITHIN = 60
+CHANGE_WITHIN = 300
 # The roles of nodes are those in this group.
 GROUP = 1
 _numbers = itertools.count()
@@ -141,7 +142,9 @@ class Situation:
     def rounds(self, count=10):
         """Yields at least `count` numbers. The situation begins to change after the first two, and
         the rounds go on until it has changed."""
+        deadline = time.monotonic() + CHANGE_WITHIN
         for number in itertools.count():
+            assert time.monotonic() < deadline, "the situation does not change"
             if number == 2:
                 self.begin_change()
             if number >= count and self.has_changed():
@@ -362,7 +365,12 @@ class LosesReplica(ThreeReplicas):
         self.set_replication(3)
 
     def has_changed(self):
-        return not self.node.has_replica(GROUP)
+        is_spared = len(self.group()["voters"]) == 3 and self.is_voter()
+        return is_spared or not self.node.has_replica(GROUP)
+
+    def kept_roles(self):
+        """With several groups, another node may lose its replica instead."""
+        return super().kept_roles() and not self.is_voter()
 
 
 class IsCutOff(Situation):

@@ -24,8 +24,9 @@ IN_GATE = Situation, HasNoReplica, Volatile
 # The longest round of a test that is about waiting clients. The gate does not check it.
 DELAY_MAX = 1.0
 NOT_APPLICABLE = "unsupported here: it does not apply: "
-QUEUES_ONLY = dict.fromkeys((Volatile, LocalReads), "The test uses no keyspace")
-WITHOUT_KEYS = {**QUEUES_ONLY, Partitioned: "The test uses no keyspace"}
+NO_KEYSPACE = "Locks, queues and tasks belong to no keyspace"
+QUEUES_ONLY = dict.fromkeys((Volatile, LocalReads), NO_KEYSPACE)
+WITHOUT_KEYS = {**QUEUES_ONLY, Partitioned: NO_KEYSPACE}
 DURABLE_ONLY = {Volatile: "A volatile keyspace does not offer this"}
 
 
@@ -148,7 +149,7 @@ def test_no_read_is_stale(s):
         assert there.get(key) == str(-number)
 
 
-@guarantee({Leads: "The client would have to stop waiting for its paused node"})
+@guarantee({Leads: "The test pauses the leader, so the exception would apply"})
 def test_no_old_value_comes_back(s):
     key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
     path = escape(f"/v1/kv/{key}?keyspace={s.keyspace}")
@@ -174,7 +175,7 @@ def test_no_old_value_comes_back(s):
         s.transfer_leaderships()
 
 
-@guarantee({Upgrading: "The leader's release, 0.2.0, lacks this"})
+@guarantee({Upgrading: "The leader runs 0.2.0, which has this defect"})
 def test_an_expired_key_stays_absent(s):
     """The TTL is extended at the last moment, while a reader keeps looking."""
     writer, readers = s.redis(s.node), [s.redis(s.node), s.redis(s.peer)]
@@ -326,12 +327,13 @@ def test_a_lock_has_one_holder(s):
 @guarantee(DURABLE_ONLY)
 def test_a_fence_rejects_a_former_holder(s):
     name, former, holder = s.new_name(), s.redis(s.node), s.redis(s.peer)
+    token = acquire(s, s.peer, name, name)["token"]
     for number in s.rounds():
-        token = acquire(s, s.peer, name, name)["token"]
-        holder.execute_command("FENCE", name, token, "SET", name, number)
-        expect_error("PRECONDITION", former, "FENCE", name, token - 1, "SET", name, "late")
-        assert holder.get(name) == str(number)
         s.call(s.peer, f"POST /v1/locks/{name}/release", owner=name)
+        old_token, token = token, acquire(s, s.peer, name, name)["token"]
+        holder.execute_command("FENCE", name, token, "SET", name, number)
+        expect_error("PRECONDITION", former, "FENCE", name, old_token, "SET", name, "late")
+        assert holder.get(name) == str(number)
 
 
 @guarantee(WITHOUT_KEYS)

@@ -2,6 +2,7 @@
 """Tests every guarantee of docs/guarantees.md in every situation, and prints the table. The exit
 code is 1 if a cell has failed, or could not run."""
 import argparse
+import datetime
 import os
 import pathlib
 import re
@@ -44,8 +45,8 @@ class Results:
         rows = [[test, *(row.get(name, "") for name in situations)]
                 for test, row in self.rows.items()]
         reasons = "".join(f"{number}. {reason}.\n" for reason, number in self.reasons.items())
-        return (f"{self.count(PASSED)} cells passed, and {self.count(FAILED)} failed. "
-                f"A number says why a test does not apply.\n\n"
+        return (f"On {datetime.date.today()}, {self.count(PASSED)} cells passed, and "
+                f"{self.count(FAILED)} failed. A number says why a test does not apply.\n\n"
                 f"{table(['test', *situations], rows)}\n{reasons}")
 
 
