@@ -13,7 +13,8 @@ import redis
 
 from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads,
                         Partitioned, Refused, Rejected, Secured, SeveralProcesses, Situation,
-                        Upgrading, Volatile, cluster_of, combine, draw_combination, escape)
+                        Upgrading, Volatile, cluster_of, combine, draw_combination, escape,
+                        raise_error)
 from test_redis_fuzz import SLOW_SCRIPTS
 from test_stream_cluster import ENGINE, Workers
 from waiting import wait_until
@@ -457,13 +458,14 @@ def test_a_task_has_one_result(s):
     for _ in s.rounds():
         pool = s.new_name()
         s.call(s.peer, "POST /v1/runs/run/tasks", pool=pool, last=True, tasks=[{"name": "t"}])
-        [task] = take(s, s.node, pool, "worker", "10m")
         events = s.http(s.node).stream(escape(f"/v1/runs/run/follow?pool={pool}&only_ends=true"))
+        [task] = take(s, s.node, pool, "worker", "10m")
         report(s, s.node, pool, task, "passed")
         report(s, s.peer, pool, task, "failed")
         counts = s.call(s.peer, f"GET /v1/runs/run?pool={pool}")
         assert (counts["passed"], counts["failed"]) == (1, 0), counts
-        assert [event["verdict"] for event in events if "task" in event] == ["passed"]
+        *ended_tasks, run = map(raise_error, events)
+        assert [each["verdict"] for each in ended_tasks] == [run["outcome"]] == ["passed"], run
 
 
 def start_task_worker(s, node, pool, name):

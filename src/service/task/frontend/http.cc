@@ -61,8 +61,8 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
         responder_(std::move(responder)) {}
 
   void start() {
-    // Check with a consistent read that the run exists. The run may have just been created, and a
-    // lagging replica would report not_found.
+    // All reads of the stream are linearizable. A lagging replica may lack the run, or still have a
+    // deleted run of the same name.
     dependencies_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
                            [self = shared_from_this()](const Result<task::RunView>& run,
                                                        const state::AnswerOrigin& origin) {
@@ -103,7 +103,6 @@ class RunEventStream : public std::enable_shared_from_this<RunEventStream> {
     call_id_ = dependencies_.api.call(
         query,
         {.caller = responder_.request().caller.get(),
-         .mode = {.consistency = state::Consistency::kEventual, .staleness_bound = {}},
          .wait_until = dependencies_.clock.now() + kLongPollTimeout},
         [self = shared_from_this()](const Result<task::EventPage>& page,
                                     const state::AnswerOrigin&) {
