@@ -566,7 +566,7 @@ def test_an_archive_restores_any_time(s):
     archive = s.directory / key
 
     def now_ms():
-        return s.call(s.peer, "GET /cluster/backup/position")["at_ms"]
+        return s.http(s.peer).insist("GET", "/cluster/backup/position").json()["at_ms"]
     name = s.run(s.node, "backup", "follow", archive, "--once").split("the name ")[1].split()[0]
     s.cleanup.callback(s.run, s.peer, "backup", "forget", name)
     for number in s.rounds(3):
