@@ -65,7 +65,7 @@ class LogRetention {
   void compact_oldest(GroupId group);
 
   wal::Wal& wal_;
-  Instant now_;                            // the time of the last set_readers()
+  Instant now_;                            // as of the last call of set_readers()
   std::optional<Readers> readers_;         // empty until the readers are known
   std::map<GroupId, RetainedLog> groups_;  // only the groups whose compaction is postponed
   std::vector<GroupId> groups_with_unread_dropped_;
