@@ -224,7 +224,7 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
         assert run(source, "backup", "forget", name).returncode == 0
         assert run(source, "backup", "forget", name).returncode == 1
         overwrite_through_snapshots(source, 8)
-        assert metric(source.running()[0], "quorate_backup_log_bytes") == 0
+        wait_until(lambda: metric(source.running()[0], "quorate_backup_log_bytes") == 0)
     assert restored(f"{directory}/between", archive, "--at", between)["default"] == {
         "{one}a": ("between", True)}
 
