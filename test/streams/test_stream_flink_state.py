@@ -383,11 +383,12 @@ def test_keyed_state_in_rocksdb_exceeds_the_memory_of_the_task_managers(tmp_path
         assert size > memory
 
 
-def first_of_id_when_full(row, context):
+def first_of_id_when_full(row, context, step=kafka_examples.first_of_id,
+                          count=kafka_examples.REMEMBERED_IDS):
     """Saves the test the ten million events that would fill the users."""
     if not context.state:
-        context.state.update(dict.fromkeys(map(str, range(kafka_examples.REMEMBERED_IDS)), True))
-    return kafka_examples.first_of_id(row, context)
+        context.state.update(dict.fromkeys(map(str, range(count)), True))
+    return step(row, context)
 
 
 def test_the_deduplication_keeps_its_checkpoints_with_1000_full_users(site):
