@@ -402,6 +402,9 @@ def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has
     wait_until(lambda: status(site.cluster, name)["state"] == "failed", WITHIN)
     error = status(site.cluster, name)["error"]
     assert "ZeroDivisionError" in error and "The arguments were: 35" in error, error
+    submit(site.cluster, site.directory, name, script.replace("0 //", "0 *"), "--from", name,
+           "--runner", site.runner)
+    wait_until(lambda: "Submit it with ,state=rocksdb" in status(site.cluster, name)["error"], WITHIN)
     site.submit(name, script.replace("0 //", "0 *"), "--from", name, runner=runner)
     assert "chk-" in check(2)["external_path"]
     copied = site.result(name, site.job_of(name), lambda: numbers_in(site.directory / name),

@@ -9,6 +9,7 @@ import json
 import os
 import pathlib
 import random
+import runpy
 import shutil
 import signal
 import sys
@@ -383,8 +384,12 @@ def test_keyed_state_in_rocksdb_exceeds_the_memory_of_the_task_managers(tmp_path
         assert size > memory
 
 
-def first_of_id_when_full(row, context, step=kafka_examples.first_of_id,
-                          count=kafka_examples.REMEMBERED_IDS):
+# Flink cannot import the example, so its function must be sent by value, as that of a script is.
+EXAMPLE = runpy.run_path(kafka_examples.__file__)
+
+
+def first_of_id_when_full(row, context, step=EXAMPLE["first_of_id"],
+                          count=EXAMPLE["REMEMBERED_IDS"]):
     """Saves the test the ten million events that would fill the users."""
     if not context.state:
         context.state.update(dict.fromkeys(map(str, range(count)), True))

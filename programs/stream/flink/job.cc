@@ -60,6 +60,7 @@ struct FlinkRun {
   bool is_edited = false;            // the state has parts that are not in the layout
   std::string named_path = {};       // the last flink::RunnerOptions::checkpoint that was used
   std::string last_known_path = {};  // the state_path before Flink forgot the run
+  std::string state_backend = {};    // as in flink::RunnerOptions
   static void fields(auto& self, auto& io) {
     io("submitted_at_ms", self.key.submitted_at_ms);
     io("checkpoint", self.key.checkpoint);
@@ -75,6 +76,7 @@ struct FlinkRun {
     io("is_edited", self.is_edited, kAppended);
     io("named_path", self.named_path, kAppended);
     io("last_known_path", self.last_known_path, kAppended);
+    io("state_backend", self.state_backend, kAppended);
   }
 };
 
@@ -297,7 +299,8 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
           .table_versions = guard.save(),
           .layout = verb::encode_record(job->layout),
           .is_edited = run_.is_edited,
-          .named_path = run_.named_path};
+          .named_path = run_.named_path,
+          .state_backend = runner_.state_backend};
   job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
@@ -322,6 +325,16 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
     return Status(Code::kPreconditionFailed,
                   "Flink has not kept the job's state. Set execution.checkpointing.dir in Flink, "
                   "and start the job over");
+  }
+  // Only a savepoint has a format that every state backend reads.
+  if (runner_.state_backend != run_.state_backend && !run_.state_path.empty() &&
+      run_.state_path.find("/savepoint-") == std::string::npos) {
+    return Status(Code::kPreconditionFailed,
+                  "the job has stopped without a savepoint, so its state backend cannot change. "
+                  "Submit it " +
+                      (run_.state_backend.empty() ? "without ,state=" + runner_.state_backend
+                                                  : "with ,state=" + run_.state_backend) +
+                      " first, and change that while it runs");
   }
   const auto details =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
