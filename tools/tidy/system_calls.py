@@ -10,7 +10,7 @@ RULES = [
     (r"(?<![\w.>])(?<!\w::)(v?fork|posix_spawnp?|exec[lv]p?e?|popen)\((?!\) \{)|\bstd::system\(",
      "system::Subprocess", ("programs/system/",)),
     (r"\b(sigprocmask|pthread_sigmask|sigaction|signalfd|sig(timed)?wait(info)?|std::signal)\(",
-     "system::StopSignal", ("programs/system/", "src/os/", "src/listener/io_threads.cc")),
+     "system::StopSignal", ("programs/system/", "src/os/", "src/env/thread.h")),
     (r"(?<![\w:])(std::|fs::|std::filesystem::|::)rename(at2?)?\(",
      "system::AtomicFileWriter",
      ("programs/system/", "src/os/", "src/server/access/audit.cc", "src/testing/")),
