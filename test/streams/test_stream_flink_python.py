@@ -404,8 +404,7 @@ def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has
     assert "ZeroDivisionError" in error and "The arguments were: 35" in error, error
     submit(site.cluster, site.directory, name, script.replace("0 //", "0 *"), "--from", name,
            "--runner", site.runner)
-    wait_until(lambda: "Submit it with ,state=rocksdb" in status(site.cluster, name)["error"],
-               WITHIN)
+    wait_until(lambda: "Submit it with ,state=rocksdb" in str(status(site.cluster, name)), WITHIN)
     site.submit(name, script.replace("0 //", "0 *"), "--from", name, runner=runner)
     assert "chk-" in check(2)["external_path"]
     copied = site.result(name, site.job_of(name), lambda: numbers_in(site.directory / name),

@@ -9,12 +9,12 @@ import json
 import os
 import pathlib
 import random
-import runpy
 import shutil
 import signal
 import sys
 import threading
 import time
+import types
 
 import pytest
 
@@ -384,16 +384,16 @@ def test_keyed_state_in_rocksdb_exceeds_the_memory_of_the_task_managers(tmp_path
         assert size > memory
 
 
-# Flink cannot import the example, so its function must be sent by value, as that of a script is.
-EXAMPLE = runpy.run_path(kafka_examples.__file__)
+# Flink cannot import the example. The functions of this module are sent with the job.
+REMEMBERED_IDS = kafka_examples.REMEMBERED_IDS
+first_of_id = types.FunctionType(kafka_examples.first_of_id.__code__, globals())
 
 
-def first_of_id_when_full(row, context, step=EXAMPLE["first_of_id"],
-                          count=EXAMPLE["REMEMBERED_IDS"]):
+def first_of_id_when_full(row, context):
     """Saves the test the ten million events that would fill the users."""
     if not context.state:
-        context.state.update(dict.fromkeys(map(str, range(count)), True))
-    return step(row, context)
+        context.state.update(dict.fromkeys(map(str, range(REMEMBERED_IDS)), True))
+    return first_of_id(row, context)
 
 
 def test_the_deduplication_keeps_its_checkpoints_with_1000_full_users(site):
