@@ -45,7 +45,7 @@ quorate_layer(programs/worker COLD
   LIBRARIES zlib)
 quorate_layer(programs/cli/commands COLD
   SUBFOLDERS migrate
-  DEPENDS programs/cli programs/system clients/http verb meta redis redis/wire kv kv/frontend
+  DEPENDS programs/cli programs/system clients/http env verb meta redis redis/wire kv kv/frontend
           ${services} ${service_frontends})
 quorate_layer(programs/cli COLD DEPENDS programs/system clients/http verb)
 quorate_layer(programs/runner COLD THROWS
