@@ -213,6 +213,9 @@ ChangeHistory::Savepoint ChangeHistory::savepoint() const {
 // revision instead of a block index, because evict_old_blocks() may have dropped old blocks in the
 // meantime, including the marked block itself.
 void ChangeHistory::roll_back_to(const Savepoint& savepoint) {
+  if (last_seek_.revision > savepoint.last_stored_revision) {
+    last_seek_ = {};
+  }
   while (!blocks_.empty() && last_stored_revision_ > savepoint.last_stored_revision) {
     Block& block = blocks_.back();
     const bool keeps_block = block.base_revision < savepoint.last_stored_revision;
@@ -236,6 +239,7 @@ void ChangeHistory::roll_back_to(const Savepoint& savepoint) {
 
 void ChangeHistory::reset(Revision revision) {
   blocks_.clear();
+  last_seek_ = {};
   bytes_ = 0;
   charged_bytes_ = 0;
   begin_ = revision;
@@ -250,14 +254,17 @@ bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& vis
     --block;
   }
   for (; block != blocks_.end(); ++block) {
-    Reader reader(block->bytes.view());
-    Revision revision = block->base_revision;
-    Stamp at = block->first_time;
+    const std::string_view bytes = block->bytes.view();
+    const bool has_hint =
+        last_seek_.revision > block->base_revision && last_seek_.revision <= after;
+    Position at = has_hint ? last_seek_ : Position{block->base_revision, block->first_time, 0};
+    Reader reader(bytes.substr(at.offset));
     while (reader.remaining() > 0) {
-      Entry entry = read_entry(reader, revision, at);
-      at = entry.timestamp;
-      revision = entry.change.revision;
-      if (revision > after && !visitor(entry)) {
+      Entry entry = read_entry(reader, at.revision, at.time);
+      at = {entry.change.revision, entry.timestamp, bytes.size() - reader.remaining()};
+      if (at.revision <= after) {
+        last_seek_ = at;
+      } else if (!visitor(entry)) {
         return false;
       }
     }

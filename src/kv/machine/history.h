@@ -167,6 +167,12 @@ class ChangeHistory {
     AppendBuffer bytes;
     size_t charged_bytes = 0;
   };
+  // The end of a change within its block.
+  struct Position {
+    Revision revision = {};
+    Stamp time = {};
+    size_t offset = 0;
+  };
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr size_t kTypicalChangeBytes = 192;  // the typical size of an encoded change
 
@@ -177,6 +183,9 @@ class ChangeHistory {
   void evict_old_blocks();
 
   const size_t charged_bytes_max_;
+  // The last change that visit() has skipped. Without it, a reader that follows the writes would
+  // decode its block from the start for every write.
+  mutable Position last_seek_;
   std::deque<Block> blocks_;
   size_t bytes_ = 0;
   size_t charged_bytes_ = 0;

@@ -3,6 +3,8 @@
 
 #include <gtest/gtest.h>
 
+#include <map>
+#include <random>
 #include <string>
 #include <vector>
 
@@ -137,6 +139,48 @@ TEST(kv_history, a_large_deletion_keeps_previous_values_only_up_to_the_size_limi
   ASSERT_EQ(found.size(), 100u);
   for (size_t at = 0; at < found.size(); ++at) {
     EXPECT_EQ(found[at].change.had_previous, at < 16) << at;
+  }
+}
+
+TEST(kv_history, a_read_does_not_depend_on_the_reads_before_it) {
+  ChangeHistory history(256 * 1024);
+  std::map<uint64_t, std::string> keys;  // by revision; the length of a key gives its time
+  std::mt19937_64 random(1);
+  const auto time_of = [](std::string_view key) {
+    return Stamp() + Duration::micros(static_cast<int64_t>(key.size()));
+  };
+  const auto append = [&] {
+    const uint64_t revision = history.end().value() + 1 + random() % 2;
+    const std::string& key = keys[revision] = std::string(1 + random() % 4'000, 'k');
+    history.begin_command();
+    history.append(
+        {.change = {.revision = Revision(revision), .key = key}, .timestamp = time_of(key)});
+  };
+  const auto check_read = [&] {
+    const uint64_t count = history.end().value() - history.begin().value();
+    const uint64_t after = history.end().value() - random() % (std::min<uint64_t>(count, 40) + 1);
+    auto expected = keys.upper_bound(after);
+    history.visit(Revision(after), [&](const ChangeHistory::Entry& entry) {
+      const bool matches =
+          expected != keys.end() && entry.change.revision.value() == expected->first &&
+          entry.change.key == expected->second && entry.timestamp == time_of(expected->second);
+      EXPECT_TRUE(matches) << "after " << after;
+      return matches && ++expected != keys.end();
+    });
+    EXPECT_TRUE(expected == keys.end()) << "after " << after;
+  };
+  for (int step = 0; step < 5'000 && !HasFailure(); ++step) {
+    const ChangeHistory::Savepoint savepoint = history.savepoint();
+    for (int count = 0; count < 3; ++count) {
+      append();
+    }
+    check_read();
+    if (random() % 3 == 0) {
+      history.roll_back_to(savepoint);
+    } else if (random() % 50 == 0) {
+      history.reset(savepoint.end);
+    }
+    keys.erase(keys.upper_bound(history.end().value()), keys.end());
   }
 }
 
