@@ -110,7 +110,9 @@ def test_the_cron_example_fails_over_when_its_leader_is_killed(shared):
     second = start(shared, "cron.py", "0.1")
     assert second.stdout.readline() == "waiting to lead\n"
     first.kill()
-    last = int(first.communicate(timeout=30)[0].split()[-1])
+    # It may have reported nothing more. communicate() would skip what readline() has buffered.
+    last = int(("report 1\n" + first.stdout.read()).split()[-1])
+    first.wait()
     assert second.stdout.readline().startswith("leader ")
     assert int(second.stdout.readline().split()[-1]) in (last + 1, last + 2)
     second.send_signal(signal.SIGINT)
