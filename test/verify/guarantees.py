@@ -15,7 +15,6 @@ from verify_report import replace_section, table
 HERE = pathlib.Path(__file__).resolve().parent
 PAGE = HERE.parents[1] / "docs/guarantees.md"
 BEGIN = "<!-- ./dev verify guarantees --publish writes this -->\n"
-LAST_RELEASE = "aa94c305a0b70d2aae5be29ef28dba96ce455cda"  # 0.2.0
 PASSED, FAILED, NOT_RUN = "✓", "**FAILED**", "**NOT RUN**"
 
 
@@ -56,8 +55,8 @@ def main():
     parser.add_argument("--publish", action="store_true", help="write the table into the page")
     options = parser.parse_args()
     if options.old is None:
-        from upgrade import build_commit
-        options.old = build_commit(LAST_RELEASE, "release")
+        from upgrade import PREVIOUS_RELEASE, build_commit
+        options.old = build_commit(PREVIOUS_RELEASE, "release")
     os.environ["QUORATE_OLD_BINARY"] = str(options.old.resolve())
     results = Results()
     code = pytest.main([str(HERE.parent / "guarantees"), "-v", "-rN", "--tb=short", "-m", "", "-k",

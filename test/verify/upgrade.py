@@ -30,7 +30,7 @@ from redis_random import ONE_GROUP, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
 
-PREVIOUS_RELEASE = "9ac389e4b5f8e06a260327c3c05931b613a8c398"  # 0.1.0
+PREVIOUS_RELEASE = "aa94c305a0b70d2aae5be29ef28dba96ce455cda"  # 0.2.0
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.
@@ -219,6 +219,7 @@ class Upgrades:
         self.cluster, self.old, self.new = cluster, str(old), str(new)
         self.nodes = list(cluster.nodes.values())
         self.unequal = self.kills = self.lost = 0
+        self.waiting_at = lambda _: contextlib.nullcontext()
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
@@ -228,12 +229,13 @@ class Upgrades:
 
     def restart(self, node, binary, kills):
         self.unequal += count_unequal(node)
-        node.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)
-        node.process.wait(STOP_WITHIN)
-        self.kills += kills
-        node.binary = binary
-        node.start()
-        self.cluster.wait_caught_up()
+        with self.waiting_at([other for other in self.nodes if other is not node]):
+            node.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)
+            node.process.wait(STOP_WITHIN)
+            self.kills += kills
+            node.binary = binary
+            node.start()
+            self.cluster.wait_caught_up()
 
     def roll(self, binary):
         """Replaces one node after the other. In between, a node is killed and keeps its release."""
@@ -266,10 +268,11 @@ class Upgrades:
         assert "runs an older release" in self.finalize().stdout
         self.roll(self.new)
         self.cluster.wait(lambda: "" if first.status(30)["upgrade"] == "ready" else "not ready")
-        assert (done := self.finalize()).returncode == 0, done.stdout
+        with self.waiting_at(self.nodes):
+            assert (done := self.finalize()).returncode == 0, done.stdout
+            self.cluster.wait(lambda: any(node.status(30)["format_level"] == old_level
+                                          for node in self.nodes) and "the old level is active")
         for node in self.nodes:
-            self.cluster.wait(lambda node=node: "" if node.status(30)["format_level"] > old_level
-                              else "the new level is not active")
             replies = try_commands(node, self.new_commands)
             assert replies == [reply for _, reply in self.new_commands.values()], replies
         self.region.replace(self.new, done.stdout)
@@ -292,6 +295,8 @@ class Upgrades:
         self.cluster.wait_caught_up()
 
     def run(self, cycles, aged):
+        if aged:
+            self.waiting_at = aged.waiters.waiting_at
         for writer in self.writers:
             writer.start()
         for cycle in range(1, cycles + 1):

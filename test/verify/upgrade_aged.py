@@ -1,21 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
 """The history that ./dev verify upgrade --aged gives a cluster before its upgrade.
 
-Later releases store or expire each of these objects differently from 0.1.0. During the upgrade, the
+Releases have differed in how they store or expire each of these objects. During the upgrade, the
 workloads of the endurance run use the cluster, and compare every response with their ledgers.
 """
 import concurrent.futures
+import contextlib
 import os
 import random
 import socket
+import sys
 import threading
 
 import redis
 
-from endurance_clients import Cache, Connection, Keys, Locks, Queue, StreamJob, expect
+from endurance_clients import (Cache, Connection, KeyedStreamJob, Keys, Locks, Queue, StreamJob,
+                               VolatileKeys, expect)
 from endurance_run import STEP_SECONDS, Daemon, check_restore, run_cli
+from upgrade_waiters import Waiters
 from verify_clients import fields_of
-from verify_servers import metric
 
 # As by default, the keys are in one partition, and the log may grow long.
 AGED_SETTINGS = {"cluster.partitions": 1}
@@ -29,8 +32,8 @@ def run_pipeline(node, commands):
         return batch.execute()
 
 
-class EmptyQueues:
-    """Finalizing the upgrade removes them, except for the one that has a setting."""
+class Queues:
+    """Many are empty, and one has a setting."""
     COUNT = 20_000
 
     def __init__(self, node):
@@ -41,6 +44,32 @@ class EmptyQueues:
 
     def check_stored(self, connection):
         expect("the configured queue", connection.call("QUEUE.PEEK", "configured"), [])
+
+
+class ExpiredTokens:
+    """They fill the table of 0.2.0. Finalizing the upgrade removes all but the valid one."""
+
+    def __init__(self, node):
+        assert self.create(node, "valid", "24h").ok
+        self.count = 0
+        while (answer := self.create(node, f"expired{self.count}", "10ms")).ok:
+            self.count += 1
+        assert self.count > 100, answer
+
+    @staticmethod
+    def create(node, name, ttl):
+        with contextlib.closing(node.client(60)) as client:
+            return client.post("/access/tokens", {"name": name, "ttl": ttl})
+
+    @staticmethod
+    def names(node):
+        names, page = [], {"more": True}
+        with contextlib.closing(node.client(60)) as client:
+            while page["more"]:
+                after = f"?after={names[-1]}" if names else ""
+                page = client.insist("GET", f"/access/tokens{after}").json()
+                names += [each["name"] for each in page["tokens"]]
+        return names
 
 
 class SpilledMessages:
@@ -130,14 +159,17 @@ class AgedCluster:
         self.nodes = list(cluster.nodes.values())
         addresses = ",".join(f"127.0.0.1:{node.http}" for node in self.nodes)
         self.environment = {**os.environ, "QUORATE_NODES": addresses}
-        self.job = StreamJob(self.connect(0))
-        self.workloads = [self.job, Keys("keys", self.connect(1)), Locks(self.connect(2)),
-                          Queue(addresses), Cache([*map(self.connect, range(3))], addresses)]
+        self._run_old(*VolatileKeys.CREATE)
+        self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(1))]
+        self.workloads = [*self.jobs, Keys("keys", self.connect(1)), Locks(self.connect(2)),
+                          Queue(addresses), Cache([*map(self.connect, range(3))], addresses),
+                          VolatileKeys([self.connect(home, "pages") for home in range(3)])]
+        self.waiters = Waiters(self.nodes)
         self.stopping, self.loads = threading.Event(), []
-        self.worker = self._start_job()
+        self.worker = self._start_jobs()
         first = self.nodes[0]
-        self.tasks = Tasks(first)
-        self.objects = [EmptyQueues(first), SpilledMessages(first), Fences(first), self.tasks]
+        self.tasks, self.tokens = Tasks(first), ExpiredTokens(first)
+        self.objects = [Queues(first), SpilledMessages(first), Fences(first), self.tasks]
         self._check_old_files("backup.qb", "backup")
         # A backup takes snapshots, so the small writes must come after the archive's base backup.
         self._check_old_files("archive", "backup", "follow", "--once")
@@ -145,8 +177,8 @@ class AgedCluster:
         self._check_old_files("archive", "backup", "follow", "--once")
         assert all(any(node.data.glob("spill/*")) for node in self.nodes), "nothing has spilled"
 
-    def connect(self, home):
-        return Connection(self.nodes, home)
+    def connect(self, home, keyspace=None):
+        return Connection(self.nodes, home, keyspace)
 
     def __enter__(self):
         """Starts the workloads."""
@@ -167,25 +199,29 @@ class AgedCluster:
         for load in self.loads:
             if load.done():
                 load.result()
-        self._wait_for_job()
+        self._wait_for_jobs()
         self._check_objects(random.randrange(3))
-        assert self._queue_count() >= EmptyQueues.COUNT, "queues were removed before finalizing"
         node = random.choice(self.nodes)
+        expect("the number of tokens", len(self.tokens.names(node)), self.tokens.count + 1)
         run_cli("backup", os.devnull, "--node", f"127.0.0.1:{node.http}", binary=node.binary)
 
     def check_after_finalize(self, new):
         """A job that started over would repeat its sums, which its workload detects."""
-        self._wait_for_job()
+        self._wait_for_jobs()
         self.worker.kill()
         self.worker.binary = new
         self.worker.start()
-        self._wait_for_job()
-        self._wait_for_job()
-        self.cluster.wait(lambda: self._queue_count() > 100 and "the empty queues still exist")
+        self._wait_for_jobs()
+        self._wait_for_jobs()
+        for node in self.nodes:
+            self.cluster.wait(lambda node=node: self.tokens.names(node) != ["valid"] and
+                              "the expired tokens still exist")
+        assert self.tokens.create(self.nodes[0], "new", "1h").ok
         self.stopping.set()
         for load in self.loads:
             load.result()
-        self.job.wait_for_sums(self.job.steps)
+        for job in self.jobs:
+            job.wait_for_sums(job.steps)
         self.worker.kill()
         self.objects += self.workloads
         for home in range(3):
@@ -194,28 +230,34 @@ class AgedCluster:
         run_cli("backup", "follow", "--once", archive, environment=self.environment)
         check_restore(archive, self.objects, self.directory / "restored")
         self.tasks.finish(self.nodes[0])
-        print(f"all aged objects are intact, also in the archive of both releases; the stream job "
-              f"has written each of {self.job.windows} sums once")
+        print(f"all aged objects are intact, also in the archive of both releases; the stream jobs "
+              f"have written each of {sum(job.windows for job in self.jobs)} sums once; "
+              f"{self.waiters.served} waiting clients were served")
 
-    def _start_job(self):
-        script, checkpoints = self.directory / "sums.sql", self.directory / "checkpoints"
-        script.write_text(StreamJob.SCRIPT)
+    def _start_jobs(self):
+        checkpoints = self.directory / "checkpoints"
         checkpoints.mkdir()
-        self._run_old("stream", "submit", script, "--interval", "1s")
+        for job in self.jobs:
+            script = self.directory / f"{job.SUMS}.sql"
+            script.write_text(job.SCRIPT)
+            self._run_old("stream", "submit", script, "--interval", "1s")
         ports = ",".join(f"127.0.0.1:{node.resp}" for node in self.nodes)
-        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints],
+        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints,
+                       "--slots", "2", "--python", sys.executable],
                       self.environment, checkpoints, self.directory / "stream-worker.log", self.old)
 
-    def _wait_for_job(self):
-        """Waits for the sum of the window that is open now."""
-        window = self.job.steps // StreamJob.WINDOW
-        self.cluster.wait(lambda: self.job.windows <= window and "the stream job has stalled")
+    def _wait_for_jobs(self):
+        """Waits for the sums of the windows that are open now."""
+        windows = {job: job.steps // job.WINDOW for job in self.jobs}
+        self.cluster.wait(lambda: next((f"the {job.NAME} has stalled" for job in self.jobs
+                                        if job.windows <= windows[job]), ""))
 
     def _check_old_files(self, name, *command):
         """The old release writes a backup or an archive, and this build restores it."""
         for workload in self.workloads * 35:
             workload.step()
-        self.job.wait_for_sums(self.job.steps)
+        for job in self.jobs:
+            job.wait_for_sums(job.steps)
         self._run_old(*command, self.directory / name)
         check_restore(self.directory / name, self.objects + self.workloads,
                       self.directory / "restored")
@@ -227,6 +269,3 @@ class AgedCluster:
     def _check_objects(self, home):
         for each in self.objects:
             each.check_stored(self.connect(home))
-
-    def _queue_count(self):
-        return sum(metric(node, "quorate_queue_queues") for node in self.nodes)
