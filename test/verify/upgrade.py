@@ -179,11 +179,18 @@ class Writer(threading.Thread):
 
 class OldRegion:
     """A write-back region of release 0.2 or older, which later releases refuse."""
+    SETTINGS = {"write_back": "1h", "ttl": "9h", "entries_max": 5000, "bytes_max": 1 << 20,
+                "eviction": "lru"}
 
     def __init__(self, cluster, name):
         self.cluster, self.name, self.values = cluster, name, {}
         self.cache = quorate.Cache(name, nodes_of(cluster), timeout=30)
-        self.cache.configure(write_back="1h")
+        self.cache.configure(**self.SETTINGS)
+        self.settings = self.settings_of(self.cache)
+
+    def settings_of(self, cache):
+        return {name: value for name, value in cache.stats().items()
+                if name.removesuffix("_ms") in self.SETTINGS}
 
     def write(self, round_number):
         self.values = {b"key%d" % number: b"%d" % round_number for number in range(200)}
@@ -198,6 +205,7 @@ class OldRegion:
             subprocess.run([binary, *command.replace("NEW_NAME", "new").split(), "--node",
                             nodes_of(self.cluster)[0]], check=True, stdout=subprocess.DEVNULL)
         with quorate.Cache("new", nodes_of(self.cluster), timeout=30) as cache:
+            assert self.settings_of(cache) == self.settings, cache.stats()
             return cache.get_many(self.values)
 
 
@@ -227,7 +235,14 @@ class Upgrades:
         self.region = OldRegion(cluster, "drafts")
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
+    def wait_until_all_may_stop(self):
+        """The guide tells the operator to wait for this, at a node of either release."""
+        self.cluster.wait(lambda: [
+            f"node {asked.number} says of node {each['id']}: {each['may_stop_why']}"
+            for asked in self.nodes for each in asked.status(30)["nodes"] if not each["may_stop"]])
+
     def restart(self, node, binary, kills):
+        self.wait_until_all_may_stop()
         self.unequal += count_unequal(node)
         with self.waiting_at([other for other in self.nodes if other is not node]):
             node.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)

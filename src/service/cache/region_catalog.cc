@@ -94,6 +94,18 @@ Status old_region_error(const Region& region) {
   if (settings.write_back_delay != Duration()) {
     flags += " --write-back " + std::to_string(settings.write_back_delay.millis()) + "ms";
   }
+  if (settings.ttl != Duration()) {
+    flags += " --ttl " + std::to_string(settings.ttl.millis()) + "ms";
+  }
+  if (settings.entries_max != Settings().entries_max) {
+    flags += " --entries-max " + std::to_string(settings.entries_max);
+  }
+  if (settings.bytes_max != Settings().bytes_max) {
+    flags += " --bytes-max " + std::to_string(settings.bytes_max);
+  }
+  if (settings.eviction == coherence::EvictionPolicy::kLru) {
+    flags += " --eviction lru";
+  }
   const bool has_values = settings.backing == BackingKind::kKeyspace;
   return Status(
       Code::kPreconditionFailed,
