@@ -46,7 +46,10 @@ Duration LeaseHeartbeats::silence_of(ServiceId service, std::string_view subject
                                      Instant now) const {
   const auto found = last_heartbeats_.find(std::pair(service, subject));
   const Instant since = MUTANT(lease_without_grace) ? Instant() : silence_floor_;
-  return now - (found == last_heartbeats_.end() ? since : std::max(since, found->second));
+  const Instant last = found == last_heartbeats_.end() ? since : std::max(since, found->second);
+  // The caller may have read its clock before the last heartbeat was recorded. The result goes into
+  // an expiry command, and a replica that cannot decode a negative duration halts.
+  return std::max(now, last) - last;
 }
 
 }  // namespace quorate::state

@@ -36,6 +36,15 @@ TEST_F(LeaseHeartbeatsTest, the_idle_time_of_an_owner_counts_from_its_last_heart
   EXPECT_EQ(leases.silence_of(ServiceId::kQueue, "a", now).millis(), 9'000);
 }
 
+TEST_F(LeaseHeartbeatsTest, the_idle_time_is_never_negative) {
+  const Instant earlier = now;
+  pass(Duration::millis(100));
+  record_heartbeat("a");
+  EXPECT_EQ(leases.silence_of(kLock, "a", earlier).millis(), 0);
+  leases.begin(now);
+  EXPECT_EQ(leases.silence_of(kLock, "b", earlier).millis(), 0);
+}
+
 TEST_F(LeaseHeartbeatsTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadership) {
   record_heartbeat("a");
   pass(Duration::seconds(9));
