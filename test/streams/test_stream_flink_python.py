@@ -329,8 +329,8 @@ def numbers_in(directory):
 
 @pytest.mark.soak
 def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
-    """The second query keeps the job running, until `cancel` takes a checkpoint. Flink's first
-    checkpoint comes at a random time within the interval, and so hardly ever before that."""
+    """The second query keeps the job running, until `cancel` takes a checkpoint. Flink may take an
+    earlier one despite the long interval, even before the first row."""
     name = new_topic(site, [])
     source, sink = site.directory / f"{name}.json", site.directory / name
     source.write_text('{"n":1}\n{"n":2}\n')
@@ -344,7 +344,7 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
 
     def has_written(copies):  # also counts the hidden files
         size = sum(path.stat().st_size for path in sink.glob("*"))
-        return size >= copies * source.stat().st_size or site.counts(job)["completed"]
+        return size >= copies * source.stat().st_size or numbers_in(sink)
     job = site.job_of(name)
     assert site.wait(name, lambda: has_written(1))
     for manager in list(site.flink.managers):
