@@ -171,6 +171,11 @@ Instant DriftingClock::world_time_of(Instant when) const {
   return world_.now() + Duration::nanos(static_cast<int64_t>(scaled) + 1);
 }
 
+Instant Clock::now() const {
+  last_reading_ = std::max(clock_.monotonic_now(), last_reading_ + kReadTime);
+  return last_reading_;
+}
+
 env::TimerId Timer::start(Instant when, Callback callback) {
   const uint64_t id = next_id_++;
   timers_.emplace(id, PendingTimer{when, std::move(callback)});

@@ -172,14 +172,19 @@ class DriftingClock {
   Duration wall_offset_;
 };
 
+// Simulated time stands still during an event, but real time does not. So each reading of this
+// clock is later than the previous one, which exposes code that uses an outdated reading.
 class Clock : public env::Clock {
  public:
+  static constexpr Duration kReadTime = Duration::micros(1);
+
   explicit Clock(const DriftingClock& clock) : clock_(clock) {}
-  [[nodiscard]] Instant now() const override { return clock_.monotonic_now(); }
+  [[nodiscard]] Instant now() const override;
   [[nodiscard]] Stamp wall() const override { return clock_.wall(); }
 
  private:
   const DriftingClock& clock_;
+  mutable Instant last_reading_;
 };
 
 class Timer : public env::Timer {
