@@ -21,7 +21,7 @@ inline std::string put_of(std::string_view key, kv::Expiration lifetime = {}) {
 class ComponentTest : public OneNode {
  protected:
   void pass(Duration span) {
-    world_.run_until(world_.now() + span);
+    world_.run_until(clock_model_.world_time_of(machine_clock_.now() + span));
     context_.now = machine_clock_.now();
   }
   GroupState new_state() {
