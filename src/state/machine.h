@@ -54,7 +54,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     only rises when the operator finalizes an upgrade. Until then any node can be downgraded;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
-inline constexpr uint8_t kFormatLevel = 4;
+inline constexpr uint8_t kFormatLevel = 5;
 // The level of the frozen baseline. It is active in every cluster, so a command that needs no later
 // level may leave Command::level unset.
 inline constexpr uint8_t kBaselineLevel = 1;
