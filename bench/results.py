@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Repeats the comparisons of the README. Then it writes
-bench/results.json, the README's table and its plot; commit all three. The machine should be idle.
+bench/results.json, the figures in the README and in docs/operations/performance.md, and a plot.
+Commit all four. The machine should be idle.
 """
 import argparse
 import datetime
@@ -15,6 +16,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 
 import peers
@@ -22,11 +24,11 @@ import peers
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
+PAGE = ROOT / "docs/operations/performance.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
-HEADLINE = re.compile(r"(?<=\*\*Fast:\*\* \[).*?(?= times\])")
 VALKEY = f"Valkey {peers.VERSIONS['valkey']} with two replicas"
-# The rows that the README shows, by their names in the benches.
+# The rows that the pages show, by their names in the benches.
 VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
                "set_spread": "SET, 51 clients spread over all nodes",
                "get_spread": "GET, 51 clients spread over all nodes",
@@ -162,11 +164,10 @@ def table_of(results):
     machines = " and ".join(sorted({part["machine"] for part in results.values()}))
     builds = " and the ".join(sorted({part["build"] for part in results.values()}))
     commits = " and ".join(sorted({part["commit"] for part in results.values()}))
-    lines += ["", f"![The same ratios as a plot]({PLOT.relative_to(ROOT)})", "",
+    lines += ["", f"![The same ratios as a plot](../images/{PLOT.name})", "",
               f"These are the medians of [{len(speed_rows(results)[0]['runs'])} runs]"
-              f"({RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
-              f"They measure the {builds} [build](docs/operations/performance.md#two-builds) of "
-              f"commit {commits}.", ""]
+              f"(../../{RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
+              f"They measure the {builds} [build](#two-builds) of commit {commits}.", ""]
     if "memory" in results:
         peer = f"Redis {peers.VERSIONS['redis']}"
         lines += [f"| memory per item, in bytes | one Quorate node | {peer} | ratio |",
@@ -201,10 +202,34 @@ def draw_plot(results):
     save_plot(image, PLOT)
 
 
-def readme_of(results):
-    medians = [statistics.median(ratios(row)) for row in results["valkey"]["rows"]]
-    text = HEADLINE.sub(f"{rounded(min(medians))} to {rounded(max(medians))}", README.read_text())
-    return TABLE.sub(lambda _: table_of(results), text)
+def summary_of(results):
+    """Returns the README's short table: two common loads, and the best and the worst ratio."""
+    rows = results["valkey"]["rows"]
+    ranked = sorted(rows, key=lambda row: statistics.median(ratios(row)))
+    notes = {ranked[-1]["what"]: f" (the best of {len(rows)} loads)",
+             ranked[0]["what"]: f" (the worst of {len(rows)} loads)"}
+    lines = ["", "| Load from `valkey-benchmark` | Quorate, requests per second | "
+             "Relative to Valkey |", "|---|--:|--:|"]
+    for row in rows:
+        if row["what"] in (VALKEY_ROWS["set"], VALKEY_ROWS["get"], *notes):
+            what = re.sub(r"^[A-Z]+\b", r"`\g<0>`", row["what"]) + notes.get(row["what"], "")
+            rate = median(run["per_second"] for run in row["runs"])
+            lines.append(f"| {what} | {rate} | {median(ratios(row))}× |")
+    etcd, flink = (results[name]["rows"][0] for name in ("etcd", "streams"))
+    paragraphs = [
+        f"These are the medians of {len(rows[0]['runs'])} runs against {VALKEY}. The servers "
+        f"shared {results['valkey']['machine']} with the load generator.",
+        f"With 64 clients, Quorate stores {median(ratios(etcd))} times as many keys per second as "
+        f"{etcd['peer'].removesuffix(', by gRPC')}. In one windowed SQL query over Kafka (Nexmark "
+        f"q5), it processes {median(ratios(flink))} times as many events per CPU second as "
+        f"{flink['peer']}."]
+    return "\n".join([*lines, *(f"\n{textwrap.fill(text, 110)}" for text in paragraphs), "", ""])
+
+
+def pages_of(results):
+    """Returns the text of each page, with these results in its generated section."""
+    return {path: TABLE.sub(lambda _, text=text: text, path.read_text(), 1)
+            for path, text in ((README, summary_of(results)), (PAGE, table_of(results)))}
 
 
 def main():
@@ -218,9 +243,10 @@ def main():
     if not options.redraw:
         RESULTS.write_text(json.dumps(measure(options), indent=1) + "\n")
     results = json.loads(RESULTS.read_text())
-    README.write_text(readme_of(results))
+    for path, text in pages_of(results).items():
+        path.write_text(text)
     draw_plot(results)
-    print(TABLE.search(README.read_text())[0])
+    print(table_of(results))
 
 
 if __name__ == "__main__":

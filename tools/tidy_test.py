@@ -207,7 +207,7 @@ FAULTS = [
      "src/raft/testdata/vote.txt:1: 201 lines > 200 [size]"),
     ("a line of 101 columns", "src/node/node.cc", LICENCE + "//" + "x" * 99 + "\n",
      "src/node/node.cc:2: 101 columns > 100 [size]"),
-    ("a README of 151 lines", "README.md", "\n" * 151, "README.md:1: 151 lines > 150 [size]"),
+    ("a long page of rules", "STYLE.md", "\n" * 251, "STYLE.md:1: 251 lines > 250 [size]"),
     ("a long function in Python", "tools/x.py",
      LICENCE.replace("//", "#") + "def f():\n" + "    g()\n" * 70,
      "tools/x.py:2: f has 71 lines > 70 [size]"),

@@ -130,6 +130,7 @@ def publish(measured):
     results = json.loads(page.RESULTS.read_text()) | measured
     save(results, page.RESULTS)
     page.PAGE.write_text(page.text_of(results))
+    page.README.write_text(page.readme_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
     print(f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
           "docs/originals.md and of README.md still hold.")
@@ -147,7 +148,7 @@ def main():
     parser.add_argument("--write", action="store_true",
                         help="also store the figures in bench/originals/results.json, and redraw")
     parser.add_argument("--redraw", action="store_true",
-                        help="only write docs/originals-details.md and its plots from that file")
+                        help="only write the pages and plots from that file")
     parser.add_argument("--dir", type=lambda path: pathlib.Path(path).resolve(),
                         default=ROOT / "build/bench-data", help="where the servers keep their data")
     options = parser.parse_args()

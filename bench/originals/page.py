@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the tables of docs/originals-details.md, each between <!-- NAME --> and <!-- end -->."""
+"""Writes the tables of docs/originals-details.md, each between <!-- NAME --> and <!-- end -->,
+and the summary of these results in the README."""
 import math
 import pathlib
 import re
+import textwrap
 
-from published import HEADLINES, TABLES
+from published import HEADLINES, README_LOSSES, README_ROWS, TABLES
 
 RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
 PAGE = RESULTS.parents[2] / "docs/originals-details.md"
 BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
+README = RESULTS.parents[2] / "README.md"
+SUMMARY = re.compile(r"(?<=<!-- \./dev bench originals writes this -->\n).*?(?=<!-- end -->)", re.S)
 BUSY_PERCENT = 10  # kernel threads take a few per cent for the bench's own I/O
 UNEXPLAINED = "the cause is not known"
 
@@ -52,8 +56,12 @@ def markdown(head, lines):
                    for line in (head, ["---"] * len(head), *lines))
 
 
+def row_of(table, start):
+    return next(row for row in table.rows if row.what.startswith(start))
+
+
 def headline_of(table, start, column, figures):
-    row = next(row for row in table.rows if row.what.startswith(start))
+    row = row_of(table, start)
     cells = {each: cell_of(ours, theirs) for each, ours, theirs in table.cells(row, figures)}
     is_met = verdicts_of(table, row, figures).get(column, True)
     if row.value(figures, column) is None:
@@ -105,4 +113,28 @@ def text_of(results):
     text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
                      PAGE.read_text())
     assert not blocks, f"{PAGE.name} has no place for {list(blocks)}"
+    return text
+
+
+def pair_of(figures, name, start, column):
+    """Returns our figure and the published one of a cell, as text."""
+    table = TABLES[name]
+    [(ours, theirs)] = [cell[1:] for cell in table.cells(row_of(table, start), figures)
+                        if cell[0] == column]
+    return {"ours": shown(ours), "theirs": theirs and f"{theirs:,}"}
+
+
+def readme_of(results):
+    """Returns the README with these results in its comparison of the five systems."""
+    figures = figures_of(results)
+    lines = ["", "| System | Measurement | Published | Quorate |", "|---|---|--:|--:|"]
+    for system, what, unit, cell in README_ROWS:
+        pair = pair_of(figures, *cell)
+        lines.append(f"| {system} | {what} | {pair['theirs']}{unit} | {pair['ours']}{unit} |")
+    lines += ["", "These are the main figures that Quorate does not reach:", ""]
+    lines += [textwrap.fill(text.format(**pair_of(figures, *cell)), 110, initial_indent="- ",
+                            subsequent_indent="  ", break_on_hyphens=False)
+              for text, cell in README_LOSSES]
+    text, count = SUMMARY.subn(lambda _: "\n".join([*lines, "", ""]), README.read_text(), 1)
+    assert count == 1, "the README has no place for the comparison"
     return text

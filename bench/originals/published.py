@@ -326,3 +326,31 @@ HEADLINES = {
           "the same, eager": ("e-exact", "the same with the eager sink", 99),
           "recovery, s": ("e-failures", "a worker is killed", "")},
 }
+
+# The table of the README: the system, the measurement, its unit, and the cell, as in HEADLINES.
+README_ROWS = [
+    ("Concord", "Write latency (Quorate embedded in C++)", " µs", ("a-latency", "put, synced", 3)),
+    ("MESI report", "Lock operations per second", "", ("b-rate", "locks", 3)),
+    ("MESI report", "Queue messages per second", "", ("b-rate", "queue", 3)),
+    ("Locust report", "Mean response time", " ms", ("c-routes", "mean", "Aggregated")),
+    ("Coordinator", "Tasks submitted per second", "", ("d-rate", "submit a task", 3)),
+    ("Coordinator", "Failover after a leader crash", " s", ("d-failover", "leader killed", 3)),
+    ("Stream platform", "Records per second (Quorate: at least once)", "",
+     ("e-rate", "a second", "simple")),
+]
+# The paragraphs of the README on published figures that Quorate misses, each with its cell.
+README_LOSSES = [
+    ("**Concord's write rate.** The document gives 1.3 million writes per second on three nodes. "
+     "Our embedded C++ library reaches {ours}, with 4,096 calls in flight. We suspect a unit error "
+     "in the document, because one write every 780 µs is about 1,300 per second.",
+     ("a-rate", "one key in a call, synced", 3)),
+    ("**Queues on nine nodes.** The MESI report reaches {theirs} messages per second. Quorate "
+     "reaches {ours}, with all nine nodes sharing two cores. We have not yet measured a cluster on "
+     "separate hosts.", ("b-rate", "queue", 9)),
+    ("**Task lists.** The coordinator answers {theirs} queries per second. Quorate answers {ours} "
+     "when each query returns 1,000 tasks, as in the coordinator's benchmark.",
+     ("d-rate", "list", 3)),
+    ("**Exactly-once latency.** The stream platform reports a p99 of {theirs} ms. Ours is {ours} "
+     "ms, because by default Quorate holds each result until the next checkpoint.",
+     ("e-exact", "a consumer that does not wait", 99)),
+]

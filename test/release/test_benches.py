@@ -85,9 +85,10 @@ def test_the_embedded_benchmark_includes_only_installed_headers_and_the_harness(
 
 
 def test_the_numbers_in_the_readme_match_the_recorded_results():
-    assert results.TABLE.search(results.README.read_text())
     parts = json.loads(results.RESULTS.read_text())
-    assert results.README.read_text() == results.readme_of(parts), "./dev bench results --redraw"
+    for path, text in results.pages_of(parts).items():
+        assert results.TABLE.search(text)
+        assert path.read_text() == text, "./dev bench results --redraw"
     assert {part["size"] for part in parts.values()} == {"full"}
 
 
@@ -102,6 +103,7 @@ def test_a_filtered_benchmark_reports_one_table_and_the_background_load(director
 def test_the_comparison_page_matches_its_recorded_results():
     steps = json.loads(page.RESULTS.read_text())
     assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
+    assert page.README.read_text() == page.readme_of(steps), "./dev bench originals --redraw"
 
 
 def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):

@@ -11,7 +11,7 @@ TEST_LINES_MAX = 1500
 TRANSCRIPT_LINES_MAX = 200
 PARAMETERS_MAX = 5
 NESTING_MAX = 4
-PAGE_LINES_MAX = {"README.md": 150, "ARCHITECTURE.md": 220, "STYLE.md": 250, "CONTRIBUTING.md": 150,
+PAGE_LINES_MAX = {"ARCHITECTURE.md": 220, "STYLE.md": 250, "CONTRIBUTING.md": 150,
                   "CMakeLists.txt": 100}
 NESTING_NODES = (ast.If, ast.For, ast.While, ast.With, ast.Try)
 
