@@ -17,6 +17,9 @@ namespace {
 // for the duration kLateVoteWindow.
 constexpr uint8_t kLateVotesMax = 4;
 constexpr Duration kLateVoteWindow = Duration::seconds(2);
+// A replica with unapplied entries lets the others campaign first, for this many election timeouts.
+// That covers a replica of the lowest priority, and an election that must be repeated.
+constexpr int kApplyBacklogTimeouts = 7;
 
 }  // namespace
 
@@ -124,7 +127,15 @@ void Node::Core::campaign() {
     election_deadline = last_leader_contact + options.election_timeout_min;
     return;
   }
-  start_pre_vote();
+  if (!should_yield_election()) {
+    start_pre_vote();
+  }
+}
+
+// A leader serves nothing until it has applied its log, which can take seconds after a restart.
+bool Node::Core::should_yield_election() const {
+  return applied < commit &&
+         now < last_leader_contact + timeout_max * kApplyBacklogTimeouts * timeout_factor();
 }
 
 void Node::Core::start_pre_vote() {

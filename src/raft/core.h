@@ -169,6 +169,7 @@ struct Node::Core {
   void note_late_vote();
   [[nodiscard]] int timeout_factor() const;
   [[nodiscard]] bool may_campaign() const;
+  [[nodiscard]] bool should_yield_election() const;
   [[nodiscard]] bool is_log_intact() const;
   [[nodiscard]] bool may_vote() const;
   [[nodiscard]] bool is_vote_unreliable() const;
