@@ -64,10 +64,10 @@ Node::Node(const Environment& environment, Options settings)
       peers_(context_, outboxes_, incarnation_at(environment.clock), environment.registry.level()),
       ticker_(context_, [this] { tick(); }),
       scheduler_(context_, {*this, ticker_, listeners_, flushes_, storage_.failure()}),
-      dispatcher_(
-          environment, context_,
-          {replicas_, peers_, scheduler_, bootstrapper_, storage_.failure(), outboxes_, listeners_},
-          incarnation_at(environment.clock)),
+      dispatcher_(environment, context_,
+                  {replicas_, peers_, scheduler_, bootstrapper_, storage_.failure(), outboxes_,
+                   listeners_, flushes_},
+                  incarnation_at(environment.clock)),
       cache_(context_, {replicas_, dispatcher_, outboxes_, scheduler_, storage_.failure()}, *this,
              environment.registry, incarnation_at(environment.clock)),
       cache_protocol_(cache_.protocol()) {

@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from cluster import GROUPS, STEADY, Cluster
+from machine import Machine, build
 from waiting import wait_until
 
 SETTINGS = {**STEADY, "cluster.replication": 3, "cluster.partitions": 1}
@@ -116,6 +117,45 @@ def test_consumers_receive_from_other_partitions_while_partition_0_has_no_leader
             node.kill()
         for node in cluster.running():
             assert connect(node).execute_command("QUEUE.CONSUME", name, "WAIT", 60_000)
+        keep(cluster)
+
+
+def test_waiting_clients_are_served_at_a_follower_whose_disk_hangs(directory, keep, timed):
+    with Cluster(directory, settings={**SETTINGS, "cluster.groups": 1}) as cluster:
+        shim = build(directory)
+        machines = {node: Machine(node, shim) for node in cluster.nodes.values()}
+        cluster.start()
+        node, other = cluster.followers(KEYS_GROUP)
+        client = connect(other)
+        client.execute_command("LOCK.ACQUIRE", "lock", "EXCLUSIVE", "holder", "LEASE", 600_000)
+        tracking = redis.Redis(port=node.resp, socket_timeout=120, protocol=3, retry=None)
+        tracker = tracking.connection_pool.make_connection()
+        for command in ("CLIENT", "TRACKING", "ON"), ("GET", "key"):
+            tracker.send_command(*command)
+            tracker.read_response()
+        subscriber = send(node, "SUBSCRIBE", "channel")
+        subscriber.read_response()
+        keys = watch(node, "/v1/kv:watch?prefix=key")
+        locks = watch(node, "/v1/locks:watch?name=lock")
+        blocked = [send(node, "BLPOP", "list", 0),
+                   send(node, "QUEUE.CONSUME", "q", "WAIT", 600_000),
+                   send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", "waiter", "WAIT", 600_000)]
+        wait_until(lambda: other.client(60).get("/v1/locks/lock").json()["waiter_count"] == 1)
+
+        machines[node].make_syncs_take(3_600)
+        for number in range(400):  # more entries than the leader sends without an acknowledgement
+            client.set("ballast", number)
+        if node.status(10) is None:
+            pytest.skip("unsupported here: without io_uring, a node hangs with its disk")
+        begun = time.monotonic()
+        for command in (("SET", "key", 1), ("PUBLISH", "channel", "m"), ("RPUSH", "list", "e"),
+                        ("QUEUE.PRODUCE", "q", "m"), ("LOCK.RELEASE", "lock", "holder")):
+            client.execute_command(*command)
+        assert tracker.can_read(120) and subscriber.read_response()[2] == b"m"
+        assert all(connection.read_response() for connection in blocked)
+        assert next(event for event in keys if event["type"] == "put")["key"] == "key"
+        assert any("waiter" in str(event.get("holders")) for event in locks)
+        assert not timed or time.monotonic() - begun < 15
         keep(cluster)
 
 

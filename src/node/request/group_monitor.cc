@@ -78,15 +78,17 @@ GroupMonitor::~GroupMonitor() {
 }
 
 // A replica is not told when it is removed: its entries just stop. So its clients turn to the
-// leader as soon as the removal is planned.
+// leader as soon as the removal is planned. The entries of a follower whose disk hangs stop too,
+// because it acknowledges none of them, although it still receives heartbeats.
 const Group* GroupMonitor::current_replica(GroupId id) const {
   const Group* const replica = deps_.replicas.find(state::raft_group_of(id));
   if (replica == nullptr || !replica->state().is_usable()) {
     return nullptr;
   }
+  const bool is_disk_hung = deps_.flushes.age(context_.now) >= FlushWaitQueue::kHungFlushTimeout;
   const bool is_current = replica->is_leader() ||
                           (!state::is_volatile(id) && MUTANT(waiters_trust_any_replica)) ||
-                          (!state::is_volatile(id) && replica->may_serve_reads() &&
+                          (!state::is_volatile(id) && replica->may_serve_reads() && !is_disk_hung &&
                            replica->placement() == Group::Placement::kAssigned);
   return is_current ? replica : nullptr;
 }
@@ -129,11 +131,14 @@ state::ObservedGroup GroupMonitor::observe(GroupId id, state::ServiceId service)
 
 bool GroupMonitor::refresh(GroupId id, Observation& observation) {
   const Group* const replica = current_replica(id);
-  const bool has_leader = replica != nullptr && !replica->raft().leader().none();
+  const bool has_leader =
+      replica != nullptr && !replica->raft().leader().none() &&
+      (replica->is_leader() || replica->applied() >= observation.catch_up_index);
   if (has_leader) {
     observation.silent_checks = 0;
     observation.source = {};
     observation.index = {};
+    observation.catch_up_index = {};
   }
   const bool is_local = replica != nullptr && observation.source.none();
   if (std::exchange(observation.is_local, is_local) != is_local) {
@@ -245,6 +250,7 @@ void GroupMonitor::check() {
     observation.is_wanted = false;
     if (!refresh(id, observation)) {
       ++observation.silent_checks;
+      observation.catch_up_index = observation.index;
       probe(id, observation);
     }
     notify_listeners(id, {});

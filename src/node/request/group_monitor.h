@@ -3,9 +3,10 @@
 // replicas are. It implements state::Proposer::observe(). An observed group is in one of three
 // states:
 //
-//   local    The replica on this node is filled, is to stay, and hears from a leader. Its entries
-//            notify the listeners. During an election, the group remains local.
-//   remote   The leader notifies this node of its entries.
+//   local    The replica on this node is filled, is to stay, hears from a leader, and can write to
+//            its disk. Its entries notify the listeners. During an election, the group remains
+//            local.
+//   remote   The leader notifies this node of its entries, until a local replica has caught up.
 //   lost     No leader has been heard from for ten seconds. Waiting clients must end.
 //
 // Unless a local replica knows a leader, the monitor sends an empty linearizable query (a "probe")
@@ -57,6 +58,7 @@ class GroupMonitor final : private state::AppliedListener {
     const Replicas& replicas;
     TurnScheduler& scheduler;
     ApplyListeners& listeners;
+    const FlushWaitQueue& flushes;
   };
 
   GroupMonitor(Context& context, const Dependencies& deps);
@@ -81,6 +83,8 @@ class GroupMonitor final : private state::AppliedListener {
     int64_t silent_checks = 0;
     NodeId source = {};  // the peer that has answered the last probe
     Index index = {};    // the listeners have heard of the source's entries up to here
+    // `index` at the last check. A local replica must reach it before it takes over.
+    Index catch_up_index = {};
   };
   struct Subscribers {
     std::map<NodeId, Instant> expiry_times = {};
@@ -90,7 +94,7 @@ class GroupMonitor final : private state::AppliedListener {
   void on_applied(GroupId id, const state::GroupChanges& changes) override;
   // Returns null unless the local replica is fit to report the group's changes.
   [[nodiscard]] const Group* current_replica(GroupId id) const;
-  // Updates the state of the group. Returns true if a local replica knows a leader.
+  // Updates the state of the group. Returns true if it is local, and its replica knows a leader.
   bool refresh(GroupId id, Observation& observation);
   void probe(GroupId id, const Observation& observation);
   void on_probe_answered(GroupId id, const state::AnswerOrigin& origin);

@@ -140,5 +140,29 @@ TEST_F(GroupMonitorTest, an_empty_replica_serves_no_read) {
   EXPECT_TRUE(is_found);
 }
 
+TEST_F(GroupMonitorTest, a_follower_whose_disk_hangs_hears_of_each_write_from_the_leader) {
+  begin(Role::kFollower);
+  sim::DiskImage& disk = machines_.at(observer_)->image;
+  const sim::DiskParameters healthy = disk.parameters();
+  disk.set_parameters({.sync_min = Duration::seconds(30), .sync_max = Duration::seconds(30)});
+  // The leader stops sending entries once many of them are unacknowledged.
+  for (int write = 0; write < 400; ++write) {
+    (void)changes_after_a_write();
+  }
+  ASSERT_LT(observer().group(group_)->applied(),
+            machines_.at(leader())->node->group(group_)->applied());
+  EXPECT_EQ(observe().machine, nullptr);
+  EXPECT_EQ(observe().contact, LeaderContact::kConfirmed);
+  EXPECT_EQ(changes_after_a_write(), 1u);
+
+  disk.set_parameters(healthy);
+  const Index reported = observe().origin.index;
+  for (int round = 0; round < 30'000 && observe().machine == nullptr; ++round) {
+    (void)changes_within(Duration::millis(1));
+  }
+  ASSERT_NE(observe().machine, nullptr);
+  EXPECT_GE(observe().origin.index + 1, reported) << "the replica has caught up first";
+}
+
 }  // namespace
 }  // namespace quorate::node

@@ -32,7 +32,7 @@ RequestDispatcher::RequestDispatcher(const Environment& environment, Context& co
           {context.options.id,
            state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
-      monitor_(context, {*this, deps.replicas, deps.scheduler, deps.listeners}) {
+      monitor_(context, {*this, deps.replicas, deps.scheduler, deps.listeners, deps.flushes}) {
   rpc_.set_handler(
       [this](NodeId from, std::string_view request, rpc::RpcEndpoint::ResponseHandle answer) {
         on_call(from, request, std::move(answer));

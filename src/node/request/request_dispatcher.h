@@ -49,9 +49,10 @@ class RequestDispatcher final : public RequestRerouter,
     TurnScheduler& scheduler;
     const Bootstrapper& bootstrapper;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
-    // These two references are only passed on, to rpc::RpcEndpoint and GroupMonitor.
+    // These references are only passed on, to rpc::RpcEndpoint and GroupMonitor.
     PeerOutboxes& outboxes;
     ApplyListeners& listeners;
+    const FlushWaitQueue& flushes;
   };
 
   RequestDispatcher(const Environment& environment, Context& context, const Dependencies& deps,
