@@ -308,6 +308,16 @@ def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
     assert target.read() == ["message", "__redis__:invalidate", ["t:{t}"]]
 
 
+@pytest.mark.parametrize("volatile", [False, True])
+def test_a_tracking_client_is_notified_when_its_keyspace_is_dropped(shared, volatile):
+    name, admin = f"dropped{volatile:d}", shared.nodes[1].client(60)
+    assert admin.post("/v1/keyspaces", {"name": name, "volatile": volatile}).ok
+    readers = [Link(node, "hello 3", f"kv.use {name}", f"client tracking on {mode}", "get missing")
+               for node in shared.nodes.values() for mode in ("", "bcast prefix m")]
+    assert admin.call("DELETE", f"/v1/keyspaces/{name}").ok
+    assert [reader.read() for reader in readers] == [["invalidate", None]] * len(readers)
+
+
 def test_an_invalidation_reaches_a_client_whose_command_begins_to_block(shared):
     writer, reader = Link(shared.nodes[1]), Link(shared.nodes[2], "hello 3", "client tracking on")
     for number in range(10):

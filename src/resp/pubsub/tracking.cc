@@ -407,7 +407,8 @@ void TrackingTable::set_keys_max(size_t count) {
 
 void TrackingTable::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) {
   const bool was_idle = to_flush_.empty();
-  if (change.kind == kv::Change::Kind::kFlush) {
+  if (change.kind == kv::Change::Kind::kFlush ||
+      change.kind == kv::Change::Kind::kKeyspaceDropped) {
     invalidate_keyspace(kv::parent_keyspace(keyspace));
   } else if (change.kind <= kv::Change::Kind::kTouch) {
     invalidate_key(group, kv::parent_keyspace(keyspace), change);
