@@ -183,6 +183,30 @@ def test_values_are_stored_in_a_backing_redis_server(shared, server):
     assert cache.stats()["redis"] == f"127.0.0.1:{server.port}/0"
 
 
+def test_a_stalled_backing_redis_does_not_extend_a_ttl(shared, server):
+    cache = region(shared, "stalled", backing="redis", write_back="10ms",
+                   redis=f"redis://127.0.0.1:{server.port}/4")
+    client = redis.Redis(port=server.port, db=4)
+    cache.put("warm", "1")
+    wait_until(lambda: client.get("warm"))
+    server.process.send_signal(signal.SIGSTOP)
+    cache.put("login", "1", ttl=100)
+    latest_expiry = time.monotonic() + 100
+    time.sleep(1)
+    server.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: client.get("login"))
+    remaining = latest_expiry - time.monotonic()
+    assert 0 < client.pttl("login") / 1_000 <= remaining + 0.01
+
+
+def test_a_value_with_a_distant_expiry_is_loaded_from_the_backing_redis(shared, server):
+    cache = region(shared, "distant", backing="redis", redis=f"redis://127.0.0.1:{server.port}/5")
+    client = redis.Redis(port=server.port, db=5)
+    for years in 50, 150, 300, 1_000, 7_972, 1_000_000:
+        client.set(f"years{years}", "value", ex=years * 365 * 86_400)
+        assert cache.get(f"years{years}") == b"value"
+
+
 def test_an_oversized_value_in_the_backing_redis_fails_no_other_call(shared, server):
     cache = region(shared, "long", backing="redis", redis=f"redis://127.0.0.1:{server.port}/3")
     client = redis.Redis(port=server.port, db=3)

@@ -91,8 +91,12 @@ void KeyspaceBacking::save(const StoreRequest& request, const Value& value, Save
     return kv_.write(kv::Delete{.keyspace = *keyspace, .key = request.key}, options,
                      std::move(on_answer));
   }
-  kv_.write(kv::Put{*keyspace, request.key, value.value, expiration_after(value.ttl)}, options,
-            std::move(on_answer));
+  kv::Put put{*keyspace, request.key, value.value, expiration_after(value.ttl)};
+  // A node with a skewed clock refuses absolute times.
+  if (value.ttl != Duration() && !kv_.proposer().is_clock_skewed()) {
+    put.expiration = kv::Expiration::until(regions_.now() + value.ttl);
+  }
+  kv_.write(put, options, std::move(on_answer));
 }
 
 }  // namespace quorate::service::cache

@@ -42,7 +42,8 @@ class BackingStore {
   // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status check_ready(const Region& region) = 0;
   virtual void load(const StoreRequest& request, LoadCallback done) = 0;
-  // Removes the stored value if `value.found` is false.
+  // Removes the stored value if `value.found` is false. The TTL counts from this call, however late
+  // the store performs the write. Otherwise a value could return after it has expired in the cache.
   virtual void save(const StoreRequest& request, const Value& value, SaveCallback done) = 0;
 };
 

@@ -258,12 +258,12 @@ BackingStore::Value BackingWorker::value_of(const state::Backlog::Write& write) 
   if (write.expires == Stamp::never()) {
     return {!write.is_removal, write.value};
   }
-  const int64_t ttl_millis = write.expires.millis() - regions_.now().millis();
-  if (ttl_millis <= 0) {
+  const Stamp now = regions_.now();
+  if (write.expires <= now) {
     return {};
   }
   return {true, write.value,
-          Duration::millis(std::min<int64_t>(ttl_millis, limits::kTtlMillisMax))};
+          std::min(write.expires, now + Duration::millis(limits::kTtlMillisMax)) - now};
 }
 
 BackingStore& BackingWorker::store_of(const Region& region) const {

@@ -5,6 +5,9 @@
 // A delayed write must not take effect after a newer access. So every access carries a fencing
 // token and runs as a Lua script, which rejects the access if it has seen a larger token for the
 // same group. The largest token of each group is stored in the keys quorate:fence:*.
+//
+// A delayed write must not extend a TTL either, so it carries an absolute expiry time. The server's
+// clock may differ from this node's, so the time is computed from a preceding TIME command.
 #pragma once
 
 #include <map>
@@ -31,7 +34,8 @@ class RedisBacking final : public service::cache::BackingStore {
   // Returns the connection to the region's server. It is null only for an invalid address, which
   // RegionCatalog::configure() does not accept.
   [[nodiscard]] RedisLink* connection_for(const service::cache::Region& region);
-  [[nodiscard]] std::string next_token(const StoreRequest& request);
+  [[nodiscard]] std::string next_token(uint64_t fencing_token);
+  void save_with_expiry(const StoreRequest& request, const Value& value, SaveCallback done);
 
   uint64_t call_count_ = 0;
   const RedisLink::Environment environment_;
