@@ -25,16 +25,24 @@ bool parse_task_key(Reader& reader, ParsedTableKey& parsed_key) {
   return reader.done() && !parsed_key.run.none() && !parsed_key.task.none();
 }
 
+std::string key_in_pool(RecordKind kind, std::string_view pool, std::string_view name) {
+  std::string key(1, static_cast<char>(kind));
+  Writer writer(key);
+  writer.bytes(pool);
+  writer.raw(name);
+  return key;
+}
+
 }  // namespace
 
 std::string totals_key() { return std::string(1, static_cast<char>(RecordKind::kTotals)); }
 
 std::string worker_key(std::string_view pool, std::string_view name) {
-  std::string key(1, static_cast<char>(RecordKind::kWorker));
-  Writer writer(key);
-  writer.bytes(pool);
-  writer.raw(name);
-  return key;
+  return key_in_pool(RecordKind::kWorker, pool, name);
+}
+
+std::string retained_lock_key(std::string_view pool, std::string_view name) {
+  return key_in_pool(RecordKind::kRetainedLock, pool, name);
 }
 
 std::string run_key(RecordKind kind, RunNumber run) {
@@ -81,7 +89,7 @@ void erase_prefix(Table& table, const std::string& prefix) {
 bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   Reader reader(key);
   const uint8_t kind = reader.u8();
-  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kTestHistory)) {
+  if (!reader.ok() || kind > static_cast<uint8_t>(RecordKind::kRetainedLock)) {
     return false;
   }
   parsed_key.kind = static_cast<RecordKind>(kind);
@@ -89,6 +97,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
     case RecordKind::kTotals: return reader.done();
     case RecordKind::kTask: return parse_task_key(reader, parsed_key);
     case RecordKind::kWorker:
+    case RecordKind::kRetainedLock:
     case RecordKind::kTestHistory:
       parsed_key.pool = reader.bytes();
       if (parsed_key.kind == RecordKind::kTestHistory) {
@@ -99,7 +108,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
       parsed_key.name = reader.rest();
       return reader.done() && is_valid_name(parsed_key.pool, limits::kNameBytesMax) &&
              is_valid_name(parsed_key.name, limits::kTaskNameBytesMax) &&
-             parsed_key.suite.empty() == (parsed_key.kind == RecordKind::kWorker);
+             parsed_key.suite.empty() == (parsed_key.kind != RecordKind::kTestHistory);
     case RecordKind::kRun:
     case RecordKind::kSharedData:
     case RecordKind::kUnfitWorker:

@@ -10,6 +10,7 @@
 //   task state    5, run u64, task u32, 1             -> TaskStatus; absent until the state changes
 //   older attempt 5, run u64, task u32, 2, token u64  -> AttemptRecord
 //   test          6, pool bytes, suite bytes, name    -> TestHistoryRecord
+//   retained lock 7, pool bytes, name                 -> RetainedLockRecord
 //
 // All records of a task are adjacent, so a page of results takes one scan. The payload of a task
 // can be long and never changes, so the mutable state is a separate record.
@@ -35,6 +36,7 @@ enum class RecordKind : char {
   kUnfitWorker = 4,
   kTask = 5,
   kTestHistory = 6,
+  kRetainedLock = 7,
 };
 enum class TaskRecordKind : uint8_t { kSpec = 0, kStatus = 1, kAttemptRecord = 2 };
 
@@ -42,7 +44,7 @@ struct ParsedTableKey {
   RecordKind kind = RecordKind::kTotals;
   std::string_view pool = {};
   std::string_view suite = {};
-  std::string_view name = {};  // the name of a worker or a test
+  std::string_view name = {};  // the name of a worker, a test or a lock
   RunNumber run = {};
   TaskNumber task = {};
   TaskRecordKind task_record_kind = TaskRecordKind::kSpec;
@@ -53,6 +55,7 @@ struct ParsedTableKey {
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
+[[nodiscard]] std::string retained_lock_key(std::string_view pool, std::string_view name);
 // Returns the table key of a run's record of this kind. If a run has many such records
 // (kUnfitWorker and kTask), returns their common key prefix.
 [[nodiscard]] std::string run_key(RecordKind kind, RunNumber run);
@@ -122,6 +125,21 @@ struct WorkerRecord {
     io("attributes", self.attributes);
   }
   bool operator==(const WorkerRecord&) const = default;
+};
+
+// A lock that no task may take, because a replaced worker process may still run a task that holds
+// it. The record exists from format level 5 on.
+struct RetainedLockRecord {
+  Duration lease = {};  // the lease of the replaced process
+  Stamp timer_at = {};  // the record's time in the timer queue
+  // The end of that lease, in ApplyContext::time_without_jumps(). Zero until the first timer.
+  Stamp lease_end = {};
+  static void fields(auto& self, auto& io) {
+    io("lease", self.lease);
+    io("timer_at", self.timer_at);
+    io("lease_end", self.lease_end);
+  }
+  bool operator==(const RetainedLockRecord&) const = default;
 };
 
 struct RunSettings {

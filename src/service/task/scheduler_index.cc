@@ -24,6 +24,14 @@ void describe_tasks(std::string& text, char tag, const std::set<TaskNumber>& tas
   }
 }
 
+void describe_locks(std::string& text, const Pool& pool) {
+  for (const auto* const locks : {&pool.locks, &pool.retained_locks}) {
+    for (const std::string& lock : *locks) {
+      text += lock;
+    }
+  }
+}
+
 }  // namespace
 
 Status no_such_run() { return Status(Code::kNotFound, "there is no such run"); }
@@ -319,7 +327,7 @@ Pool& SchedulerIndex::find_or_create_pool(std::string_view name) {
 }
 
 void SchedulerIndex::erase_if_unused(Pool& pool) {
-  if (pool.run_count == 0 && pool.workers.empty()) {
+  if (pool.run_count == 0 && pool.workers.empty() && pool.retained_locks.empty()) {
     pools_.erase(pools_.find(pool.name));
   }
 }
@@ -403,6 +411,18 @@ void SchedulerIndex::remove(Worker& worker) {
   pool.workers.erase(pool.workers.find(worker.name));
   --worker_count_;
   ++pool.change_count;
+  erase_if_unused(pool);
+}
+
+void SchedulerIndex::retain_lock(std::string_view pool, std::string_view lock) {
+  find_or_create_pool(pool).retained_locks.emplace(lock);
+}
+
+void SchedulerIndex::release_retained_lock(std::string_view pool_name, std::string_view lock) {
+  Pool& pool = find_or_create_pool(pool_name);
+  pool.retained_locks.erase(std::string(lock));
+  ++pool.change_count;
+  bump_wake_count();
   erase_if_unused(pool);
 }
 
@@ -509,9 +529,7 @@ std::string SchedulerIndex::debug_string() const {
       text += key;
       add(requirement_class.ref_count, requirement_class.waiting);
     }
-    for (const std::string& lock : pool.locks) {
-      text += lock;
-    }
+    describe_locks(text, pool);
     for (const RunSortKey& sort_key : pool.run_queue) {
       add(sort_key.priority_rank, sort_key.weighted_usage, sort_key.run.value());
     }

@@ -267,8 +267,9 @@ struct Pool {
   // The runs by name, except those that were dropped.
   std::map<std::string, RunNumber, std::less<>> runs_by_name = {};
   std::map<std::string, RequirementClass, std::less<>> requirement_classes = {};
-  std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
-  std::set<RunSortKey> run_queue = {};            // runs with waiting tasks, in scheduling order
+  std::set<std::string, std::less<>> locks = {};           // the locks that running tasks hold
+  std::set<std::string, std::less<>> retained_locks = {};  // see RetainedLockRecord
+  std::set<RunSortKey> run_queue = {};  // runs with waiting tasks, in scheduling order
   // Workers in push mode (LeaseTasks::push), the least busy first.
   std::set<FreeCapacityKey> push_workers = {};
   // Incremented on every change that could make a task available to an idle worker. This
@@ -314,6 +315,9 @@ class SchedulerIndex {
   // has no tasks.
   void remove(Run& run);
   void remove(Worker& worker);
+  // These update Pool::retained_locks, and add or erase the pool as necessary.
+  void retain_lock(std::string_view pool, std::string_view lock);
+  void release_retained_lock(std::string_view pool, std::string_view lock);
   // Marks a record as dirty, so that save_dirty() writes it to the table.
   void mark_dirty(Run& run);
   void mark_dirty(Worker& worker);

@@ -77,6 +77,10 @@ std::string State::fire_earliest_timer(const RenewedLeases& renewed, const Apply
                                     renewed, context);
     return std::string(parsed_key.pool);
   }
+  if (parsed_key.kind == RecordKind::kRetainedLock) {
+    worker_commands_.on_retained_lock_timer(parsed_key, context);
+    return std::string(parsed_key.pool);
+  }
   Run& run = *scheduler_.find_run(parsed_key.run);
   std::string pool(run.pool->name);  // the pool may be deleted with its last run
   if (parsed_key.kind == RecordKind::kRun) {
@@ -158,6 +162,8 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     case RecordKind::kUnfitWorker: return scheduler_.restore(parsed_key, record);
     case RecordKind::kTask: return tasks_.restore(parsed_key, record);
     case RecordKind::kTestHistory: return suites_.restore(record);
+    case RecordKind::kRetainedLock:
+      return worker_commands_.restore_retained_lock(parsed_key, record);
   }
   return false;
 }

@@ -10,6 +10,11 @@
 #include "state/token_source.h"
 
 namespace quorate::service::task {
+namespace {
+
+constexpr uint8_t kRetainedLocksLevel = 5;
+
+}  // namespace
 
 // Registers a worker. If the name is already registered, the new process inherits the task attempts
 // of the old process. The new process lists the attempts that it really has in its first LeaseTasks
@@ -21,6 +26,9 @@ Answer WorkerCommandExecutor::run(const Register& command, const ApplyContext& c
   }
   Worker& worker = scheduler_.find_or_create_worker(command.pool, command.worker);
   Pool& pool = *worker.pool;
+  if (context.level >= kRetainedLocksLevel) {
+    retain_locks(worker, context);
+  }
   const WorkerRecord old = *worker.record;
   pool.push_workers.erase(worker.capacity_key());
   worker.record =
@@ -73,6 +81,66 @@ void WorkerCommandExecutor::extend_lease(Worker& worker, Stamp lease_end) {
   worker.record->lease_end = lease_end;
   timers_.add(lease_end, key);
   scheduler_.mark_dirty(worker);
+}
+
+// ---- the locks of a replaced worker process -----------------------------------------------------
+
+// The old process may be alive but cut off, as after the replacement of a pod. It then runs its
+// tasks until its lease expires, whatever the new process reports about them.
+void WorkerCommandExecutor::retain_locks(const Worker& worker, const ApplyContext& context) {
+  for (const auto& [token, batch] : worker.batches) {
+    for (const std::string_view lock : batch.requirement_class->requirements.locks) {
+      const std::string key = retained_lock_key(worker.pool->name, lock);
+      const Duration lease = std::max(worker.record->lease, erase_retained_lock(key).lease);
+      put_retained_lock(key, {.lease = lease, .timer_at = context.at});
+      scheduler_.retain_lock(worker.pool->name, lock);
+      scheduler_.yields().add(TaskLifecycle::kChangeSteps);
+    }
+  }
+}
+
+// The leader accepts heartbeats of the old process until it has applied the new registration. So
+// the lease counts from the first timer, which follows that entry.
+void WorkerCommandExecutor::on_retained_lock_timer(const ParsedTableKey& parsed_key,
+                                                   const ApplyContext& context) {
+  const std::string key = retained_lock_key(parsed_key.pool, parsed_key.name);
+  RetainedLockRecord record = erase_retained_lock(key);
+  if (record.lease_end == Stamp()) {
+    record.lease_end = context.time_without_jumps() + record.lease;
+  }
+  if (record.lease_end <= context.time_without_jumps()) {
+    return scheduler_.release_retained_lock(parsed_key.pool, parsed_key.name);
+  }
+  record.timer_at = context.at + (record.lease_end - context.time_without_jumps());
+  put_retained_lock(key, record);
+}
+
+RetainedLockRecord WorkerCommandExecutor::erase_retained_lock(const std::string& key) {
+  const std::optional<std::string_view> stored = table_.find(key);
+  if (!stored.has_value()) {
+    return {};
+  }
+  const auto record = decode_record<RetainedLockRecord>(*stored);
+  timers_.remove(record.timer_at, key);
+  table_.erase(key);
+  return record;
+}
+
+void WorkerCommandExecutor::put_retained_lock(const std::string& key,
+                                              const RetainedLockRecord& record) {
+  table_.put(key, encode_record(record));
+  timers_.add(record.timer_at, key);
+}
+
+bool WorkerCommandExecutor::restore_retained_lock(const ParsedTableKey& parsed_key,
+                                                  std::string_view record) {
+  RetainedLockRecord stored;
+  if (!read_value(record, stored) || stored.timer_at == Stamp::never()) {
+    return false;
+  }
+  timers_.add(stored.timer_at, retained_lock_key(parsed_key.pool, parsed_key.name));
+  scheduler_.retain_lock(parsed_key.pool, parsed_key.name);
+  return true;
 }
 
 // ---- leasing tasks to workers -------------------------------------------------------------------

@@ -2,7 +2,8 @@
 // WorkerCommandExecutor: handles the commands of workers. It registers workers, leases tasks to
 // them, accepts their results, and requeues the tasks of a lost worker.
 //
-// Invariant: the timer queue (DeadlineQueue) contains the expiry time of each worker's lease.
+// Invariant: the timer queue (DeadlineQueue) contains the expiry time of each worker's lease, and
+// the `timer_at` of each retained lock.
 #pragma once
 
 #include <cstdint>
@@ -57,14 +58,23 @@ class WorkerCommandExecutor {
   // record, so the worker may still be alive. Extends the lease if `renewed` shows that the leader
   // received a heartbeat in time, and removes the worker otherwise.
   void on_lease_timer(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
-  // Restores a kWorker record from a snapshot. Returns false if it is malformed.
+  // Releases a retained lock if the lease of the replaced worker process has expired.
+  void on_retained_lock_timer(const ParsedTableKey& parsed_key, const ApplyContext& context);
+  // These restore a kWorker or kRetainedLock record from a snapshot, and return false if it is
+  // malformed.
   [[nodiscard]] bool restore(const ParsedTableKey& parsed_key, std::string_view record);
+  [[nodiscard]] bool restore_retained_lock(const ParsedTableKey& parsed_key,
+                                           std::string_view record);
 
   [[nodiscard]] const LostWorkerStats& lost_workers() const { return lost_workers_; }
 
  private:
   // Sets the expiry time of the worker's lease, and updates the entry in the timer queue (timers_).
   void extend_lease(Worker& worker, Stamp lease_end);
+  void retain_locks(const Worker& worker, const ApplyContext& context);
+  // Returns the record, if there is one, and removes it from the table and the timer queue.
+  RetainedLockRecord erase_retained_lock(const std::string& key);
+  void put_retained_lock(const std::string& key, const RetainedLockRecord& record);
   // Leases to `worker` up to `max` tasks that can run in one process. Returns one AttemptId per
   // task.
   std::vector<AttemptId> lease_batch(const ChosenTask& choice, Worker& worker, size_t max,

@@ -60,7 +60,9 @@ bool is_large_enough(const WorkerRecord& record, const Requirements& requirement
 
 auto find_held_lock(const Pool& pool, const Requirements& requirements) {
   return std::find_if(requirements.locks.begin(), requirements.locks.end(),
-                      [&pool](std::string_view lock) { return pool.locks.contains(lock); });
+                      [&pool](std::string_view lock) {
+                        return pool.locks.contains(lock) || pool.retained_locks.contains(lock);
+                      });
 }
 
 MismatchReason mismatch_reason(const Run& run, const Worker& worker,
@@ -116,6 +118,9 @@ std::string missing_labels_text(const Requirements& requirements,
 
 std::string no_capacity_text(const Pool& pool, const Requirements& requirements) {
   const auto lock = find_held_lock(pool, requirements);
+  if (lock != requirements.locks.end() && !pool.locks.contains(*lock)) {
+    return "a replaced worker may hold the lock " + printable(*lock) + " until its lease expires";
+  }
   if (lock != requirements.locks.end()) {
     return "another task holds the lock " + printable(*lock);
   }
