@@ -297,7 +297,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The background task {{ $labels.work }} keeps failing on {{ $labels.instance }}"
-          action: "The 'retry' lines in its log show the reason. For cache_save, the backing store of a region is down or full. For snapshot, the disk is failing or full."
+          action: "The 'retry' lines in its log show the reason. For cache_save, the backing store of a region is down or full. For snapshot, the disk is failing or full. For undecodable_command, report a bug."
       - alert: QuorateBackupOld
         expr: time() - max(max_over_time(quorate_backup_completed_seconds[14d])) > 26 * 3600
         labels: {severity: warning}

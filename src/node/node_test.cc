@@ -102,7 +102,7 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_resumes_after
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(5), [&] { return leads(other); }));
   run_for(Duration::seconds(2));
-  EXPECT_TRUE(node_->replicas().halted().contains(id));
+  EXPECT_TRUE(node_->replicas().halted().at(id).ends_with("the release that the other nodes run"));
   EXPECT_EQ(node_->replicas().halted().size(), 1u) << "the other group goes on";
   EXPECT_FALSE(leads(id));
   EXPECT_EQ(get("key"), "no answer") << "what stood there before the entry is out of date";

@@ -179,7 +179,8 @@ TEST_F(SnapshotReceiveTest,
   send(kGroup, bytes, 0, bytes.size(), 1);
   run_for(Duration::millis(50));
   const std::string why = "snapshot 1: it needs format level " + std::to_string(kNewer) +
-                          ", and this release knows level " + std::to_string(state::kFormatLevel);
+                          ", and this release knows level " + std::to_string(state::kFormatLevel) +
+                          "; start the node with the release that the other nodes run";
   ASSERT_TRUE(node_->replicas().halted().contains(kGroup));
   EXPECT_EQ(node_->replicas().halted().at(kGroup), why);
   EXPECT_EQ(node_->counters().snapshots_installed, 0u);

@@ -297,6 +297,8 @@ std::string halt_at(const kv::Command& command) {
   state::GroupMachine machine(registry, GroupId(1));
   const Status status = machine.apply(batch.build(), {Stamp::from_millis(1), Index(1)}, nullptr);
   EXPECT_EQ(machine.service(state::ServiceId::kKv)->digest(), 0u) << "nothing was applied";
+  EXPECT_EQ(machine.check_can_apply({.service = state::ServiceId::kKv, .body = body}).message(),
+            status.message());
   return status.message();
 }
 
@@ -304,8 +306,7 @@ TEST(levels, a_replica_halts_at_an_unknown_redis_command_or_format_version) {
   using Kind = kv::RedisBatch::Kind;
   const std::string known = "\3\3set\1k\1v";
   const std::string unknown = known + "\2\6future\1k";
-  const std::string why =
-      "this release does not know one of its commands: there is no Redis command ";
+  const std::string why = "there is no Redis command ";
   for (const Kind kind : {Kind::kPipeline, Kind::kAtomic, Kind::kBlocking, Kind::kEffects}) {
     EXPECT_EQ(halt_at(kv::RedisBatch{.kind = kind, .commands = unknown}),
               why + "'future' at format level 1");

@@ -624,11 +624,9 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
   }
   if (!deps_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *deps_.node.replicas().halted().begin();
-    const bool has_crashed = deps_.node.group(group)->crash_guard().halted_at() != Instant::never();
     not_ready_reason = "group " + std::to_string(group.value()) +
                        " is halted on this node: " + reason +
-                       (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
-                                    : "; start the node with the release that the other nodes run");
+                       "; see 'A group is halted' in docs/operations/failures.md";
     return false;
   }
   const std::string timeout_reason = request_timeout_reason(deps_.node, deps_.clock.now());

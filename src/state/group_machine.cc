@@ -193,8 +193,10 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
   ApplyContext context = sessions_.with_session_state(entry_context);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
-    return Status(Code::kCorrupted, format_too_new_message(reader.level(), registry_.level()));
+    return Status(Code::kPreconditionFailed,
+                  format_too_new_message(reader.level(), registry_.level()));
   }
+  is_supported_ = true;
   context.level = level_ = std::max(level_, reader.level());
   BatchCommand command;
   Prefetcher prefetcher(*this, payload);
@@ -207,12 +209,8 @@ Status GroupMachine::apply_with_budget(std::string_view payload, const ApplyCont
       prefetcher.advance_to(ordinal);
     }
     const Status status = apply_one(command, context, sink != nullptr, budget);
-    if (is_paused_) {
-      // The command has yielded to the event loop before finishing, so the next call must resume
-      // it.
-      applied_count = static_cast<uint32_t>(ordinal);
-    }
     if (!is_supported_ || is_paused_) {
+      applied_count = static_cast<uint32_t>(ordinal);
       return status;
     }
     if (command.service == ServiceId::kNode) {
@@ -301,7 +299,8 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     AnyMachine* const machine = get_or_create_machine(command.service);
     if (machine == nullptr) {
       is_supported_ = registry_.has(command.service);
-      return Status(Code::kInvalidArgument, "this group has no such service");
+      return Status(is_supported_ ? Code::kInvalidArgument : Code::kCorrupted,
+                    "this group has no such service");
     }
     if (is_entry_over_budget(command.service)) {
       encode_status(Status(Reason::kOverloaded), answer_);
@@ -343,8 +342,26 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   if (is_supported_) {
     return Status(Code::kInvalidArgument, "cannot decode the command");
   }
-  return Status(Code::kCorrupted, "this release does not know one of its commands: " +
-                                      running_.machine->unknown_command_reason(running_.body));
+  return running_.machine->check_decodes(running_.body);
+}
+
+Status GroupMachine::check_can_apply(const BatchCommand& command) const {
+  if (command.level > registry_.level()) {
+    return Status(Code::kPreconditionFailed,
+                  format_too_new_message(command.level, registry_.level()));
+  }
+  if (command.service == ServiceId::kNode) {
+    return Status::success();  // a malformed one gets an ordinary error
+  }
+  if (!registry_.has(command.service)) {
+    return Status(Code::kCorrupted, "this group has no such service");
+  }
+  const std::string_view routed_body = without_routing(command.body);
+  const std::string_view body = without_substitute_prefix(routed_body);
+  if (body.empty() && !routed_body.empty()) {
+    return Status::success();  // it only goes through deduplication
+  }
+  return registry_.empty_machine(command.service).check_decodes(body);
 }
 
 void GroupMachine::RunningCommand::run(Yielder* yielder) {

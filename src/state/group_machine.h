@@ -79,8 +79,9 @@ class GroupMachine {
   // groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
-  // Applies a log entry. `sink` may be null if no client waits on this node. Fails if the payload
-  // is damaged or was written by a newer release. The replica must then stop, because the entry may
+  // Applies a log entry. `sink` may be null if no client waits on this node. Fails with
+  // kPreconditionFailed if the entry's format level is too high for this release, and with
+  // kCorrupted at a command that does not decode. The replica must then stop, because the entry may
   // be partly applied.
   // REQUIRES: the context's index and timestamp never decrease.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
@@ -88,10 +89,13 @@ class GroupMachine {
   // Like apply(), but `budget` may interrupt the entry so that other groups can run.
   // `applied_count` counts the entry's commands that are already applied, so that the next call can
   // resume after them. It is reset to zero when the entry is complete. While `applied_count` is not
-  // zero or is_paused() is true, the next call must pass the same entry.
+  // zero or is_paused() is true, the next call must pass the same entry. After kCorrupted, it is
+  // the position of the command that does not decode.
   [[nodiscard]] Status apply_with_budget(std::string_view payload, const ApplyContext& context,
                                          AnswerSink* sink, ApplyBudget* budget,
                                          uint32_t& applied_count);
+  // Fails if apply() would fail at this command. A leader must not append such a command.
+  [[nodiscard]] Status check_can_apply(const BatchCommand& command) const;
   // True while a long command is suspended halfway. During the pause, the entry's payload must stay
   // alive, and nothing may read the half-updated state. Aborting a paused command leaves the state
   // unusable until a snapshot replaces it (restore_begin()).

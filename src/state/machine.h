@@ -212,8 +212,9 @@ class AnyMachine {
   // replica must then stop.
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
-  // If apply() has returned false for a command, this returns the reason, for the error message.
-  [[nodiscard]] virtual std::string unknown_command_reason(std::string_view) const { return {}; }
+  // Fails with kCorrupted if apply() would return false for the command. The result does not depend
+  // on the state.
+  [[nodiscard]] virtual Status check_decodes(std::string_view) const { return Status::success(); }
   [[nodiscard]] virtual ExecutionMode execution_mode_of(std::string_view) const {
     return ExecutionMode::kShort;
   }

@@ -91,10 +91,12 @@ concept HasLeases = requires(const M& const_machine, const typename M::Query& qu
 
 // A machine with a fast path for its most frequent command. For any other command, or an invalid
 // one, try_fast_apply() must do nothing and return false; the normal path then handles it.
+// is_fast_command() is true if the bytes are a valid command of that kind.
 template <class M>
 concept HasFastPath = requires(M machine, std::string_view command, const ApplyContext& context,
                                std::string* answer) {
   { machine.try_fast_apply(command, context, answer) } -> std::same_as<bool>;
+  { M::is_fast_command(command) } -> std::same_as<bool>;
 };
 
 // A machine with commands that may run for long, or that only the leader executes, such as scripts;
@@ -179,8 +181,17 @@ class MachineAdapter final : public AnyMachine {
     }
     return true;
   }
-  [[nodiscard]] std::string unknown_command_reason(std::string_view command) const override {
-    return M::decode_command(command).status().message();
+  [[nodiscard]] Status check_decodes(std::string_view command) const override {
+    if constexpr (HasFastPath<M>) {
+      if (M::is_fast_command(command)) {
+        return Status::success();
+      }
+    }
+    const Result<typename M::Command> decoded = M::decode_command(command);
+    if (!decoded.ok() && decoded.status().code() == Code::kCorrupted) {
+      return decoded.status();
+    }
+    return Status::success();
   }
   [[nodiscard]] ExecutionMode execution_mode_of(std::string_view command) const override {
     if constexpr (SupportsSpeculation<M>) {

@@ -4,7 +4,7 @@
 //
 //   text, list       length or count as a varint, then the bytes or items
 //   number, id       varint; zigzag if signed: 0, -1, 1, -2 ... become 0, 1, 2, 3 ...
-//   duration         microseconds, varint
+//   duration         microseconds, varint; a negative duration is written as zero
 //   stamp            u64
 //   flag, enum       u8
 //   optional         flag, then the value if it is there
@@ -52,6 +52,21 @@ inline constexpr unsigned kPositionBits = 6;
 inline constexpr uint8_t kPositionMask = (1u << kPositionBits) - 1;
 }  // namespace verb_tag
 inline constexpr uint8_t kEveryVersion = UINT8_MAX;
+
+// The decoder refuses a negative duration, and a replica halts at a command that it cannot decode.
+[[nodiscard]] inline uint64_t encoded_micros(Duration duration) {
+  return static_cast<uint64_t>(std::max<int64_t>(duration.micros(), 0));
+}
+
+// True if the decoder would read the value as T().
+template <class T>
+[[nodiscard]] bool is_encoded_as_default(const T& value) {
+  if constexpr (std::same_as<T, Duration>) {
+    return encoded_micros(value) == 0;
+  } else {
+    return value == T();
+  }
+}
 
 // Finds the oldest encoding version that can hold a command or query, so that older releases can
 // read it whenever possible. Newer fields do not count if they have their default values.
@@ -143,7 +158,7 @@ class FieldEncoder {
     } else if constexpr (kIsId<T>) {
       writer_.id(value);
     } else if constexpr (std::same_as<T, Duration>) {
-      writer_.varint(static_cast<uint64_t>(value.micros()));
+      writer_.varint(encoded_micros(value));
     } else if constexpr (std::same_as<T, Stamp>) {
       writer_.stamp(value);
     } else if constexpr (kIsOptional<T>) {
@@ -214,7 +229,7 @@ class RecordEncoder {
                                            const Rule& rule = kAnyValue) {
       if (rule.since > 0) {
         ++count;
-        if (value != T()) {
+        if (!is_encoded_as_default(value)) {
           needed_count = count;
         }
       }

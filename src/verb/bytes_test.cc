@@ -168,6 +168,27 @@ TEST(verb_records, truncated_and_noncanonical_records_are_detected) {
   }
 }
 
+struct Timings {
+  static constexpr Rule kAdded = {.since = 1};
+  Duration first = {};
+  Duration added = {};
+  static constexpr void fields(auto& self, auto& io) {
+    io("first", self.first);
+    io("added", self.added, kAdded);
+  }
+};
+
+TEST(verb_records, every_duration_is_written_as_one_that_the_decoder_accepts) {
+  for (const int64_t nanos : {INT64_MIN, int64_t{-5'000}, int64_t{-1}, int64_t{0}, int64_t{999},
+                              int64_t{1'000}, INT64_MAX}) {
+    const Duration duration = Duration::nanos(nanos);
+    Timings read;
+    ASSERT_TRUE(read_value(encode_record(Timings{duration, duration}), read)) << nanos;
+    EXPECT_EQ(read.first.micros(), std::max<int64_t>(duration.micros(), 0));
+    EXPECT_EQ(read.added, read.first);
+  }
+}
+
 TEST(verb_check, an_error_names_the_field_and_its_allowed_values) {
   const struct {
     Rule rule;

@@ -18,7 +18,7 @@ template <class Verbs>
 [[nodiscard]] Result<Verbs> decode_verb(std::string_view bytes) {
   Verbs verb;
   if (!read_value(bytes, verb)) {
-    return Status(Code::kCorrupted, "cannot decode the operation: this release does not know it");
+    return Status(Code::kCorrupted, "the encoding of the operation is invalid");
   }
   RETURN_IF_ERROR(check(verb));
   return verb;

@@ -250,7 +250,7 @@ def test_a_backup_cannot_end_before_a_command_that_another_replica_applies(three
     assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"1"}
     refused = run(three, "backup", f"{directory}/short.qb", "--before", numbers[0])
     assert refused.returncode != 0
-    assert f"node 3 has crashed at the later command {numbers[1]}" in refused.stderr.decode()
+    assert f"node 3 has halted at the later command {numbers[1]}" in refused.stderr.decode()
     nodes[2].kill()
     done = run(three, "backup", f"{directory}/short.qb", "--before", numbers[0])
     assert done.returncode == 0 and b"Node 3 was not asked" in done.stderr

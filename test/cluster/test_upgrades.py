@@ -3,9 +3,10 @@
 import pathlib
 import subprocess
 
+import pytest
 import redis
 
-from cluster import BINARY
+from cluster import BINARY, GROUPS
 
 
 def quorate(node, *words):
@@ -43,32 +44,55 @@ def test_the_first_status_after_a_restart_asks_the_nodes_that_have_not_reported(
     assert "it has not reported yet" not in reasons
 
 
-def test_a_replica_halts_at_a_redis_command_that_it_does_not_know(cluster, tmp_path):
+def restart_without_hincrbyfloat(cluster, node, directory):
+    """Runs a copy of the server whose decoder does not know that command."""
     program = pathlib.Path(BINARY).read_bytes()
     assert b"hincrbyfloat\0" in program
-    lacking = tmp_path / "quorate"
-    lacking.write_bytes(program.replace(b"hincrbyfloat\0", b"hincrbyfloa_\0"))
-    lacking.chmod(0o755)
-    node = cluster.nodes[2]
+    lacking = directory / "quorate"
+    if not lacking.exists():
+        lacking.write_bytes(program.replace(b"hincrbyfloat\0", b"hincrbyfloa_\0"))
+        lacking.chmod(0o755)
     node.stop()
     node.binary = str(lacking)
     node.start()
     cluster.wait_healthy()
 
-    # The reply is lost if node 2 leads the group. The other replicas then apply the entry anyway.
-    with redis.Redis(port=cluster.nodes[1].resp, retry=None, socket_timeout=60) as client:
-        try:
+
+def lead_all_groups(cluster, node):
+    for group in range(1, GROUPS + 1):
+        assert quorate(node, "cluster", "pin", str(group), str(node.number)).returncode == 0
+    cluster.wait(lambda: "" if all(cluster.leader(group) is node for group in range(1, GROUPS + 1))
+                 else f"node {node.number} does not lead all groups")
+
+
+def test_a_leader_refuses_a_forwarded_command_that_it_cannot_decode(steady, tmp_path):
+    leader = steady.nodes[2]
+    restart_without_hincrbyfloat(steady, leader, tmp_path)
+    lead_all_groups(steady, leader)
+    with redis.Redis(port=steady.nodes[1].resp, retry=None, socket_timeout=60) as client:
+        with pytest.raises(redis.ResponseError, match="refused a command that it cannot decode"):
             client.hincrbyfloat("h", "f", 5)
-        except redis.ConnectionError:
-            pass
+        assert client.hincrby("h", "f", 1) == 1
+    steady.wait(lambda: "" if "undecodable_command" in leader.log_text() else "nothing is logged")
+    steady.wait_healthy()
+
+
+def test_a_replica_halts_at_a_redis_command_that_it_does_not_know(steady, tmp_path):
+    node = steady.nodes[2]
+    restart_without_hincrbyfloat(steady, node, tmp_path)
+    lead_all_groups(steady, steady.nodes[1])
+    with redis.Redis(port=steady.nodes[1].resp, retry=None, socket_timeout=60) as client:
+        client.hincrbyfloat("h", "f", 5)
     why = "there is no Redis command 'HINCRBYFLOAT' at format level"
-    cluster.wait(lambda: "" if why in node.status()["ready_why"] else "node 2 has not halted")
-    cluster.wait(lambda: "" if why in node.log_text() else "the log does not say why")
-    assert not node.ready()
+    steady.wait(lambda: "" if why in node.status()["ready_why"] else "node 2 has not halted")
+    steady.wait(lambda: "" if why in node.log_text() else "the log does not say why")
+    assert not node.ready() and "release" not in node.status()["ready_why"]
+    [saved] = node.data.glob("command-*.txt")
+    assert '"HINCRBYFLOAT" "h" "f" "5' in saved.read_text()
     with redis.Redis(port=node.resp) as client:
         assert client.hget("h", "f") == b"5"
 
     node.stop()
     node.binary = BINARY
     node.start()
-    cluster.wait_healthy()
+    steady.wait_healthy()

@@ -144,9 +144,13 @@ class Api {
   template <class F>
   void propose_redis_batch(GroupId group, const RedisBatch& command, const WriteOptions& options,
                            F&& done) {
-    if (const Status level_status = command.check_supported(); !level_status.ok()) {
-      return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, level_status.message())),
-                  AnswerOrigin{});
+    // The leader checks this itself, unless its release is older than this format level.
+    constexpr uint8_t kLeaderChecksLevel = 5;
+    if (proposer_.active_level() < kLeaderChecksLevel) {
+      if (const Status status = command.check_supported(); !status.ok()) {
+        return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, status.message())),
+                    AnswerOrigin{});
+      }
     }
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
       RedisBatch marked_batch = command;

@@ -130,6 +130,11 @@ bool State::try_fast_apply(std::string_view bytes, const ApplyContext& context,
   return true;
 }
 
+bool State::is_fast_command(std::string_view bytes) {
+  Put put;
+  return decode(bytes, put);
+}
+
 Answer State::query(const Query& query, Stamp now) const {
   queries_.begin_query();
   const auto answer = [&]<class V>(const V& fields) -> Answer {

@@ -81,6 +81,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // registry.h.
   [[nodiscard]] bool try_fast_apply(std::string_view bytes, const ApplyContext& context,
                                     std::string* answer);
+  [[nodiscard]] static bool is_fast_command(std::string_view bytes);
   // The hooks for speculative execution and prefetching. They are documented in the interface
   // AnyMachine (state/machine.h).
   [[nodiscard]] static ExecutionMode execution_mode_of(std::string_view command);

@@ -42,6 +42,14 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
   return {};
 }
 
+// GroupMachine fails with kPreconditionFailed only if the format level is too high.
+std::string halt_message(const Status& failure) {
+  if (failure.code() == Code::kPreconditionFailed) {
+    return failure.message() + "; start the node with the release that the other nodes run";
+  }
+  return failure.message();
+}
+
 }  // namespace
 
 Group::Group(GroupId id, uint64_t replica_serial, const raft::Options& options,
@@ -584,7 +592,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
   const Status status =
       is_guarded ? apply_guarded(entry, answer_sink) : state_.apply(entry, answer_sink);
   if (!status.ok()) {
-    halt("entry " + std::to_string(entry.index.value()) + ": " + status.message());
+    halt_at_entry(entry, status);
     return false;
   }
   if (applied() != entry.index) {
@@ -625,8 +633,8 @@ Status Group::skip_command(const raft::Entry& entry) {
   const Result<std::string> saved_file =
       context_.options.save_command({id(), entry.index, state_.next_command()}, command);
   if (!saved_file.ok()) {
-    return saved_file.status().with_message("cannot save the command before skipping it: " +
-                                            saved_file.status().message());
+    return Status(Code::kUnavailable,
+                  "cannot save the command before skipping it: " + saved_file.status().message());
   }
   state_.skip_command();
   snapshot_taker_.request();  // a replica that lacks this entry can only get a snapshot
@@ -659,7 +667,9 @@ bool Group::halt_if_unsafe(const raft::Entry& entry) {
   if (skip.has_value()) {
     halt("command " + skip->text() + " is not skipped until all replicas have agreed");
   } else if (crash_guard_.must_halt(entry.index)) {
-    halt_after_crashes(entry);
+    halt("the node crashed " + std::to_string(crash_guard_.crash_record().crashes) +
+         " times while it applied " +
+         save_halting_command(entry, crash_guard_.suspect_command().value()));
   } else {
     return false;
   }
@@ -667,27 +677,35 @@ bool Group::halt_if_unsafe(const raft::Entry& entry) {
   return true;
 }
 
-void Group::halt_after_crashes(const raft::Entry& entry) {
-  const CrashFile::CrashRecord& record = crash_guard_.crash_record();
-  const CommandId suspect = crash_guard_.suspect_command().value();
-  const state::BatchCommand command = command_at(entry, record.command);
-  std::string reason = "the node crashed " + std::to_string(record.crashes) +
-                       " times while it applied command " + suspect.text();
+void Group::halt_at_entry(const raft::Entry& entry, const Status& failure) {
+  if (failure.code() != Code::kCorrupted) {
+    return halt("entry " + std::to_string(entry.index.value()) + ": " + halt_message(failure));
+  }
+  const CommandId command{id(), entry.index, state_.next_command()};
+  halt(failure.message() + ", so the node cannot apply " + save_halting_command(entry, command));
+  crash_guard_.on_undecodable(context_.now, command);
+}
+
+void Group::halt_at_snapshot(Index index, const Status& failure) {
+  halt("snapshot " + std::to_string(index.value()) + ": " + halt_message(failure));
+}
+
+std::string Group::save_halting_command(const raft::Entry& entry, const CommandId& command_id) {
+  const state::BatchCommand command = command_at(entry, command_id.position);
+  std::string text = "command " + command_id.text();
   if (context_.options.name_of_command != nullptr) {
-    reason += " (" + context_.options.name_of_command(command) + ")";
+    text += " (" + context_.options.name_of_command(command) + ")";
   }
-  const Result<std::string> saved_file = context_.options.save_command(suspect, command);
+  const Result<std::string> saved_file = context_.options.save_command(command_id, command);
   if (saved_file.ok()) {
-    reason += "; the command is saved in the file " + *saved_file + " in the data directory";
+    text += "; the command is saved in the file " + *saved_file + " in the data directory";
   } else {
-    reason += "; cannot save the command: " + saved_file.status().message();
+    text += "; cannot save the command: " + saved_file.status().message();
   }
-  if (const Status status = check_never_completed(suspect); !status.ok()) {
-    reason += ". It cannot be skipped, because this node " + status.message();
-  } else {
-    reason += ". Its skip file is named " + SkippedCommand::file_name(suspect);
+  if (const Status status = check_never_completed(command_id); !status.ok()) {
+    return text + ". It cannot be skipped, because this node " + status.message();
   }
-  halt(reason);
+  return text + ". Its skip file is named " + SkippedCommand::file_name(command_id);
 }
 
 // Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the
@@ -776,7 +794,7 @@ void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Statu
   if (restore_status.ok()) {
     ++context_.counters.snapshots_installed;
   } else {
-    halt("snapshot " + std::to_string(meta.index.value()) + ": " + restore_status.message());
+    halt_at_snapshot(meta.index, restore_status);
   }
   scheduler_.note_restored(*this);
 }

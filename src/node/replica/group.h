@@ -194,6 +194,7 @@ class Group final : public Tickable,
   // Stops applying the log and serving requests; see GroupState::is_halted(). `reason` is a message
   // for the operator.
   void halt(const std::string& reason);
+  void halt_at_snapshot(Index index, const Status& failure);
   // A replica halts at a log entry that has crashed the node, to avoid a crash loop. This resumes
   // the replica if its automatic retry is due or its skip is confirmed, and returns true if it did.
   [[nodiscard]] bool retry_after_crashes(Instant now);
@@ -296,7 +297,11 @@ class Group final : public Tickable,
   // Halts the replica if the entry must not be applied now, and returns true if it did.
   [[nodiscard]] bool halt_if_unsafe(const raft::Entry& entry);
   void init_completion_watermark(Instant now);
-  void halt_after_crashes(const raft::Entry& entry);
+  void halt_at_entry(const raft::Entry& entry, const Status& failure);
+  // Saves the command at which the replica halts in a file. Returns the part of the operator's
+  // message that names the command, that file, and the skip file.
+  [[nodiscard]] std::string save_halting_command(const raft::Entry& entry,
+                                                 const CommandId& command_id);
   void check_divergence();
   void process_volatile(Instant now);
   void record_emptied_partitions();

@@ -320,8 +320,8 @@ Status Replicas::check_not_halted(GroupId id) const {
   }
   return Status(Code::kInternal,
                 "group " + std::to_string(id.value()) +
-                    " is halted, because one of its commands crashes the nodes; an operator must "
-                    "act: see 'quorate cluster status'");
+                    " is halted, because the nodes cannot apply one of its commands; an operator "
+                    "must act: see 'quorate cluster status'");
 }
 
 std::vector<GroupId> Replicas::recently_replaced() const {
@@ -877,7 +877,7 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
   }
   Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
   if (!status.ok()) {
-    group.halt("snapshot " + std::to_string(index.value()) + ": " + status.message());
+    group.halt_at_snapshot(index, status);
   }
   if (group.raft().has_ready()) {
     scheduler_.mark_dirty(group);  // a sole voter campaigns at once

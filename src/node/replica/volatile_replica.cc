@@ -209,7 +209,7 @@ bool VolatileReplica::apply_committed(Instant now) {
     state::AnswerSink* const answer_sink = write_path_.begin_entry(entry);
     const Status status = state_.apply(entry, answer_sink);
     if (!status.ok()) {
-      // The entry has a command of a newer release. end_entry() fails the remaining commands.
+      // The entry has a command that does not decode. end_entry() fails the remaining commands.
       state_.skip_entry(entry);
     } else if (!state_.is_between_entries()) {
       break;

@@ -137,6 +137,9 @@ CrashLoopGuard::~CrashLoopGuard() {
 }
 
 std::optional<CommandId> CrashLoopGuard::suspect_command() const {
+  if (undecodable_command_.has_value()) {
+    return undecodable_command_;
+  }
   if (record_ == nullptr || record_->suspect_index == 0) {
     return std::nullopt;
   }
@@ -222,6 +225,11 @@ void CrashLoopGuard::on_halt(Instant now, std::optional<CommandId> awaited_skip)
   watermark_.save();
 }
 
+void CrashLoopGuard::on_undecodable(Instant now, const CommandId& command) {
+  undecodable_command_ = command;
+  on_halt(now, std::nullopt);
+}
+
 bool CrashLoopGuard::begin_retry(Instant now) {
   if (awaited_skip_.has_value()) {
     const bool is_confirmed = should_skip(awaited_skip_->index, awaited_skip_->position);
@@ -230,8 +238,8 @@ bool CrashLoopGuard::begin_retry(Instant now) {
     }
     return is_confirmed;
   }
-  if (halted_at_ == Instant::never() || record_->crashes != kCrashesToHalt ||
-      now - halted_at_ < kRetryAfter) {
+  if (halted_at_ == Instant::never() || undecodable_command_.has_value() ||
+      record_->crashes != kCrashesToHalt || now - halted_at_ < kRetryAfter) {
     return false;
   }
   halted_at_ = Instant::never();

@@ -125,6 +125,9 @@ class CrashLoopGuard {
   // ---- the halt ---------------------------------------------------------------------------------
   // `awaited_skip` is set if the replica halts because of unconfirmed_skip().
   void on_halt(Instant now, std::optional<CommandId> awaited_skip);
+  // Called if the replica halts at a command that does not decode. The command becomes the suspect,
+  // but gets no retry, because a part of its entry may be applied.
+  void on_undecodable(Instant now, const CommandId& command);
   [[nodiscard]] const std::optional<CommandId>& awaited_skip() const { return awaited_skip_; }
   // Cancels the automatic retry. Called when the replica halts for a reason other than crashes,
   // which a retry would not fix.
@@ -135,10 +138,11 @@ class CrashLoopGuard {
   // Returns true if the halted replica should now make its one automatic retry of the entry that
   // crashed the node, or if the skip that it waits for has been confirmed.
   [[nodiscard]] bool begin_retry(Instant now);
-  // Returns the time at which repeated crashes or an unconfirmed skip halted the replica, or
-  // never() if it is not halted for these reasons.
+  // Returns the time at which repeated crashes, an undecodable command or an unconfirmed skip
+  // halted the replica, or never() if it is not halted for these reasons.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
-  // Returns the command at which the node has last crashed, unless it has applied that entry since.
+  // Returns the command that does not decode, or else the command at which the node has last
+  // crashed, unless it has applied that entry since.
   [[nodiscard]] std::optional<CommandId> suspect_command() const;
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.
@@ -165,6 +169,7 @@ class CrashLoopGuard {
   Instant paused_at_;  // when the current entry first yielded to the event loop
   Instant halted_at_ = Instant::never();
   std::optional<CommandId> awaited_skip_;
+  std::optional<CommandId> undecodable_command_;
 };
 
 }  // namespace quorate::node

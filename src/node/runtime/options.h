@@ -81,7 +81,7 @@ struct CrashFile;
 
 using state::CommandId;
 
-// A committed command that the operator wants skipped, because it crashes the nodes.
+// A committed command that the operator wants skipped, because the nodes cannot apply it.
 struct SkippedCommand {
   // Returns the name of the file with which the operator asks for the skip. It ends in a checksum,
   // because a mistyped number could name a future log entry, and stop a healthy group much later.

@@ -10,6 +10,9 @@
 namespace quorate::node {
 namespace {
 
+// A command depends on the time, so the next one may decode.
+constexpr Duration kUndecodableRetryInterval = Duration::seconds(1);
+
 class HeartbeatViewAtTime final : public state::HeartbeatView {
  public:
   HeartbeatViewAtTime(const state::LeaseHeartbeats& leases, Instant at)
@@ -34,17 +37,29 @@ bool ExpiryDriver::check_expired(Stamp time, Instant now) {
   return command_.empty() && next_expiry_ <= time;
 }
 
-void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
+Status ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
   ASSERT(inflight_command_index_.none() && command_.empty(),
          "only one expiry command may be in flight");
   state::BatchWriter batch;
-  const Duration pause =
+  Duration pause =
       state_.machine().add_due_commands(time, HeartbeatViewAtTime(leases_, now), level, batch);
+  const std::string due_commands = batch.build();
+  Status refusal;
+  state::BatchReader reader(due_commands);
+  for (state::BatchCommand command; reader.next(command);) {
+    if (Status status = state_.machine().check_can_apply(command); status.ok()) {
+      batch.add(command);
+    } else {
+      refusal = std::move(status);
+      pause = std::min(pause, kUndecodableRetryInterval);
+    }
+  }
   if (batch.empty()) {
     next_check_at_ = now + pause;
   } else {
     command_ = Buffer::adopt(batch.build());
   }
+  return refusal;
 }
 
 void ExpiryDriver::drop_command() {

@@ -38,8 +38,9 @@ class ExpiryDriver {
   [[nodiscard]] bool check_expired(Stamp time, Instant now);
   // Creates the command that removes expired data. If client heartbeats have renewed all leases
   // that were about to expire, it creates no command and only schedules the next check. `level` is
-  // the newest data format that the cluster has enabled (see state::kFormatLevel).
-  void make_command(Stamp time, Instant now, uint8_t level);
+  // the newest data format that the cluster has enabled (see state::kFormatLevel). If the command
+  // of a service does not decode, it is left out, and the result is the error of the decoder.
+  [[nodiscard]] Status make_command(Stamp time, Instant now, uint8_t level);
   // Makes another command of the leader's own take the place of the next expiry command.
   // REQUIRES: no expiry command is waiting or in flight.
   void set_command(Buffer command) {

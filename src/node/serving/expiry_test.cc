@@ -21,7 +21,7 @@ TEST_F(ComponentTest, an_expiry_command_in_flight_blocks_the_next_one_and_lease_
   pass(Duration::seconds(2));
   const Stamp time = state.time_at(context_.now);
   ASSERT_TRUE(expiry.check_expired(time, context_.now));
-  expiry.make_command(time, context_.now, state::kFormatLevel);
+  EXPECT_TRUE(expiry.make_command(time, context_.now, state::kFormatLevel).ok());
   const raft::Entry entry = next_entry(state, std::string(expiry.take_command().view()));
   expiry.on_proposed(entry.index);
   EXPECT_FALSE(expiry.may_check(context_.now));

@@ -22,6 +22,7 @@ const Status kRunawayScriptError(
     Code::kResourceExhausted,
     "another call of this script or command has just hit the time limit; try again",
     Reason::kOverloaded);
+const Status kHaltError(Code::kUnknownOutcome, "the replica halted before the result was known");
 const Status kShutdownError(Code::kUnknownOutcome,
                             "the replica was shut down before the result was known");
 
@@ -392,13 +393,12 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
 }
 
 void Proposals::end_apply() {
-  // Commands are left without a response only if the payload could not be decoded.
+  // Commands are left without a response only if the replica has halted in their entry.
   for (PendingCommand& pending : applying_commands_) {
     if (pending.done) {
       ASSERT(pending_ > 0);
       --pending_;
-      std::move(pending.done)(Status(Code::kInternal, "the batch could not be read"), {},
-                              state::AnswerOrigin{group_, {}, {}, node_});
+      std::move(pending.done)(kHaltError, {}, state::AnswerOrigin{group_, {}, {}, node_});
     }
   }
   applying_commands_.clear();

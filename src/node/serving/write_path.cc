@@ -35,6 +35,11 @@ void WritePath::add(const state::Command& command, state::Done&& done, Instant d
          state_.origin());
     return;
   }
+  if (const Status status = state_.machine().check_can_apply(
+          {.service = command.service, .body = command.body, .level = command.level});
+      !status.ok()) {
+    return done(report_undecodable(status), {}, state_.origin());
+  }
   std::optional<FairnessKey> sender;
   if (state_.machine().execution_mode_of(command.service, command.body) ==
       state::ExecutionMode::kSpeculative) {
@@ -155,6 +160,7 @@ bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
   Buffer payload = proposals_.take_batch();
   Stamp timestamp;
   bool was_slow = false;
+  Status refusal;
   if (is_idle()) {
     timestamp = state_.timestamp_for_new_entry(now);
   } else {
@@ -163,10 +169,13 @@ bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
     payload = executor.entry();
     timestamp = executor.apply_context().at;
     was_slow = executor.is_slow();
+    refusal = check_effects(payload.view());
     phase_ = Idle();
   }
   proposed_bytes += payload.size();
-  const Result<Index> index = log_.append(EntrySource::kBatch, std::move(payload), timestamp, now);
+  const Result<Index> index =
+      refusal.ok() ? log_.append(EntrySource::kBatch, std::move(payload), timestamp, now)
+                   : Result<Index>(refusal);
   gate_.on_proposed(EntrySource::kBatch, index);
   if (!index.ok()) {
     proposals_.on_refused(index.status());
@@ -180,6 +189,24 @@ bool WritePath::propose_batch(Instant now, size_t& proposed_bytes) {
     preferred_queue_ = Proposals::CommandQueueKind::kScripts;
   }
   return true;
+}
+
+Status WritePath::check_effects(std::string_view payload) {
+  state::BatchReader reader(payload);
+  for (state::BatchCommand command; reader.next(command);) {
+    if (const Status status = state_.machine().check_can_apply(command); !status.ok()) {
+      return report_undecodable(status);
+    }
+  }
+  return Status::success();
+}
+
+Status WritePath::report_undecodable(const Status& cause) {
+  const Status error(Code::kInternal,
+                     "the leader of group " + std::to_string(raft_log_.id().value()) +
+                         " refused a command that it cannot decode: " + cause.message());
+  context_.background_failures.record("undecodable_command", error);
+  return error;
 }
 
 void WritePath::record_stall(WriteStallReason reason, Instant now) {
@@ -224,7 +251,10 @@ void WritePath::propose_expiry(Instant now) {
   }
   const Stamp time = state_.timestamp_for_new_entry(now);
   if (expiry_.check_expired(time, now)) {
-    expiry_.make_command(time, now, context_.active_level);
+    if (const Status status = expiry_.make_command(time, now, context_.active_level);
+        !status.ok()) {
+      (void)report_undecodable(status);
+    }
   }
   const Buffer& command = expiry_.command();
   if (!command.empty() && (!gate_.must_check_proposals() ||

@@ -10,6 +10,9 @@
 // cache gate delays a write until no node can serve the old value from its cache.
 // prepare_batch() has all the reasons for which a batch waits.
 //
+// Every replica would halt at a command that does not decode, so the leader appends none. It checks
+// the commands of clients and peers, the effects of scripts, and its own expiry commands.
+//
 // The leader proposes nothing while it is behind with applying (backpressure). A logged command
 // cannot be cancelled, not even by a restart, so the backlog of slow commands must stay out of the
 // log. The waiting commands then share an entry, which has a single work limit, or they time out.
@@ -138,6 +141,10 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] WriteStallReason prepare_batch(bool is_first, Instant now);
   // Proposes the prepared batch. Returns false if the log has refused it.
   [[nodiscard]] bool propose_batch(Instant now, size_t& proposed_bytes);
+  // Fails if the entry that a speculative execution has produced does not decode.
+  [[nodiscard]] Status check_effects(std::string_view payload);
+  // Logs and counts the refusal of a command, and returns the error for its client.
+  [[nodiscard]] Status report_undecodable(const Status& cause);
   void propose_expiry(Instant now);
   void fail_expired(Instant now);
   void reroute_unproposed();

@@ -155,7 +155,10 @@ class GroupState {
     return status;
   }
   // Skips the rest of an entry for which apply() has failed.
-  void skip_entry(const raft::Entry& entry) { applied_ = entry.index; }
+  void skip_entry(const raft::Entry& entry) {
+    applied_ = entry.index;
+    next_command_ = 0;
+  }
   // Skips the command at next_command() without applying it. REQUIRES: !has_paused_command().
   void skip_command() {
     ASSERT(!has_paused_command());

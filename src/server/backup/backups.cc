@@ -94,8 +94,8 @@ Result<std::string> payload_without_skipped(const raft::Entry& entry,
 
 std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
 
-// Returns the command at which the replica is halted, if it is. Without a crash, for example if an
-// entry cannot be decoded, that is the first command of the entry.
+// Returns the command at which the replica is halted, if it is. If the format level of an entry is
+// too high, that is the first command of the entry.
 std::optional<node::CommandId> halted_command(node::Group& group) {
   if (!group.state().is_halted()) {
     return std::nullopt;
@@ -112,7 +112,7 @@ Status check_cannot_pass_cutoff(const node::CommandId& cutoff, node::Group& grou
   const std::optional<node::CommandId> suspect = group.crash_guard().suspect_command();
   if (suspect > cutoff && suspect == halted_command(group)) {
     return Status(Code::kPreconditionFailed,
-                  name + " has crashed at the later command " + suspect->text() +
+                  name + " has halted at the later command " + suspect->text() +
                       "; use that number, or the backup would lack more writes than necessary");
   }
   if (const NodeId leader = group.raft().leader();
