@@ -508,6 +508,11 @@ void Call::patch_string(std::string_view key, StringPatches patches) {
 }
 
 bool Call::remove(DbKey key) {
+  drop_unacked_pops(key.db, key.key);
+  return remove_emptied(key);
+}
+
+bool Call::remove_emptied(DbKey key) {
   if (!find(key).found) {
     return false;
   }
@@ -573,13 +578,19 @@ void Call::block(BlockedResult blocked) {
   }
 }
 
-void Call::add_unacked_pop(Arguments undo_command) {
+void Call::add_unacked_pop(Arguments undo_command, Stamp expires) {
   if (context.may_block && context.effects == nullptr) {
     std::string bytes;
     append_command(undo_command, bytes);
     require(bytes.size() <= limits::kValueBytesMax + limits::kKeyBytesMax * 2,
             "TOOLARGE a blocking pop takes at most 8 MiB; ask for less");
-    store().add_unacked_pop(context.db, bytes);
+    store().add_unacked_pop(context.db, bytes, expires);
+  }
+}
+
+void Call::drop_unacked_pops(DbIndex db, std::optional<std::string_view> key) {
+  if (context.store != nullptr) {
+    store().drop_unacked_pops(db, key);
   }
 }
 

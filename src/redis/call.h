@@ -305,6 +305,9 @@ class Call {
   // These return false if the key is not found.
   bool remove(std::string_view key) { return remove(db_key(key)); }
   bool remove(DbKey key);
+  // Removes a collection that has lost its last element. Unlike remove(), this keeps the key's
+  // unacknowledged pops.
+  bool remove_emptied(DbKey key);
   bool expire(std::string_view key, Stamp expires);
   // move() and copy() both replace the target and keep the source's expiry time. REQUIRES: the
   // source exists and is not the target.
@@ -324,7 +327,10 @@ class Call {
   void block(BlockedResult blocked);
   // A blocking pop calls this with the command that would put the popped elements back, such as an
   // LPUSH. The group runs that command if the reply of the pop may not have reached the client.
-  void add_unacked_pop(Arguments undo_command);
+  // `expires` is the key's expiry time before the pop.
+  void add_unacked_pop(Arguments undo_command, Stamp expires);
+  // See Store::drop_unacked_pops().
+  void drop_unacked_pops(DbIndex db, std::optional<std::string_view> key);
 
   // Runs a nested command, such as one that a script calls, with the client's rights, and appends
   // its reply or error. Never throws. If the outcome is not kDone, the caller must pass it to

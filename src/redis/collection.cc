@@ -108,7 +108,7 @@ void for_each_field_ttl(const state::Table& table, const CollectionHeader& heade
 // ---- collections --------------------------------------------------------------------------------
 
 Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode mode)
-    : call_(call), key_(db_key), type_(type) {
+    : call_(call), key_(db_key), type_(type), mode_(mode) {
   const KeyEntry key = mode == kReplace ? KeyEntry() : call.find(db_key);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
@@ -142,9 +142,12 @@ void Collection::mark_no_rows() {
 size_t Collection::score_bytes() const { return type_ == Type::kSortedSet ? Score::kBytes : 0; }
 
 bool Collection::save() {
+  if (mode_ == kReplace) {
+    call_.drop_unacked_pops(key_.db, key_.key);
+  }
   const bool still_exists = count > 0 || type_ == Type::kStream;
   // A new collection may have written element records (rows) and then ended up empty. Store its key
-  // even then, so that remove() below can find those rows and free them.
+  // even then, so that remove_emptied() below can find those rows and free them.
   if (still_exists || (!found_ && id_ != 0)) {
     encode_header_payload();
     std::string& value = call_.context.header_buffer;
@@ -155,7 +158,7 @@ bool Collection::save() {
               {.type = type_, .value = value, .expires = expires, .field_expiry = field_expiry});
   }
   if (!still_exists) {
-    call_.remove(key_);
+    call_.remove_emptied(key_);
     mark_no_rows();
     header_payload.clear();
     invalidate_decoded_rows();

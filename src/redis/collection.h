@@ -223,6 +223,7 @@ class Collection {
   Call& call_;
   const DbKey key_;
   const Type type_;
+  const OpenMode mode_;
   bool found_ = false;
   uint64_t id_ = 0;
   uint64_t bytes_ = 0;

@@ -39,7 +39,8 @@ class Harness {
                    .level = level}),
                body);
     const uint64_t digest = leader.digest();
-    const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
+    const state::ApplyContext context{
+        .at = now, .index = ++index_, .yielder = yielder, .level = level};
     if (leader.execution_mode_of(body) == state::ExecutionMode::kSpeculative) {
       state::SpeculationResult result;
       leader.begin_speculation();
@@ -58,8 +59,8 @@ class Harness {
   // Applies an encoded command of the machine, and returns its encoded answer.
   const std::string& apply(std::string_view body) {
     answer_.clear();
-    EXPECT_TRUE(leader.apply(body, {.at = now, .index = ++index_}, &answer_));
-    EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_}, nullptr));
+    EXPECT_TRUE(leader.apply(body, {.at = now, .index = ++index_, .level = level}, &answer_));
+    EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_, .level = level}, nullptr));
     EXPECT_EQ(leader.digest(), replica_.digest());
     if (checks_invariants) {
       leader.check_invariants();

@@ -181,8 +181,11 @@ class Store : public StoreView {
   virtual void wake_followers() = 0;
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
   // elements back. The group runs `command` unless the client's node confirms delivery of the
-  // reply.
-  virtual void add_unacked_pop(DbIndex db, std::string_view command) = 0;
+  // reply. `expires` is the key's expiry time before the pop.
+  virtual void add_unacked_pop(DbIndex db, std::string_view command, Stamp expires) = 0;
+  // Keeps the unacknowledged pops of a deleted key from creating it again. Without `key`, this
+  // applies to the whole database.
+  virtual void drop_unacked_pops(DbIndex db, std::optional<std::string_view> key) = 0;
 
   // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
   // The outermost commit() fails if the changes exceed a quota; the caller must then call undo().

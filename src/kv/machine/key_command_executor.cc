@@ -244,6 +244,8 @@ Answer KeyCommandExecutor::run(const DeleteRange& command, const ApplyContext& c
       ++removed.count;
     }
   }
+  const std::string_view end = removed.more ? std::string_view(names.back()) : command.range.end;
+  keys_.drop_unacked_pops(command.keyspace, {command.range.begin, end});
   removed.revision = revision();
   return removed;
 }
@@ -332,11 +334,31 @@ Duration fence_lifetime(const KeyStore& keys, KeyspaceId keyspace, const Fence& 
   return Duration::seconds(seconds);
 }
 
+// From this format level on, a fence covers all databases of a keyspace, and is recorded in
+// database 0. Before, some commands recorded it in their own database. Those records remain until
+// they expire.
+constexpr uint8_t kKeyspaceFenceLevel = 5;
+
+Status check_fences_of_databases(const KeyStore& keys, KeyspaceId parent, const Fence& fence,
+                                 const ApplyContext& context) {
+  for (redis::DbIndex db = 1; db < redis::kDatabaseCount; ++db) {
+    if (const auto record =
+            keys.table().find(fence_watermark_key(keyspace_of(parent, db), fence))) {
+      RETURN_IF_ERROR(check_fence(fence, watermark_of(*record), context, kFenceLifetimeDefault));
+    }
+  }
+  return Status::success();
+}
+
 }  // namespace
 
 Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& fence,
                               const ApplyContext& context) {
   RETURN_IF_ERROR(keys.keyspaces().check_not_dropped(keyspace));
+  if (context.level >= kKeyspaceFenceLevel) {
+    keyspace = parent_keyspace(keyspace);
+    RETURN_IF_ERROR(check_fences_of_databases(keys, keyspace, fence, context));
+  }
   const std::string key = fence_watermark_key(keyspace, fence);
   const Table::LookupHint hint = keys.table().locate(key);
   const FenceWatermark before =
@@ -355,15 +377,20 @@ Status check_and_record_fence(KeyStore& keys, KeyspaceId keyspace, const Fence& 
   return Status::success();
 }
 
-Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext&) {
+Answer KeyCommandExecutor::run(const ResetFence& command, const ApplyContext& context) {
   RETURN_IF_ERROR(keys_.keyspaces().check_not_dropped(command.keyspace));
   const verb::DomainId domain(static_cast<uint32_t>(command.domain));
-  const std::string key = fence_watermark_key(command.keyspace, {domain, command.lock});
-  if (!keys_.table().locate(key).found()) {
-    return AdminResult{};
+  AdminResult result;
+  for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
+    const KeyspaceId database = keyspace_of(parent_keyspace(command.keyspace), db);
+    const std::string key = fence_watermark_key(database, {domain, command.lock});
+    if ((database == command.keyspace || context.level >= kKeyspaceFenceLevel) &&
+        keys_.table().locate(key).found()) {
+      keys_.erase(key, Change::Kind::kDelete);
+      result.steps = 1;
+    }
   }
-  keys_.erase(key, Change::Kind::kDelete);
-  return AdminResult{1};
+  return result;
 }
 
 // ---- token buckets ------------------------------------------------------------------------------

@@ -105,6 +105,7 @@ bool KeyStore::begin_command(const ApplyContext& context) {
   if (work() >= limits::kKvEntryWorkBytesMax) {
     return false;
   }
+  level_ = context.level;
   indexes_.set_yielder(context.yielder);
   sequencer_.begin_command(context.at);
   return true;
@@ -424,9 +425,26 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
     rows_.drop_collection_rows(collection_header);
   }
   if (kind == Change::Kind::kExpire) {
+    drop_unacked_pops(handle.keyspace, handle.name);
     notify(redis::KeyspaceEventClass::kExpired, "expired", handle);
+  } else if (do_pops_follow_keys() && rows_.has_unacked_pops(handle.key.view())) {
+    rows_.keep_expiry(handle.key.view(), handle.item.expires);
   }
   reset_handle(handle);
+}
+
+// The revision advances, so that the command is among the effects of a script.
+void KeyStore::drop_unacked_pops(KeyspaceId database, const Range& range) {
+  if (do_pops_follow_keys() && rows_.drop_unacked_pops(database, range) > 0) {
+    sequencer_.record_row_changes(1);
+  }
+}
+
+void KeyStore::drop_unacked_pops(KeyspaceId database, std::string_view key) {
+  if (rows_.has_unacked_pops() && key.size() <= limits::kKeyBytesMax &&
+      rows_.has_unacked_pops(TableKey(database, RecordKind::kKey, key).view())) {
+    drop_unacked_pops(database, Range{key, std::string(key) + '\0'});
+  }
 }
 
 void KeyStore::erase_record(KeyHandle& handle) {

@@ -123,6 +123,11 @@ class KeyStore {
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
   // elements of a collection stay in the table, for RENAME. REQUIRES: the key exists.
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
+  // An element of a blocking pop belongs to its key until the pop is acknowledged, even if the pop
+  // has removed the key. So a command that deletes keys must drop their unacknowledged pops, or a
+  // deleted key could return. remove() does that only for an expired key. Invalidates all handles.
+  void drop_unacked_pops(KeyspaceId database, const Range& range);
+  void drop_unacked_pops(KeyspaceId database, std::string_view key);
   // The keys that have lost a marker (markers.h), for which clients may wait.
   [[nodiscard]] state::ChangeTags& change_tags() { return change_tags_; }
   // Deletes all keys of a database in constant time, and returns their number.
@@ -165,6 +170,8 @@ class KeyStore {
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   // The same for a key that may be written next. If it returns false, ignore the handle's record.
   [[nodiscard]] bool read(KeyHandle& handle, Stamp now) const;
+  // False below the format level at which unacknowledged pops end with their key, and keep its TTL.
+  [[nodiscard]] bool do_pops_follow_keys() const { return level_ >= kPopsFollowKeysLevel; }
   // True if a key that is in the table has neither expired nor been flushed.
   [[nodiscard]] bool is_live(KeyspaceId keyspace, const Item& item, Stamp now) const {
     if (has_expired(item, now)) {
@@ -238,6 +245,8 @@ class KeyStore {
   }
 
  private:
+  static constexpr uint8_t kPopsFollowKeysLevel = 5;
+
   [[nodiscard]] bool locate(KeyHandle& handle) const;
   void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
   void erase_record(KeyHandle& handle);
@@ -258,6 +267,7 @@ class KeyStore {
   SecondaryIndexes& indexes_;
   EventPublisher* publisher_ = nullptr;
   Index entry_index_;  // log index of the current command
+  uint8_t level_ = 0;  // the format level of the current command
   uint64_t work_ = 0;
   ChangeCost change_cost_;
   uint64_t steps_ = 0;

@@ -68,8 +68,8 @@ Answer KeyspaceExecutor::run(const Flush& command, const ApplyContext&) {
   DeleteResult removed;
   for (const KeyspaceId database : databases) {
     removed.count += keys_.flush(database);
+    rows_.drop_unacked_pops(database, {});  // putting an element back would revive a flushed key
   }
-  rows_.drop_unacked_pops(databases);  // putting an element back would revive a flushed key
   removed.revision = sequencer_.revision();
   return removed;
 }

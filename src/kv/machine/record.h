@@ -99,6 +99,8 @@ inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
 // name. The bytes are stored inside the object, so that a lookup needs no heap allocation.
 class TableKey {
  public:
+  static constexpr size_t kPrefixBytesMax = 5;
+
   TableKey(KeyspaceId keyspace, RecordKind kind, std::string_view name) {
     ASSERT(name.size() <= kNameBytesMax);
     uint64_t prefix = uint64_t{keyspace.value()} << kKindBits | static_cast<uint64_t>(kind);
@@ -120,7 +122,6 @@ class TableKey {
   // The maximum size of the part after the prefix. It is one byte more than the longest client key,
   // because the bound of a range may be such a key plus "\0".
   static constexpr size_t kNameBytesMax = limits::kKeyBytesMax + 1;
-  static constexpr size_t kPrefixBytesMax = 5;
   size_t size_ = 0;
   size_t prefix_bytes_ = 0;
   char bytes_[kNameBytesMax + kPrefixBytesMax];
@@ -146,11 +147,14 @@ struct TableKeyParts {
   parts.keyspace = KeyspaceId(static_cast<uint32_t>(prefix >> kKindBits));
   parts.kind = static_cast<RecordKind>(kind);
   parts.name = reader.rest();
-  const size_t name_bytes_max =
-      parts.kind == RecordKind::kRow
-          ? limits::kRedisMemberBytesMax + 127
-          : limits::kKeyBytesMax +
-                (parts.kind == RecordKind::kIndex ? kIndexEntryOverheadBytesMax : 0);
+  size_t name_bytes_max = limits::kKeyBytesMax;
+  if (parts.kind == RecordKind::kRow) {
+    name_bytes_max = limits::kRedisMemberBytesMax + 127;
+  } else if (parts.kind == RecordKind::kIndex) {
+    name_bytes_max += kIndexEntryOverheadBytesMax;
+  } else if (parts.kind == RecordKind::kCleanupTask) {
+    name_bytes_max += 1 + TableKey::kPrefixBytesMax;  // a letter, and the table key of a key
+  }
   const bool is_known_kind =
       parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kCleanupTask);
   return reader.ok() && is_known_kind && prefix >> kKindBits <= kDatabaseIdMax &&

@@ -718,9 +718,17 @@ void RedisStore::publish_message(std::string_view channel, std::string_view mess
                 .value = message});
 }
 
-void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command) {
+void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command, Stamp expires) {
   if (batch_ != nullptr && !batch_->pop_id.empty()) {
-    executor_.add_unacked_pop(*batch_, db, command);
+    executor_.add_unacked_pop(*batch_, db, command, expires);
+  }
+}
+
+void RedisStore::drop_unacked_pops(redis::DbIndex db, std::optional<std::string_view> key) {
+  if (key.has_value()) {
+    keys_.drop_unacked_pops(keyspace_of(parent_, db), *key);
+  } else {
+    keys_.drop_unacked_pops(keyspace_of(parent_, db), Range());
   }
 }
 
@@ -906,14 +914,18 @@ Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
 // ---- unacknowledged pops ------------------------------------------------------------------------
 
 void RedisExecutor::add_unacked_pop(const RedisBatch& batch, redis::DbIndex db,
-                                    std::string_view command) {
+                                    std::string_view command, Stamp expires) {
   if (redis::setting_of(RedisStore(*this, batch.keyspace, {}), redis::kPopDeliverySetting) ==
       "once") {
     return;
   }
-  const Stamp expires_at =
+  const Stamp deadline =
       Expiration::with_ttl(kUnackedPopTimeout).expiry_time(sequencer_.command_time(), {});
-  rows_.add_unacked_pop({expires_at, batch.keyspace, db, batch.pop_id, command});
+  const RedisRows::UnackedPop unacked{deadline, batch.keyspace, db, batch.pop_id, command};
+  rows_.add_unacked_pop(unacked);
+  if (keys_.do_pops_follow_keys()) {
+    rows_.keep_expiry(unacked.table_key().view(), expires);
+  }
   has_unacked_pop_ = true;
 }
 
@@ -923,10 +935,14 @@ Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& co
     if (command.restore_elements && is_entry_budget_spent()) {
       break;  // The remaining pops time out later, and the leader then puts their elements back.
     }
-    RedisRows::UnackedPop unacked;
-    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.restore_elements &&
-        !MUTANT(holds_are_not_given_back)) {
-      requeue_unacked_pop(unacked, context);
+    const std::optional<RedisRows::UnackedPop> unacked = rows_.find_unacked_pop(pop_id, record);
+    if (!unacked.has_value()) {
+      continue;
+    }
+    const Stamp kept_expiry = rows_.kept_expiry(unacked->table_key().view());
+    rows_.remove_unacked_pop(*unacked);
+    if (command.restore_elements && !MUTANT(holds_are_not_given_back)) {
+      requeue_unacked_pop(*unacked, kept_expiry, context);
     }
   }
   return AdminResult{command.pop_ids.size()};
@@ -935,11 +951,16 @@ Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& co
 // If the delivery of a blocking pop to its client is not confirmed in time, this function puts the
 // element back, even if that exceeds the quota. If the key has been overwritten with another type
 // in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
-// never been popped.
-void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked,
+// never been popped. The same holds if the key has expired. A missing key gets `kept_expiry`.
+void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked, Stamp kept_expiry,
                                         const ApplyContext& context) {
   if (keys_.keyspaces().check_quota(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
+  }
+  const Item item = stored_record(keys_.table(), unacked.table_key()).item;
+  const bool is_missing = !item.found() || keys_.keyspaces().is_flushed(unacked.database(), item);
+  if (keys_.do_pops_follow_keys() && (is_missing ? kept_expiry : item.expires) <= context.at) {
+    return;
   }
   yielder_ = context.yielder;
   RedisStore store(*this, unacked.keyspace, context.at);
@@ -951,6 +972,10 @@ void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked,
                                     .db = unacked.db,
                                     .yielder = context.yielder};
   run_without_reply(batch_context, unacked.command);
+  const redis::DbKey key{unacked.db, unacked.key()};
+  if (is_missing && kept_expiry != Stamp::never() && store.find(key, false).found) {
+    store.expire(key, kept_expiry);
+  }
 }
 
 // ---- listeners ----------------------------------------------------------------------------------
@@ -990,6 +1015,7 @@ Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
         rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
       keys_.remove(handle, Change::Kind::kDelete);
       keys_.notify(redis::KeyspaceEventClass::kEvicted, "evicted", handle);
+      keys_.drop_unacked_pops(command.keyspace, key);
       ++result.steps;
     }
   }

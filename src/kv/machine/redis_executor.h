@@ -121,8 +121,10 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
   void run_without_reply(redis::BatchContext& context, std::string_view commands);
 
-  void add_unacked_pop(const RedisBatch& batch, redis::DbIndex db, std::string_view command);
-  void requeue_unacked_pop(const RedisRows::UnackedPop& unacked, const ApplyContext& context);
+  void add_unacked_pop(const RedisBatch& batch, redis::DbIndex db, std::string_view command,
+                       Stamp expires);
+  void requeue_unacked_pop(const RedisRows::UnackedPop& unacked, Stamp kept_expiry,
+                           const ApplyContext& context);
   uint64_t publish(redis::KeyspaceEventClass event, std::string_view name,
                    const KeyHandle& handle) override;
   [[nodiscard]] std::string expire_fields_command(Stamp now) const;
@@ -197,7 +199,8 @@ class RedisStore final : public redis::Store {
   void publish_message(std::string_view channel, std::string_view message,
                        bool is_sharded) override;
   void wake_followers() override { executor_.sequencer_.bump_wake_count(); }
-  void add_unacked_pop(redis::DbIndex db, std::string_view command) override;
+  void add_unacked_pop(redis::DbIndex db, std::string_view command, Stamp expires) override;
+  void drop_unacked_pops(redis::DbIndex db, std::optional<std::string_view> key) override;
   void begin() override;
   [[nodiscard]] Status commit() override;
   void undo() override;

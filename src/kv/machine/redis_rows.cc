@@ -14,6 +14,7 @@ namespace {
 constexpr char kEvictionTargetKey[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
 constexpr char kGarbagePrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
 constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'h', 0};
+constexpr char kKeptExpiryPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'x', 0};
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedInlineMax = 16;
@@ -34,11 +35,16 @@ bool parse_unacked_pop(std::string_view record, RedisRows::UnackedPop& unacked) 
   Reader reader(record);
   unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
   return reader.ok() && unacked.deadline != Stamp::never() &&
-         unacked.keyspace.value() <= kRealKeyspaceIdMax && unacked.db < redis::kDatabaseCount;
+         unacked.keyspace.value() <= kRealKeyspaceIdMax && unacked.db < redis::kDatabaseCount &&
+         unacked.key().size() <= limits::kKeyBytesMax;
 }
 
 std::string unacked_pop_key(std::string_view pop_id) {
   return kUnackedPopPrefix + std::string(pop_id.substr(0, kConnectionIdBytes));
+}
+
+std::string kept_expiry_key(std::string_view table_key) {
+  return kKeptExpiryPrefix + std::string(table_key);
 }
 
 bool is_meta_row(std::string_view key, redis::MetaRowKind kind) {
@@ -109,16 +115,13 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
       eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
       return reader.done();
     }
-    UnackedPop unacked;
-    if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
-      return false;
+    if (key.starts_with(kKeptExpiryPrefix)) {
+      kept_expiry_count_ += static_cast<uint64_t>(sign);
+      return record.size() == sizeof(uint64_t);
     }
-    if (sign > 0) {
-      unacked_pops_.add(unacked.deadline, key);
-    } else {
-      unacked_pops_.remove(unacked.deadline, key);
-    }
-  } else if (is_subscription(key)) {
+    return index_unacked_pop(key, record, sign);
+  }
+  if (is_subscription(key)) {
     if (key.size() < kMetaKindOffset + sizeof(uint64_t)) {
       return false;
     }
@@ -153,6 +156,8 @@ bool RedisRows::update_derived_state(std::string_view key, std::string_view reco
 void RedisRows::clear() {
   garbage_count_ = 0;
   unacked_pops_.clear();
+  pops_by_key_.clear();
+  kept_expiry_count_ = 0;
   subscribed_nodes_.clear();
   eviction_.clear();
 }
@@ -218,6 +223,32 @@ uint64_t RedisRows::sweep(uint64_t steps_max) {
 
 // ---- unacknowledged pops and listeners ----------------------------------------------------------
 
+std::string_view RedisRows::UnackedPop::key() const {
+  Reader reader(command);
+  (void)reader.varint();  // the number of words
+  (void)reader.bytes();   // the name of the command
+  return reader.bytes();
+}
+
+bool RedisRows::index_unacked_pop(std::string_view key, std::string_view record, int64_t sign) {
+  UnackedPop unacked;
+  if (!parse_unacked_pop(record, unacked) || key != unacked_pop_key(unacked.pop_id)) {
+    return false;
+  }
+  const auto pops = pops_by_key_.try_emplace(std::string(unacked.table_key().view())).first;
+  if (sign > 0) {
+    unacked_pops_.add(unacked.deadline, key);
+    pops->second.emplace(key);
+    return true;
+  }
+  unacked_pops_.remove(unacked.deadline, key);
+  pops->second.erase(pops->second.find(key));
+  if (pops->second.empty()) {
+    pops_by_key_.erase(pops);
+  }
+  return true;
+}
+
 void RedisRows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;
   Writer writer(record);
@@ -226,35 +257,75 @@ void RedisRows::add_unacked_pop(const UnackedPop& unacked) {
   writer.u8(unacked.db);
   writer.bytes(unacked.pop_id);
   writer.raw(unacked.command);
-  put(unacked_pop_key(unacked.pop_id), record);
+  const std::string key = unacked_pop_key(unacked.pop_id);
+  UnackedPop replaced;
+  if (kept_expiry_count_ == 0 || !parse_unacked_pop(table_.find(key).value_or(""), replaced)) {
+    return put(key, record);
+  }
+  const TableKey replaced_key = replaced.table_key();
+  put(key, record);
+  erase_unused_expiry(replaced_key.view());
 }
 
-// Each connection's latest blocking pop is recorded, so that its element can be put back if the
-// client never receives it. This erases that record. The pop ids are compared, so that a late call
+// Only a connection's latest pop is recorded. The ids are compared, so that a late acknowledgement
 // cannot erase the record of a newer pop.
-bool RedisRows::remove_unacked_pop(std::string_view pop_id, std::string& record,
-                                   UnackedPop& unacked) {
-  const std::string key = unacked_pop_key(pop_id);
-  record = table_.find(key).value_or("");
+std::optional<RedisRows::UnackedPop> RedisRows::find_unacked_pop(std::string_view pop_id,
+                                                                 std::string& record) const {
+  record = table_.find(unacked_pop_key(pop_id)).value_or("");
+  UnackedPop unacked;
   if (!parse_unacked_pop(record, unacked) || unacked.pop_id != pop_id) {
-    return false;
+    return std::nullopt;
   }
-  erase(key);
-  return true;
+  return unacked;
 }
 
-// There is at most one record for each connection, and it usually lives for milliseconds.
-void RedisRows::drop_unacked_pops(std::span<const KeyspaceId> databases) {
-  std::vector<Table::Cursor> dropped;
-  for (Table::Cursor at = table_.at_or_after(kUnackedPopPrefix);
-       at.valid() && at.key().starts_with(kUnackedPopPrefix); at.next()) {
-    UnackedPop unacked;
-    (void)parse_unacked_pop(at.record(), unacked);
-    if (std::ranges::count(databases, keyspace_of(unacked.keyspace, unacked.db)) > 0) {
-      dropped.push_back(at);
-    }
+void RedisRows::remove_unacked_pop(const UnackedPop& unacked) {
+  erase(unacked_pop_key(unacked.pop_id));
+  erase_unused_expiry(unacked.table_key().view());
+}
+
+uint64_t RedisRows::drop_unacked_pops(KeyspaceId database, const Range& range) {
+  const TableKey begin(database, RecordKind::kKey, range.begin);
+  const auto is_in_range = [&](std::string_view table_key) {
+    return table_key.starts_with(begin.prefix()) &&
+           (range.end.empty() || table_key.substr(begin.prefix().size()) < range.end);
+  };
+  uint64_t count = 0;
+  for (auto pops = pops_by_key_.lower_bound(begin.view());
+       pops != pops_by_key_.end() && is_in_range(pops->first);
+       pops = pops_by_key_.lower_bound(begin.view()), ++count) {
+    const std::string table_key = pops->first;
+    erase(std::string(*pops->second.begin()));
+    erase_unused_expiry(table_key);
   }
-  erase_all(dropped);
+  return count;
+}
+
+void RedisRows::keep_expiry(std::string_view table_key, Stamp expires) {
+  ASSERT(has_unacked_pops(table_key));
+  if (expires == kept_expiry(table_key)) {
+    return;
+  }
+  if (expires == Stamp::never()) {
+    return erase(kept_expiry_key(table_key));
+  }
+  std::string record;
+  Writer(record).stamp(expires);
+  put(kept_expiry_key(table_key), record);
+}
+
+Stamp RedisRows::kept_expiry(std::string_view table_key) const {
+  if (kept_expiry_count_ == 0) {
+    return Stamp::never();
+  }
+  const std::optional<std::string_view> record = table_.find(kept_expiry_key(table_key));
+  return record.has_value() ? Reader(*record).stamp() : Stamp::never();
+}
+
+void RedisRows::erase_unused_expiry(std::string_view table_key) {
+  if (kept_expiry(table_key) != Stamp::never() && !has_unacked_pops(table_key)) {
+    erase(kept_expiry_key(table_key));
+  }
 }
 
 std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
@@ -304,6 +375,8 @@ void RedisRows::check_invariants() const {
       const bool is_new = owned_prefixes.emplace(at.key().substr(2)).second;
       ASSERT(is_new, "the elements of a live key are marked for deletion");
       ++garbage;
+    } else if (at.key().starts_with(kKeptExpiryPrefix)) {
+      ASSERT(has_unacked_pops(at.key().substr(2)), "a TTL is kept for a key without pops");
     } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionTargetKey) {
       ++unacked_pops;
     }

@@ -6,7 +6,7 @@
 // EvictionState: holds the eviction policies of keyspaces, the target size of the table during
 // eviction, and the approximate access times and frequencies of keys.
 //
-// There are three kinds of chores:
+// There are four kinds of chores:
 //   Evict keys down to a target size (EvictionState::TargetSize).
 //     name:  'e'
 //     value: target varint, ceiling varint, end stamp
@@ -17,11 +17,15 @@
 //     name:  'h', the id of the client's connection
 //     value: deadline stamp, keyspace varint, db u8, pop id bytes, the command that pushes the
 //            element back
+//   Restore the TTL of a key that unacknowledged pops may have to create again (format level 5).
+//     name:  'x', the table key of that key
+//     value: expiry stamp
 //
 // Invariants:
 //   1. The rows of a collection either belong to exactly one key, or are marked as garbage.
 //   2. All in-memory data can be rebuilt from the table, except for the access statistics and the
 //      times at which nodes have subscribed.
+//   3. The TTL of a key is only kept while the key has an unacknowledged pop.
 #pragma once
 
 #include <cstdint>
@@ -117,6 +121,11 @@ class RedisRows {
     redis::DbIndex db = 0;
     std::string_view pop_id;
     std::string_view command;
+
+    [[nodiscard]] KeyspaceId database() const { return keyspace_of(keyspace, db); }
+    // Returns the key of the element, which is the first argument of `command`.
+    [[nodiscard]] std::string_view key() const;
+    [[nodiscard]] TableKey table_key() const { return {database(), RecordKind::kKey, key()}; }
   };
   struct SubscribedNode {
     std::set<std::string, std::less<>> rows;  // the table keys of its subscriptions
@@ -140,12 +149,16 @@ class RedisRows {
   // Records a blocking pop, so that it can be undone if the client never receives the element.
   // Replaces any earlier such record of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
-  // Erases the record of an unacknowledged pop, or returns false if there is none with this id.
-  // `record` receives the erased bytes, and `unacked` the parsed fields, which point into them.
-  [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
-                                        UnackedPop& unacked);
-  // Erases the records of all unacknowledged pops from these databases.
-  void drop_unacked_pops(std::span<const KeyspaceId> databases);
+  // Returns the unacknowledged pop with this id. Its views point into `record`.
+  [[nodiscard]] std::optional<UnackedPop> find_unacked_pop(std::string_view pop_id,
+                                                           std::string& record) const;
+  // REQUIRES: find_unacked_pop() has returned the pop.
+  void remove_unacked_pop(const UnackedPop& unacked);
+  // Erases the unacknowledged pops of the keys in the range, and returns their number.
+  uint64_t drop_unacked_pops(KeyspaceId database, const Range& range);
+  // Remembers the expiry time that a key gets if an unacknowledged pop creates it again.
+  // REQUIRES: has_unacked_pops(table_key).
+  void keep_expiry(std::string_view table_key, Stamp expires);
   // Erases up to kExpireItemsMax Pub/Sub subscriptions of the node process with the id `listener`.
   // Returns the number erased.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
@@ -160,6 +173,12 @@ class RedisRows {
 
   [[nodiscard]] ChangeCost change_cost() const { return change_cost_; }
   [[nodiscard]] bool has_garbage() const { return garbage_count_ > 0; }
+  [[nodiscard]] bool has_unacked_pops() const { return !pops_by_key_.empty(); }
+  [[nodiscard]] bool has_unacked_pops(std::string_view table_key) const {
+    return pops_by_key_.contains(table_key);
+  }
+  // Returns the time that keep_expiry() has stored for the key, or never().
+  [[nodiscard]] Stamp kept_expiry(std::string_view table_key) const;
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
   // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
   // elements must therefore be put back.
@@ -180,6 +199,8 @@ class RedisRows {
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
   void account_for_erase(std::string_view key, std::string_view record);
+  [[nodiscard]] bool index_unacked_pop(std::string_view key, std::string_view record, int64_t sign);
+  void erase_unused_expiry(std::string_view table_key);
   void drop_prefix(const std::string& prefix, uint64_t immediate_rows_max);
   // Erases rows with the prefix until `steps_left` steps are used up. Every `rows_per_step` rows
   // cost a step, and so do every 8 KiB. Returns true if no row with the prefix remains.
@@ -194,6 +215,9 @@ class RedisRows {
   std::map<uint64_t, SubscribedNode> subscribed_nodes_;
   EvictionState eviction_;
   DeadlineQueue unacked_pops_;
+  // For the table key of each list or sorted set, the table keys of its unacknowledged pops.
+  std::map<std::string, std::set<std::string, std::less<>>, std::less<>> pops_by_key_;
+  uint64_t kept_expiry_count_ = 0;
 };
 
 }  // namespace quorate::kv

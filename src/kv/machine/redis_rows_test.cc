@@ -53,10 +53,11 @@ TEST_F(RedisRowsTest, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   EXPECT_TRUE(rows.expired_pop_ids(Stamp::from_micros(19)).empty());
   EXPECT_EQ(rows.expired_pop_ids(Stamp::from_micros(20)), std::vector<std::string_view>{later});
   std::string record;
-  RedisRows::UnackedPop unacked;
-  EXPECT_FALSE(rows.remove_unacked_pop(first, record, unacked));
-  ASSERT_TRUE(rows.remove_unacked_pop(later, record, unacked));
-  EXPECT_EQ(unacked.command, "two");
+  EXPECT_FALSE(rows.find_unacked_pop(first, record).has_value());
+  const std::optional<RedisRows::UnackedPop> unacked = rows.find_unacked_pop(later, record);
+  ASSERT_TRUE(unacked.has_value());
+  EXPECT_EQ(unacked->command, "two");
+  rows.remove_unacked_pop(*unacked);
   EXPECT_EQ(rows.next_pop_expiry(), Stamp::never());
 }
 

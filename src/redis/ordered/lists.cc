@@ -66,6 +66,7 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
   if (pop.count.has_value()) {
     call.reply.array(count);
   }
+  const Stamp expires = list.expires;
   std::vector<std::string> unacked;
   list.pop(pop.end, count, [&](std::string_view element) {
     call.reply.bulk(element);
@@ -77,7 +78,7 @@ void pop_elements(Call& call, List& list, const PopArguments& pop) {
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {push_event_name(pop.end), list.key()};
     words.insert(words.end(), unacked.rbegin(), unacked.rend());
-    call.add_unacked_pop(words);
+    call.add_unacked_pop(words, expires);
   }
 }
 

@@ -330,6 +330,7 @@ uint64_t member_count_to_pop(const SortedSet& set, const PopArguments& pop) {
 
 // Pops members and writes each with its score. The caller writes the array header.
 void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pairs) {
+  const Stamp expires = set.expires;
   std::vector<std::string> unacked;
   walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](ScoredMember scored) {
     if (as_pairs) {
@@ -348,7 +349,7 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
     words.insert(words.end(), unacked.begin(), unacked.end());
-    call.add_unacked_pop(words);
+    call.add_unacked_pop(words, expires);
   }
 }
 

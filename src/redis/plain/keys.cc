@@ -384,6 +384,7 @@ void flush(Call& call) {
   for (DbIndex db = 0; db < kDatabaseCount; ++db) {
     if (kEveryDatabase || db == call.context.db) {
       for_each_key(call, db, {}, [&](auto name, Type) { return call.remove(DbKey{db, name}); });
+      call.drop_unacked_pops(db, std::nullopt);
     }
   }
   call.reply.ok();
