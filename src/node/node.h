@@ -176,8 +176,8 @@ class Node final : public state::Proposer,
   [[nodiscard]] const BackgroundFailures& background_failures() const {
     return context_.background_failures;
   }
-  [[nodiscard]] std::optional<LastTimedOutRequest> last_timed_out_request() const {
-    return context_.last_timed_out_request;
+  [[nodiscard]] const TimedOutRequests& timed_out_requests() const {
+    return context_.timed_out_requests;
   }
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }

@@ -32,7 +32,7 @@ void CatchUpTracker::start_checks(const std::vector<GroupId>& groups, Instant de
   }
 }
 
-size_t CatchUpTracker::count_lagging(Instant now) {
+size_t CatchUpTracker::count_lagging(Instant now, const std::set<GroupId>& ignored) {
   // Stop tracking a replica once it is gone, has applied the log index that its leader reported, or
   // is a learner. A learner may lag without harm, because it is not part of any quorum.
   std::erase_if(lag_checks_, [this](const auto& entry) {
@@ -46,7 +46,7 @@ size_t CatchUpTracker::count_lagging(Instant now) {
     if (!std::exchange(check.is_index_requested, true)) {
       request_read_index(id);
     }
-    if (check.deadline <= now) {
+    if (check.deadline <= now && !ignored.contains(id)) {
       ++count;
     }
   }
@@ -75,13 +75,12 @@ namespace {
 // A group may have no leader for this long before the node becomes unready. That is enough for
 // several elections, so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessReadyGrace = Duration::seconds(2);
+// A replica that has not known a leader since the node started waits this long for the first
+// election. Only then does the node become ready in spite of that group.
+constexpr Duration kFirstElectionGrace = Duration::seconds(5);
 // The node becomes unready if one command blocks its group for this long, because the other
 // requests for that group then time out.
 constexpr Duration kBlockedGroupTimeout = Duration::seconds(10);
-// The node stays unready for this long after a request has timed out (node::LastTimedOutRequest).
-// It equals the default timeout, so a single client that keeps retrying does not make readiness
-// flap.
-constexpr Duration kUnreadyAfterTimeout = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kHungDiskTimeout = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
@@ -103,13 +102,16 @@ const char* describe_stop(node::Node& node, bool is_draining) {
   return is_draining ? "the node is draining before it stops" : "the node is stopping";
 }
 
-std::string request_timeout_reason(const node::Node& node, Instant now) {
-  const std::optional<node::LastTimedOutRequest> last = node.last_timed_out_request();
-  if (!last.has_value() || now - last->at > kUnreadyAfterTimeout) {
-    return {};
+std::string request_timeout_reason(const node::Node& node, const OutageTracker& outages,
+                                   Instant now) {
+  for (const auto& [group, failed_at] : node.timed_out_requests().latest) {
+    if (now - failed_at <= node::TimedOutRequests::kUnreadyFor &&
+        !outages.is_down(group, failed_at)) {
+      return "a request to group " + std::to_string(group.value()) +
+             " has timed out; look for long commands and missing nodes";
+    }
   }
-  return "a request to group " + std::to_string(last->group.value()) +
-         " has timed out; look for long commands and missing nodes";
+  return {};
 }
 
 std::string role_name(raft::Role role) {
@@ -230,7 +232,8 @@ NodeAdmin::NodeAdmin(const Dependencies& deps)
     : deps_(deps),
       started_at_(deps.clock.now()),
       certificate_expiry_(certificate_expiry(deps.config.tls_certificate)),
-      catch_up_(deps.node) {}
+      catch_up_(deps.node),
+      outages_(deps.node, deps.clock) {}
 
 void NodeAdmin::reload_certificate_expiry() {
   certificate_expiry_ = certificate_expiry(deps_.config.tls_certificate);
@@ -438,8 +441,9 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
         }));
   }
   all.then([badly_connected = find_badly_connected(deps_.node),
+            down_groups = outages_.down_for(kLeaderlessReadyGrace),
             done = std::move(done)](http::ClusterStatus& confirmed) mutable {
-    mark_must_run_nodes(confirmed, badly_connected);
+    mark_must_run_nodes(confirmed, badly_connected, down_groups);
     done(confirmed);
   });
 }
@@ -575,7 +579,8 @@ void NodeAdmin::fill_node_readiness(http::ClusterStatus& status) {
     }
     node.ready = node.not_ready_reason.empty();
   }
-  mark_must_run_nodes(status, find_badly_connected(deps_.node));
+  mark_must_run_nodes(status, find_badly_connected(deps_.node),
+                      outages_.down_for(kLeaderlessReadyGrace));
 }
 
 // Returns true if this node must become unready when `group` has no leader. That applies if the
@@ -629,7 +634,8 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
                        "; see 'A group is halted' in docs/operations/failures.md";
     return false;
   }
-  const std::string timeout_reason = request_timeout_reason(deps_.node, deps_.clock.now());
+  const std::string timeout_reason =
+      request_timeout_reason(deps_.node, outages_, deps_.clock.now());
   if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedGroupTimeout) {
     not_ready_reason =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
@@ -683,8 +689,11 @@ bool NodeAdmin::can_serve(std::string& reason) {
   // if the replica has never known a leader.
   const Instant now = deps_.clock.now();
   const Duration grace = kLeaderlessReadyGrace + deps_.node.round_trip() * 8;
+  const std::set<GroupId> ignored = find_ignored_groups();
   for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
-    if ((since == Instant() || now - since > grace) && is_member(*cluster_map, id)) {
+    if (ignored.contains(id)) {
+      catch_up_.start_checks({id}, now);  // takes effect when the group has a leader again
+    } else if ((since == Instant() || now - since > grace) && is_member(*cluster_map, id)) {
       reason = "group " + std::to_string(id.value()) + " has no leader";
       if (deps_.node.group(id) != nullptr && deps_.node.group(id)->raft().is_suspect()) {
         reason +=
@@ -699,14 +708,33 @@ bool NodeAdmin::can_serve(std::string& reason) {
     reason = node::RequestDispatcher::kRightsUnconfirmed;
     return false;
   }
-  return is_caught_up(*cluster_map, reason);
+  return is_caught_up(*cluster_map, ignored, reason);
+}
+
+// Returns the groups that have no leader anywhere, and therefore do not affect readiness. A local
+// replica that has lost its data, or is still starting, does affect it: the group may need that
+// replica to elect a leader, so a rolling restart must wait for it.
+std::set<GroupId> NodeAdmin::find_ignored_groups() const {
+  std::set<GroupId> groups = outages_.down_for(Duration());
+  const std::set<GroupId> long_outages = outages_.down_for(kFirstElectionGrace);
+  for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
+    const node::Group* const group = deps_.node.group(id);
+    const bool is_starting =
+        since == Instant() && (!long_outages.contains(id) || group == nullptr ||
+                               group->applied() < group->raft().commit());
+    if (is_starting || (group != nullptr && group->raft().is_suspect())) {
+      groups.erase(id);
+    }
+  }
+  return groups;
 }
 
 // Returns true if the local replicas have all their data. Until then the node must not be ready: in
 // a rolling restart the operator would stop the next node, and groups with replicas on both nodes
 // would lose their majority. A node that has lost data does not even vote until a leader has sent
 // the data again.
-bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, std::string& reason) {
+bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, const std::set<GroupId>& ignored,
+                             std::string& reason) {
   const Instant now = deps_.clock.now();
   if (!std::exchange(catch_up_started_, true)) {
     catch_up_.start_checks(deps_.node.group_ids(), now);
@@ -724,7 +752,7 @@ bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, std::string& reason) {
     }
   }
   has_all_replicas_ = missing_replicas == 0;
-  missing_replicas = std::max(missing_replicas, catch_up_.count_lagging(now));
+  missing_replicas = std::max(missing_replicas, catch_up_.count_lagging(now, ignored));
   if (missing_replicas == 0) {
     return true;
   }
@@ -1010,6 +1038,12 @@ void NodeAdmin::collect_thread_metrics() {
   const std::vector<Duration> times = deps_.io_threads.cpu_times();
   for (size_t number = 0; number < times.size(); ++number) {
     report("io-" + std::to_string(number), times[number]);
+  }
+}
+
+void NodeAdmin::update_outages() {
+  if (map() != nullptr && !find_badly_connected(deps_.node).contains(deps_.node.id())) {
+    outages_.poll(*map());
   }
 }
 

@@ -5,6 +5,7 @@
 
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -25,6 +26,7 @@
 #include "server/console/cluster_metrics_view.h"
 #include "server/console/sampler.h"
 #include "server/long_command_monitor.h"
+#include "server/outage_tracker.h"
 #include "server/services.h"
 
 namespace quorate::server {
@@ -46,9 +48,10 @@ class CatchUpTracker {
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
   // lag at the time `deadline` are counted by count_lagging().
   void start_checks(const std::vector<GroupId>& groups, Instant deadline);
-  // Returns the number of local replicas that have not caught up by their deadline. If the log
-  // index that a replica must reach is still unknown, this call requests it from the leader.
-  [[nodiscard]] size_t count_lagging(Instant now);
+  // Returns the number of local replicas that have not caught up by their deadline, except for
+  // the groups in `ignored`. If the log index that a replica must reach is still unknown, this call
+  // requests it from the leader.
+  [[nodiscard]] size_t count_lagging(Instant now, const std::set<GroupId>& ignored);
 
  private:
   struct LagCheck {
@@ -105,6 +108,9 @@ class NodeAdmin final : public http::Admin {
   // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
   [[nodiscard]] const LagMonitor& lag() const { return lag_; }
+  // Looks for groups that have no leader at any node. Must be called about once a second.
+  void update_outages();
+  [[nodiscard]] const OutageTracker& outages() const { return outages_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
   // clients while it transfers its leaderships.
   void begin_stop(bool is_draining) {
@@ -137,7 +143,9 @@ class NodeAdmin final : public http::Admin {
   // Performs the checks of ready() that concern the cluster map, the leaders and the local
   // replicas. Sets `reason` if it returns false.
   [[nodiscard]] bool can_serve(std::string& reason);
-  [[nodiscard]] bool is_caught_up(const meta::ClusterMap& map, std::string& reason);
+  [[nodiscard]] bool is_caught_up(const meta::ClusterMap& map, const std::set<GroupId>& ignored,
+                                  std::string& reason);
+  [[nodiscard]] std::set<GroupId> find_ignored_groups() const;
   void fill_node_readiness(http::ClusterStatus& status);
   // Returns the reason why the peer is not ready, or an empty string if it is ready. Only a report
   // that arrived after `since` counts.
@@ -171,6 +179,7 @@ class NodeAdmin final : public http::Admin {
   // replicas are checked again after the outage.
   bool catch_up_started_ = false;
   CatchUpTracker catch_up_;
+  OutageTracker outages_;
   const ClusterMetricsView* metrics_view_ = nullptr;
   uint64_t last_links_up_ = 0;
   Instant links_changed_at_;

@@ -432,6 +432,9 @@ Status NodeRuntime::open_node() {
                         std::bind_front(&Backups::handle_peer_request, backups_.get()));
   console_->set_handler(kSkipVoteRequestTag,
                         std::bind_front(&SkipVoting::handle_peer_request, skip_voting_.get()));
+  console_->set_handler(kLeadersRequestTag, [this](std::string_view) {
+    return admin_->outages().handle_peer_request();
+  });
   admin_->set_metrics_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -732,6 +735,7 @@ void NodeRuntime::poll_health() {
   if (now >= next_lag_update_) {
     next_lag_update_ = now + kLagUpdateInterval;
     admin_->update_lag();
+    admin_->update_outages();
     log_refused_connections(now);
     log_dropped_connections(now);
     log_lost_writes();

@@ -36,9 +36,10 @@ struct QuorumRisk {
 // Sets NodeStatus::stop_blocked_reason for each node that must not be stopped. A node may stop if
 // every group keeps a majority of ready voters without the node's host. The result assumes that
 // only one host stops at a time. The nodes in `badly_connected` do not count, since they may not
-// reach each other.
+// reach each other. No voter of a group in `down_groups` may stop, even if all of them are ready.
 inline void mark_must_run_nodes(http::ClusterStatus& status,
-                                const std::set<NodeId>& badly_connected = {}) {
+                                const std::set<NodeId>& badly_connected = {},
+                                const std::set<GroupId>& down_groups = {}) {
   std::map<NodeId, bool> is_ready;
   std::map<NodeId, NodeId> host_of;  // a host is identified by its first node
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
@@ -61,7 +62,10 @@ inline void mark_must_run_nodes(http::ClusterStatus& status,
       }
     }
     for (const auto& [host, ready_on_host] : ready_by_host) {
-      dependent_groups[host] += 2 * (ready_count - ready_on_host) <= group.voters.size() ? 1 : 0;
+      const bool is_down = group.leader.none() && down_groups.contains(group.id);
+      if (is_down || 2 * (ready_count - ready_on_host) <= group.voters.size()) {
+        ++dependent_groups[host];
+      }
     }
   }
   for (http::NodeStatus& node : status.nodes) {

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rolling restarts with SIGTERM, while clients continue."""
+import concurrent.futures
+import contextlib
 import http.client
 import shutil
 import signal
@@ -198,6 +200,40 @@ def test_a_lost_majority_takes_a_node_out_of_service(cluster):
     for node in gone:
         node.start()
     cluster.wait_healthy()
+
+
+def test_a_group_without_a_majority_leaves_the_other_groups_in_service(directory, keep, timed):
+    settings = {"cluster.replication": 3, "cluster.groups": 10, "cluster.partitions": 10}
+    with Cluster(directory, 5, settings) as cluster:
+        cluster.start()
+        groups = cluster.nodes[1].status(30)["groups"][1:]
+        gone = set(groups[0]["voters"][:2])
+        survivors = [node for number, node in cluster.nodes.items() if number not in gone]
+        for number in gone:
+            cluster.nodes[number].kill()
+
+        def all_ready():
+            return "" if all(node.ready() for node in survivors) else "a survivor is not ready"
+
+        def write(node, key):
+            with contextlib.closing(node.client(60)) as client:
+                return client.put(f"/v1/kv/{key}?timeout=6s", "value").ok
+        with concurrent.futures.ThreadPoolExecutor(90) as pool:
+            results = list(pool.map(write, survivors * 30, range(90)))
+        assert True in results and False in results
+        cluster.wait(all_ready, 5 if timed else 60)  # a timeout would make a node unready for 10 s
+        status = survivors[0].status(30)
+        assert not all(group["leader"] for group in status["groups"])
+        assert not any(node["may_stop"] for node in status["nodes"] if node["id"] not in gone)
+
+        # The last voter of the broken group becomes ready after a restart, too.
+        last_voter = cluster.nodes[groups[0]["voters"][2]]
+        last_voter.kill()
+        others = [node for node in survivors if node is not last_voter]
+        cluster.wait(lambda: "a minority is ready" if any(node.ready() for node in others) else "")
+        last_voter.start()
+        cluster.wait(all_ready)
+        keep(cluster)
 
 
 def test_damage_found_at_startup_is_reported_and_repaired(cluster):

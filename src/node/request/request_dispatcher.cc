@@ -174,12 +174,12 @@ void RequestDispatcher::report_timeout(GroupId id, const TimedOutRequest& reques
   constexpr Duration kTimeout = Duration::seconds(2);
   id = state::raft_group_of(id);
   const Group* const group = replicas_.find(id);
-  if (now() - request.started_at < LastTimedOutRequest::kWaitMin ||
+  if (now() - request.started_at < TimedOutRequests::kWaitMin ||
       (group != nullptr && !group->timeout_affects_readiness(request))) {
     return;
   }
   if (group != nullptr && !request.may_be_self_inflicted) {
-    context_.last_timed_out_request = {id, now()};
+    context_.timed_out_requests.latest[id] = now();
     return;
   }
   const std::string query = encode_timeout_query(request, now());
@@ -189,7 +189,7 @@ void RequestDispatcher::report_timeout(GroupId id, const TimedOutRequest& reques
          const bool is_leaderless =
              status.code() == Code::kUnavailable && replicas_.find(id) == nullptr;
          if (is_leaderless || (status.ok() && state::code_of(answer) == Code::kOk)) {
-           context_.last_timed_out_request = {id, now()};
+           context_.timed_out_requests.latest[id] = now();
          }
        });
 }

@@ -80,7 +80,7 @@ class RequestDispatcher final : public RequestRerouter,
            context_.clock.now() >= serves_clients_until_;
   }
   // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
-  // a LastTimedOutRequest is recorded, possibly after a round trip to the leader.
+  // it is added to TimedOutRequests, possibly after a round trip to the leader.
   void report_timeout(GroupId id, const TimedOutRequest& request);
 
   // ---- from its groups; see RequestRerouter -----------------------------------------------------

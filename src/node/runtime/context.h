@@ -90,17 +90,18 @@ struct BackgroundFailures {
   std::map<std::string_view, FailureTally> by_task;
 };
 
-// The most recent request that waited for seconds and then failed. The server then reports itself
-// unready.
+// The requests that waited for seconds and then failed. The server then reports itself unready.
 //
 // The node itself records only ordinary writes. The frontends report the other requests to
 // RequestDispatcher::report_timeout(), because only they know the rights of the user (timeouts.h).
-struct LastTimedOutRequest {
+struct TimedOutRequests {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);
+  // Equals the default timeout, so that one client that keeps retrying does not make readiness
+  // flap.
+  static constexpr Duration kUnreadyFor = Duration::seconds(10);
 
-  GroupId group;
-  Instant at;
+  std::map<GroupId, Instant> latest;  // the time of each group's most recent failure
 };
 
 // The environment of a node. All of it must outlive the node.
@@ -128,7 +129,7 @@ struct Context {
   Counters counters;
   WriteStalls write_stalls;
   BackgroundFailures background_failures;
-  std::optional<LastTimedOutRequest> last_timed_out_request;
+  TimedOutRequests timed_out_requests;
   std::set<GroupId> emptied_groups;  // see Node::take_emptied_groups()
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.

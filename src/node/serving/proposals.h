@@ -165,7 +165,7 @@ class Proposals {
     state::Done done;
     Instant deadline;
     // The time from add() to the deadline. It is zero for a speculative command, because only its
-    // frontend knows whether its timeout counts (see LastTimedOutRequest).
+    // frontend knows whether its timeout counts (see TimedOutRequests).
     Duration timeout;
     std::optional<FairnessKey> sender;
     NodeId origin_node;

@@ -332,7 +332,7 @@ TEST_P(SchedulerTest, commands_that_wait_for_a_long_command_share_one_entry) {
   }
   run_for(Duration::millis(100));
   EXPECT_EQ(last_index(), before.next());
-  EXPECT_FALSE(node(leader()).last_timed_out_request().has_value());
+  EXPECT_TRUE(node(leader()).timed_out_requests().latest.empty());
   tally_control.is_held = false;
   EXPECT_EQ(await(heard_.back()), "7");
   EXPECT_EQ(last_index(), before.next().next());
@@ -340,11 +340,10 @@ TEST_P(SchedulerTest, commands_that_wait_for_a_long_command_share_one_entry) {
 
 TEST_F(SpeculationTest, a_write_timeout_is_recorded_on_both_the_leader_and_the_forwarding_node) {
   (void)hold(leader(), "long");
-  (void)await(
-      propose(follower(), "add", {}, LastTimedOutRequest::kWaitMin + Duration::millis(100)));
+  (void)await(propose(follower(), "add", {}, TimedOutRequests::kWaitMin + Duration::millis(100)));
   run_for(Duration::millis(100));
-  EXPECT_TRUE(node(leader()).last_timed_out_request().has_value());
-  EXPECT_TRUE(node(follower()).last_timed_out_request().has_value());
+  EXPECT_FALSE(node(leader()).timed_out_requests().latest.empty());
+  EXPECT_FALSE(node(follower()).timed_out_requests().latest.empty());
 }
 
 TEST_F(SpeculationTest, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long_command) {
@@ -352,9 +351,9 @@ TEST_F(SpeculationTest, a_possibly_self_inflicted_timeout_is_recorded_only_durin
     node(at).dispatcher().report_timeout(kTallyGroup,
                                          {node(at).clock().now() - waited, may_be_self_inflicted});
     run_for(Duration::millis(20));
-    return node(at).last_timed_out_request().has_value();
+    return !node(at).timed_out_requests().latest.empty();
   };
-  const Duration wait = LastTimedOutRequest::kWaitMin;
+  const Duration wait = TimedOutRequests::kWaitMin;
   EXPECT_FALSE(counts(leader(), wait, false)) << "the leader was elected meanwhile";
   Heard script = hold(leader(), "peek");
   (void)await(script);
@@ -373,12 +372,12 @@ TEST_F(SpeculationTest, a_follower_records_a_timeout_only_if_scripts_of_another_
   const auto counts = [&](uint32_t user) {
     Node& asking = node(follower());
     asking.dispatcher().report_timeout(
-        kTallyGroup, {asking.clock().now() - LastTimedOutRequest::kWaitMin, true, user});
+        kTallyGroup, {asking.clock().now() - TimedOutRequests::kWaitMin, true, user});
     run_for(Duration::millis(100));
-    return asking.last_timed_out_request().has_value();
+    return !asking.timed_out_requests().latest.empty();
   };
   const uint32_t innocent = FairnessKey().user + 1;
-  run_for(LastTimedOutRequest::kWaitMin);
+  run_for(TimedOutRequests::kWaitMin);
   EXPECT_FALSE(counts(innocent));
   (void)await(hold(leader(), "peek"));
   (void)hold(leader(), "peek");  // the leader must answer while a script runs
@@ -387,13 +386,13 @@ TEST_F(SpeculationTest, a_follower_records_a_timeout_only_if_scripts_of_another_
 }
 
 TEST_F(SpeculationTest, a_request_timeout_is_recorded_even_on_a_node_without_a_replica) {
-  run_for(LastTimedOutRequest::kWaitMin);
+  run_for(TimedOutRequests::kWaitMin);
   Node& asking = node(follower());
   asking.replicas().destroy(kTallyGroup);
   asking.dispatcher().report_timeout(kTallyGroup,
-                                     {asking.clock().now() - LastTimedOutRequest::kWaitMin});
+                                     {asking.clock().now() - TimedOutRequests::kWaitMin});
   run_for(Duration::millis(100));
-  EXPECT_TRUE(asking.last_timed_out_request().has_value());
+  EXPECT_FALSE(asking.timed_out_requests().latest.empty());
 }
 
 TEST_F(SpeculationTest, a_leader_that_removes_itself_leaves_later_commands_to_its_successor) {
@@ -532,8 +531,8 @@ TEST_P(SchedulerTest, a_write_waits_for_only_one_of_many_slow_speculative_comman
   EXPECT_EQ(await(propose(follower(), "add", {}, Duration::seconds(6))), "2");
   EXPECT_NE(await(last), "2");
   run_for(Duration::seconds(5));  // the leader fails a late command after the one that is running
-  EXPECT_FALSE(node(leader()).last_timed_out_request().has_value());
-  EXPECT_FALSE(node(follower()).last_timed_out_request().has_value());
+  EXPECT_TRUE(node(leader()).timed_out_requests().latest.empty());
+  EXPECT_TRUE(node(follower()).timed_out_requests().latest.empty());
 }
 
 TEST_P(SchedulerTest, large_speculative_effects_get_their_own_log_entries) {

@@ -287,8 +287,8 @@ void WritePath::tick(Instant now) {
 void WritePath::fail_expired(Instant now) {
   const uint64_t batch_version_before = proposals_.next_batch_version();
   const Duration longest_timeout = proposals_.fail_expired(now, paused_speculation() != nullptr);
-  if (longest_timeout >= LastTimedOutRequest::kWaitMin && raft_log_.is_leader()) {
-    context_.last_timed_out_request = {raft_log_.id(), now};
+  if (longest_timeout >= TimedOutRequests::kWaitMin && raft_log_.is_leader()) {
+    context_.timed_out_requests.latest[raft_log_.id()] = now;
   }
   if (proposals_.next_batch_version() != batch_version_before) {
     reset_batch();
