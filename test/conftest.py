@@ -14,6 +14,9 @@ import pytest
 
 from cluster import BINARY, ENVIRONMENT, IS_SANITIZED, SETTINGS, STEADY, Cluster
 
+# The assertions of these helpers show their operands when they fail, as those of a test do.
+pytest.register_assert_rewrite("backups", "flink_site", "redis_data", "stream_cluster")
+
 # Makes the loops of soak tests longer, for a nightly run on a dedicated machine.
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of

@@ -15,7 +15,7 @@ import pipeline
 from cluster import Cluster
 from job_loads import KEYS, fill_backlog, submit, sum_of
 from kafka_broker import Broker
-from test_stream_cluster import Workers, status
+from stream_cluster import Workers, status
 
 RATE = pipeline.EVENTS_PER_SECOND
 WINDOW_SECONDS = 10  # as in benchmark_jobs.stateful

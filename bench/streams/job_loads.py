@@ -6,7 +6,8 @@ import json
 import benchmark_jobs
 import pipeline
 from quorate import streams
-from test_stream_cluster import status, wait_until
+from stream_cluster import status
+from waiting import wait_until
 
 KEYS = 100
 

@@ -33,7 +33,8 @@ import runner  # noqa: E402
 import slow_paths  # noqa: E402
 from cluster import SETTINGS, STEADY, Cluster  # noqa: E402
 from quorate import Queue, streams  # noqa: E402
-from test_stream_cluster import Workers, quorate, status, wait_until  # noqa: E402
+from stream_cluster import Workers, quorate, status  # noqa: E402
+from waiting import wait_until  # noqa: E402
 
 BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")

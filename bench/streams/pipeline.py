@@ -12,7 +12,8 @@ import time
 
 from cluster import Cluster
 from quorate import streams
-from test_stream_cluster import Workers, status, wait_until
+from stream_cluster import Workers, status
+from waiting import wait_until
 
 EVENTS_PER_SECOND = 10_000
 WARM_UP_SECONDS = 3

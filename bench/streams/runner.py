@@ -22,7 +22,8 @@ import pipeline
 import slow_paths
 from cluster import STEADY, Cluster
 from quorate import streams
-from test_stream_cluster import Workers, quorate, status, wait_until
+from stream_cluster import Workers, quorate, status
+from waiting import wait_until
 
 SQL_ROWS = ("runner_engine", "runner_sql", "runner_by_hand", "runner_ratio", "runner_duckdb")
 PYTHON_ROWS = ("runner_python", "runner_keyed", "runner_uncached", "runner_latency")

@@ -15,7 +15,8 @@ import job_loads
 import pipeline
 from cluster import Cluster
 from quorate import streams
-from test_stream_cluster import ENGINE, Workers
+from stream_cluster import Workers
+from stream_engine import ENGINE
 
 CALL_SECONDS = 0.035
 CHAINED_SQL = """

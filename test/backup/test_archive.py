@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """The continuous archive restores any point in time, even if nodes or archivers are killed."""
-import contextlib
 import json
 import os
 import shutil
@@ -11,54 +10,11 @@ import types
 
 import pytest
 
-from cluster import BINARY, STEADY, Cluster
+from backups import (catch_up, contents, follow, http_to, metric, moment, run, wait_until_archived,
+                     write)
+from cluster import STEADY, Cluster
 from machine import Machine, build
-from test_backup import contents, http_to, nodes_of, run
 from waiting import wait_until
-
-
-def follow(cluster, directory, *flags, environment=None):
-    """Starts an archiver that runs until it is killed."""
-    return subprocess.Popen(
-        [BINARY, "backup", "follow", str(directory), *flags, "--node", nodes_of(cluster)],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env={**os.environ, **(environment or {})})
-
-
-def catch_up(cluster, directory, *flags):
-    done = run(cluster, "backup", "follow", str(directory), "--once", *flags)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.decode()
-
-
-def write(http, method, path, **more):
-    """Retries until the write gets a response, since a leader may be failing."""
-    headers = {"Idempotency-Key": os.urandom(8).hex()}
-    end = time.monotonic() + 60
-    while True:
-        answer = http.request(method, path, headers=headers, **more)
-        if answer.status_code == 200:
-            return answer.json()
-        assert answer.json()["error"]["retry"] != "no", answer.text
-        assert time.monotonic() < end, answer.text
-        time.sleep(0.05)
-
-
-def moment(cluster):
-    """Returns a time after all acknowledged writes and before all later ones."""
-    with http_to(cluster) as http:
-        def now():
-            return write(http, "GET", "/cluster/backup/position")["at_ms"]
-        # The clocks of the leaders may differ a little.
-        at_ms = now() + 20
-        wait_until(lambda: now() > at_ms + 20)
-    return f"@{at_ms // 1000}.{at_ms % 1000:03}"
-
-
-def metric(node, name):
-    with contextlib.closing(node.client()) as client:
-        lines = client.get("/metrics").body.decode().splitlines()
-    return max((float(line.split()[-1]) for line in lines if line.startswith(name + " ")
-                or line.startswith(name + "{")), default=None)
 
 
 def restored(directory, archive, *flags):
@@ -86,14 +42,6 @@ def state(cluster):
 def source(directory):
     with Cluster(directory + "/source", settings=STEADY) as made:
         yield made.start()
-
-
-def wait_until_archived(cluster, archive, at):
-    """An archiver is still running, so the archive may end in the middle of a change."""
-    def is_there():
-        said = run(cluster, "backup", "verify", str(archive), "--json").stdout.splitlines()
-        return said and json.loads(said[-1])["to_ms"] >= float(at[1:]) * 1000
-    wait_until(is_there)
 
 
 def first_writes(http):

@@ -6,43 +6,12 @@ import subprocess
 import threading
 import time
 
-import httpx
 import pytest
 import redis
 
+from backups import SHAPES, acquire, contents, http_to, nodes_of, run
 from cluster import BINARY, STEADY, Cluster
 from proxy import Proxy
-
-
-def nodes_of(cluster):
-    return ",".join(f"127.0.0.1:{n.http}" for n in cluster.nodes.values())
-
-
-def run(cluster, *words, stdin=None):
-    return subprocess.run([BINARY, *words, "--node", nodes_of(cluster)], input=stdin,
-                          capture_output=True, timeout=120, check=False)
-
-
-def http_to(cluster):
-    node = cluster.running()[0]
-    return httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30)
-
-
-def contents(cluster, keyspace="default"):
-    """Returns every key with its value and whether it has a TTL, using the server's paged
-    listing."""
-    found, resume = {}, None
-    with http_to(cluster) as http:
-        while True:
-            query = {"limit": 5_000, **({"resume": resume} if resume else {})}
-            page = http.post(f"/v1/kv:scan?keyspace={keyspace}", json=query).json()
-            for item in page["items"]:
-                key = item.get("key") or item["key_base64"]
-                value = item["value"] if "value" in item else item["value_base64"]
-                found[key] = (value, item["expires_at_ms"] is None)
-            resume = page.get("resume")
-            if not resume:
-                return found
 
 
 def versions(cluster):
@@ -71,10 +40,6 @@ def source(tmp_path_factory):
             declared = {"index": "names", "field": "name", "unique": True}
             assert http.post("/v1/kv:create_index?keyspace=orders", json=declared).is_success
         yield made
-
-
-# With another number of groups, a restore copies the data instead of installing the images.
-SHAPES = pytest.mark.parametrize("shape", [{}, {"cluster.groups": 5}], ids=["installed", "copied"])
 
 
 @SHAPES
@@ -312,10 +277,6 @@ def test_a_backup_goes_through_pipes_but_not_to_a_url(source, directory, tmp_pat
         assert not contents(target)
         done = run(target, "restore", "-", stdin=backup.stdout)
         assert done.returncode == 0 and contents(target) == contents(source), done
-
-
-def acquire(http, name, owner):
-    return http.post(f"/v1/locks/{name}/acquire", json={"owner": owner, "lease": "5m"})
 
 
 @SHAPES

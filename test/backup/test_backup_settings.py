@@ -8,8 +8,8 @@ import httpx
 import pytest
 import redis
 
+from backups import SHAPES
 from cluster import BINARY, Cluster
-from test_backup import SHAPES
 from waiting import wait_until
 
 ROOT = "r" * 48

@@ -14,16 +14,15 @@ import tarfile
 import tempfile
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / folder) for folder in ("support", "redis", "docs")]
+sys.path += [str(HERE.parent / folder) for folder in ("support", "redis")]
 
 import pytest
 import redis
 
 import machine
+from backups import SHAPES, acquire, call, catch_up, http_to, run
 from cluster import Cluster
-from test_archive import catch_up
-from test_backup import SHAPES, acquire, http_to, run
-from test_redis_moving import FAR, LIBRARY, assert_same, connect, everything, send
+from redis_data import FAR, LIBRARY, assert_same, connect, everything, send
 
 RECORDED = HERE / "testdata/baseline.tar.xz"
 SETTINGS = {"storage.segment_bytes": "1MiB"}
@@ -54,12 +53,6 @@ def write_keys(port, part):
             f"HPEXPIREAT {part}hash {FAR} FIELDS 1 1", ("SADD", f"{part}numbers", *range(size)),
             ("RPUSH", "garbage", *words), "BLPOP garbage 1", "DEL garbage"]
     send(port, *commands)
-
-
-def call(http, request, **body):
-    response = http.request(*request.split(), json=body or None)
-    assert response.is_success, (request, response.text)
-    return response.json()
 
 
 def write_locks(http, part):

@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
+from backups import contents, http_to, nodes_of
 from cluster import BINARY, Cluster, free_port
-from test_backup import contents, http_to, nodes_of
 from waiting import wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]

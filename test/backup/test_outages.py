@@ -10,8 +10,8 @@ import time
 
 import pytest
 
+from backups import contents, http_to, run
 from cluster import BINARY, GROUPS, Cluster, free_port
-from test_backup import contents, http_to, run
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "clients/python/examples"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")

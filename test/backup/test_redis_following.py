@@ -11,12 +11,11 @@ import time
 
 import pytest
 
+from backups import run
 from cluster import BINARY, STEADY, Cluster, free_port
+from guide import blocks
+from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send, writing
 from redis_servers import RedisProcess, redis_8_8, valkey_9_1
-from test_backup import run
-from test_guide import blocks
-from test_redis_moving import (FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send,
-                               writing)
 from waiting import wait_until
 from workers import nodes_of
 

@@ -11,11 +11,10 @@ import subprocess
 
 import pytest
 
+from backups import run
 from cluster import BINARY, STEADY, Cluster, free_port
+from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send, writing
 from redis_servers import RedisProcess, valkey_9_1
-from test_backup import run
-from test_redis_moving import (FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send,
-                               writing)
 from waiting import wait_until
 
 

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tokens, fences and receipts after a restore, whose cluster has lower terms than the source."""
+from backing_store import server  # noqa: F401  (fixtures)
+from backups import SHAPES, call, http_to, run
 from cluster import Cluster
-from test_backup import SHAPES, http_to, run
-from test_baseline import call
-from test_cache_backings import server  # noqa: F401  pylint: disable=unused-import
 from waiting import wait_until
 
 

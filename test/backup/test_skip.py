@@ -11,11 +11,11 @@ import time
 import pytest
 import redis
 
+from backups import catch_up, run
 from cluster import Cluster
-from test_archive import catch_up
-from test_backup import run
-from test_long_commands import (ONE_PARTITION, client_of, metrics_of, record_crashes, restart,
-                                sent, skip_file, wait_for_line)
+from crashes import (ONE_PARTITION, client_of, record_crashes, restart, sent, skip_file,
+                     wait_for_line)
+from node_metrics import metrics_of
 from waiting import wait_until
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().

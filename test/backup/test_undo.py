@@ -7,9 +7,8 @@ import re
 import pytest
 import redis
 
+from backups import catch_up, metric, moment, run
 from cluster import Cluster
-from test_archive import catch_up, metric, moment
-from test_backup import run
 from waiting import wait_until
 
 SETTINGS = {"cluster.partitions": 1}

@@ -3,11 +3,9 @@
 durable keyspace."""
 import itertools
 import select
-import shutil
 import signal
 import socket
 import socketserver
-import subprocess
 import threading
 import time
 from contextlib import suppress
@@ -15,12 +13,10 @@ from contextlib import suppress
 import pytest
 import redis
 
-from cluster import GROUPS, STOP_WITHIN, Cluster, free_port
+from backing_store import server  # noqa: F401  (fixtures)
+from cluster import GROUPS, STOP_WITHIN, Cluster
 from locking import nodes_of, quorate
 from waiting import wait_until
-
-# The checker in Debian's redis-tools is the Redis server, if it is called by that name.
-REDIS = shutil.which("redis-check-rdb")
 
 
 # A leader change loses the values that are only in memory. These timeouts prevent an election when
@@ -42,38 +38,6 @@ def region(cluster, name, **settings):
 
 def each_node(cluster, name):
     return [quorate.Cache(name, [node], timeout=30) for node in nodes_of(cluster)]
-
-
-class RedisServer:
-    """A Redis server that can be killed, and recovers from its append-only file on restart."""
-
-    def __init__(self, directory):
-        self.directory, self.port, self.process = directory, free_port(), None
-
-    def start(self):
-        self.process = subprocess.Popen(
-            ["redis-server", "--port", str(self.port), "--dir", str(self.directory), "--save", "",
-             "--appendonly", "yes", "--appendfsync", "always"],
-            executable=REDIS, stdout=subprocess.DEVNULL)
-        self.client = redis.Redis(port=self.port)
-        for _ in range(300):
-            try:
-                if self.client.ping():
-                    return self
-            except redis.exceptions.RedisError:
-                time.sleep(0.05)
-        raise AssertionError("redis-server does not answer")
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-
-@pytest.fixture
-def server(tmp_path):
-    made = RedisServer(tmp_path).start()
-    yield made
-    made.kill()
 
 
 def test_a_region_without_a_backing_store_is_coherent_on_all_nodes(shared):

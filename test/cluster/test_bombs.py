@@ -17,8 +17,10 @@ import pytest
 
 from bystander import Bystanders
 from cluster import STEADY, Cluster
+from node_metrics import changes_of_leaders
+from redis_link import command
 from stopwatch import Stopwatch, slowness
-from test_overload import changes_of_leaders, command
+from usage import most_resident, resident
 from waiting import wait_until, wait_until_read
 
 BIG = 8 << 20
@@ -36,16 +38,6 @@ PAUSE_MAX = 0.7
 # Longer election timeouts than the default, so that the test passes on a busy machine.
 CALM = {"consensus.election_timeout_min": "5s", "consensus.election_timeout_max": "8s"}
 SECONDS = 2
-
-
-def resident(node):
-    with open(f"/proc/{node.process.pid}/statm", encoding="ascii") as file:
-        return int(file.read().split()[1]) * 4096
-
-
-def most_resident(node):
-    with open(f"/proc/{node.process.pid}/status", encoding="ascii") as file:
-        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM:")) * 1024
 
 
 def longest_wait(cluster, during):

@@ -15,10 +15,9 @@ import pytest
 import redis
 
 from cluster import IS_SANITIZED, STEADY, Cluster
+from redis_attacks import BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block
 from redis_random import Connection, encoded
-from test_bombs import most_resident, resident
-from test_redis_attacks import (BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block,
-                                loop_seconds)
+from usage import loop_seconds, most_resident, resident
 from waiting import wait_until_read
 
 pytestmark = pytest.mark.soak

@@ -11,9 +11,9 @@ import httpx
 import pytest
 import redis
 
+from access import ROOT, secured, token_of
 from cluster import BINARY, STEADY, Cluster
 
-ROOT = "r" * 48
 LIBRARY = ("#!lua name=any\n"
            "redis.register_function('run', function(_, all) return redis.call(unpack(all)) end)")
 SCRIPT = "return redis.call(unpack(ARGV))"
@@ -36,13 +36,6 @@ WAYS = {
 }
 
 
-def secured(path):
-    (path / "root.token").write_text(ROOT)
-    (path / "root.token").chmod(0o600)
-    return {"access.control": True, "access.root_token_file": str(path / "root.token"),
-            "cluster.partitions": 1}
-
-
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     path = tmp_path_factory.mktemp("dangerous")
@@ -50,13 +43,6 @@ def node(tmp_path_factory):
         cluster.nodes[1].start()
         cluster.wait(lambda: "" if cluster.nodes[1].ready() else "the node is not ready")
         yield cluster.nodes[1]
-
-
-def token_of(node, name, *flags):
-    done = subprocess.run([BINARY, "token", "create", name, *flags, "--token", ROOT, "--node",
-                           f"127.0.0.1:{node.http}"], capture_output=True, text=True, timeout=60,
-                          check=True)
-    return done.stdout.strip()
 
 
 def connect(node, token):

@@ -10,8 +10,8 @@ import redis
 
 from client import Lost, NotSent
 from cluster import STEADY, STOP_WITHIN, Cluster
+from membership import start_machines
 from redis_servers import ROOT_TOKEN, BalancedNodes
-from test_processes import start_machines
 from waiting import wait_until
 
 ASK = "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type "

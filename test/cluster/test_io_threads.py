@@ -12,8 +12,8 @@ import socket
 import pytest
 
 from cluster import STEADY, Cluster
+from secure_nodes import SecureNode, secure_cluster
 from strangers import RESP, TLS
-from test_strangers import SecureNode, secure_cluster
 
 THREADED = {**STEADY, "loop.io_threads": 2}
 

@@ -10,7 +10,6 @@ import shlex
 import shutil
 import signal
 import socket
-import struct
 import subprocess
 import threading
 import time
@@ -19,12 +18,12 @@ import httpx
 import pytest
 import redis
 
+from access import ROOT, secured, token_of
 from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
-from test_dangerous import ROOT, secured, token_of
-from test_formats import crc32c
+from crashes import ONE_PARTITION, client_of, restart, sent, skip_file, wait_for_line
+from node_metrics import metrics_of
 from waiting import wait_until_read
 
-ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
 SECONDS = 1.2
 MEMBERS = 500
@@ -39,10 +38,6 @@ def three(directory, keep):
     with Cluster(directory, settings=ONE_PARTITION) as made:
         yield made.start()
         keep(made)
-
-
-def client_of(node):
-    return redis.Redis(port=node.resp, socket_timeout=120)
 
 
 def long_command(node, seconds=SECONDS, target="union"):
@@ -87,22 +82,6 @@ def throttled(*nodes):
         finally:
             done.set()
             running.result()
-
-
-@contextlib.contextmanager
-def sent(node, command, port=None):
-    """Sends a command without waiting for its reply. Yields the address of the client."""
-    with socket.create_connection(("127.0.0.1", port or node.resp)) as connection:
-        connection.sendall(command)
-        yield "%s:%d" % connection.getsockname()
-
-
-def wait_for_line(cluster, node, text, after=0):
-    cluster.wait(lambda: "" if text in node.log_text()[after:] else f"no line has {text!r}", 120)
-
-
-def metrics_of(node):
-    return node.client(30).get("/metrics").body.decode()
 
 
 def links_down(node):
@@ -625,25 +604,6 @@ def crash_twice(cluster, nodes):
         wait_for_line(cluster, node, " halted group=1 ")
     return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
                      first.log_text())[1]
-
-
-def record_crashes(node, number):
-    """Makes a stopped node believe that it has crashed three times in this command."""
-    group, index, position = map(int, number.split("-"))
-    with open(node.data / "crashes", "r+b") as file:  # see docs/formats/directory.md
-        file.seek(8 + 40 * group)
-        file.write(struct.pack("<QQII", 0, index, position, 3))
-
-
-def skip_file(node, number, kind="skip"):
-    stem = f"{kind}-{number}"
-    return node.data / f"{stem}.{int.from_bytes(crc32c(stem.encode()), 'little')}"
-
-
-def restart(nodes):
-    for node in nodes:
-        assert node.stop() == 0
-        node.start()
 
 
 def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):

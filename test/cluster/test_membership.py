@@ -9,26 +9,9 @@ import time
 
 import pytest
 
-from client import Lost, NotSent
 from cluster import BINARY, Cluster
 from load import Load
-
-
-def ask(cluster, method, path, body=None):
-    """Requests a membership change from any node, and retries if that is temporarily rejected."""
-    last = []
-
-    def look():
-        client = cluster.running()[0].client(30)
-        try:
-            last[:] = [client.post(path, body) if method == "POST" else client.call(method, path)]
-        except (NotSent, Lost) as error:  # all these requests are idempotent
-            return f"{method} {path}: {error}"
-        finally:
-            client.close()
-        return "" if last[0].ok else f"{method} {path}: {last[0]}"
-    cluster.wait(look)
-    return last[0].json()
+from membership import ask
 
 
 def remove(cluster, number):

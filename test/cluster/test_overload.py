@@ -2,7 +2,6 @@
 """Overload of the CPU or the network must only increase latency, and not cause failures."""
 import contextlib
 import os
-import re
 import selectors
 import socket
 import subprocess
@@ -15,6 +14,8 @@ import pytest
 from client import Lost
 from cluster import Cluster
 from network import Network
+from node_metrics import changes_of_leaders
+from redis_link import command
 from stopwatch import slowness
 
 CLIENTS = 500
@@ -25,20 +26,6 @@ SECONDS = 90
 MEGABYTE = "x" * (1 << 20)
 GREAT_CLIENTS = 32
 GREAT_SECONDS = 10
-
-
-def changes_of_leaders(cluster, metric="leader_changes"):
-    """Returns the leader changes that the nodes have observed."""
-    total = 0
-    for node in cluster.nodes.values():
-        page = node.client(30).get("/metrics").body.decode()
-        total += int(re.search(rf"^quorate_node_{metric}_total (\d+)", page, re.M)[1])
-    return total
-
-
-def command(*words):
-    parts = [f"*{len(words)}\r\n"] + [f"${len(word)}\r\n{word}\r\n" for word in words]
-    return "".join(parts).encode()
 
 
 class Crowd:

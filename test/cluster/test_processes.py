@@ -14,40 +14,7 @@ import redis
 
 from cluster import BINARY, Cluster
 from load import Load
-
-
-def children(node):
-    pid = node.process.pid
-    return {int(each) for each in
-            pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()}
-
-
-def wait_until_spread(cluster, processes):
-    """Waits until all processes are members, and every group can survive the loss of one
-    machine."""
-    wanted = {number + 1000 * at for number in cluster.nodes for at in range(processes)}
-
-    def look():
-        statuses = [node.status() if node.ready() else None for node in cluster.nodes.values()]
-        for status in statuses:
-            if status is None:
-                return "a machine is not ready"
-            active = {n["id"] for n in status["nodes"] if n["alive"] and n["state"] == "active"}
-            if active != wanted:
-                return f"the nodes are {status['nodes']}"
-            voters = [group["voters"] for group in status["groups"]]
-            if ({voter for each in voters for voter in each} != wanted or
-                    any(2 * [voter % 1000 for voter in each].count(number) >= len(each)
-                        for each in voters for number in cluster.nodes)):
-                return f"the voters are {voters}"
-        return ""
-    cluster.wait(look)
-
-
-def start_machines(cluster, processes):
-    for node in cluster.nodes.values():
-        node.start()
-    wait_until_spread(cluster, processes)
+from membership import children, start_machines, wait_until_spread
 
 
 def test_a_killed_process_is_restarted_and_a_lost_machine_is_tolerated(directory):

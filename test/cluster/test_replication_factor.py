@@ -4,9 +4,7 @@ import pytest
 
 from cluster import Cluster
 from load import Load
-from test_membership import ask
-from test_processes import start_machines
-from test_zones import in_zones, voters, wait_for_line, wait_for_status
+from membership import ask, in_zones, start_machines, voters, wait_for_line, wait_for_status
 
 GROWN = "The cluster can lose 1 machine. 'quorate cluster replication 5' would raise that to 2.\n"
 

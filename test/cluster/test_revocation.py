@@ -14,12 +14,12 @@ import httpx
 import pytest
 import redis
 
+from access import ROOT, secured
 from cluster import BINARY, STEADY, Cluster
+from crashes import record_crashes
 from network import Network, open_socket_in
+from redis_attacks import examples_of_all_commands, expand
 from redis_random import Connection, encoded
-from test_dangerous import ROOT, secured
-from test_long_commands import record_crashes
-from test_redis_attacks import examples_of_all_commands, expand
 from waiting import wait_for_blocked_clients, wait_until, wait_until_read
 
 PASSWORD = "a long password"

@@ -3,45 +3,16 @@
 import contextlib
 import re
 import socket
-import subprocess
 
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import Cluster
 from load import Load
-
-
-def quorate(node, *words):
-    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
-                          text=True, timeout=120, check=False)
+from membership import in_zones, quorate, voters, wait_for_line, wait_for_status
 
 
 def metrics(node):
     return node.client(30).get("/metrics").body.decode()
-
-
-def in_zones(names):
-    """The zone of each node is a letter of `names`."""
-    return {"zone": lambda number: names[number - 1]}
-
-
-def wait_for_status(cluster, holds):
-    def look():
-        status = cluster.running()[0].status()
-        return "" if status and holds(status) else f"the status is {status}"
-    cluster.wait(look)
-
-
-def wait_for_line(cluster, node, line):
-    """The command fails while a group has no leader."""
-    def look():
-        shown = quorate(node, "cluster", "status").stdout
-        return "" if line in shown else shown or "there is no status"
-    cluster.wait(look)
-
-
-def voters(status):
-    return [group["voters"] for group in status["groups"]]
 
 
 def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):

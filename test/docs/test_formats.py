@@ -9,6 +9,7 @@ import subprocess
 
 import pytest
 
+from checksum import crc32c
 from cluster import BINARY, STOP_WITHIN, Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -18,15 +19,6 @@ CONSTANT = re.compile(r"constexpr (?:char|uint\d+_t) (k\w*(?:Version|Format|Form
 # The last versions of the development builds with format level 0. Their logs and snapshots have
 # another meaning, so no later build may accept them.
 OLD_DIRECTORY, OLD_BACKUP, OLD_HELLO = 15, 6, 7
-
-
-def crc32c(data):
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return struct.pack("<I", crc ^ 0xFFFFFFFF)
 
 
 def run(*words, **options):

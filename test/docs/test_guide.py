@@ -3,30 +3,18 @@
 
 The C++ examples are compiled by the ctest test examples.guide.
 """
-import os
-import pathlib
-import re
-import subprocess
 import sys
 import threading
 
 import pytest
 
-from cluster import BINARY, STEADY, Cluster
+from cluster import STEADY, Cluster
+from guide import ROOT, at, blocks, run_commands
 from workers import Fleet
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "clients/python"))
 
 import quorate  # noqa: E402  (the path must be set first)
-
-
-def blocks(language, page="locks"):
-    text = (ROOT / f"docs/guide/{page}.md").read_text()
-    found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    chosen = [block for marked, block in found if marked == language]
-    assert chosen, f"the page shows nothing in {language or 'shell'}"
-    return chosen
 
 
 @pytest.fixture(scope="module")
@@ -34,33 +22,6 @@ def shared(tmp_path_factory):
     usual = {**STEADY, "cluster.partitions": 1}
     with Cluster(tmp_path_factory.mktemp("guide") / "cluster", settings=usual) as made:
         yield made.start()
-
-
-def at(cluster, text):
-    """Replaces the default addresses in the text with those of this cluster."""
-    for number, node in cluster.nodes.items():
-        text = text.replace(f"127.0.0.1:800{number}", f"127.0.0.1:{node.http}")
-        text = text.replace(f"-p 700{number}", f"-p {node.resp}")
-    return text
-
-
-# Without these options, both programs exit with 0 when a server refuses a request.
-STRICT = """
-curl() { command curl --fail-with-body "$@"; }
-redis-cli() { command redis-cli -e "$@"; }
-"""
-
-
-def run_commands(cluster, directory, page, first=""):
-    (directory / "quorate").symlink_to(BINARY)
-    nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
-    script = first + STRICT + "set -ex\n" + "".join(blocks("", page))
-    done = subprocess.run(["bash", "-c", at(cluster, script)], cwd=directory, capture_output=True,
-                          text=True, timeout=120,
-                          env={**os.environ, "QUORATE_NODES": nodes,
-                               "PATH": f"{directory}:{os.environ['PATH']}"})
-    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
-    return done.stdout
 
 
 # Code blocks without a language are shell commands, and run in order. Blocks that need other

@@ -11,8 +11,8 @@ import httpx
 import pytest
 import redis
 
+from access import ROOT, secured
 from cluster import Cluster
-from test_dangerous import ROOT, secured
 from waiting import wait_until
 
 GENERATOR = "openapi-python-client==0.29.1"

@@ -18,11 +18,11 @@ import types
 import pytest
 import redis
 
+from access import ROOT, secured
+from backing_store import RedisServer
 from cluster import BINARY, STEADY, Cluster
+from membership import children, wait_until_spread
 from network import Network, inside
-from test_cache_backings import RedisServer
-from test_dangerous import ROOT, secured
-from test_processes import children, wait_until_spread
 from waiting import wait_until
 
 # A waiting client gets a result or an error well within this time, also if its node is cut off.

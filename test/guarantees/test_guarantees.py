@@ -11,12 +11,13 @@ import time
 import pytest
 import redis
 
+from redis_attacks import SLOW_SCRIPTS
 from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads,
                         Partitioned, Refused, Rejected, Secured, SeveralProcesses, Situation,
                         Upgrading, Volatile, cluster_of, combine, draw_combination, escape,
                         raise_error)
-from test_redis_fuzz import SLOW_SCRIPTS
-from test_stream_cluster import ENGINE, Workers
+from stream_cluster import Workers
+from stream_engine import ENGINE
 from waiting import wait_until
 from workers import Worker
 

@@ -16,8 +16,8 @@ import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster, free_port
+from redis_link import Link, until
 from redis_servers import private, wait
-from test_redis_messages import Link, until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TOKEN = "r" * 48

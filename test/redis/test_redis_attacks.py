@@ -15,40 +15,21 @@ import resource
 import socket
 import struct
 import threading
-import time
 
 import pytest
 
 from cluster import IS_SANITIZED, STEADY, Cluster
+from redis_attacks import (BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX,
+                           examples_of_all_commands, expand, longest_block)
 from redis_random import Connection, encoded
-from test_bombs import most_resident, resident
+from usage import loop_seconds, most_resident, resident
 
-SECONDS_MAX = 10
-BLOCKED_SECONDS_MAX = 0.2
-EXTRA_BYTES_MAX = 1 << 30
 REQUEST_BYTES_MAX = 15 << 20
 # The limits of the arguments of data commands, of the other commands, and of Lua's unpack().
 WORDS_MAX = {"alone": 1_000_000, "handler": 32_000, "multi": 100, "script": 7_000}
 MULTI_COMMANDS_MAX = 10_000
 LARGEST = [b"%d" % (2**63 - 1), b"*a" * 2048, b"1" * (8 << 20)]
-EXAMPLES = pathlib.Path(__file__).parents[1] / "fuzz/testdata/commands.list"
 END = b"the end of the attack"
-
-
-def expand(example, count):
-    """Repeats the groups of an example; commands.list explains the notation."""
-    words, group = [], None
-    for word in example:
-        if word == b"[":
-            group = []
-        elif word == b"]":
-            words += [each.replace(b"%", b"%d" % number) if len(each) < 20 else each
-                      for number in range(1, count + 1) for each in group]
-            group = None
-        else:
-            word = b"%d" % count if word == b"#" else word.replace(b"~", b" ")
-            (words if group is None else group).append(word)
-    return words
 
 
 @dataclasses.dataclass
@@ -78,20 +59,6 @@ class Attack:
         return f"{' '.join(words)} ({self.mode})"
 
 
-def examples_of_all_commands(probe):
-    """Yields a name, an arity and an example. A name has one word, or two for a subcommand."""
-    lines = EXAMPLES.read_bytes().splitlines()
-    listed = [line.split() for line in lines if line and not line.startswith(b"#")]
-    for row in (row for command in probe.ask("COMMAND") for row in command[9] or [command]):
-        name, arity = row[0].split(b"|"), row[1]
-        generic = name + [b"1"] * (abs(arity) - len(name))
-        if arity < 0:
-            # The last required argument is the one that repeats, so that the example is valid.
-            generic = [*generic[:max(len(name), len(generic) - 1)], b"[", b"1", b"]"]
-        for example in [each for each in listed if each[:len(name)] == name] or [generic]:
-            yield name, arity, example
-
-
 def all_attacks(probe):
     for name, arity, example in examples_of_all_commands(probe):
         plain = [word for word in example if word not in (b"[", b"]")]
@@ -107,11 +74,6 @@ def all_attacks(probe):
                 yield Attack([*before, word, *after], random.choice(("alone", "multi", "script")))
 
 
-def loop_seconds(node):
-    with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
-        return int(file.read().split()[0]) / 1e9
-
-
 def converse(link, request):
     """Returns when the request has been answered, or the connection is closed."""
     def send():
@@ -123,18 +85,6 @@ def converse(link, request):
         while (received := link.recv(1 << 20)) and END not in received[-100:]:
             pass
     sender.join()
-
-
-def longest_block(node, probe, is_done, quiet_probes):
-    """Sends PINGs until `is_done` or the node is idle. Returns the most time between two."""
-    longest, quiet, last = 0, 0, loop_seconds(node)
-    while quiet < quiet_probes and not is_done():
-        time.sleep(0.002)
-        assert probe.ask("PING") == "+PONG"
-        before, last = last, loop_seconds(node)
-        longest = max(longest, last - before)
-        quiet = quiet + 1 if last - before < 0.001 else 0
-    return longest
 
 
 def measure(node, probe, request, preparation=()):

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from cluster import IS_SANITIZED, STEADY, Cluster
-from test_bombs import most_resident, resident
+from usage import most_resident, resident
 
 SECONDS_MAX = 10
 EXTRA_BYTES_MAX = 1 << 30

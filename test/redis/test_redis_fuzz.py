@@ -10,6 +10,7 @@ import threading
 
 from client import Lost, NotSent
 from cluster import GROUPS, Cluster
+from redis_attacks import SLOW_SCRIPTS
 from redis_random import Connection, Difference, Step, encoded, load_families
 
 KEYSPACES = {"durable": {}, "local": {"local_reads": True}, "volatile": {"volatile": True},
@@ -18,10 +19,6 @@ QUOTAS = (20_000, 2_000_000)
 CLIENTS = 2 * len(KEYSPACES)
 PIPELINES_PER_FAULT = 40
 FAILURES = (b"-INTERNAL", b"-CORRUPT")
-# Each of these runs longer than its time slice, so that it pauses.
-SLOW_SCRIPTS = [b"for i = 1, 2000000 do end return 1",
-                b"for i = 1, 3000 do redis.call('set', '{k}' .. i, i, 'px', i % 200 + 1) end",
-                b"for i = 1, 5000 do redis.pcall('sadd', KEYS[1], i) end error('undo')"]
 POOLS = {"short": [1, 2, 10, 50], "large": ["x" * 3000, "y" * 3000],
          "policy": ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "noeviction"],
          "number": lambda chance: chance.randrange(10_000)}

@@ -8,8 +8,8 @@ import pytest
 import redis
 
 from cluster import STEADY, Cluster, free_port
+from redis_link import Link, until
 from redis_servers import BalancedNodes, RedisProcess, connect, wait
-from test_redis_messages import Link, until
 
 NAMES = ["shop", "mymaster"]
 SETTINGS = {**STEADY, "cluster.partitions": 1, "sentinel.names": NAMES}

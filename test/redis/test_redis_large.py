@@ -15,7 +15,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from redis_random import real_redis
-from test_bombs import most_resident, resident
+from usage import most_resident, resident
 
 MIB = 1 << 20
 END = b"$7\r\nthe end\r\n"

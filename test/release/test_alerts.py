@@ -2,14 +2,14 @@
 """promtool evaluates every rule of alerts.yaml, once with series that must fire it, and once with
 similar series that must not."""
 import json
-import pathlib
 import shutil
 import subprocess
 
 import pytest
 import yaml
 
-RULES = pathlib.Path(__file__).resolve().parents[2] / "deploy/prometheus/alerts.yaml"
+from alerts import RULES
+
 MINUTES = 40
 NOW = MINUTES * 60
 

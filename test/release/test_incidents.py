@@ -13,13 +13,12 @@ import httpx
 import pytest
 import redis
 
+from alerts import RULES
+from backups import catch_up, follow, run
 from cluster import BINARY, STEADY, Cluster, free_port
+from disks import small_cluster, small_disks  # noqa: F401  (fixtures)
+from membership import wait_until_spread
 from redis_servers import HAPROXY_FILE, ROOT_TOKEN, BalancedNodes, private
-from test_alerts import RULES
-from test_archive import catch_up, follow
-from test_backup import run
-from test_full_disk import small_cluster, small_disks  # noqa: F401 (a fixture)
-from test_processes import wait_until_spread
 from waiting import wait_until
 
 USER = '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]'

@@ -2,20 +2,19 @@
 """`quorate test` on workers gives the verdicts of a local run, even if processes are killed."""
 import json
 import os
-import random
 import re
 import shutil
 import signal
 import subprocess
-import threading
 import time
 
 import pytest
 
 from cluster import BINARY, Cluster
+from fleet_faults import run_while_processes_die
+from gtest_program import VERDICTS, program  # noqa: F401  (fixtures)
 from runner import Project, outcomes
 from stopwatch import Stopwatch
-from test_runner import VERDICTS, program  # noqa: F401  (a fixture)
 from waiting import wait_until
 from workers import Fleet, nodes_of, processes_with
 
@@ -318,31 +317,6 @@ def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
             assert not timed or watch.seconds < 2.5, output
             assert running.returncode == 130, output
             assert "the cluster does not respond" in output.lower()
-
-
-def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000)):
-    """Returns the results, and how often a node or a worker was killed and restarted.
-
-    The kernel ends a node with the thread that started it, so the tests run on another thread.
-    On a busy machine, pytest may take longer to start than the pause between two kills. So the next
-    kill waits until another task has ended. `pace` is (shortest pause, longest pause, most kills).
-    """
-    shortest, longest, most = pace
-    chance, kills, results, ended = random.Random(seed), 0, {}, 0
-    run = threading.Thread(target=lambda: results.update(project.run(*words)))
-    run.start()
-    while run.is_alive() and kills < most:
-        run.join(chance.uniform(shortest, longest))
-        while run.is_alive() and fleet.ended_tasks() <= ended:
-            run.join(0.1)
-        ended = max(ended, fleet.ended_tasks())
-        victim = chance.choice(fleet.workers if kills % 2 else list(fleet.cluster.nodes.values()))
-        victim.kill()
-        kills += 1
-        time.sleep(chance.uniform(0.1, 1.0))
-        victim.start()
-    run.join()
-    return results, kills
 
 
 @pytest.mark.parametrize("tool", ["list", pytest.param("pytest", marks=pytest.mark.soak)])

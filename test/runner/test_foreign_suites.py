@@ -9,8 +9,8 @@ import time
 import pytest
 
 from cluster import Cluster
+from fleet_faults import run_while_processes_die
 from runner import Project, outcomes
-from test_fleet import run_while_processes_die
 from workers import Fleet, nodes_of
 
 SUITES = pathlib.Path(__file__).resolve().parents[2] / "build/suites"

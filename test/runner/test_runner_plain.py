@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from runner import outcomes
-from test_runner_session import node, project, remote  # noqa: F401  (fixtures)
+from session_fixtures import node, project, remote  # noqa: F401  (fixtures)
 
 PYTEST = ("pytest", "--python", sys.executable)
 PASSING = "def test_it(): pass\n"

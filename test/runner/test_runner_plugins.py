@@ -12,7 +12,7 @@ import sys
 import pytest
 
 from runner import outcomes
-from test_runner_tools import anywhere, node, project, remote  # noqa: F401  (fixtures)
+from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtures)
 
 pytestmark = pytest.mark.soak
 

@@ -6,9 +6,8 @@ import sys
 
 import pytest
 
-from cluster import Cluster
-from runner import Project, outcomes
-from workers import Fleet, nodes_of
+from runner import outcomes
+from session_fixtures import node, project, remote  # noqa: F401  (fixtures)
 
 PYTEST = ("pytest", "--python", sys.executable, "-n1")
 
@@ -38,30 +37,6 @@ WITH_PROCESS_ID = """
 import os, pytest
 @pytest.mark.parametrize("process", [os.getpid()])
 """
-
-
-@pytest.fixture
-def project(tmp_path):
-    made = Project(tmp_path / "hidden" / "project")
-    made.write("pytest.ini", "[pytest]\n")
-    return made
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster") / "cluster", 1) as made:
-        yield made.start()
-
-
-@pytest.fixture
-def remote(project, node, tmp_path):
-    """The project on two workers. Its folder is hidden from them if this user can do that."""
-    project.environment["QUORATE_NODES"] = nodes_of(node)
-    fleet = Fleet(node, tmp_path, 2, "--cpu", "1")
-    for worker in fleet.workers:
-        worker.command = ["env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", "QUICK=1", *worker.command]
-    with fleet.hide(tmp_path / "hidden") if os.geteuid() == 0 else fleet as project.fleet:
-        yield project
 
 
 @pytest.fixture(params=["project", pytest.param("remote", marks=pytest.mark.soak)])

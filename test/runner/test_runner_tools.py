@@ -11,10 +11,9 @@ import subprocess
 
 import pytest
 
-from cluster import Cluster
-from runner import Project, outcomes
+from runner import outcomes
+from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtures)
 from tool_projects import PROJECTS
-from workers import Fleet, nodes_of
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
 REPLAY = """#!/bin/sh
@@ -23,35 +22,6 @@ for word; do case $word in --outputFile*) exec > "${word#*=}";; esac; done
 sed "s|/project|$PWD|g" "$RECORDING"
 exit $CODE
 """
-
-
-@pytest.fixture
-def project(tmp_path):
-    made = Project(tmp_path / "hidden" / "project")
-    made.environment["XDG_CACHE_HOME"] = str(tmp_path / "cache")
-    made.folder.mkdir(parents=True)
-    return made
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster") / "cluster", 1) as made:
-        yield made.start()
-
-
-@pytest.fixture
-def remote(project, node, tmp_path):
-    """The project on two workers that do not see its folder."""
-    if os.geteuid() != 0:
-        pytest.skip("unsupported here: only root can hide a folder from the workers")
-    project.environment["QUORATE_NODES"] = nodes_of(node)
-    with Fleet(node, tmp_path, 2, "--cpu", "1").hide(tmp_path / "hidden") as project.fleet:
-        yield project
-
-
-@pytest.fixture(params=["project", "remote"])
-def anywhere(request):
-    return request.getfixturevalue(request.param)
 
 
 def replay(project, tool, text, code):

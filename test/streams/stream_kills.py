@@ -21,7 +21,7 @@ import redis
 
 from cluster import Cluster
 from kafka_broker import Broker
-from test_stream_cluster import Workers, quorate, status
+from stream_cluster import Workers, quorate, status
 
 # The windows go to both kinds of exactly-once sinks. `parallel` changes once during the run.
 JOB = """

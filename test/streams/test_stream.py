@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the output of `quorate stream run` with the guide and with other SQL engines."""
-import json
 import os
-import pathlib
 import re
 import sqlite3
 import subprocess
@@ -10,24 +8,11 @@ import subprocess
 import pytest
 
 from cluster import BINARY
+from stream_engine import NEEDS_ENGINE, ROOT, rows, run
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
+pytestmark = NEEDS_ENGINE
 BID = """CREATE TABLE bid (auction BIGINT, bidder BIGINT, price BIGINT, date_time TIMESTAMP)
   WITH (connector = 'stdin', watermark = 'date_time - INTERVAL 4 SECOND');\n"""
-
-
-def run(directory, script, text=""):
-    (directory / "job.sql").write_text(script)
-    return subprocess.run([BINARY, "stream", "run", "job.sql"], cwd=directory, input=text,
-                          capture_output=True, text=True, timeout=120)
-
-
-def rows(done):
-    assert done.returncode == 0, done.stderr
-    return sorted(tuple(json.loads(line).values()) for line in done.stdout.splitlines())
 
 
 @pytest.fixture(scope="module")

@@ -13,9 +13,9 @@ import time
 import pytest
 
 from cluster import BINARY
+from stream_engine import ENGINE, NEEDS_ENGINE
 
-ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+pytestmark = NEEDS_ENGINE
 
 # All kinds of operators: a filter, panes, whole windows, sessions and joins; and a file as source.
 JOB = """

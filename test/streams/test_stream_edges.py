@@ -5,7 +5,6 @@ import csv
 import json
 import os
 import random
-import sqlite3
 import subprocess
 import sys
 import time
@@ -14,14 +13,16 @@ import pytest
 import redis
 
 from cluster import STEADY, Cluster
-from test_stream import ENGINE, ROOT, rows, run
-from test_stream_cluster import Workers, quorate, wait_for, wait_until
+from stream_changes import CHANGING, change_events, table_after, upserts_of
+from stream_cluster import Workers, quorate, wait_for
+from stream_engine import ENGINE, NEEDS_ENGINE, ROOT, rows, run
+from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
 from quorate import Client, Queue  # noqa: E402  (the path must be set first)
 
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+pytestmark = NEEDS_ENGINE
 
 
 def start(directory, script, *options, **how):
@@ -163,51 +164,6 @@ def test_a_job_refuses_to_resume_if_its_input_file_was_rewritten(tmp_path):
 
 
 # ---- changing tables ----------------------------------------------------------------------------
-
-def change_events(count):
-    """Records random changes with SQLite triggers. Returns the events and the final table."""
-    database, chance = sqlite3.connect(":memory:"), random.Random(count)
-    database.execute("CREATE TABLE t (id, shop, amount, PRIMARY KEY (id, shop))")
-    database.execute("CREATE TABLE log (event)")
-    row = "json_object('id', {0}.id, 'shop', {0}.shop, 'amount', {0}.amount)".format
-    for verb, op, before, after in (("INSERT", "c", "NULL", row("new")),
-                                    ("UPDATE", "u", row("old"), row("new")),
-                                    ("DELETE", "d", row("old"), "NULL")):
-        database.execute(f"""CREATE TRIGGER on_{op} AFTER {verb} ON t BEGIN INSERT INTO log VALUES
-            (json_object('before', {before}, 'after', {after}, 'op', '{op}')); END""")
-    for _ in range(count):
-        database.execute(chance.choice([
-            "INSERT OR IGNORE INTO t VALUES (:id, :shop, :n)",
-            "UPDATE t SET amount = nullif(:n, 7) WHERE id = :id",
-            "UPDATE OR IGNORE t SET id = :n WHERE id = :id AND shop = :shop",
-            "DELETE FROM t WHERE id = :id AND shop = :shop"]),
-            {"id": chance.randrange(40), "shop": chance.choice('a"é'), "n": chance.randrange(40)})
-    return ([json.loads(event) for event, in database.execute("SELECT * FROM log")],
-            sorted(database.execute("SELECT * FROM t"), key=str))
-
-
-def upserts_of(events):
-    """Converts the events to (key, row) pairs. A deletion has no row."""
-    for event in events:
-        old, new = [row and {"id": row["id"], "shop": row["shop"]}
-                    for row in (event["before"], event["after"])]
-        if old and old != new:
-            yield old, None
-        if new:
-            yield new, event["after"]
-
-
-CHANGING = """CREATE TABLE t (id BIGINT, shop VARCHAR, amount BIGINT, PRIMARY KEY (id, shop))
-  WITH ({}); SELECT * FROM t;"""
-
-
-def table_after(done):
-    assert done.returncode == 0, done.stderr
-    table = {}
-    for row in map(json.loads, done.stdout.splitlines()):
-        table[row["id"], row["shop"]] = row
-    return sorted(((*key, row["amount"]) for key, row in table.items() if not row.get("_deleted")),
-                  key=str)
 
 
 @pytest.mark.parametrize("form", ["debezium", "envelope", "upsert"])

@@ -9,15 +9,18 @@ import sys
 
 import pytest
 
-from test_stream import ENGINE
-from test_stream_cluster import Workers, quorate, status, wait_until
-from test_stream_python import BEGIN, pytestmark, streams
-from test_stream_redis import add, client, cluster, crc32c
+from checksum import crc32c
+from quorate import streams
+from stream_cluster import Workers, quorate, status
+from stream_edits import EDITS, edited_job, expected_rows
+from stream_engine import ENGINE, NEEDS_ENGINE
+from stream_python import BEGIN
+from stream_redis import add, client, cluster
+from waiting import wait_until
 
-assert pytestmark and client and cluster  # skips and fixtures
+pytestmark = NEEDS_ENGINE
+assert client and cluster  # fixtures
 
-EDITS = ["body", "on_timer", "field", "column", "Python before", "SQL before", "map after",
-         "filter after", "second sink", "renamed sink"]
 NUMBERS = "CREATE TABLE t (k BIGINT, n BIGINT, m BIGINT) WITH (connector = 'stream');\n"
 
 
@@ -26,60 +29,6 @@ def workers(cluster, tmp_path_factory):
     with Workers(cluster, tmp_path_factory.mktemp("workers")) as made:
         made.start("--slots", "2", "--python", sys.executable)
         yield made
-
-
-def count(row, context):
-    context.state["n"] = context.state.get("n", 0) + row["amount"]
-    yield {"card": context.key, "n": context.state["n"]}
-
-
-def count_again(row, context):
-    context.state["n"] = row["amount"] + context.state.get("n", 0)
-    return [{"card": context.key, "n": context.state["n"]}]
-
-
-def edited_job(kind, name, edits):
-    job = streams.Job("cards")
-    columns = {"card": str, **({"shops": "VARCHAR[]"} if "field" in edits else {}), "amount": int,
-               "at": datetime.datetime}
-    rows = source = job.source("payments", columns, time="at", connector="stream")
-    if "Python before" in edits:
-        rows = rows.filter(lambda row: row["amount"] > 0)
-    if "SQL before" in edits:
-        rows = rows.filter("amount > 0")
-    named = {"name": name} if name else {}
-    if kind == "process":
-        rows = rows.key_by("card").process(
-            count_again if "body" in edits else count, {"card": str, "n": int},
-            on_timer=(lambda context: None) if "on_timer" in edits else None, **named)
-    elif kind == "join":
-        rows = rows.join(source, "card", within=3, **named)
-    else:
-        keyed = rows.key_by("card")
-        keyed = keyed.window(streams.tumble(4)) if kind != "total" else keyed
-        rows = keyed.aggregate(n=streams.sum("amount") if kind != "apply" else streams.apply(
-            lambda group: sum(row["amount"] for row in group), int), **named)
-    if "column" in edits:
-        rows = rows.map(lambda row: {**row, "why": None}, {**rows.columns, "why": str})
-    if "map after" in edits:
-        rows = rows.map(lambda row: row)
-    if "filter after" in edits:
-        rows = rows.filter("card IS NOT NULL")
-    if "second sink" in edits:
-        rows.sink("copy", connector="stream")
-    rows.sink("results" if "renamed sink" in edits else "out", connector="stream", stream="out")
-    return job
-
-
-def expected_rows(kind, last):
-    """Event n has the amount n and the time n."""
-    if kind == "process":
-        return [(n * (n + 1) // 2,) for n in range(1, last)]
-    if kind == "join":
-        return [(a, b) for a in range(1, last + 1) for b in range(1, last + 1) if abs(a - b) <= 3]
-    if kind == "total":
-        return [(last * (last + 1) // 2,)]
-    return [(sum(range(begin, begin + 4)),) for begin in range(0, last - 3, 4)]
 
 
 def result_rows(client):

@@ -11,15 +11,15 @@ import sys
 import pytest
 
 from cluster import BINARY
-from test_stream import ENGINE, ROOT
-from test_stream_cluster import pytestmark
-from test_stream_flink import WITHIN, site
+from flink_site import WITHIN, site
+from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
 
 sys.path[:0] = [str(ROOT / "clients/python"), str(ROOT / "examples")]
 
 import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 
-assert site and pytestmark  # a fixture, and the skip if the stream engine is not built
+pytestmark = NEEDS_ENGINE
+assert site  # a fixture
 
 BEGIN_MILLIS = 1_767_225_600_000
 CHANCE = random.Random(5)

@@ -10,12 +10,12 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, pytestmark, quorate, status,
-                                 undisturbed, wait_for, wait_until)
-from test_stream_jobs import produce, submit
+from stream_cluster import (QUERY, SOURCE, TABLES, Workers, processes_of, produce, quorate, send,
+                            status, submit, undisturbed, wait_for)
+from stream_engine import NEEDS_ENGINE
 from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 # Each row has its own key, so that the state grows to several megabytes.
 MANY = """
@@ -24,17 +24,6 @@ CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', row
 CREATE TABLE total (keys BIGINT, n HUGEINT)
   WITH (connector = 'keys', key = '''total''', value = 'keys || '' '' || n');
 INSERT INTO total SELECT count(*), sum(n) FROM (SELECT n, count(*) FROM numbers GROUP BY n);"""
-
-
-def processes_of(worker):
-    """Returns the pids of the worker and of its jobs."""
-    children = pathlib.Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split()
-    return [worker.pid, *map(int, children)]
-
-
-def send(pids, number):
-    for pid in pids:
-        subprocess.run(["kill", f"-{number}", str(pid)], check=False)
 
 
 @pytest.mark.parametrize("seconds", [1, pytest.param(12, marks=pytest.mark.soak)])

@@ -13,9 +13,11 @@ import pytest
 
 import builder_model
 from cluster import BINARY
-from test_stream_cluster import pytestmark, quorate, status, wait_until
-from test_stream_flink import WITHIN, assert_same_rows, new_topic, open_site, refusal_of, site
-from test_stream_jobs import submit
+from flink_site import (BEGIN, SMALL_MANAGERS, WITHIN, assert_same_rows, bounded, new_topic,
+                        open_site, refusal_of, site)
+from stream_cluster import quorate, status, submit
+from stream_engine import NEEDS_ENGINE
+from waiting import wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
@@ -24,10 +26,10 @@ import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 import stream_jobs  # noqa: E402  pylint: disable=wrong-import-position
 from quorate import streams  # noqa: E402  pylint: disable=wrong-import-position
 
-assert pytestmark and site
+pytestmark = NEEDS_ENGINE
+assert site  # a fixture
 
 KAFKA = {"connector": "kafka", "brokers": "kafka:9092"}
-BEGIN = 1_700_000_000_000
 COLUMNS = {"id": int, "k": str, "n": int, "x": float, "t": datetime.datetime}
 
 
@@ -108,10 +110,6 @@ def events():
     rows = [{"id": i, "k": ["a", "b,=%25 é😀", "", None][i % 7 % 4], "n": [1, 2, 0, None, -3][i % 5],
              "x": i / 4 - 3, "t": BEGIN + 700 * i} for i in range(60)]
     return [{name: value for name, value in row.items() if value is not None} for row in rows]
-
-
-def bounded(script):
-    return script.replace("watermark = ", "stop = 'latest', watermark = ")
 
 
 def model_events():
@@ -411,20 +409,6 @@ def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has
                          sent * has_file)
     site.cancel(name)
     assert copied == sent * has_file
-
-
-SMALL_MANAGERS = """
-taskmanager.numberOfTaskSlots: 1
-taskmanager.memory.process.size: 512m
-taskmanager.memory.managed.size: 128m
-taskmanager.memory.network.min: 16m
-taskmanager.memory.network.max: 16m
-taskmanager.memory.segment-size: 32kb
-taskmanager.memory.jvm-metaspace.size: 128m
-taskmanager.memory.jvm-overhead.min: 48m
-taskmanager.memory.framework.heap.size: 64m
-taskmanager.memory.framework.off-heap.size: 64m
-"""
 
 
 @pytest.mark.soak

@@ -7,10 +7,12 @@ import subprocess
 
 import pytest
 
-from test_stream_cluster import ENGINE, pytestmark, status
-from test_stream_flink import WITHIN, assert_same_rows, new_topic, refusal_of, site
+from flink_site import WITHIN, assert_same_rows, new_topic, refusal_of, site
+from stream_cluster import status
+from stream_engine import ENGINE, NEEDS_ENGINE
 
-assert pytestmark and site
+pytestmark = NEEDS_ENGINE
+assert site  # a fixture
 
 BEGIN = 1_772_323_200_000
 COLUMNS = """id BIGINT, s VARCHAR, number VARCHAR, day VARCHAR, doc VARCHAR, x DOUBLE, f FLOAT,

@@ -19,11 +19,16 @@ import types
 import pytest
 
 from cluster import BINARY
-from test_stream_cluster import quorate, status, wait_until
-from test_stream_edits import EDITS, edited_job, expected_rows
-from test_stream_flink import WITHIN, assert_same_rows, new_topic, open_site, site
-from test_stream_flink_python import BEGIN, SMALL_MANAGERS, bounded, kafka_examples, streams
-from test_stream_jobs import submit
+from flink_site import (BEGIN, SMALL_MANAGERS, WITHIN, assert_same_rows, bounded, new_topic,
+                        open_site, site)
+from quorate import streams
+from stream_cluster import quorate, status, submit
+from stream_edits import EDITS, edited_job, expected_rows
+from stream_engine import ROOT
+from waiting import wait_until
+
+sys.path.append(str(ROOT / "examples"))
+import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
 
 assert site
 pytestmark = pytest.mark.soak

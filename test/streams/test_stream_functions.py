@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from test_stream import pytestmark, run
+from stream_engine import NEEDS_ENGINE, run
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 SAMPLES = {
     "VARCHAR": "'year'", "BLOB": "'ab'", "BOOLEAN": "true", "DOUBLE": "0.5", "FLOAT": "0.5",

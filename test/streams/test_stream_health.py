@@ -5,11 +5,12 @@ import sys
 import redis
 
 from cluster import STEADY, Cluster
-from test_stream_cluster import Workers, pytestmark, quorate, status, wait_for, wait_until
-from test_stream_jobs import kill_one, submit
-from test_stream_python import NUMBERS, function
+from stream_cluster import Workers, kill_one, quorate, status, submit, wait_for
+from stream_engine import NEEDS_ENGINE
+from stream_python import NUMBERS, function
+from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 
 def test_a_stalled_job_names_the_step_that_it_waits_for(tmp_path, directory):

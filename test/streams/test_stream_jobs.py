@@ -14,24 +14,12 @@ import redis
 from cluster import BINARY, Cluster
 from flink_gateway import Gateway
 from s3_store import Store
-from test_stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, pytestmark, quorate,
-                                 read_results, status, undisturbed, wait_for, wait_until)
+from stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, kill_one, produce,
+                            quorate, read_results, status, submit, undisturbed, wait_for)
+from stream_engine import NEEDS_ENGINE
+from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
-
-
-def submit(cluster, directory, name, script, *options):
-    (directory / f"{name}.sql").write_text(script)
-    done = quorate(cluster, "submit", str(directory / f"{name}.sql"), *options)
-    assert done.returncode == 0, done.stderr
-
-
-def kill_one(workers):
-    """Kills the oldest worker, which may be running the job, and starts a replacement."""
-    victim = workers.running.pop(0)
-    victim.kill()
-    victim.wait()
-    workers.start()
+pytestmark = NEEDS_ENGINE
 
 
 def test_a_job_is_rescaled_while_it_runs(tmp_path, directory, keep):
@@ -549,15 +537,6 @@ def test_a_busy_source_does_not_hold_up_a_queue_that_was_empty(tmp_path, directo
                 {"word": word, "seen": "2026-01-01 00:00:00"}))
             wait_until(lambda at=word: client.get(f"seen:{at}"))
         keep(cluster)
-
-
-def produce(client, queue, rows):
-    for begin in range(0, len(rows), 50):
-        with client.pipeline(transaction=False) as calls:
-            for row in rows[begin:begin + 50]:
-                calls.execute_command("QUEUE.PRODUCE", queue, json.dumps(row))
-            calls.execute()
-        time.sleep(0.05)
 
 
 def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):

@@ -2,34 +2,21 @@
 """Kafka topics as sources and sinks, with a real broker, checked by a third-party client."""
 import collections
 import json
-import subprocess
 import time
 
 import pytest
 
-from cluster import BINARY, Cluster
+from cluster import Cluster
 from conftest import LONG
-from kafka_broker import Broker
+from stream_changes import CHANGING, change_events, table_after, upserts_of
+from stream_cluster import Workers, kill_one, quorate, status, submit
+from stream_engine import NEEDS_ENGINE
+from stream_kafka import broker, run  # noqa: F401  (fixtures)
 from stream_kills import run_under_kills
-from test_stream_cluster import ENGINE, Workers, quorate, status, wait_until
-from test_stream_edges import CHANGING, change_events, table_after, upserts_of
-from test_stream_jobs import kill_one, submit
-from test_stream_redis import age_checkpoints
+from stream_redis import age_checkpoints
+from waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory):
-    """One broker for all tests, because Java starts slowly. Each test uses its own topics."""
-    with Broker(tmp_path_factory.mktemp("broker") / "kafka") as started:
-        yield started
-
-
-def run(directory, script, *options):
-    (directory / "job.sql").write_text(script)
-    return subprocess.run([BINARY, "stream", "run", *options, "job.sql"], cwd=directory,
-                          capture_output=True, text=True, timeout=120, check=False)
+pytestmark = NEEDS_ENGINE
 
 
 @pytest.mark.soak

@@ -8,13 +8,14 @@ import redis
 
 from cluster import BINARY, STEADY, Cluster
 from kafka_broker import Broker
-from test_stream import ENGINE
-from test_stream_cluster import Workers, pytestmark, quorate, status, wait_until
-from test_stream_jobs import submit
-from test_stream_python import streams
-from test_stream_redis import COPY, SCORES, client, cluster, run
+from quorate import streams
+from stream_cluster import Workers, quorate, status, submit
+from stream_engine import ENGINE, NEEDS_ENGINE
+from stream_redis import COPY, SCORES, client, cluster, run
+from waiting import wait_until
 
-assert pytestmark and client and cluster  # the condition for skipping, and fixtures
+pytestmark = NEEDS_ENGINE
+assert client and cluster  # fixtures
 
 BEST = "SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY total DESC LIMIT 1"
 

@@ -13,10 +13,10 @@ import time
 import pytest
 
 from cluster import BINARY, Cluster
-from test_stream import ROOT, rows
-from test_stream_cluster import Workers, quorate, status, wait_until
-from test_stream_jobs import kill_one, submit
-from test_stream_kafka import broker, run
+from stream_cluster import Workers, kill_one, quorate, status, submit
+from stream_engine import ROOT, rows
+from stream_kafka import broker, run
+from waiting import wait_until
 
 assert broker  # a fixture
 pytestmark = pytest.mark.soak

@@ -8,10 +8,10 @@ import subprocess
 
 import pytest
 
-from test_stream import BINARY, ENGINE
+from cluster import BINARY
+from stream_engine import NEEDS_ENGINE
 
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
+pytestmark = NEEDS_ENGINE
 NEXMARK = pathlib.Path(__file__).resolve().parents[2] / "bench/streams/nexmark"
 EVENTS = 20000
 TABLES = (NEXMARK / "tables.sql").read_text().replace("events = 100000,", f"events = {EVENTS},")

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from cluster import BINARY
-from test_stream import pytestmark, rows, run
+from stream_engine import NEEDS_ENGINE, rows, run
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 STDIN = "CREATE TABLE e (n BIGINT) WITH (connector = 'stdin');"
 

@@ -11,10 +11,12 @@ import pytest
 
 from cluster import Cluster
 from kafka_broker import Broker
-from test_stream_cluster import Workers, pytestmark, status, wait_until
-from test_stream_python import streams
+from quorate import streams
+from stream_cluster import Workers, status
+from stream_engine import NEEDS_ENGINE
+from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 RECORDS = 10_000
 BEGIN_MILLIS = 1_767_225_600_000

@@ -2,7 +2,6 @@
 """Queries that are hard to plan must give the right rows, or be rejected."""
 import json
 import os
-import pathlib
 import subprocess
 import time
 
@@ -10,28 +9,10 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from test_stream_random import current_rows, kill_after_a_checkpoint
+from stream_engine import ENGINE, NEEDS_ENGINE, current_rows, kill_after_a_checkpoint
+from stream_plans import FIVE, HOP, engine, run, table
 
-ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
-
-def table(values="n, epoch_ms(n * 1000)", rows=20, options="rows_per_second = 200"):
-    """At this rate each row is a batch of its own, so that time advances between them."""
-    return (f"CREATE TABLE a (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', rows = {rows}, "
-            f"watermark = 't', values = '{values}', {options});\n")
-
-
-def engine(directory, script, *words):
-    (directory / "job.sql").write_text(script)
-    return subprocess.run([ENGINE, *words, "job.sql"], cwd=directory, capture_output=True,
-                          text=True, timeout=120, check=False)
-
-
-def run(directory, script, *options):
-    done = engine(directory, script, "run", *options)
-    assert done.returncode == 0, done.stderr
-    return sorted(current_rows(done.stdout.splitlines()).elements())
+pytestmark = NEEDS_ENGINE
 
 
 def is_live(directory, script):
@@ -40,9 +21,7 @@ def is_live(directory, script):
     return "(when the input ends)" not in steps and "(emits updates and deletions)" not in steps
 
 
-FIVE = "tumble(a, t, INTERVAL 5 SECOND)"
 TEN = "tumble(a, t, INTERVAL 10 SECOND)"
-HOP = "hop(a, t, INTERVAL 10 SECOND, INTERVAL {} SECOND)"
 BIG = f"WITH c AS (SELECT n, t, window_end AS big FROM {TEN}) "
 OVER_BIG = "tumble(c, t, INTERVAL 5 SECOND)"
 # The session of key 0 lasts from second 0 to 18. The session of key 1 starts at the same time, and

@@ -18,24 +18,16 @@ import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster
-from test_stream import ENGINE, ROOT, rows, run
-from test_stream_cluster import Workers, quorate, status, wait_for, wait_until
+from stream_cluster import Workers, quorate, status, wait_for
+from stream_engine import NEEDS_ENGINE, ROOT, rows, run
+from stream_python import BEGIN, NUMBERS, function
+from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
 from quorate import streams  # noqa: E402  (the path must be set first)
 
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
-NUMBERS = "CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = {});\n"
-BEGIN = datetime.datetime(2026, 1, 1)
-
-
-def function(head, body, options=""):
-    name = head.split("(")[0]
-    return (f"CREATE FUNCTION {head} LANGUAGE python {options and f'WITH ({options})'} AS $$\n"
-            f"import os, sys, time\ndef {name}(x):\n    {body}\n$$;\n")
-
+pytestmark = NEEDS_ENGINE
 
 # For each type: a SQL expression of n, and the value that Python must receive for n = 1.
 TYPES = {

@@ -7,7 +7,6 @@ to run many: PYTHONPATH=test/support python test/streams/test_stream_random.py F
 import collections
 import contextlib
 import itertools
-import json
 import pathlib
 import random
 import re
@@ -17,15 +16,13 @@ import sys
 import tempfile
 import time
 
-import pytest
 import redis
 
-from cluster import BINARY, STEADY, Cluster
+from cluster import STEADY, Cluster
 from random_queries import Events, RandomQuery
+from stream_engine import ENGINE, NEEDS_ENGINE, current_rows, kill_after_a_checkpoint
 
-ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
-pytestmark = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
-
+pytestmark = NEEDS_ENGINE
 QUERIES_PER_JOB = 20
 REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) must use the event time|"
                       "this window needs a stream|this query cannot process the updates)")
@@ -39,30 +36,6 @@ CHEAP = [Mode(BACKLOG), Mode(0), Mode(BACKLOG, partitions=4)]
 KINDS = [Mode(60), Mode(60, kills=3), Mode(60, threads=2), Mode(40, threads=2, kills=2), Mode(200),
          Mode(200, partitions=3), Mode(BACKLOG, threads=2, kills=1, partitions=2), *CHEAP]
 MODES = KINDS + CHEAP * 3 + [Mode(BACKLOG)] * 4
-
-
-def current_rows(lines):
-    """Applies a changelog. Fails if it retracts a row that does not exist."""
-    rows = collections.Counter()
-    for line in lines:
-        row = json.loads(line)
-        count = -1 if row.pop("_deleted", False) else 1
-        rows[tuple(row.values())] += count
-        assert rows[tuple(row.values())] >= 0, line
-    return +rows
-
-
-def newest_checkpoint(directory):
-    return sorted(path.name for path in directory.glob("state/*"))
-
-
-def kill_after_a_checkpoint(directory, start):
-    before = newest_checkpoint(directory)
-    with start() as job:
-        while job.poll() is None and newest_checkpoint(directory) == before:
-            time.sleep(0.01)
-        time.sleep(random.random() * 0.15)
-        job.kill()
 
 
 class Job:

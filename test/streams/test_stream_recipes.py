@@ -7,10 +7,10 @@ import random
 import subprocess
 import time
 
+from stream_engine import ENGINE, NEEDS_ENGINE, current_rows
 from stream_recipes import ARROYO, COOKBOOK
-from test_stream_random import ENGINE, current_rows, pytestmark
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 COLUMNS = ("kind VARCHAR, id BIGINT, customer BIGINT, item VARCHAR, amount BIGINT, note VARCHAR, "
            "tags VARCHAR[], t TIMESTAMP")

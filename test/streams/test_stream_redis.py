@@ -2,63 +2,29 @@
 """Redis streams, hashes and sorted sets as sources and sinks, and the one reader of a queue."""
 import collections
 import itertools
-import json
 import re
 import signal
-import struct
 import subprocess
 import sys
 
 import pytest
 import redis
 
-from cluster import BINARY, STEADY, Cluster
-from test_dangerous import ROOT, token_of
-from test_formats import crc32c
-from test_stream_cluster import Workers, pytestmark, quorate, status, wait_for, wait_until
-from test_stream_failures import processes_of, send
-from test_stream_jobs import submit
+from access import ROOT, token_of
+from cluster import BINARY, Cluster
+from stream_cluster import Workers, processes_of, quorate, send, status, submit, wait_for
+from stream_engine import NEEDS_ENGINE
+from stream_redis import COPY, SCORES, add, age_checkpoints, client, cluster, run
+from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
+assert client and cluster  # fixtures
 
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("redis") / "cluster", 1, settings=STEADY) as made:
-        yield made.start()
-
-
-@pytest.fixture
-def client(cluster):
-    with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as made:
-        yield made
-        for job in json.loads(quorate(cluster, "ls", "--json").stdout)["jobs"]:
-            quorate(cluster, "cancel", job["name"])
-            quorate(cluster, "remove", job["name"])
-        made.flushall()
-
-
-def run(cluster, directory, script, *options):
-    (directory / "job.sql").write_text(script)
-    return subprocess.run(
-        [BINARY, "stream", "run", "--cluster", f"127.0.0.1:{cluster.running()[0].resp}", *options,
-         "job.sql"], cwd=directory, capture_output=True, text=True, timeout=120, check=False)
-
-
-def add(client, stream, entries):
-    with client.pipeline(transaction=False) as pipeline:
-        for entry in entries:
-            pipeline.xadd(stream, entry)
-        return pipeline.execute()
-
-
-SCORES = "CREATE TABLE scores (player VARCHAR, points BIGINT) WITH (connector = 'stream');"
 BOARD = SCORES + """
   CREATE MATERIALIZED VIEW board WITH (connector = 'sorted_set') AS
     SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY total DESC LIMIT 3;
   CREATE MATERIALIZED VIEW players WITH (connector = 'hash') AS
     SELECT player, count(*) AS games, sum(points) AS total FROM scores GROUP BY player;"""
-COPY = SCORES + "CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FROM scores;"
 
 
 @pytest.mark.parametrize("fault", ["kill", pytest.param("suspend", marks=pytest.mark.soak)])
@@ -127,22 +93,6 @@ def test_a_job_refuses_to_resume_if_its_count_of_written_entries_was_deleted(
     assert done.returncode == 1 and client.xlen("out") == 6, done.stderr
     client.execute_command(*re.findall("`(HSET .*?)`", done.stderr)[choice].split())
     assert run_job().returncode == 0 and client.xlen("out") == 1 + entries
-
-
-def age_checkpoints(directory, days):
-    """Backdates each checkpoint; its timestamp is stored after the DuckDB version. Without `days`,
-    it removes the timestamp, which early builds did not write."""
-    for path in directory.glob("checkpoint*"):
-        body = bytearray(path.read_bytes()[4:])
-        length = body.index(b"\0\0") + 2  # of the timestamp and the description of the steps
-        at = next(i for i in itertools.count(length) if body[i] < 128) + 1
-        size = sum((byte & 127) << 7 * i for i, byte in enumerate(body[length:at]))
-        if days:
-            struct.pack_into("<q", body, at,
-                             struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
-        else:
-            body[length - 3:at + size] = [body[length - 3] - 1]  # the number of sources
-        path.write_bytes(crc32c(body) + body)
 
 
 @pytest.mark.parametrize("choice, days", [("write", 8), ("skip", None)])

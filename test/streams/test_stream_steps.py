@@ -13,11 +13,12 @@ import time
 import pytest
 
 from cluster import BINARY
-from test_stream import ENGINE, rows, run
-from test_stream_python import BEGIN, NUMBERS, function, pytestmark, streams
+from quorate import streams
+from stream_engine import ENGINE, NEEDS_ENGINE, rows, run
+from stream_python import BEGIN, NUMBERS, function
 from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 PAUSE = datetime.timedelta(seconds=20)
 

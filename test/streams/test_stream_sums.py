@@ -10,10 +10,9 @@ import threading
 
 import pytest
 
-from test_stream import ENGINE, pytestmark
-from test_stream_random import current_rows
+from stream_engine import ENGINE, NEEDS_ENGINE, current_rows
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 COLUMNS = "id BIGINT PRIMARY KEY, k VARCHAR, n BIGINT, m DECIMAL(9, 2)"
 

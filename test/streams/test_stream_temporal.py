@@ -8,9 +8,9 @@ import subprocess
 
 import pytest
 
-from test_stream import ENGINE, pytestmark, rows, run
+from stream_engine import ENGINE, NEEDS_ENGINE, rows, run
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 PRICES = """CREATE TABLE prices (item INT PRIMARY KEY, price BIGINT, since TIMESTAMP)
               WITH (connector = 'file', path = 'prices', watermark = 'since', {});"""

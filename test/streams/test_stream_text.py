@@ -7,9 +7,9 @@ import pytest
 import redis
 
 from cluster import Cluster
-from test_stream import ENGINE, pytestmark, rows, run
+from stream_engine import ENGINE, NEEDS_ENGINE, rows, run
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 
 def table(name, column, form, more=""):

@@ -8,14 +8,15 @@ import time
 
 import pytest
 
-from test_stream import ENGINE, rows, run
-from test_stream_cluster import Workers, quorate, status, wait_until
-from test_stream_jobs import submit
-from test_stream_kafka import broker
-from test_stream_python import BEGIN, pytestmark
-from test_stream_redis import add, client, cluster
+from stream_cluster import Workers, quorate, status, submit
+from stream_engine import ENGINE, NEEDS_ENGINE, rows, run
+from stream_kafka import broker
+from stream_python import BEGIN
+from stream_redis import add, client, cluster
+from waiting import wait_until
 
-assert pytestmark and broker and client and cluster  # skips and fixtures
+pytestmark = NEEDS_ENGINE
+assert broker and client and cluster  # fixtures
 
 COUNTS = "SELECT count(*) AS n FROM tumble(e, t, INTERVAL 10 SECOND) GROUP BY window_end"
 KEYED = """CREATE FUNCTION f(t TIMESTAMP, k BIGINT, n BIGINT) RETURNS BIGINT[] LANGUAGE python

@@ -12,12 +12,12 @@ import pytest
 import redis
 
 from cluster import Cluster
-from test_stream_cluster import ENGINE, Workers, pytestmark, status, wait_until
-from test_stream_jobs import kill_one, produce, submit
-from test_stream_plans import FIVE, HOP, engine, run, table
-from test_stream_random import current_rows
+from stream_cluster import Workers, kill_one, produce, status, submit
+from stream_engine import ENGINE, NEEDS_ENGINE, current_rows
+from stream_plans import FIVE, HOP, engine, run, table
+from waiting import wait_until
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 ORDERS = ("CREATE TABLE orders (who VARCHAR, n BIGINT, t TIMESTAMP) "
           "WITH (connector = 'stdin', timestamps = 's', watermark = 't'{});\n")

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from test_stream import ENGINE, pytestmark, rows, run
+from stream_engine import ENGINE, NEEDS_ENGINE, rows, run
 
-assert pytestmark  # skips these tests if the stream engine is not built
+pytestmark = NEEDS_ENGINE
 
 EVENTS = """CREATE TABLE e (n BIGINT, t TIMESTAMP) WITH (connector = 'generator', watermark = 't',
               rows = 3000, rows_per_second = {}, values = 'n, make_timestamp(n * 10000)');"""
