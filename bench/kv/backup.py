@@ -21,7 +21,7 @@ import time
 from memory import both_servers, mixed_keys, send_all, settled_bytes
 from cluster import BINARY, STEADY, Cluster
 from redis_servers import connect, wait
-from valkey import processor_seconds
+from usage import cpu_seconds
 
 NOISE = random.Random(1).randbytes(1 << 19).hex().encode()  # compresses to about a half
 BATCH = 100
@@ -89,8 +89,8 @@ class Sequence:
 
 
 def seconds_of(server, work):
-    before = processor_seconds(server)
-    return (work() or 0) + processor_seconds(server) - before
+    before = cpu_seconds(server.process)
+    return (work() or 0) + cpu_seconds(server.process) - before
 
 
 def compare_with_redis(count, folder):
@@ -110,7 +110,7 @@ def compare_with_redis(count, folder):
         peer.start()
         wait(lambda: connect(peer.resp).dbsize() == count, "keys are missing")
         rows = [("processor seconds of a backup", backup, save, 1.5),
-                ("processor seconds of a restore", restore, processor_seconds(peer), 2)]
+                ("processor seconds of a restore", restore, cpu_seconds(peer.process), 2)]
         print(f"{'':34}{'Quorate':>9}{'Redis':>9}{'ratio':>7}{'limit':>7}")
         for name, ours, theirs, limit in rows:
             print(f"{name:34}{ours:9.2f}{theirs:9.2f}{ours / theirs:7.2f}{limit:7}", flush=True)

@@ -23,7 +23,8 @@ import command_cases as cases  # noqa: E402
 from cluster import STEADY, Cluster  # noqa: E402
 from redis_servers import connect  # noqa: E402
 from results import save_plot  # noqa: E402
-from valkey import processor_seconds, valkey  # noqa: E402
+from usage import cpu_seconds  # noqa: E402
+from valkey import valkey  # noqa: E402
 
 RATIO_MAX = 3
 LISTED_RATIO_MAX = 10
@@ -103,7 +104,7 @@ class Server:
         threads = list(pathlib.Path(f"/proc/{self.server.process.pid}/task").glob("*/stat"))
         while any(") R " in thread.read_text() for thread in threads):
             time.sleep(0.0002)
-        return processor_seconds(self.server)
+        return cpu_seconds(self.server.process)
 
     def seconds_when_freed(self):
         """Also waits until deleted values are freed. Valkey's thread for that does not pause."""

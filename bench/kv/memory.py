@@ -22,7 +22,7 @@ sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
 
 from cluster import BINARY, Cluster  # noqa: E402
 from redis_servers import RedisProcess, connect, wait  # noqa: E402
-from valkey import processor_seconds  # noqa: E402
+from usage import cpu_seconds, resident  # noqa: E402
 
 WORDS = [b"red", b"green", b"yellow", b"purple", b"orange", b"silver", b"black", b"white"]
 SETTLED_SECONDS = 3
@@ -100,7 +100,7 @@ def settled_bytes(server):
     """Returns the resident size, once it has not fallen for a few seconds."""
     lowest, since = None, time.monotonic()
     while time.monotonic() < since + SETTLED_SECONDS:
-        size = int(pathlib.Path(f"/proc/{server.process.pid}/statm").read_text().split()[1]) * 4096
+        size = resident(server)
         if lowest is None or size < lowest * 0.995:
             lowest, since = size, time.monotonic()
         time.sleep(0.1)
@@ -177,7 +177,7 @@ def restart(count, from_snapshot):
             server.kill()
             server.start()
             wait(lambda it=server: connect(it.resp).dbsize() == count, "keys are missing")
-            seconds.append(processor_seconds(server))
+            seconds.append(cpu_seconds(server.process))
     return seconds
 
 
@@ -218,7 +218,7 @@ def fill_one_node(gigabytes):
         begun = time.monotonic()
         node.start()
         wait(node.ready, "the node does not start", within=3_600)
-        print(f"restart: {time.monotonic() - begun:.0f} s, {processor_seconds(node):.0f} s of "
+        print(f"restart: {time.monotonic() - begun:.0f} s, {cpu_seconds(node.process):.0f} s of "
               f"processor time; resident: {settled_bytes(node) / 1e9:.2f} GB")
         assert connect(node.resp).dbsize() == count + 1
         assert backup.returncode == 0, "the backup has failed"

@@ -25,7 +25,7 @@ import sys
 import tempfile
 import time
 
-from valkey import ROOT, ROWS, benchmark, connect, processor_seconds, quorate, valkey, wait
+from valkey import ROOT, ROWS, benchmark, connect, cpu_seconds, quorate, valkey, wait
 
 sys.path.append(str(ROOT / "bench"))
 
@@ -105,7 +105,7 @@ def rewrite_log(server):
 def run(server, load, disturb):
     """Returns the samples of open_loop(), and the figures of the run. `disturb` is called
     meanwhile, with a function that returns whether the load has ended."""
-    before = processor_seconds(server)
+    before = cpu_seconds(server.process)
     with concurrent.futures.ProcessPoolExecutor(1) as pool:
         running = pool.submit(open_loop, server.resp, load)
         disturb(running.done)
@@ -114,7 +114,7 @@ def run(server, load, disturb):
     per_mille = statistics.quantiles(latencies, n=1_000)
     return writes, {"p50": per_mille[499], "p99": per_mille[989], "p99.9": per_mille[998],
                     "max": max(latencies), "generator's delay": own_delay,
-                    "% of a core": (processor_seconds(server) - before) / load.seconds * 100}
+                    "% of a core": (cpu_seconds(server.process) - before) / load.seconds * 100}
 
 
 def draw_plot(runs):

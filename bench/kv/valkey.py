@@ -24,6 +24,7 @@ sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
 
 from cluster import BINARY, STEADY, Cluster, free_port  # noqa: E402
 from redis_servers import RedisProcess, RootClient, connect, wait  # noqa: E402
+from usage import cpu_seconds, loop_seconds  # noqa: E402
 
 RATE_LIMITER = ("local count = redis.call('incr', KEYS[1]) "
                 "if count == 1 then redis.call('expire', KEYS[1], 60) end return count")
@@ -106,11 +107,6 @@ def valkey(directory, replicas, tls=False):
         yield primary
 
 
-def processor_seconds(server, thread="*"):
-    threads = pathlib.Path(f"/proc/{server.process.pid}/task").glob(f"{thread}/schedstat")
-    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
-
-
 def benchmark(server, row, *options):
     """Returns the rate of requests. valkey-benchmark fails on any error."""
     output = subprocess.check_output(
@@ -129,12 +125,12 @@ def spread_benchmark(server, row):
 
 
 def run_row(server, row):
-    threads = {"cpu_us": "*", "main_thread_us": server.process.pid}
-    before = {name: processor_seconds(server, thread) for name, thread in threads.items()}
+    def seconds():
+        return {"cpu_us": cpu_seconds(server.process), "main_thread_us": loop_seconds(server)}
+    before = seconds()
     result = {"per_second": (spread_benchmark if row.spread else benchmark)(server, row)}
-    for name, thread in threads.items():
-        seconds = processor_seconds(server, thread) - before[name]
-        result[name] = round(seconds / row.requests * 1e6, 2)
+    for name, after in seconds().items():
+        result[name] = round((after - before[name]) / row.requests * 1e6, 2)
     return result
 
 

@@ -8,7 +8,6 @@ another release, set QUORATE_BINARY, and put its client into PYTHONPATH.
 import argparse
 import asyncio
 import concurrent.futures
-import os
 import pathlib
 import sys
 import tempfile
@@ -20,6 +19,7 @@ sys.path += [str(ROOT / "test/support"), str(ROOT / "clients/python")]
 import quorate  # noqa: E402
 from cluster import Cluster  # noqa: E402
 from quorate import aio  # noqa: E402
+from usage import cpu_seconds  # noqa: E402
 
 BODY = "x" * 1024
 QUEUES, PRODUCERS, CONSUMERS = 10, 5, 10  # the last two for each queue
@@ -63,10 +63,8 @@ async def with_tasks(nodes, end, acks_each):
     return [await queue.stats() for queue in queues]
 
 
-def cpu_seconds(cluster):
-    stats = [pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-             for node in cluster.running()]
-    return sum(int(each[11]) + int(each[12]) for each in stats) / os.sysconf("SC_CLK_TCK")
+def seconds_of_nodes(cluster):
+    return sum(cpu_seconds(node.process) for node in cluster.running())
 
 
 def main():
@@ -80,9 +78,10 @@ def main():
             Cluster(pathlib.Path(folder, "cluster").resolve()) as cluster:
         nodes = [f"{node.host}:{node.http}" for node in cluster.start().wait_settled().running()]
         for name, load in loads.items():
-            before = cpu_seconds(cluster)
+            before = seconds_of_nodes(cluster)
             queues = load(nodes, time.monotonic() + options.seconds, options.ack_each)
-            used, sent = cpu_seconds(cluster) - before, sum(each["produced"] for each in queues)
+            used = seconds_of_nodes(cluster) - before
+            sent = sum(each["produced"] for each in queues)
             if any(not each["produced"] == each["delivered"] == each["acknowledged"]
                    for each in queues):
                 sys.exit(f"not every message was delivered once and acknowledged: {queues}")

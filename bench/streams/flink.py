@@ -18,6 +18,7 @@ import time
 import urllib.request
 
 from cluster import free_port
+from usage import cpu_seconds
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 FETCHED = pathlib.Path(os.environ.get("QUORATE_FLINK") or ROOT / "build/flink")
@@ -232,9 +233,7 @@ class Flink:
 
     def processor_time(self):
         """Returns the CPU seconds of the process that runs the jobs."""
-        stat = pathlib.Path(f"/proc/{self.managers[0].pid}/stat")
-        fields = stat.read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return cpu_seconds(self.managers[0])
 
     def run(self, script):
         """Runs a script to its end, and returns the processor time that its jobs took."""

@@ -3,14 +3,9 @@
 import contextlib
 import os
 import random
-import shutil
-import subprocess
 import threading
 
 import redis
-
-from cluster import free_port
-from waiting import wait_until
 
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
 FAR = 4_000_000_000_123  # an expiry time in the distant future
@@ -22,27 +17,6 @@ def connect(port, **options):
                          **options)
     client.response_callbacks.clear()
     return client
-
-
-@contextlib.contextmanager
-def real_redis(directory, *flags):
-    """Starts Redis. In Debian's redis-tools, the checker acts as the server if called by that
-    name."""
-    port = free_port()
-    words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
-             "--dir", str(directory), *flags]
-
-    def answers():
-        with contextlib.suppress(redis.ConnectionError), connect(port) as client:
-            return client.ping()
-
-    with subprocess.Popen(words, executable=shutil.which("redis-check-rdb"),
-                          stdout=subprocess.DEVNULL) as server:
-        try:
-            wait_until(answers)
-            yield port
-        finally:
-            server.terminate()
 
 
 def send(port, *commands):

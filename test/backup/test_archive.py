@@ -10,10 +10,10 @@ import types
 
 import pytest
 
-from backups import (catch_up, contents, follow, http_to, metric, moment, run, wait_until_archived,
-                     write)
+from backups import catch_up, contents, follow, http_to, moment, run, wait_until_archived, write
 from cluster import STEADY, Cluster
 from machine import Machine, build
+from node_metrics import largest_sample as metric
 from waiting import wait_until
 
 

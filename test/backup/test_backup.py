@@ -9,9 +9,10 @@ import time
 import pytest
 import redis
 
-from backups import SHAPES, acquire, contents, http_to, nodes_of, run
+from backups import SHAPES, acquire, contents, http_to, run
 from cluster import BINARY, STEADY, Cluster
 from proxy import Proxy
+from workers import nodes_of
 
 
 def versions(cluster):

@@ -9,9 +9,10 @@ import sys
 
 import pytest
 
-from backups import contents, http_to, nodes_of
+from backups import contents, http_to
 from cluster import BINARY, Cluster, free_port
 from waiting import wait_until
+from workers import nodes_of
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 

@@ -14,7 +14,8 @@ import pytest
 from backups import run
 from cluster import BINARY, STEADY, Cluster, free_port
 from guide import blocks
-from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send, writing
+from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, send, writing
+from redis_random import real_redis
 from redis_servers import RedisProcess, redis_8_8, valkey_9_1
 from waiting import wait_until
 from workers import nodes_of

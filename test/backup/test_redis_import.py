@@ -13,7 +13,8 @@ import pytest
 
 from backups import run
 from cluster import BINARY, STEADY, Cluster, free_port
-from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send, writing
+from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, send, writing
+from redis_random import real_redis
 from redis_servers import RedisProcess, valkey_9_1
 from waiting import wait_until
 

@@ -12,8 +12,8 @@ import redis
 from backups import SHAPES, catch_up, follow, http_to, moment, run, wait_until_archived
 from cluster import BINARY, GROUPS, STEADY, Cluster, free_port
 from guide import ROOT, run_commands
-from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, real_redis, send, writing
-from redis_random import ONE_GROUP, load_families, random_commands, run_all
+from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, send, writing
+from redis_random import ONE_GROUP, load_families, random_commands, real_redis, run_all
 from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))

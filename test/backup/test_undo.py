@@ -7,8 +7,9 @@ import re
 import pytest
 import redis
 
-from backups import catch_up, metric, moment, run
+from backups import catch_up, moment, run
 from cluster import Cluster
+from node_metrics import largest_sample as metric
 from waiting import wait_until
 
 SETTINGS = {"cluster.partitions": 1}

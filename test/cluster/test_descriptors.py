@@ -4,7 +4,6 @@ waits until one is free."""
 import concurrent.futures
 import contextlib
 import os
-import pathlib
 import resource
 import socket
 import subprocess
@@ -14,6 +13,7 @@ import pytest
 import redis
 
 from cluster import BINARY, STOP_WITHIN, Cluster
+from usage import cpu_seconds
 
 LIMIT = 512
 SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB",
@@ -48,11 +48,6 @@ def wait_for_snapshot(cluster):
 
 def connect(port):
     return socket.create_connection(("127.0.0.1", port), timeout=5)
-
-
-def cpu_seconds(node):
-    fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().split()
-    return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
@@ -110,9 +105,10 @@ def test_a_node_without_free_descriptors_waits_and_then_recovers(directory):
         wait_for_line(cluster, "retry work=flush")
         with connect(node.resp) as waiting, connect(node.raft):
             waiting.sendall(b"PING\r\n")
-            begun, used = time.monotonic(), cpu_seconds(node)
+            begun, used = time.monotonic(), cpu_seconds(node.process)
             wait_for_line(cluster, "waiting for a free file descriptor")
-            assert cpu_seconds(node) - used <= (time.monotonic() - begun) / 2, "accept() spins"
+            used = cpu_seconds(node.process) - used
+            assert used <= (time.monotonic() - begun) / 2, "accept() spins"
             assert not writes.done()
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             assert waiting.recv(100) == b"+PONG\r\n"

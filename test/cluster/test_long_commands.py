@@ -22,6 +22,7 @@ from access import ROOT, secured, token_of
 from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
 from crashes import ONE_PARTITION, client_of, restart, sent, skip_file, wait_for_line
 from node_metrics import metrics_of
+from usage import loop_seconds
 from waiting import wait_until_read
 
 # Long enough for a node to report the command, and for the test to react.
@@ -49,18 +50,13 @@ def long_command(node, seconds=SECONDS, target="union"):
     # A sanitizer adds a large fixed cost, which would distort a short probe.
     while took < (0.2 if IS_SANITIZED else 0.05):
         copies *= 2
-        begun = processor_seconds(node)
+        begun = loop_seconds(node)
         # As a transaction, the probe has another name in the log.
         client.pipeline().zunionstore("probe", ["z"] * copies).execute()
-        took = processor_seconds(node) - begun
+        took = loop_seconds(node) - begun
     copies = min(int(copies * seconds / took), COPIES_MAX)
     words = ["ZUNIONSTORE", target, copies] + ["z"] * copies
     return b"".join(redis.Connection().pack_command(*words))
-
-
-def processor_seconds(node):
-    with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
-        return int(file.read().split()[0]) / 1e9
 
 
 @contextlib.contextmanager
@@ -382,13 +378,13 @@ def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directo
         node.pause()
         for connection in flood:
             connection.sendall(b"READ EVENTUAL ZINTERCARD 2 z z\r\n" * 30)
-        before = processor_seconds(node)
+        before = loop_seconds(node)
         node.resume()
         assert client.ping()
-        waited = processor_seconds(node) - before
+        waited = loop_seconds(node) - before
         for connection in flood:
             assert connection.recv(7 * 30, socket.MSG_WAITALL) == b":6000\r\n" * 30
-        assert waited < (processor_seconds(node) - before) / 2
+        assert waited < (loop_seconds(node) - before) / 2
         keep(cluster)
 
 

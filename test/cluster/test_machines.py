@@ -10,6 +10,7 @@ import redis
 from cluster import BINARY, STEADY, Cluster
 from load import Load
 from machine import Machine, build
+from node_metrics import metric
 
 HOUR = 3600
 TRANSFERS = "quorate_node_slow_disk_transfers_total"
@@ -31,11 +32,6 @@ def machines(directory, keep, request):
 def ttl_ms(client, key):
     answer = client.get(f"/v1/kv/{key}?meta=true")
     return answer.json().get("ttl_ms") if answer.ok else None
-
-
-def metric(node, name):
-    text = node.client(30).get("/metrics").body.decode()
-    return next(int(line.split()[1]) for line in text.splitlines() if line.startswith(name + " "))
 
 
 def behind_ms(node):

@@ -18,6 +18,7 @@ import redis
 
 from cluster import BINARY, IS_SANITIZED, Cluster
 from locking import quorate
+from node_metrics import metric
 
 VALUES = 48
 VALUE_BYTES = 1_000_000
@@ -115,11 +116,6 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
         second = make_certificate()
         hang_up("reload certificate=")
         assert served() == second != first
-
-
-def metric(node, name):
-    page = node.client(30).get("/metrics").body.decode()
-    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
 
 
 def test_a_queue_at_the_memory_limit_refuses_messages_while_keys_and_locks_work(directory):

@@ -15,6 +15,7 @@ import redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+from checksum import crc32c
 from cluster import BINARY, Cluster
 from waiting import wait_until
 
@@ -109,15 +110,6 @@ def resp_asks(node, authority, certificate=None, tries=3):
 
 
 # ---- the port between nodes ---------------------------------------------------------------------
-
-def crc32c(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
-    return struct.pack("<I", crc ^ 0xffffffff)
-
 
 def hello(sender):
     """As in docs/formats/rpc.md."""

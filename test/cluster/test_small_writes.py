@@ -14,6 +14,7 @@ import redis
 
 from cluster import BINARY, Cluster
 from conftest import place_in_memory
+from usage import cpu_seconds
 
 LARGE = bytes(64_000)
 # The size of the log alone would cause no snapshot, as in a group with 1 GB of state.
@@ -28,11 +29,6 @@ def cluster(keep):
     with Cluster(tempfile.mkdtemp(dir=place_in_memory()), 1, SETTINGS) as made:
         yield made.start()
         keep(made)
-
-
-def cpu_seconds(node):
-    # This is the clock that clock_getcpuclockid() returns for a process.
-    return time.clock_gettime(~node.process.pid << 3 | 2)
 
 
 def write_singly(node, count):
@@ -56,7 +52,7 @@ def restart_seconds(cluster, node, count):
     node.start()
     cluster.wait(lambda: "" if node.ready() else "the node is not ready", 300)
     assert int(redis.Redis(port=node.resp, socket_timeout=120).get("n")) == count
-    return cpu_seconds(node)
+    return cpu_seconds(node.process)
 
 
 def test_a_restart_takes_as_long_after_16_times_the_single_writes(cluster):
@@ -90,9 +86,9 @@ def test_relocating_old_single_writes_hardly_slows_down_another_group(cluster, h
     client.execute_command("KV.USE", "other")
     costs = {False: [], True: []}  # of 200 writes each, by whether entries have moved meanwhile
     for _ in range(120):
-        logged, seconds = logged_bytes(node), cpu_seconds(node)
+        logged, seconds = logged_bytes(node), cpu_seconds(node.process)
         write_large(client.connection, [number % 10 for number in range(200)])
-        seconds = cpu_seconds(node) - seconds
+        seconds = cpu_seconds(node.process) - seconds
         has_moved = logged_bytes(node) - logged > 200 * (len(LARGE) + 500)
         costs[has_moved].append(seconds / 200 * 1e6)
     before, during = (statistics.mean(costs[is_moving]) for is_moving in (False, True))

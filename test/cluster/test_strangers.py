@@ -22,6 +22,7 @@ import strangers
 from cluster import STEADY, Cluster
 from secure_nodes import ask, secure_cluster
 from strangers import HTTP, RAFT, RESP, TLS
+from usage import cpu_seconds
 
 
 def memory_mib(node, field="VmRSS"):
@@ -31,11 +32,6 @@ def memory_mib(node, field="VmRSS"):
 
 def wait_for_memory(cluster, node, mib):
     cluster.wait(lambda: "" if memory_mib(node) <= mib else f"{memory_mib(node)} > {mib} MiB", 20)
-
-
-def cpu_seconds(process):
-    fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().split()
-    return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
 def leaderships(node):

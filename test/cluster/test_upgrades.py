@@ -1,16 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The status shows versions and levels, and a node never skips a command that it does not know."""
 import pathlib
-import subprocess
 
 import redis
 
 from cluster import BINARY
-
-
-def quorate(node, *words):
-    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], text=True,
-                          capture_output=True, timeout=60, check=False)
+from membership import quorate
 
 
 def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(cluster):

@@ -2,8 +2,6 @@
 """A client that waits is served alike at every node, and is told when its node is cut off."""
 import binascii
 import itertools
-import os
-import pathlib
 import resource
 import time
 
@@ -11,6 +9,7 @@ import pytest
 import redis
 
 from cluster import GROUPS, STEADY, Cluster
+from usage import cpu_seconds
 from waiting import wait_until
 
 SETTINGS = {**STEADY, "cluster.replication": 3, "cluster.partitions": 1}
@@ -157,11 +156,6 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
         node.kill()
 
 
-def cpu_seconds(node):
-    fields = pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 @pytest.fixture
 def one_group(directory):
     """The node without a replica, and the leader, of a cluster whose data is in one group."""
@@ -182,11 +176,11 @@ def test_idle_waiters_cost_little_at_a_node_without_a_replica_and_at_the_leader(
 
     def shares(pause):
         measured, end = (node, leader), time.monotonic() + seconds
-        before = [cpu_seconds(each) for each in measured]
+        before = [cpu_seconds(each.process) for each in measured]
         while time.monotonic() < end:
             client.set("other", "x")
             time.sleep(pause)
-        return [round((cpu_seconds(each) - start) / seconds, 3)
+        return [round((cpu_seconds(each.process) - start) / seconds, 3)
                 for each, start in zip(measured, before)]
     base = shares(seconds)
     print("\nwithout waiters: idle", base, "beside writes", shares(0.005))

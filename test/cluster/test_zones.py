@@ -9,10 +9,7 @@ import redis
 from cluster import Cluster
 from load import Load
 from membership import in_zones, quorate, voters, wait_for_line, wait_for_status
-
-
-def metrics(node):
-    return node.client(30).get("/metrics").body.decode()
+from node_metrics import metrics_of
 
 
 def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
@@ -43,11 +40,12 @@ def test_a_zone_that_holds_a_majority_is_reported_until_a_third_zone_joins(direc
         node = cluster.start().nodes[3]
         wait_for_line(cluster, node,
                       "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority.")
-        assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics(node)
+        assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics_of(node)
         cluster.join(4)
         wait_for_status(cluster, lambda status: not status["warnings"] and all(
             len(each) == 3 and {3, 4} < set(each) for each in voters(status)))
-        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics(node) else "")
+        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics_of(node)
+                     else "")
 
 
 def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
@@ -138,7 +136,7 @@ def test_a_minority_serves_reads_only_if_configured_and_marks_them_stale(directo
 
 def test_large_messages_are_compressed_only_between_zones(directory):
     def saved(node):
-        return int(re.search(r"^quorate_net_saved_bytes_total (\d+)", metrics(node), re.M)[1])
+        return int(re.search(r"^quorate_net_saved_bytes_total (\d+)", metrics_of(node), re.M)[1])
 
     value = b"the same words again " * 10_000
     for zones in "abc", "aaa":

@@ -10,6 +10,7 @@ import httpx
 import pytest
 
 from cluster import BINARY, STEADY, Cluster
+from workers import nodes_of
 
 WITHIN = 60.0
 
@@ -19,10 +20,6 @@ def shared(tmp_path_factory):
     """One cluster, shared by the tests that inject no failures."""
     with Cluster(tmp_path_factory.mktemp("kv") / "cluster", settings=STEADY) as made:
         yield made.start()
-
-
-def nodes_of(cluster):
-    return ",".join(f"127.0.0.1:{n.http}" for n in cluster.nodes.values())
 
 
 def run(cluster, *words, stdin=None, within=60):

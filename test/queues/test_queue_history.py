@@ -11,6 +11,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from machine import Machine, build
+from node_metrics import metric
 
 MB = 1_000_000
 MONTH_MILLIS = 30 * 86_400_000
@@ -18,11 +19,6 @@ MONTH_MILLIS = 30 * 86_400_000
 
 def connect(node):
     return redis.Redis(port=node.resp, protocol=3, socket_timeout=120)
-
-
-def metric(node, name):
-    page = node.client(30).get("/metrics").body.decode()
-    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
 
 
 def idle_percent(node):

@@ -363,11 +363,11 @@ class Comparison:
 
 
 @contextlib.contextmanager
-def real_redis(directory, program=None):
+def real_redis(directory, *flags, program=None):
     """Yields a Redis's port. In Debian's redis-tools, redis-check-rdb is also the server."""
     port = free_port()
     words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
-             "--dir", str(directory)]
+             "--dir", str(directory), *flags]
     with subprocess.Popen(words, executable=program or shutil.which("redis-check-rdb"),
                           stdout=subprocess.DEVNULL, env={"LC_ALL": "C"}) as server:
         try:
@@ -396,7 +396,7 @@ def main():
         if not port:
             cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_GROUP))
             port = cluster.start().nodes[1].resp
-        ports = (port, stack.enter_context(real_redis(directory, options.redis)))
+        ports = (port, stack.enter_context(real_redis(directory, program=options.redis)))
         begun = time.monotonic()
         count = Comparison(ports, options.seed, options.family,
                            not options.no_events).run(options.count)

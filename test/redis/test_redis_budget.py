@@ -4,14 +4,13 @@ memory fail with TOOLARGE and change nothing, while large ordinary commands stil
 
 Each test prints the processor time and the memory that its command took (pytest -s)."""
 import contextlib
-import os
 import time
 
 import pytest
 import redis
 
 from cluster import IS_SANITIZED, STEADY, Cluster
-from usage import most_resident, resident
+from usage import cpu_seconds, most_resident, resident
 
 SECONDS_MAX = 10
 EXTRA_BYTES_MAX = 1 << 30
@@ -38,19 +37,14 @@ def client_of(node):
     return redis.Redis(port=node.resp, socket_timeout=300)
 
 
-def processor_seconds(node):
-    with open(f"/proc/{node.process.pid}/stat", encoding="ascii") as file:
-        fields = file.read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 @contextlib.contextmanager
 def measured(node, name, timed=True):
     with open(f"/proc/{node.process.pid}/clear_refs", "w", encoding="ascii") as file:
         file.write("5")  # resets the peak of the resident memory
-    bytes_before, seconds_before, begun = resident(node), processor_seconds(node), time.monotonic()
+    bytes_before, seconds_before = resident(node), cpu_seconds(node.process)
+    begun = time.monotonic()
     yield
-    seconds = processor_seconds(node) - seconds_before
+    seconds = cpu_seconds(node.process) - seconds_before
     extra = most_resident(node) - bytes_before
     print(f"\n{name}: {seconds:.2f} s of processor time in {time.monotonic() - begun:.2f} s, "
           f"at most {extra >> 20} MiB more memory")
@@ -173,11 +167,11 @@ def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     # prefix in the table, so all alignments are tried.
     erasing = (0xa0761d6478bd642f).to_bytes(8, "little")
     node = single.nodes[1]
-    before = processor_seconds(node)
+    before = cpu_seconds(node.process)
     for padding in range(16):
         client_of(node).mset({b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
                               for n in range(40_000 if padding == 7 else 4_000)})
-    assert processor_seconds(node) - before < 2
+    assert cpu_seconds(node.process) - before < 2
 
 
 @pytest.mark.unsanitized

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the memory limit: maxmemory, eviction, and the commands that still work at the limit."""
-import re
 import time
 
 import pytest
 import redis
 
 from cluster import STEADY, Cluster
+from node_metrics import metric
 from redis_random import real_redis
 from waiting import wait_until
 
@@ -29,11 +29,6 @@ def reply_to(client, *words):
         return "OOM"
     except redis.ResponseError as error:
         return str(error)
-
-
-def metric(node, name):
-    page = node.client(30).get("/metrics").body.decode()
-    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
 
 
 def write_mebibytes(client, prefix, count):

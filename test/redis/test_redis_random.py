@@ -31,7 +31,7 @@ def ports_7_0(ports, tmp_path_factory):
         return
     if not shutil.which("micromamba"):
         pytest.skip("Redis 7.0 cannot be fetched without micromamba")
-    with real_redis(tmp_path_factory.mktemp("redis"), redis_7_0()) as port:
+    with real_redis(tmp_path_factory.mktemp("redis"), program=redis_7_0()) as port:
         yield ports[0], port
 
 
@@ -46,7 +46,7 @@ def test_random_commands_agree_with_redis(ports_7_0, family, rounds):
 def ports_7_4(ports, tmp_path_factory):
     if not shutil.which("micromamba"):
         pytest.skip("Redis 7.4 cannot be fetched without micromamba")
-    with real_redis(tmp_path_factory.mktemp("redis"), redis_7_4()) as port:
+    with real_redis(tmp_path_factory.mktemp("redis"), program=redis_7_4()) as port:
         yield ports[0], port
 
 
@@ -174,7 +174,7 @@ def test_command_metadata_matches_redis_7_4(ports_7_4):
 def ports_8_8(ports, tmp_path_factory):
     if not shutil.which("micromamba"):
         pytest.skip("Redis 8.8 cannot be fetched without micromamba")
-    with real_redis(tmp_path_factory.mktemp("redis"), redis_8_8()) as port:
+    with real_redis(tmp_path_factory.mktemp("redis"), program=redis_8_8()) as port:
         # Otherwise the result of MAXLEN with ACKED depends on where Redis's blocks of entries end.
         connect(port).config_set("stream-node-max-entries", 1)
         yield ports[0], port

@@ -13,6 +13,7 @@ import redis
 
 from cluster import BINARY, GROUPS, STEADY, Cluster
 from network import Network
+from node_metrics import metric
 from redis_random import ONE_GROUP, Comparison, real_redis, version_at
 from redis_servers import ROOT_TOKEN, private, redis_7_0
 from redis_staleness import Sighting, StalenessCheck, find_stale, use
@@ -45,11 +46,6 @@ def ask(client, *words):
         return client.execute_command(*words)
     except redis.ResponseError as error:
         return str(error)
-
-
-def metric(node, name):
-    page = node.client(30).get("/metrics").body.decode()
-    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
 
 
 def group_of(cluster, keyspace):
@@ -86,7 +82,7 @@ def test_random_commands_agree_with_redis(shared, pages, tmp_path, rounds, local
     quorate(shared, "keyspace", "change", pages, "--local-reads", local_reads)
     with real_redis(tmp_path) as port:
         is_installed = version_at(port)[:2] == (7, 0)
-    with real_redis(tmp_path, None if is_installed else redis_7_0()) as port:
+    with real_redis(tmp_path, program=None if is_installed else redis_7_0()) as port:
         Comparison((follower_of(shared, pages).resp, port), random.getrandbits(32),
                    keyspace=pages).run(rounds(100_000, 10_000))
 

@@ -14,7 +14,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from stream_changes import CHANGING, change_events, table_after, upserts_of
-from stream_cluster import Workers, quorate, wait_for
+from stream_cluster import Workers, quorate, submit, wait_for
 from stream_engine import ENGINE, NEEDS_ENGINE, ROOT, rows, run
 from waiting import wait_until
 
@@ -308,12 +308,6 @@ def fleet(tmp_path_factory):
             Workers(cluster.start(), directory) as workers:
         workers.start("--slots", "2", "--memory", "400MB")
         yield cluster
-
-
-def submit(cluster, directory, name, script, *options):
-    (directory / f"{name}.sql").write_text(script)
-    done = quorate(cluster, "submit", str(directory / f"{name}.sql"), *options)
-    assert done.returncode == 0, done.stderr
 
 
 def test_a_job_can_read_message_metadata_and_look_up_keys(tmp_path, fleet):

@@ -2,7 +2,6 @@
 """Sums and counts over large groups of a changing table, which are not recomputed at a change."""
 import contextlib
 import json
-import pathlib
 import random
 import sqlite3
 import subprocess
@@ -11,6 +10,7 @@ import threading
 import pytest
 
 from stream_engine import ENGINE, NEEDS_ENGINE, current_rows
+from usage import cpu_seconds
 
 pytestmark = NEEDS_ENGINE
 
@@ -64,14 +64,11 @@ def test_updating_one_row_does_not_recompute_the_sum_of_its_whole_group(tmp_path
     count = 20_000
     query = "SELECT sum(n), count(sha256(repeat(k, 1000))) FROM t"
     with changing_table(tmp_path, query) as (job, send):
-        def processor_ticks():
-            stat = pathlib.Path(f"/proc/{job.pid}/stat").read_text()
-            return sum(map(int, stat.rsplit(")", 1)[1].split()[11:13]))
         send([{"id": i, "k": str(i), "n": 1} for i in range(count)], [(count, count)])
-        loading = processor_ticks()
+        loading = cpu_seconds(job)
         for i in range(15):
             send([{"id": i, "k": "a", "n": 2}], [(count + i + 1, count)])
-        assert processor_ticks() - loading < loading
+        assert cpu_seconds(job) - loading < loading
 
 
 def test_removed_rows_stay_removed_after_a_restart(tmp_path):

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """Takes backups and archives with the command line, and reads what a cluster holds."""
-import contextlib
 import json
 import os
 import subprocess
@@ -11,10 +10,7 @@ import pytest
 
 from cluster import BINARY
 from waiting import wait_until
-
-
-def nodes_of(cluster):
-    return ",".join(f"127.0.0.1:{n.http}" for n in cluster.nodes.values())
+from workers import nodes_of
 
 
 def run(cluster, *words, stdin=None):
@@ -87,13 +83,6 @@ def moment(cluster):
         at_ms = now() + 20
         wait_until(lambda: now() > at_ms + 20)
     return f"@{at_ms // 1000}.{at_ms % 1000:03}"
-
-
-def metric(node, name):
-    with contextlib.closing(node.client()) as client:
-        lines = client.get("/metrics").body.decode().splitlines()
-    return max((float(line.split()[-1]) for line in lines if line.startswith(name + " ")
-                or line.startswith(name + "{")), default=None)
 
 
 def wait_until_archived(cluster, archive, at):

@@ -24,6 +24,7 @@ import time
 
 from cluster import BINARY, Cluster
 from machine import Machine, build
+from usage import cpu_seconds
 
 FACTOR = 16
 RATIO_MAX = 1.5
@@ -234,8 +235,7 @@ class Subject(contextlib.ExitStack):
                        stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True, timeout=300)
 
     def cpu_seconds(self):
-        # This is the clock that clock_getcpuclockid() returns for a process.
-        return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in self.nodes)
+        return sum(cpu_seconds(node.process) for node in self.nodes)
 
     def memory_bytes(self):
         return sum(int(re.search(r"VmRSS:\s+(\d+)", (each / "status").read_text())[1]) << 10

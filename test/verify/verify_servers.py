@@ -4,7 +4,6 @@ import contextlib
 import fcntl
 import os
 import pathlib
-import re
 import struct
 import subprocess
 import time
@@ -14,6 +13,7 @@ import redis
 import machine
 from cluster import Cluster, Node
 from network import inside
+from node_metrics import metric
 from redis_servers import SETTINGS
 from verify_clients import OPTIONS, Clients
 
@@ -34,11 +34,6 @@ def run(*command):
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise OSError(f"{command[0]}: {' '.join(done.stderr.split())}")
-
-
-def metric(node, name):
-    with contextlib.closing(node.client(30)) as client:
-        return int(re.search(rf"\n{name} (\d+)", client.get("/metrics").body.decode())[1])
 
 
 def count_unequal(node):
