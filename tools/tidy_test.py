@@ -10,6 +10,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 from tidy import check, cpp, declarations, hooks, layers, services, tree  # noqa: E402  (the path)
 
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
+PYTHON = "# SPDX-License-Identifier: Apache-2.0\n"
 TABLE = """# Architecture
 | folders | may include | tests also | libraries | kind |
 |---|---|---|---|---|
@@ -40,6 +41,7 @@ CLEAN = {
     "src/service/kv/frontend/http_test.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/service/kv/state.h": HEADER + "#include \"base/ids.h\"\n",
     "src/testing/script.h": HEADER,
+    "test/test_keys.py": PYTHON + 'PROJECT = """\nimport test_keys\n"""\n',
 }
 
 
@@ -182,6 +184,13 @@ FAULTS = [
     ("a chain of ?:", "src/raft/votes.cc",
      LICENCE + "void f() { g(a ? h(1, 2) : b ? 3 : 4); }\n",
      "src/raft/votes.cc:2: use if, not ?:, for more than two cases [conditions]"),
+    ("a test file imports from another", "test/test_locks.py",
+     PYTHON + "from test_keys import PROJECT\n",
+     "test/test_locks.py:2: test_keys is a test file: move the shared code into a module "
+     "[imports]"),
+    ("a benchmark imports a test file", "bench/locks.py",
+     PYTHON + "def main():\n    import os, test_keys\n",
+     "bench/locks.py:3: test_keys is a test file: move the shared code into a module [imports]"),
 
     ("a function of 71 lines", "src/node/node.cc", long_function(71),
      "src/node/node.cc:2: f has 71 lines > 70 [size]"),

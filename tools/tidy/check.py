@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs all rules on a source tree."""
-from tidy import (comments, conditions, cpp, formatting, joined, layers, names, purity, references,
-                  services, sizes, system_calls, words)
+from tidy import (comments, conditions, cpp, formatting, imports, joined, layers, names, purity,
+                  references, services, sizes, system_calls, words)
 from tidy.tree import all_files
 
 
@@ -13,6 +13,7 @@ def inspect(root):
     findings = list(table.findings)
     findings += layers.check_own_headers(files)
     findings += formatting.check(files, root)
+    findings += imports.check(files)
     findings += joined.check(files, table)
     findings += references.check_file_names(files)
     findings += references.check_identifiers(everything)
