@@ -10,7 +10,6 @@ import shlex
 import shutil
 import signal
 import socket
-import struct
 import subprocess
 import threading
 import time
@@ -19,12 +18,13 @@ import httpx
 import pytest
 import redis
 
+from access import ROOT, secured, token_of
 from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
-from test_dangerous import ROOT, secured, token_of
-from test_formats import crc32c
+from crashes import ONE_PARTITION, client_of, restart, sent, skip_file, wait_for_line
+from node_metrics import metrics_of
+from usage import loop_seconds
 from waiting import wait_until_read
 
-ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
 SECONDS = 1.2
 MEMBERS = 500
@@ -41,10 +41,6 @@ def three(directory, keep):
         keep(made)
 
 
-def client_of(node):
-    return redis.Redis(port=node.resp, socket_timeout=120)
-
-
 def long_command(node, seconds=SECONDS, target="union"):
     """Stores a sorted set, and returns a write that takes about this much processor time, or as
     much as its budget allows. A test that waits for its report must use throttled()."""
@@ -54,18 +50,13 @@ def long_command(node, seconds=SECONDS, target="union"):
     # A sanitizer adds a large fixed cost, which would distort a short probe.
     while took < (0.2 if IS_SANITIZED else 0.05):
         copies *= 2
-        begun = processor_seconds(node)
+        begun = loop_seconds(node)
         # As a transaction, the probe has another name in the log.
         client.pipeline().zunionstore("probe", ["z"] * copies).execute()
-        took = processor_seconds(node) - begun
+        took = loop_seconds(node) - begun
     copies = min(int(copies * seconds / took), COPIES_MAX)
     words = ["ZUNIONSTORE", target, copies] + ["z"] * copies
     return b"".join(redis.Connection().pack_command(*words))
-
-
-def processor_seconds(node):
-    with open(f"/proc/{node.process.pid}/schedstat", encoding="ascii") as file:
-        return int(file.read().split()[0]) / 1e9
 
 
 @contextlib.contextmanager
@@ -87,22 +78,6 @@ def throttled(*nodes):
         finally:
             done.set()
             running.result()
-
-
-@contextlib.contextmanager
-def sent(node, command, port=None):
-    """Sends a command without waiting for its reply. Yields the address of the client."""
-    with socket.create_connection(("127.0.0.1", port or node.resp)) as connection:
-        connection.sendall(command)
-        yield "%s:%d" % connection.getsockname()
-
-
-def wait_for_line(cluster, node, text, after=0):
-    cluster.wait(lambda: "" if text in node.log_text()[after:] else f"no line has {text!r}", 120)
-
-
-def metrics_of(node):
-    return node.client(30).get("/metrics").body.decode()
 
 
 def links_down(node):
@@ -403,13 +378,13 @@ def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directo
         node.pause()
         for connection in flood:
             connection.sendall(b"READ EVENTUAL ZINTERCARD 2 z z\r\n" * 30)
-        before = processor_seconds(node)
+        before = loop_seconds(node)
         node.resume()
         assert client.ping()
-        waited = processor_seconds(node) - before
+        waited = loop_seconds(node) - before
         for connection in flood:
             assert connection.recv(7 * 30, socket.MSG_WAITALL) == b":6000\r\n" * 30
-        assert waited < (processor_seconds(node) - before) / 2
+        assert waited < (loop_seconds(node) - before) / 2
         keep(cluster)
 
 
@@ -625,25 +600,6 @@ def crash_twice(cluster, nodes):
         wait_for_line(cluster, node, " halted group=1 ")
     return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
                      first.log_text())[1]
-
-
-def record_crashes(node, number):
-    """Makes a stopped node believe that it has crashed three times in this command."""
-    group, index, position = map(int, number.split("-"))
-    with open(node.data / "crashes", "r+b") as file:  # see docs/formats/directory.md
-        file.seek(8 + 40 * group)
-        file.write(struct.pack("<QQII", 0, index, position, 3))
-
-
-def skip_file(node, number, kind="skip"):
-    stem = f"{kind}-{number}"
-    return node.data / f"{stem}.{int.from_bytes(crc32c(stem.encode()), 'little')}"
-
-
-def restart(nodes):
-    for node in nodes:
-        assert node.stop() == 0
-        node.start()
 
 
 def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):

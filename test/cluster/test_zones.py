@@ -3,45 +3,13 @@
 import contextlib
 import re
 import socket
-import subprocess
 
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import Cluster
 from load import Load
-
-
-def quorate(node, *words):
-    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
-                          text=True, timeout=120, check=False)
-
-
-def metrics(node):
-    return node.client(30).get("/metrics").body.decode()
-
-
-def in_zones(names):
-    """The zone of each node is a letter of `names`."""
-    return {"zone": lambda number: names[number - 1]}
-
-
-def wait_for_status(cluster, holds):
-    def look():
-        status = cluster.running()[0].status()
-        return "" if status and holds(status) else f"the status is {status}"
-    cluster.wait(look)
-
-
-def wait_for_line(cluster, node, line):
-    """The command fails while a group has no leader."""
-    def look():
-        shown = quorate(node, "cluster", "status").stdout
-        return "" if line in shown else shown or "there is no status"
-    cluster.wait(look)
-
-
-def voters(status):
-    return [group["voters"] for group in status["groups"]]
+from membership import in_zones, quorate, voters, wait_for_line, wait_for_status
+from node_metrics import metrics_of
 
 
 def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
@@ -72,11 +40,12 @@ def test_a_zone_that_holds_a_majority_is_reported_until_a_third_zone_joins(direc
         node = cluster.start().nodes[3]
         wait_for_line(cluster, node,
                       "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority.")
-        assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics(node)
+        assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics_of(node)
         cluster.join(4)
         wait_for_status(cluster, lambda status: not status["warnings"] and all(
             len(each) == 3 and {3, 4} < set(each) for each in voters(status)))
-        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics(node) else "")
+        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics_of(node)
+                     else "")
 
 
 def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
@@ -167,7 +136,7 @@ def test_a_minority_serves_reads_only_if_configured_and_marks_them_stale(directo
 
 def test_large_messages_are_compressed_only_between_zones(directory):
     def saved(node):
-        return int(re.search(r"^quorate_net_saved_bytes_total (\d+)", metrics(node), re.M)[1])
+        return int(re.search(r"^quorate_net_saved_bytes_total (\d+)", metrics_of(node), re.M)[1])
 
     value = b"the same words again " * 10_000
     for zones in "abc", "aaa":
