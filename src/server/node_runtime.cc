@@ -432,9 +432,8 @@ Status NodeRuntime::open_node() {
                         std::bind_front(&Backups::handle_peer_request, backups_.get()));
   console_->set_handler(kSkipVoteRequestTag,
                         std::bind_front(&SkipVoting::handle_peer_request, skip_voting_.get()));
-  console_->set_handler(kLeadersRequestTag, [this](std::string_view) {
-    return admin_->outages().handle_peer_request();
-  });
+  console_->set_handler(kLeadersRequestTag,
+                        [this](auto) { return admin_->outages().handle_peer_request(); });
   admin_->set_metrics_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},

@@ -3,17 +3,21 @@
 
 A situation has three dimensions: the role of the client's node, the shape of the cluster, and the
 kind of keyspace. Each class below changes one of them, and proves that its change has held. A
-combination inherits from one class of each dimension.
+combination inherits from one class of each dimension. Some situations also have a fault.
 """
 import contextlib
+import functools
 import itertools
 import json
 import os
 import random
+import re
 import signal
 import subprocess
+import threading
 import time
 import types
+import uuid
 
 import pytest
 import redis
@@ -21,12 +25,16 @@ import redis
 from access import ROOT, secured
 from backing_store import RedisServer
 from cluster import BINARY, STEADY, Cluster
+from loop_disk import Disk, cut_power
+from machine import Machine, build
 from membership import children, wait_until_spread
 from network import Network, inside
 from waiting import wait_until
 
-# A waiting client gets a result or an error well within this time, also if its node is cut off.
 RESPONSE_WITHIN = 60
+# The contract's limit for a node that is cut off, or whose disk hangs.
+FAULTY_RESPONSE_WITHIN = 15
+ERRORS_MAX = 10  # in one test
 CHANGE_WITHIN = 300
 # The roles of nodes are those in this group.
 GROUP = 1
@@ -42,6 +50,13 @@ class Rejected(Exception):
 
 
 ERRORS = Refused, redis.ConnectionError, redis.ResponseError
+
+
+def allows_retry(error):
+    if isinstance(error, redis.exceptions.ClusterDownError):  # redis-py removes this code
+        return True
+    return not isinstance(error, redis.ResponseError) or bool(
+        re.match("BUSY|TIMEOUT|UNKNOWN", str(error)))
 
 
 def escape(path):
@@ -68,7 +83,8 @@ class Situation:
     keyspace_options = {}
     keyspace, region = "app", "later"
     token = None
-    may_refuse = False
+    may_refuse = False  # whether a fault has begun, so that requests may fail
+    faulty_node = None  # the node that the fault affects
 
     def __init__(self, directory):
         self.directory = directory
@@ -76,7 +92,8 @@ class Situation:
         self.cleanup = contextlib.ExitStack()  # of one test
         self.cluster = self.store = self.node = self.peer = None
         self.first_term = self.last_term = None  # when the nodes were chosen, and after the change
-        self.longest_round = 0
+        self.longest_round = self.errors = self.events = 0
+        self.has_begun_change = False
 
     # ---- what tests use -------------------------------------------------------------------------
 
@@ -91,33 +108,55 @@ class Situation:
         """Sockets and processes that are created in this context can reach the node."""
         return inside(node.namespace) if node.namespace else contextlib.nullcontext()
 
+    def timeout_at(self, node):
+        return FAULTY_RESPONSE_WITHIN if node is self.faulty_node else RESPONSE_WITHIN
+
     def redis(self, node, protocol=2, token=None):
         with self.reaching(node):
-            client = redis.Redis(port=node.resp, socket_timeout=RESPONSE_WITHIN, retry=None,
+            client = redis.Redis(port=node.resp, socket_timeout=self.timeout_at(node), retry=None,
                                  single_connection_client=True, decode_responses=True,
                                  protocol=protocol, password=token or self.token)
         self.cleanup.callback(client.close)
         client.execute_command("KV.USE", self.keyspace)
         return client
 
+    @functools.cached_property
+    def here(self):
+        """A connection to the client's node. It is replaced after an error."""
+        return self.redis(self.node)
+
+    @functools.cached_property
+    def there(self):
+        """A connection to the peer. It is replaced after an error."""
+        return self.redis(self.peer)
+
+    def forget_connections(self):
+        for name in "here", "there":
+            vars(self).pop(name, None)
+
     def http(self, node, token=None):
-        client = self.cleanup.enter_context(contextlib.closing(node.client(RESPONSE_WITHIN)))
+        client = self.cleanup.enter_context(contextlib.closing(node.client(self.timeout_at(node))))
         if token:
             client.headers["Authorization"] = f"Bearer {token}"
         return client
 
     def call(self, node, request, **body):
-        """Returns the JSON response to a request such as "GET /v1/locks/a"."""
-        with contextlib.closing(node.client(RESPONSE_WITHIN)) as client:
-            answer = client.call(*escape(request).split(), json.dumps(body) if body else None)
-        return raise_error(answer.json())
+        """Returns the JSON response to a request such as "GET /v1/locks/a". After an error that a
+        fault explains, it retries at the peer, with the same idempotency key."""
+        headers = {"Idempotency-Key": uuid.uuid4().hex} if self.faulty_node else {}
+        while True:
+            with self.allowing_errors(), contextlib.closing(
+                    node.client(self.timeout_at(node))) as client:
+                text = json.dumps(body) if body else None
+                return raise_error(client.call(*escape(request).split(), text, headers).json())
+            node = self.peer
 
     def watch(self, node, path, token=None):
         """Returns the events of a watch, without those that only report progress."""
         lines = self.http(node, token).stream(escape(path))
 
         def next_event():
-            deadline = time.monotonic() + RESPONSE_WITHIN
+            deadline = time.monotonic() + self.timeout_at(node)
             for event in map(raise_error, lines):
                 if event["type"] != "progress":
                     return event
@@ -146,7 +185,7 @@ class Situation:
         for number in itertools.count():
             assert time.monotonic() < deadline, "the situation does not change"
             if number == 2:
-                self.begin_change()
+                self.begin_change_once()
             if number >= count and self.has_changed():
                 break
             begun = time.monotonic()
@@ -157,21 +196,43 @@ class Situation:
     @contextlib.contextmanager
     def changing(self):
         """Replaces rounds() in a test that does one thing while the situation changes."""
-        self.begin_change()
+        self.begin_change_once()
         yield
         wait_until(self.has_changed)
         self.last_term = self.group()["term"]
 
+    def begin_change_once(self):
+        if not self.has_begun_change:
+            self.has_begun_change = True
+            self.begin_change()
+
     @contextlib.contextmanager
     def allowing_errors(self):
-        """Ends its block at an error, if the client's node may return one. A timeout is no such
-        error."""
+        """Ends its block at an error that a fault explains. The outcome of the failed request is
+        unknown, and the client moves to a healthy node. Silence is never allowed."""
         try:
             yield
-        except ERRORS:
-            if not self.may_refuse:
+        except ERRORS as error:
+            self.errors += 1
+            if not self.may_refuse or not allows_retry(error) or self.errors > ERRORS_MAX:
                 raise
-            self.last_term = self.group()["term"]
+            print(f"going on after {error!r}")
+            self.forget_connections()
+            if self.node is self.faulty_node:
+                self.node = self.other_node()
+
+    def other_node(self):
+        return next(node for node in self.cluster.running()
+                    if node not in (self.peer, self.faulty_node))
+
+    @classmethod
+    def has_events(cls):
+        """Whether a test must also cause the event that it is about, and count it in `events`."""
+        return cls.name in ("default", "failover")
+
+    def is_cut_off(self, node):  # pylint: disable=unused-argument
+        """Whether the situation cuts this node off, now or later."""
+        return False
 
     def group(self, group=GROUP):
         return self.peer.status(30)["groups"][group]
@@ -194,8 +255,9 @@ class Situation:
             wait_until(lambda group=group: transfer(group))
 
     @contextlib.contextmanager
-    def without_a_minority(self):
+    def after_a_crash(self):
         """Kills the leader, and as many other nodes as the cluster may lose. Yields a survivor."""
+        self.heal()
         leader = self.leader()
         nodes = sorted(self.cluster.running(),
                        key=lambda node: (node is not leader, not node.has_replica(GROUP)))
@@ -212,6 +274,7 @@ class Situation:
     @contextlib.contextmanager
     def separating(self, leader):
         """Keeps the leader from responding for a while. Yields a node of the majority."""
+        self.heal()
         pids = [leader.process.pid, *children(leader)]
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
@@ -256,7 +319,10 @@ class Situation:
     def arrange(self):
         """Prepares the next test."""
         self.peer = self.leader()
-        self.first_term, self.last_term, self.longest_round = self.group()["term"], None, 0
+        self.first_term, self.last_term = self.group()["term"], None
+        self.longest_round = self.errors = self.events = 0
+        self.has_begun_change = False
+        self.forget_connections()
         self.choose_nodes()
 
     def choose_nodes(self):
@@ -268,6 +334,9 @@ class Situation:
 
     def has_changed(self):
         return True
+
+    def heal(self):
+        """Ends the fault, if there is one."""
 
     def kept_roles(self):
         """The balancer may move a leader at any time. Such a test does not count."""
@@ -284,12 +353,34 @@ class Situation:
 
 class Secured(Situation):
     """The tests of access control add this to each situation."""
-    name = "secured"
     token = ROOT
 
     def __init__(self, directory):
         super().__init__(directory)
         self.settings = {**self.settings, **secured(directory)}
+
+
+class LosesPower(Situation):
+    """The test of lost writes adds this. Each node has its own disk."""
+
+    def make_cluster(self, **options):
+        if os.geteuid() != 0:
+            pytest.skip("unsupported here: only root can cut the power of a disk")
+        self.disks = {}
+        for number in range(1, self.count + 1):
+            self.disks[number] = Disk(self.directory / f"disk{number}", "ext4")
+            self.resources.callback(self.disks[number].image.unlink)
+            self.resources.callback(self.disks[number].unmount)
+        data = {number: disk.path / "data" for number, disk in self.disks.items()}
+        return super().make_cluster(data=data, **options)
+
+    @contextlib.contextmanager
+    def after_a_crash(self):
+        cut_power({node: self.disks[node.number] for node in self.cluster.running()})
+        self.events += 1
+        self.start_nodes(self.cluster)
+        self.wait_ready()
+        yield self.node
 
 
 # ---- the role of the client's node --------------------------------------------------------------
@@ -373,8 +464,73 @@ class LosesReplica(ThreeReplicas):
         return super().kept_roles() and not self.is_voter()
 
 
-class IsCutOff(Situation):
+# ---- faults -------------------------------------------------------------------------------------
+
+class Fault(Situation):
     """The client must get the right result, or an error. It must not wait for ever."""
+    is_active = False
+
+    def choose_nodes(self):
+        super().choose_nodes()
+        self.faulty_node = self.node
+
+    def begin_change(self):
+        self.may_refuse = self.is_active = True
+        self.begin_fault()
+
+    def begin_fault(self):
+        raise NotImplementedError
+
+    def end_fault(self):
+        """Also proves that the fault has taken effect."""
+        raise NotImplementedError
+
+    def heal(self):
+        if self.is_active:
+            self.is_active = False
+            self.end_fault()
+            self.wait_ready()
+
+    def prove(self):
+        assert self.may_refuse, "the fault has not begun"
+        self.heal()
+        super().prove()
+
+    def reset(self):
+        super().reset()
+        self.may_refuse = False
+
+
+class LosesLeader(Fault):
+    def choose_nodes(self):
+        super().choose_nodes()
+        self.faulty_node, self.peer = self.peer, self.node
+        self.node = self.other_node()
+
+    def has_changed(self):
+        row = self.group()
+        return row["term"] > self.first_term and row["leader"] not in (
+            0, None, self.faulty_node.number)
+
+    def kept_roles(self):
+        return True
+
+
+class Failover(LosesLeader):
+    """The leader is killed while requests are in flight. The client is at a follower."""
+    name = "failover"
+
+    def begin_fault(self):
+        self.killer = threading.Timer(random.uniform(0, 0.003), self.faulty_node.kill)
+        self.killer.start()
+
+    def end_fault(self):
+        self.killer.join()
+        if not self.faulty_node.running:
+            self.faulty_node.start()
+
+
+class IsCutOff(Fault):
     name = "cut off"
     network = None
 
@@ -389,33 +545,52 @@ class IsCutOff(Situation):
         answer = self.http(node).get(f"/v1/kv/{key}?keyspace={self.region}.saved")
         return answer.body if answer.ok else None
 
-    def begin_change(self):
-        self.network.isolate(self.node.number)
-        self.may_refuse = True
+    def is_cut_off(self, node):
+        return node is self.faulty_node
 
-    def without_a_minority(self):
-        return contextlib.nullcontext(self.peer)
+    def begin_fault(self):
+        self.network.isolate(self.faulty_node.number)
+
+    def end_fault(self):
+        wait_until(lambda: not self.faulty_node.ready())
+        self.network.heal()
 
     @contextlib.contextmanager
     def separating(self, leader):
         yield self.peer
-        self.wait_until_cut_off()
-        self.network.heal()
-        self.wait_ready()
-        self.network.isolate(self.node.number)
+        self.heal()
 
-    def wait_until_cut_off(self):
-        wait_until(lambda: not self.node.ready())
 
-    def prove(self):
-        super().prove()
-        self.wait_until_cut_off()
+class LeaderIsCutOff(LosesLeader, IsCutOff):
+    name = "leader cut off"
 
-    def reset(self):
-        super().reset()
-        self.may_refuse = False
-        self.network.heal()
-        self.wait_ready()
+    def choose_nodes(self):
+        super().choose_nodes()
+        self.node = self.faulty_node
+
+
+class DiskHangs(Fault):
+    """The client's node is a follower that can no longer append to its log."""
+    name = "hung disk"
+
+    def make_cluster(self, **options):
+        cluster, shim = super().make_cluster(**options), build(self.directory)
+        self.machines = {node: Machine(node, shim) for node in cluster.nodes.values()}
+        return cluster
+
+    def begin_fault(self):
+        self.machines[self.faulty_node].make_syncs_take(3_600)
+        client = self.redis(self.peer)
+        for number in range(400):  # more entries than the leader sends without an acknowledgement
+            client.set("ballast", number)
+        if self.faulty_node.status(10) is None:
+            pytest.skip("unsupported here: without io_uring, a node hangs with its disk")
+
+    def end_fault(self):
+        wait_until(lambda: "has not completed a write" in self.faulty_node.status(30)["ready_why"])
+        self.machines[self.faulty_node].make_syncs_take(0)
+        self.faulty_node.kill()
+        self.faulty_node.start()
 
 
 # ---- the shape of the cluster -------------------------------------------------------------------
@@ -569,13 +744,15 @@ class Recreated(KeyspaceKind):
 
 
 ROLES = Leads, HasNoReplica, LosesReplica, ReceivesReplica, IsCutOff
+FAULTS = Failover, LeaderIsCutOff, DiskHangs
 SHAPES = FiveNodes, SeveralProcesses, Restored, Upgrading
 KEYSPACES = Volatile, LocalReads, Partitioned, Recreated
-SITUATIONS = Situation, *ROLES, *SHAPES, *KEYSPACES
+SITUATIONS = Situation, *ROLES, *FAULTS, *SHAPES, *KEYSPACES
 
 
 def combine(*kinds):
-    return type("Combination", kinds, {"name": " + ".join(kind.name for kind in kinds)})
+    names = [kind.name for kind in kinds if "name" in vars(kind)]
+    return type("Combination", kinds, {"name": " + ".join(names)})
 
 
 def draw_combination():

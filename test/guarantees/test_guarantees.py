@@ -6,16 +6,18 @@ import json
 import pathlib
 import random
 import re
+import signal
+import socket
 import time
 
 import pytest
 import redis
 
 from redis_attacks import SLOW_SCRIPTS
-from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads,
-                        Partitioned, Refused, Rejected, Secured, SeveralProcesses, Situation,
-                        Upgrading, Volatile, cluster_of, combine, draw_combination, escape,
-                        raise_error)
+from situations import (ERRORS, SITUATIONS, DiskHangs, Failover, HasNoReplica, Leads, LocalReads,
+                        LosesLeader, LosesPower, Partitioned, Recreated, Refused, Rejected, Secured,
+                        SeveralProcesses, Situation, Volatile, cluster_of, combine,
+                        draw_combination, escape, raise_error)
 from stream_cluster import Workers
 from stream_engine import ENGINE
 from waiting import wait_until
@@ -27,9 +29,13 @@ IN_GATE = Situation, HasNoReplica, Volatile
 DELAY_MAX = 1.0
 NOT_APPLICABLE = "unsupported here: it does not apply: "
 NO_KEYSPACE = "Locks, queues and tasks belong to no keyspace"
+OWN_KEYSPACE = "A region with a backing has its own keyspace"
 QUEUES_ONLY = dict.fromkeys((Volatile, LocalReads), NO_KEYSPACE)
 WITHOUT_KEYS = {**QUEUES_ONLY, Partitioned: NO_KEYSPACE}
 DURABLE_ONLY = {Volatile: "A volatile keyspace does not offer this"}
+ONE_PARTITION = {Partitioned: "The test uses one partition, as in the default situation"}
+NO_READS = {LocalReads: "The test reads nothing that a node would cache"}
+SHORT_LEASE = 1  # seconds
 
 
 def parameters():
@@ -42,14 +48,15 @@ class Stage:
     """Runs the cluster that the tests of one situation share."""
 
     def __init__(self, kind, directories):
-        self.kind, self.directories, self.current = kind, directories, None
+        self.kind, self.directories, self.current, self.addition = kind, directories, None, None
 
-    def enter(self, is_secured):
-        if self.current and isinstance(self.current, Secured) != is_secured:
+    def enter(self, addition):
+        """`addition` is a class that the test adds to the situation, or None."""
+        if addition is not self.addition:
             self.close()
         if not self.current:
-            kind = combine(Secured, self.kind) if is_secured else self.kind
-            self.current = kind(self.directories.mktemp("guarantees"))
+            kind = combine(addition, self.kind) if addition else self.kind
+            self.current, self.addition = kind(self.directories.mktemp("guarantees")), addition
             self.current.start()
         return self.current
 
@@ -69,34 +76,49 @@ def stage(request, tmp_path_factory):
     made.close()
 
 
-def run_once(situation, check, delay_max):
+def run_to_end(situation, check):
+    """A test judges the errors that say something about its guarantee. After any other error that a
+    fault explains, it starts over with new names, while the fault lasts."""
+    while True:
+        situation.forget_connections()
+        with situation.cleanup, situation.allowing_errors():
+            return check(situation)
+
+
+def run_once(situation, check, delay_max, event):
     """Returns false if the test has passed, but does not count."""
     situation.arrange()
     try:
-        with situation.cleanup, situation.allowing_errors():
-            check(situation)
+        run_to_end(situation, check)
     finally:
         for node in situation.cluster.nodes.values():
-            assert node.running, f"node {node.number} has stopped: {node.log_text()[-200:]}"
+            if node is not situation.faulty_node or not isinstance(situation, Failover):
+                assert node.running, f"node {node.number} has stopped: {node.log_text()[-200:]}"
     situation.prove()
+    if event and situation.has_events():
+        assert situation.events > 0, f"the test has not met {event}"
     if delay_max and not situation.may_refuse:
         assert situation.longest_round <= delay_max, "a waiting client was served late"
     situation.reset()
     return situation.kept_roles()
 
 
-def guarantee(exceptions=None, is_prompt=False, is_secured=False):
-    """`exceptions` has the reason for each situation in which the guarantee does not apply."""
+def guarantee(exceptions=None, is_prompt=False, event=None, addition=None):
+    """`exceptions` has the reason for each situation in which the guarantee does not apply. `event`
+    names what the test must cause, if the situation has events."""
     def decorate(check):
         def test(stage, request):
             for kind, reason in (exceptions or {}).items():
                 if issubclass(stage.kind, kind):
                     pytest.skip(NOT_APPLICABLE + reason)
             print(f"to repeat: QUORATE_SITUATION='{stage.kind.name}' pytest -m soak -k random")
-            is_timed = is_prompt and request.config.option.markexpr != "not soak"
+            is_gate = request.config.option.markexpr == "not soak"
+            delay_max = DELAY_MAX if is_prompt and not is_gate else None
+            # Power cuts need root and loop devices, so the gate kills nodes instead.
+            keeps_power = addition is LosesPower and (is_gate or not stage.kind.has_events())
             try:
-                situation = stage.enter(is_secured)
-                assert any(run_once(situation, check, DELAY_MAX if is_timed else None)
+                situation = stage.enter(None if keeps_power else addition)
+                assert any(run_once(situation, check, delay_max, None if keeps_power else event)
                            for _ in range(10)), "the leader keeps moving"
             except BaseException:
                 stage.close(has_failed=True)  # so that the next test does not fail because of it
@@ -129,19 +151,19 @@ def expect_error(pattern, client, *words):
 
 # ---- keys ---------------------------------------------------------------------------------------
 
-@guarantee(DURABLE_ONLY)
+@guarantee(DURABLE_ONLY, event="a power cut", addition=LosesPower)
 def test_no_write_is_lost(s):
-    client, keys = s.redis(s.node), []
-    with s.allowing_errors():
-        for _ in s.rounds():
-            client.set(key := s.new_name(), "value")
-            keys.append(key)
-    with s.without_a_minority() as survivor:
+    acknowledged = []
+    for _ in s.rounds():
+        with s.allowing_errors():
+            s.here.set(key := s.new_name(), "value")
+            acknowledged.append(key)
+    with s.after_a_crash() as survivor:
         reader = s.redis(survivor)
-        assert [reader.get(key) for key in keys] == ["value"] * len(keys)
+        assert [key for key in acknowledged if reader.get(key) != "value"] == []
 
 
-@guarantee()
+@guarantee(ONE_PARTITION)
 def test_no_read_is_stale(s):
     key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
     for number in s.rounds():
@@ -151,7 +173,9 @@ def test_no_read_is_stale(s):
         assert there.get(key) == str(-number)
 
 
-@guarantee({Leads: "The test pauses the leader, so the exception would apply"})
+@guarantee({Leads: "The test pauses the leader, so the exception would apply",
+            DiskHangs: "The test pauses the leader, which would leave no majority",
+            **ONE_PARTITION})
 def test_no_old_value_comes_back(s):
     key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
     path = escape(f"/v1/kv/{key}?keyspace={s.keyspace}")
@@ -177,7 +201,7 @@ def test_no_old_value_comes_back(s):
         s.transfer_leaderships()
 
 
-@guarantee({Upgrading: "The leader runs 0.2.0, which has this defect"})
+@guarantee(ONE_PARTITION)
 def test_an_expired_key_stays_absent(s):
     """The TTL is extended at the last moment, while a reader keeps looking."""
     writer, readers = s.redis(s.node), [s.redis(s.node), s.redis(s.peer)]
@@ -193,15 +217,29 @@ def test_an_expired_key_stays_absent(s):
         assert None not in seen or reader.get(key) is None, "the expired key has come back"
 
 
-@guarantee()
+@guarantee({**ONE_PARTITION, **NO_READS}, event="a lost reply")
 def test_a_retry_runs_once(s):
-    key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
+    """Each round loses the reply to an increment, and the next round retries that increment."""
+    key = s.new_name()
+
+    def increment(number):
+        return "ONCE", f"{key}{number}", "INCR", key
+
+    def retry(number):
+        while True:
+            with s.allowing_errors():
+                return [client.execute_command(*increment(number)) for client in (s.here, s.there)]
     for number in s.rounds():
-        for client in here, there, here:
-            assert client.execute_command("ONCE", f"{key}{number}", "INCR", key) == number + 1
+        assert retry(number) == [number + 1] * 2
+        with s.allowing_errors():
+            send(client := s.redis(s.node), *increment(number + 1))
+            assert client.connection.can_read(s.timeout_at(s.node)), "the node is silent"
+            client.close()
+            s.events += s.there.get(key) == str(number + 2)
+    assert retry(number + 1) == [number + 2] * 2 and s.there.get(key) == str(number + 2)
 
 
-@guarantee(DURABLE_ONLY, is_prompt=True)
+@guarantee({**DURABLE_ONLY, **NO_READS}, is_prompt=True)
 def test_a_watch_gets_every_change(s):
     """Some rounds leave a backlog, while other watches are idle."""
     prefix, writer = s.new_name(), s.redis(s.peer)
@@ -219,20 +257,25 @@ def test_a_watch_gets_every_change(s):
 
 # ---- Redis commands and messages ----------------------------------------------------------------
 
-@guarantee()
+@guarantee(ONE_PARTITION)
 def test_a_transaction_is_atomic(s):
-    name, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
+    name = s.new_name()
+
+    def total(client):
+        return sum(int(value or 0) for value in client.mget(name + "a", name + "b"))
     for _ in s.rounds():
-        here.execute_command("WATCH", name + "a")
-        there.connection.send_packed_command(there.connection.pack_commands(
-            [["MULTI"], ["INCR", name + "a"], ["DECR", name + "b"], ["EXEC"]]))
-        assert sum(int(value or 0) for value in here.mget(name + "a", name + "b")) == 0
-        assert [receive(there) for _ in range(4)][-1] is not None
-        replies = [here.execute_command(*words) for words in (["MULTI"], ["PING"], ["EXEC"])]
-        assert replies[-1] is None, "WATCH has missed the write"
+        with s.allowing_errors():
+            s.here.execute_command("WATCH", name + "a")
+            s.there.connection.send_packed_command(s.there.connection.pack_commands(
+                [["MULTI"], ["INCR", name + "a"], ["DECR", name + "b"], ["EXEC"]]))
+            assert total(s.here) == 0
+            assert [receive(s.there) for _ in range(4)][-1] is not None
+            replies = [s.here.execute_command(*words) for words in (["MULTI"], ["PING"], ["EXEC"])]
+            assert replies[-1] is None, "WATCH has missed the write"
+    assert total(s.there) == 0
 
 
-@guarantee()
+@guarantee({**ONE_PARTITION, **NO_READS})
 def test_a_slow_command_stops_no_node(s):
     client = s.redis(s.node)
     idle_loop, expiring_keys = SLOW_SCRIPTS[:2]
@@ -241,18 +284,54 @@ def test_a_slow_command_stops_no_node(s):
             client.eval(script, 1, "{k}")
 
 
-@guarantee(is_prompt=True)
+def pop_without_reading(s, key):
+    """Returns the socket of a consumer that has popped an element, which is too large for its
+    receive buffer. So its machine never acknowledges the whole reply."""
+    s.there.rpush(key, element := "x" * (1 << 18))
+    consumer = s.cleanup.enter_context(socket.socket())
+    consumer.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+    consumer.settimeout(s.timeout_at(s.node))
+    consumer.connect(("127.0.0.1", s.node.resp))
+    consumer.sendall(f"KV.USE {s.keyspace}\r\nBLPOP {key} 0\r\n".encode())
+    received = b""
+    while b"xxx" not in received:
+        received += (piece := consumer.recv(100))
+        assert piece, received
+    return consumer, element
+
+
+@guarantee({**ONE_PARTITION, **NO_READS}, is_prompt=True, event="a dead consumer")
 def test_a_blocking_pop_gets_its_element(s):
-    key, consumer, producer = s.new_name(), s.redis(s.node), s.redis(s.peer)
-    send(consumer, "BLPOP", key, 0)
-    for number in s.rounds():
-        producer.rpush(key, number)
-        assert receive(consumer) == [key, str(number)]
-        send(consumer, "BLPOP", key, 0)
+    key, abandoned_key, waiting = s.new_name(), s.new_name(), None
+    if s.has_events():
+        dying_consumer, abandoned_element = pop_without_reading(s, abandoned_key)
+
+    def begin_to_wait():
+        send(client := s.here, "BLPOP", key, 0)
         time.sleep(0.01)
+        return client
+
+    def next_element():
+        nonlocal waiting
+        while True:
+            with s.allowing_errors():
+                client, waiting = waiting or begin_to_wait(), None
+                element = int(receive(client)[1])
+                waiting = begin_to_wait()
+                return element
+    waiting = begin_to_wait()
+    for number in s.rounds():
+        s.there.rpush(key, number)
+        while (element := next_element()) != number:
+            assert element < number and s.may_refuse, "only a fault may repeat an element"
+    if s.has_events():
+        dying_consumer.close()
+        s.events += 1
+        popped = s.there.blpop(abandoned_key, 30)
+        assert popped and popped[1] == abandoned_element, "the element is lost"
 
 
-@guarantee(is_prompt=True)
+@guarantee(NO_READS, is_prompt=True)
 def test_a_subscriber_gets_each_message_once(s):
     channel, subscriber, publisher = s.new_name(), s.redis(s.node), s.redis(s.peer)
     subscriber.execute_command("SUBSCRIBE", channel)
@@ -261,7 +340,7 @@ def test_a_subscriber_gets_each_message_once(s):
         assert receive(subscriber) == ["message", channel, str(number)]
 
 
-@guarantee({SeveralProcesses: "Two connections may reach different processes"})
+@guarantee({SeveralProcesses: "Two connections may reach different processes", **NO_READS})
 def test_a_subscription_is_not_overtaken(s):
     subscriber, publisher = s.redis(s.node), s.redis(s.node)
     for _ in s.rounds(30):
@@ -303,30 +382,48 @@ def test_a_tracking_client_sees_its_own_write(s):
 
 # ---- locks --------------------------------------------------------------------------------------
 
-def acquire(s, node, lock, owner):
-    return s.call(node, f"POST /v1/locks/{lock}/acquire", owner=owner, lease="5m")
+def acquire(s, node, lock, owner, **options):
+    return s.call(node, f"POST /v1/locks/{lock}/acquire", owner=owner, **{"lease": "5m", **options})
 
 
-@guarantee(WITHOUT_KEYS, is_prompt=True)
+@contextlib.contextmanager
+def outliving_a_holder(s):
+    """A holder stops renewing before the block. Its lock passes on, but only after its lease."""
+    if not s.has_events():
+        yield
+        return
+    lock, begun = s.new_name(), time.monotonic()
+    old_token = acquire(s, s.peer, lock, lock + "dead", lease=f"{SHORT_LEASE}s")["token"]
+    yield
+    assert acquire(s, s.node, lock, lock + "heir", wait="50s")["token"] > old_token
+    assert time.monotonic() - begun >= SHORT_LEASE, "the lock has passed on during the lease"
+    with pytest.raises(Rejected):
+        s.call(s.node, f"POST /v1/locks/{lock}/release", owner=lock + "dead")
+    s.events += 1
+
+
+@guarantee(WITHOUT_KEYS, is_prompt=True, event="an expired lease")
 def test_a_lock_has_one_holder(s):
     lock, waiter, tokens = s.new_name(), s.redis(s.node), []
 
     def begin_to_wait():
         tokens.append(acquire(s, s.peer, lock, lock + "first")["token"])
         send(waiter, "LOCK.ACQUIRE", lock, "EXCLUSIVE", lock + "second", "WAIT", 600_000)
-        assert not waiter.connection.can_read(0.02)
+        if waiter.connection.can_read(0.02):
+            pytest.fail(f"a second holder has the token {receive(waiter)}")  # or raises an error
     begin_to_wait()
-    for _ in s.rounds():
-        s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "first")
-        tokens.append(receive(waiter))
-        with pytest.raises(Rejected, match="not free"):
-            acquire(s, s.peer, lock, lock + "third")
-        s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "second")
-        begin_to_wait()
-        assert tokens == sorted(set(tokens))
+    with outliving_a_holder(s):
+        for _ in s.rounds():
+            s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "first")
+            tokens.append(receive(waiter))
+            with pytest.raises(Rejected, match="not free"):
+                acquire(s, s.peer, lock, lock + "third")
+            s.call(s.peer, f"POST /v1/locks/{lock}/release", owner=lock + "second")
+            begin_to_wait()
+            assert tokens == sorted(set(tokens))
 
 
-@guarantee(DURABLE_ONLY)
+@guarantee({**DURABLE_ONLY, **ONE_PARTITION, **NO_READS})
 def test_a_fence_rejects_a_former_holder(s):
     name, former, holder = s.new_name(), s.redis(s.node), s.redis(s.peer)
     token = acquire(s, s.peer, name, name)["token"]
@@ -373,19 +470,38 @@ def test_a_lock_watch_shows_the_holder(s):
 
 # ---- queues -------------------------------------------------------------------------------------
 
-def consume(s, node, queue, wait="10m"):
-    return s.call(node, f"POST /v1/queues/{queue}/consume", lease="5m", wait=wait)["messages"]
+def consume(s, node, queue, wait="10m", lease="5m"):
+    return s.call(node, f"POST /v1/queues/{queue}/consume", lease=lease, wait=wait)["messages"]
 
 
-@guarantee(QUEUES_ONLY, is_prompt=True)
+@contextlib.contextmanager
+def outliving_a_consumer(s):
+    """A consumer dies before the block. Its message returns, but only after its lease."""
+    if not s.has_events():
+        yield
+        return
+    queue, begun = s.new_queue(), time.monotonic()
+    s.there.execute_command("QUEUE.PRODUCE", queue, "abandoned")
+    [first] = consume(s, s.peer, queue, lease=f"{SHORT_LEASE}s")
+    yield
+    [second] = consume(s, s.node, queue, "50s")
+    assert time.monotonic() - begun >= SHORT_LEASE, "the message has returned during the lease"
+    assert second["body"] == "abandoned"
+    with pytest.raises(Rejected):
+        s.call(s.node, f"POST /v1/queues/{queue}/ack", receipts=[first["receipt"]])
+    s.events += 1
+
+
+@guarantee(QUEUES_ONLY, is_prompt=True, event="an expired lease")
 def test_a_message_is_delivered_until_it_is_acknowledged(s):
-    queue, producer = s.new_queue(), s.redis(s.peer)
-    for number in s.rounds():
-        producer.execute_command("QUEUE.PRODUCE", queue, number)
-        for action in "nack", "ack":
-            [message] = consume(s, s.node, queue)
-            assert message["body"] == str(number)
-            s.call(s.node, f"POST /v1/queues/{queue}/{action}", receipts=[message["receipt"]])
+    queue = s.new_queue()
+    with outliving_a_consumer(s):
+        for number in s.rounds():
+            s.call(s.peer, f"POST /v1/queues/{queue}/produce", messages=[{"body": str(number)}])
+            for action in "nack", "ack":
+                [message] = consume(s, s.node, queue)
+                assert message["body"] == str(number)
+                s.call(s.node, f"POST /v1/queues/{queue}/{action}", receipts=[message["receipt"]])
     assert not consume(s, s.peer, queue, "0s")
 
 
@@ -413,7 +529,7 @@ def test_a_message_id_is_enqueued_once(s):
 
 # ---- the cache ----------------------------------------------------------------------------------
 
-@guarantee()
+@guarantee(ONE_PARTITION)
 def test_no_cached_value_is_stale(s):
     key, reader, writer = s.new_name(), s.redis(s.node), s.redis(s.peer)
     for number in s.rounds():
@@ -422,7 +538,7 @@ def test_no_cached_value_is_stale(s):
             assert reader.execute_command("CACHE.GET", s.keyspace, key) == str(number)
 
 
-@guarantee(is_prompt=True)
+@guarantee(ONE_PARTITION, is_prompt=True)
 def test_one_client_loads_a_missing_value(s):
     load = f"POST /v1/caches/{s.keyspace}/load"
     for _ in s.rounds():
@@ -432,13 +548,27 @@ def test_one_client_loads_a_missing_value(s):
         assert s.call(s.node, load, key=key, wait="10m")["value"] == "v"
 
 
-@guarantee({**dict.fromkeys(WITHOUT_KEYS, "A region with a backing has its own keyspace"),
-            Upgrading: "A backing needs a finalized upgrade"})
+@guarantee(dict.fromkeys((*WITHOUT_KEYS, Recreated), OWN_KEYSPACE), event="a moved leader")
 def test_a_backing_gets_every_write(s):
-    client = s.redis(s.node)
+    def put():
+        s.here.execute_command("CACHE.PUT", s.region, "key", value := s.new_name().encode())
+        return lambda: s.saved_value(s.peer, "key") == value
+
+    def is_excused(term):
+        return isinstance(s, LosesLeader) and term == s.first_term < s.group()["term"]
     for _ in s.rounds():
-        client.execute_command("CACHE.PUT", s.region, "key", value := s.new_name().encode())
-        wait_until(lambda value=value: s.saved_value(s.peer, "key") == value, 20)
+        term, is_saved = s.group()["term"], put()
+        wait_until(lambda term=term, is_saved=is_saved: is_saved() or is_excused(term), 20)
+    if s.has_events():  # the leader moves while it has values that are not saved yet
+        s.heal()
+        s.store.process.send_signal(signal.SIGSTOP)
+        put()
+        time.sleep(0.1)
+        term, is_saved = s.group()["term"], put()
+        s.transfer_leaderships()
+        s.store.process.send_signal(signal.SIGCONT)
+        s.events += wait_until(lambda: s.group()["term"] > term)
+        wait_until(is_saved, 20)
 
 
 # ---- tasks --------------------------------------------------------------------------------------
@@ -472,7 +602,7 @@ def test_a_task_has_one_result(s):
 def start_task_worker(s, node, pool, name):
     # Only a worker that is cut off should lose its lease.
     worker = Worker(cluster_of(node), s.directory / pool / name, name, "--pool", pool,
-                    lease="6s" if isinstance(s, IsCutOff) else "10m")
+                    lease="6s" if s.is_cut_off(node) else "10m")
     s.cleanup.callback(worker.kill)
     with s.reaching(node):
         worker.start()
@@ -481,7 +611,7 @@ def start_task_worker(s, node, pool, name):
 @guarantee(WITHOUT_KEYS)
 def test_tasks_that_share_a_lock_run_in_turn(s):
     pool = s.new_name()
-    folder = s.directory / pool
+    folder, loses_lease = s.directory / pool, s.is_cut_off(s.node)
 
     def submit(worker, command):
         payload = json.dumps({"command": command, "folder": str(folder)})
@@ -494,7 +624,7 @@ def test_tasks_that_share_a_lock_run_in_turn(s):
     submit("second", "flock -n file true || touch overlap; touch ended")
     for _ in s.rounds():
         time.sleep(0.05)
-    if not s.may_refuse:
+    if not loses_lease:
         (folder / "end").touch()
     wait_until((folder / "ended").exists)
     assert not (folder / "overlap").exists(), "both tasks ran at the same time"
@@ -524,7 +654,7 @@ def start_stream_worker(s, node, pool):
 def test_a_stream_job_counts_each_event_once(s):
     """The first worker is killed, unless it is cut off with its node."""
     name, client = s.new_name(), s.redis(s.peer)
-    job = name.strip("{}")
+    job, is_cut_off = name.strip("{}"), s.is_cut_off(s.node)
     first = start_stream_worker(s, s.node, job)
     s.call(s.node, f"POST /v1/jobs/{job}/submit", pool=job,
            script=JOB.replace("NAME", name).replace("SPACE", s.keyspace))
@@ -533,7 +663,7 @@ def test_a_stream_job_counts_each_event_once(s):
         if number == 1:
             wait_until(lambda: client.get(name + "total") == "2")
         time.sleep(0.1)
-    if not s.may_refuse:
+    if not is_cut_off:
         first.kill()
     start_stream_worker(s, s.peer, job)
     client.xadd(name + "in", {"n": (last := number + 1)})
@@ -589,7 +719,7 @@ def create_reader(s, prefix):
     return token
 
 
-@guarantee(is_secured=True)
+@guarantee(addition=Secured)
 def test_a_request_needs_its_right(s):
     own, other = s.new_name(), s.new_name()
     token, root = create_reader(s, own), s.redis(s.node)
@@ -609,7 +739,7 @@ def test_a_request_needs_its_right(s):
             assert s.http(s.node, "a wrong token").get(escape(path)).status == 401
 
 
-@guarantee(is_secured=True)
+@guarantee(addition=Secured)
 def test_a_revoked_right_ends(s):
     key = s.new_name()
     token = create_reader(s, key)

@@ -20,9 +20,10 @@ import time
 import pytest
 import redis
 
+from loop_disk import Disk, cut_power, run
 from network import Network
 from verify_clients import Clients, judge
-from verify_servers import Defect, Disk, Quorate, Valkey, run
+from verify_servers import Defect, Quorate, Valkey
 
 # A fault has a method of Session, its share of the rounds, and what it needs from the machine.
 Fault = collections.namedtuple("Fault", "method weight needs")
@@ -252,19 +253,12 @@ class Session:
 
     def cut(self, nodes):
         """Cuts the power of these nodes together, and mounts what is left on their disks."""
-        # A machine without power sends nothing, so the processes stop before their disks do.
         for node in nodes:
             if not node.running:
                 raise Defect(f"node {node.number} has ended with code {node.process.returncode}")
             node.pause()
         during = set().union(*map(activities, nodes)) if self.is_quorate else ()
-        for node in nodes:
-            self.disks[node.number].shut_down()
-        for node in nodes:
-            node.kill()
-        for node in nodes:
-            self.disks[node.number].unmount()
-            self.disks[node.number].mount()
+        cut_power({node: self.disks[node.number] for node in nodes})
         self.rounds[-1]["cuts"].append({"nodes": len(nodes), "during": sorted(during)})
 
     def restore_power(self, nodes):
