@@ -246,10 +246,10 @@ groups:
           summary: "The data on {{ $labels.instance }} that cannot be evicted has reached 80 % of the memory limit"
           action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
-        expr: quorate_state_bytes - quorate_state_evictable_bytes > quorate_state_bytes_max
+        expr: quorate_state_bytes - quorate_state_evictable_bytes >= 0.875 * quorate_state_bytes_max
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is rejecting writes that need more memory"
+          summary: "{{ $labels.instance }} is rejecting pushes onto lists, or all writes that need more memory"
           action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
       - alert: QuorateWritesThrottled
         expr: rate(quorate_node_throttled_micros_total[5m]) > 1e5

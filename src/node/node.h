@@ -108,6 +108,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] bool has_memory_reserve() const override {
     return has_memory_reserve_ && short_of_disk_.none();
   }
+  [[nodiscard]] Status check_room_for_producers() const override { return producer_error_; }
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
@@ -127,6 +128,8 @@ class Node final : public state::Proposer,
     shortage_errors_[static_cast<size_t>(service)] = std::move(error);
   }
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
+  // Sets the result of check_room_for_producers().
+  void set_producer_error(Status error) { producer_error_ = std::move(error); }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
   // Tells the peers whether this node's own memory is short.
   void report_memory_pressure(const HeartbeatReport::MemoryPressure& memory) {
@@ -238,6 +241,7 @@ class Node final : public state::Proposer,
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   std::array<Status, state::kServicesMax> shortage_errors_;
+  Status producer_error_;
   bool has_memory_reserve_ = true;
   // True if the cluster's time is considered wrong, so that absolute expiry times must be rejected.
   // The value is refreshed with each heartbeat, so that a write can check it without reading a

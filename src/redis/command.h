@@ -237,6 +237,12 @@ struct Command {
   return (command.flags & kDenyOom) != 0 || (command.flags & (kScript | kReadOnly)) == kScript;
 }
 
+// True if the command adds new elements to a list, as the producer of a job does. LMOVE and similar
+// commands only move an element, and LSET replaces one.
+[[nodiscard]] constexpr bool is_list_push(const Command& command) {
+  return command.group == "list" && may_grow_state(command) && command.name != "lset";
+}
+
 [[nodiscard]] std::span<const Command* const> commands();
 // Finds a command by name, ignoring case. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name);

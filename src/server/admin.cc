@@ -502,6 +502,9 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
     if (report.memory.low_memory_services != 0 && !node.dead) {
       status.warnings.push_back("Node " + std::to_string(node.id.value()) +
                                 " is at its memory limit, so writes that add data are refused.");
+    } else if (report.memory.refuses_producers && !node.dead) {
+      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
+                                " is near its memory limit, so pushes onto lists are refused.");
     }
     if (report.is_short_of_disk) {
       status.warnings.push_back("The disk of node " + std::to_string(node.id.value()) +

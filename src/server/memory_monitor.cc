@@ -24,6 +24,12 @@ constexpr Duration kPollIntervalPerGroup = Duration::micros(250);
 constexpr uint64_t kDrainReserveDivisor = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
+// The last 1/kWorkerRoomDivisor of the limit is kept for workers: producers must not use it.
+constexpr uint64_t kWorkerRoomDivisor = 8;
+constexpr char kProducersRefused[] =
+    "a node has used seven eighths of its memory limit, so pushes onto lists are refused; the rest "
+    "is kept for the workers that drain them";
+
 // One poll evicts at most this many bytes. If the limit was set too low by mistake, the operator
 // can then raise it before all keys are gone.
 constexpr uint64_t kEvictionBytesPerPollMax = 256 * 1024 * 1024;
@@ -80,7 +86,7 @@ void MemoryMonitor::update_usage(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
   used_bytes_peak_ = std::max(used_bytes_peak_, usage_.used);
-  update_refused_services();
+  update_refusals();
   update_shortage_errors();
   publish_metrics();
 }
@@ -266,53 +272,67 @@ void MemoryMonitor::request_eviction(GroupId id, uint64_t excess, uint64_t evict
       lifetime_.guard([this, id](const auto&, const auto&) { evicting_groups_.erase(id); }));
 }
 
-// Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
-// do not count toward the limit here. As long as eviction can free enough memory, writes are only
-// delayed, not rejected.
+// Returns which writes must be refused for lack of memory on this node. Evictable keys do not count
+// toward the limit here. As long as eviction can free enough memory, writes are only delayed, not
+// rejected.
 node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
   const uint64_t unevictable = usage_.used - (limit_confirmation_failed_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveDivisor, kDrainReserveBytesMin);
-  node::Node::ServiceSet services;
-  for (size_t number = 0; unevictable > bytes_max_ && number < services.size(); ++number) {
-    services.set(number, usage_.used_by_service[number] > bytes_max_ / kSmallServiceDivisor);
+  node::Node::ServiceSet large_services;
+  for (size_t number = 0; number < large_services.size(); ++number) {
+    large_services.set(number, usage_.used_by_service[number] > bytes_max_ / kSmallServiceDivisor);
   }
-  return {services.to_ullong(), unevictable <= bytes_max_ + reserve};
+  return {.low_memory_services = unevictable > bytes_max_ ? large_services.to_ullong() : 0,
+          .has_reserve = unevictable <= bytes_max_ + reserve,
+          .refuses_producers = unevictable >= bytes_max_ - bytes_max_ / kWorkerRoomDivisor &&
+                               large_services[static_cast<size_t>(state::ServiceId::kKv)]};
 }
 
-// Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
-// count because a write through this node is also stored on their replicas.
-void MemoryMonitor::update_refused_services() {
+// Refuses the writes that this node or any live peer has no memory for. Peers count because a write
+// through this node is also stored on their replicas.
+void MemoryMonitor::update_refusals() {
   node::HeartbeatReport::MemoryPressure shortage = local_pressure();
   deps_.node.report_memory_pressure(shortage);
   const node::Peers& peers = deps_.node.peers();
   NodeId full_node = deps_.node.id();
   for (const NodeId peer : peers.all()) {
     const node::HeartbeatReport::MemoryPressure peer_pressure = peers.report_of(peer).memory;
-    if (peer_pressure.low_memory_services != 0 && peers.is_alive(peer) &&
+    const bool is_over_limit = peer_pressure.low_memory_services != 0;
+    if ((is_over_limit || peer_pressure.refuses_producers) && peers.is_alive(peer) &&
         now_ >= ignore_peer_reports_until_) {
-      if (shortage.low_memory_services == 0) {
+      if (shortage.low_memory_services == 0 && (is_over_limit || !shortage.refuses_producers)) {
         full_node = peer;
       }
       shortage.low_memory_services |= peer_pressure.low_memory_services;
       shortage.has_reserve = shortage.has_reserve && peer_pressure.has_reserve;
+      shortage.refuses_producers = shortage.refuses_producers || peer_pressure.refuses_producers;
     }
   }
   deps_.node.set_memory_reserve(shortage.has_reserve);
   const node::Node::ServiceSet refused(shortage.low_memory_services);
-  if (std::exchange(refused_services_, refused) == refused) {
+  if (refused == refused_services_ && shortage.refuses_producers == refuses_producers_) {
     return;
   }
+  refused_services_ = refused;
+  refuses_producers_ = shortage.refuses_producers;
   deps_.node.set_short_of_memory(refused);
+  log_refusals(full_node);
+}
+
+void MemoryMonitor::log_refusals(NodeId full_node) const {
   std::string names;
   for (const verb::ServiceInfo& service : all_services()) {
-    if (refused[static_cast<size_t>(service.id)]) {
+    if (refused_services_[static_cast<size_t>(service.id)]) {
       names.append(names.empty() ? "" : ", ").append(service.name.singular);
     }
   }
+  const std::string node = "node " + std::to_string(full_node.value());
   std::string message = "all writes are accepted again";
-  if (refused.any()) {
-    message = "node " + std::to_string(full_node.value()) +
-              " is over its limit, so writes that need more memory are refused for: " + names;
+  if (refused_services_.any()) {
+    message =
+        node + " is over its limit, so writes that need more memory are refused for: " + names;
+  } else if (refuses_producers_) {
+    message = node + " is near its limit, so pushes onto lists are refused";
   }
   deps_.log.warning("memory",
                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", message}});
@@ -329,6 +349,11 @@ void MemoryMonitor::update_shortage_errors() const {
     }
     deps_.node.set_shortage_error(service.id, std::move(error));
   }
+  Status producer_error;
+  if (refuses_producers_) {
+    producer_error = Status(Reason::kShortOfMemory).with_message(kProducersRefused);
+  }
+  deps_.node.set_producer_error(std::move(producer_error));
 }
 
 void MemoryMonitor::publish_metrics() const {

@@ -6,6 +6,13 @@
 // commands that need more memory. A service that uses little memory is exempt, so that a large
 // queue backlog does not block locks or a small key-value store.
 //
+// Producers are stopped first: from seven eighths of the limit on, all nodes reject pushes onto
+// lists. The workers of Celery and RQ must write before they can run a job, so they could never
+// drain a backlog that has reached the limit itself.
+//
+// Each of these decisions is made by the node that receives a command, before it is proposed. So
+// the replicas need not agree on them.
+//
 // The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue
 // (the replicated state of the meta group).
 #pragma once
@@ -91,7 +98,8 @@ class MemoryMonitor {
   void evict(const std::vector<GroupId>& groups);
   void request_eviction(GroupId id, uint64_t excess, uint64_t evictable_sum);
   [[nodiscard]] node::HeartbeatReport::MemoryPressure local_pressure() const;
-  void update_refused_services();
+  void update_refusals();
+  void log_refusals(NodeId full_node) const;
   void update_shortage_errors() const;
   void publish_metrics() const;
 
@@ -111,6 +119,7 @@ class MemoryMonitor {
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_services_;
+  bool refuses_producers_ = false;
   // The groups with an eviction command (kv::SetEvictionTarget) in flight.
   std::set<GroupId> evicting_groups_;
   uint64_t evicted_keys_logged_ = 0;

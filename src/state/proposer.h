@@ -166,6 +166,9 @@ class Proposer {
   // A node may exceed its memory limit by a reserve, for commands such as LMOVE that add a little
   // data but are needed to drain queues. Returns true if some of that reserve is left.
   [[nodiscard]] virtual bool has_memory_reserve() const { return false; }
+  // Returns an error while a node is close to its limit. Commands that lengthen a backlog of jobs
+  // must then be rejected, because the workers that drain it need the remaining room.
+  [[nodiscard]] virtual Status check_room_for_producers() const { return Status::success(); }
   // Gives direct access to the local state machine, without a copy or a callback, if `mode` can be
   // satisfied right now. Otherwise the result's `machine` is null, and the caller must use query().
   [[nodiscard]] virtual LocalReadView read_local(GroupId group, ServiceId service,

@@ -1,10 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs one job framework unchanged. `./dev suites redis` runs the others, and failovers."""
+"""Runs job frameworks unchanged. `./dev suites redis` runs more of them, and failovers."""
+import re
 import socket
 import sys
 import time
 
-from redis_flows import SOURCES, flow_complaint
+import pytest
+
+from cluster import STEADY
+from redis_flows import FLOW_WITHIN, FRAMEWORKS, SOURCES, Program, flow_complaint
 from redis_servers import Nodes, connect, wait
 
 
@@ -12,6 +16,34 @@ def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
     with Nodes(directory) as nodes:
         complaint = flow_complaint([sys.executable, SOURCES / "with_rq.py"], nodes.ports, tmp_path)
         assert not complaint, complaint
+
+
+# RQ frees nothing while it keeps its results, so the last eighth of its limit must hold those and
+# the group's history of changes, which grows to 4 MiB.
+@pytest.mark.soak
+@pytest.mark.parametrize("name, mebibytes",
+                         [("bullmq", 16), ("celery", 16), ("rq", 64), ("sidekiq", 16)])
+def test_workers_that_start_later_drain_a_backlog_that_has_filled_the_nodes(directory, tmp_path,
+                                                                            name, mebibytes):
+    with Nodes(directory, {**STEADY, "memory.state_max": f"{mebibytes}MiB"}) as nodes, \
+            Program(FRAMEWORKS[name](), tmp_path, WITHOUT_FORK="1") as program:
+        nodes.put_follower_first()
+        program.start("fill", nodes.ports).wait(FLOW_WITHIN)
+        output = (tmp_path / "fill.log").read_text()
+        assert "maxmemory" in output, program.logs()
+        client = connect(nodes.ports[0])
+        full = client.info("memory")["used_memory"]
+        assert full > (mebibytes << 20) * 0.8
+        jobs = set(re.findall(r"^\+(job\d+)$", output, re.M))
+        for first in (1, 2):
+            program.supervise_worker(nodes.ports[first:])
+        while left := len(jobs - program.runs().keys()):
+            wait(lambda: program.restarts() or len(jobs - program.runs().keys()) < left,
+                 f"{left} of {len(jobs)} jobs have not run{program.logs()}", 60)
+            assert not program.restarts(), program.logs()
+            time.sleep(1)
+        print(f"{len(jobs)} jobs; {full} bytes before the drain, and",
+              client.info("memory")["used_memory"], "after it")
 
 
 def test_blpop_puts_the_element_back_if_the_client_disconnects_mid_reply(directory):

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the memory limit: maxmemory, eviction, and the commands that still work at the limit."""
 import re
+import subprocess
 import time
 
 import pytest
 import redis
 
-from cluster import STEADY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from redis_random import real_redis
 from waiting import wait_until
 
@@ -173,6 +174,61 @@ def test_at_maxmemory_pops_succeed_and_other_writes_are_refused_as_in_redis(dire
         assert reply_to(ours, *"XDELEX stream ACKED IDS 1 1-1".split()) == [2]
         assert reply_to(ours, *"XACKDEL stream workers IDS 1 1-1".split()) == [1]
         assert reply_to(ours, *"XTRIM events MAXLEN 0 DELREF".split()) > 0
+
+
+def run_cli(node, *words):
+    subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], check=True, timeout=120)
+
+
+def check_only_pushes_are_refused(port):
+    client = connect(port)
+    wait_until(lambda: reply_to(client, "RPUSHX", "missing", "x") == "OOM")
+    with pytest.raises(redis.OutOfMemoryError, match="seven eighths"):
+        client.rpush("jobs", "x")
+    for line in ("LPUSH jobs x", "LPUSHX jobs x", "LINSERT jobs BEFORE job x",
+                 f"ONCE id{port} RPUSH jobs x", "KV.TXN THEN 3 RPUSH jobs x"):
+        assert reply_to(client, *line.split()) == "OOM", line
+    for line in ("SET new x", "HSET hash a b", "ZADD zset 1 a", "XADD results * a b",
+                 "LSET jobs 0 job", "LMOVE jobs active LEFT LEFT", "RPOPLPUSH active jobs"):
+        client.execute_command(*line.split())
+    assert client.eval("return redis.call('rpush', KEYS[1], 'x')", 1, f"scripted{port}") == 1
+
+    before, push, after = (client.pipeline(transaction=False).incr(port).rpush("jobs", "x")
+                           .incr(port).execute(raise_on_error=False))
+    assert (before, type(push), after) == (1, redis.OutOfMemoryError, 2)
+    with pytest.raises(redis.OutOfMemoryError):
+        client.pipeline().incr(port).rpush("jobs", "x").execute()
+    assert client.pipeline().incr(port).lrange("jobs", 0, -1).execute() == [3, [b"job"]]
+
+
+def test_every_node_refuses_pushes_from_seven_eighths_of_the_limit_on(directory):
+    with Cluster(directory, 4, {**ONE_PARTITION, "cluster.replication": 3}) as cluster:
+        leader = cluster.start().wait_settled(120).leader()
+        assert not all(node.has_replica(1) for node in cluster.running())
+        client, early = connect(leader.resp), connect(leader.resp)
+        client.rpush("jobs", "job")
+        run_cli(leader, "backup", f"{directory}/backup.qb")
+        write_mebibytes(client, "key", 16)
+        client.config_set("maxmemory", "1gb")  # measures the memory at once
+        used = metric(leader, "quorate_state_bytes")
+        client.config_set("maxmemory", int(used / 0.82))
+        assert reply_to(early, "MULTI") == b"OK"
+        assert reply_to(early, "RPUSH", "jobs", "x") == b"QUEUED"
+
+        client.config_set("maxmemory", int(used / 0.93))
+        assert "seven eighths" in reply_to(early, "EXEC")
+        for node in cluster.running():
+            check_only_pushes_are_refused(node.resp)
+            assert "so pushes onto lists are refused" in node.log_text()
+        assert any("near its memory limit" in warning for warning in leader.status()["warnings"])
+        client.delete("jobs")
+        run_cli(leader, "restore", f"{directory}/backup.qb", "--missing")
+        assert client.lrange("jobs", 0, -1) == [b"job"]
+
+        client.config_set("maxmemory-policy", "allkeys-lru")  # evictable keys do not count
+        for other in [connect(node.resp) for node in cluster.running()]:
+            wait_until(lambda at=other: reply_to(at, "RPUSH", "jobs", "x") != "OOM")
+        cluster.wait_healthy()
 
 
 def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):

@@ -63,7 +63,7 @@ CASES = {
     "Connections": {"http_connections_refused_total": 0,
                     "resp_connections_refused_total": ("+1", 5)},
     "Memory": {"state_bytes": 90, "state_evictable_bytes": (0, 20), "state_bytes_max": 100},
-    "MemoryFull": {"state_bytes": 110, "state_evictable_bytes": (0, 20), "state_bytes_max": 100},
+    "MemoryFull": {"state_bytes": 88, "state_evictable_bytes": (0, 20), "state_bytes_max": 100},
     "WritesThrottled": {"node_throttled_micros_total": ("+12000000", "+3000000")},
     "DiskLow": {"disk_free_bytes": (2e9, 4e9), "state_bytes": 2e9, "disk_bytes": 1e10},
     "DiskFull": {"disk_free_bytes": (1, 3), "disk_reserve_bytes": 2},

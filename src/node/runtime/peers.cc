@@ -85,6 +85,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     writer.varint(own_report_.live_peers);
     writer.u32(micros_of(own_report_.sync_time));
     writer.boolean(own_report_.has_location);
+    writer.boolean(own_report_.memory.refuses_producers);
   });
   const bool is_frequent = is_active_peer(peer, has_seen_election);
   if (is_frequent) {
@@ -143,6 +144,9 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   }
   if (reader.remaining() > 0) {
     report.has_location = reader.boolean();
+  }
+  if (reader.remaining() > 0) {  // release 0.3.0 does not send it
+    report.memory.refuses_producers = reader.boolean();
   }
   if (reader.ok()) {
     reports_[from] = report;

@@ -96,6 +96,7 @@ struct HeartbeatReport {
   struct MemoryPressure {
     uint64_t low_memory_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;           // see Proposer::has_memory_reserve()
+    bool refuses_producers = false;    // see Proposer::check_room_for_producers()
   };
   // Says whether the log timestamps of this node's replicas are far ahead of the cluster's clock.
   enum class TimestampSkew : uint8_t {

@@ -474,9 +474,19 @@ std::string Client::command_error(const redis::Command& command, Arguments argum
   }
   // Refuse commands that add data while memory is short. A SET may shrink a value and a script may
   // delete keys, so those are checked later, when their effect is known.
-  if (redis::may_grow_state(command) && (command.flags & (kSpeculative | kConvertibleToPut)) == 0 &&
-      context_.is_short_of_memory()) {
+  if (!redis::may_grow_state(command) ||
+      (command.flags & (kSpeculative | kConvertibleToPut)) != 0) {
+    return {};
+  }
+  if (context_.is_short_of_memory()) {
     return error_text(context_.kv.proposer().memory_shortage_error(state::ServiceId::kKv));
+  }
+  // Producers are refused before that. The check is made here, and not for a whole batch, so that
+  // the other commands of a pipeline still run.
+  if (redis::is_list_push(command)) {
+    if (const Status status = context_.kv.proposer().check_room_for_producers(); !status.ok()) {
+      return error_text(status);
+    }
   }
   return {};
 }

@@ -48,6 +48,9 @@ class CachingProposer final : public Proposer {
   [[nodiscard]] bool is_clock_skewed() const override { return cluster_.is_clock_skewed(); }
   [[nodiscard]] Duration round_trip() const override { return cluster_.round_trip(); }
   [[nodiscard]] bool has_memory_reserve() const override { return cluster_.has_memory_reserve(); }
+  [[nodiscard]] Status check_room_for_producers() const override {
+    return cluster_.check_room_for_producers();
+  }
   [[nodiscard]] bool is_short_of_memory(ServiceId service) const override {
     return cluster_.is_short_of_memory(service);
   }

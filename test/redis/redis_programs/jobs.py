@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Shared code of the Python programs. README.md describes the modes of a program."""
+import itertools
 import os
 import pathlib
+import secrets
 import sys
 import time
 
@@ -21,7 +23,7 @@ def connect():
     return sentinel.master_for("mymaster", socket_timeout=TIMEOUT)
 
 
-def run(name):
+def run(name, payload=""):
     ran = pathlib.Path(os.environ["RAN"])
     with ran.open("a") as file:
         file.write(name + "\n")
@@ -47,5 +49,12 @@ def produce(enqueue):
             time.sleep(0.2)
 
 
-def main(work, flow, enqueue):
-    {"work": work, "flow": flow, "produce": lambda: produce(enqueue)}[sys.argv[1]]()
+def fill(enqueue):
+    for number in itertools.count():
+        enqueue(f"job{number}", secrets.token_urlsafe(15_000))
+        print(f"+job{number}", flush=True)
+
+
+def main(work, flow, enqueue, enqueue_large=None):
+    {"work": work, "flow": flow, "produce": lambda: produce(enqueue),
+     "fill": lambda: fill(enqueue_large)}[sys.argv[1]]()

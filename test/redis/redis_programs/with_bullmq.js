@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 const assert = require("assert");
+const crypto = require("crypto");
 const fs = require("fs");
 const readline = require("readline");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
@@ -56,4 +57,11 @@ async function produce() {
   }
 }
 
-({ work, flow, produce })[process.argv[2]]();
+async function fill() {
+  for (let number = 0; ; ++number) {
+    await queue.add(`job${number}`, { payload: crypto.randomBytes(1000).toString("hex") });
+    console.log(`+job${number}`);
+  }
+}
+
+({ work, flow, produce, fill })[process.argv[2]]();

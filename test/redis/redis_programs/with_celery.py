@@ -38,4 +38,4 @@ def flow():
     assert len(app.control.ping(timeout=60, limit=1)) == 1
 
 
-jobs.main(lambda: app.worker_main(["worker", "--concurrency=2"]), flow, run.delay)
+jobs.main(lambda: app.worker_main(["worker", "--concurrency=2"]), flow, run.delay, run.delay)

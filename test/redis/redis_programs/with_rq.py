@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 import datetime
+import os
 
 from rq import Queue, Retry, SimpleWorker, Worker
 
@@ -9,7 +10,8 @@ queue = Queue(connection=jobs.connect())
 
 
 def work():
-    if jobs.SENTINELS:  # forking for each of 10,000 jobs would dominate the run time
+    # Forking for each of thousands of jobs would dominate the run time.
+    if jobs.SENTINELS or os.environ.get("WITHOUT_FORK"):
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
     else:
         Worker([queue], connection=queue.connection).work(with_scheduler=True)
@@ -31,4 +33,5 @@ def flow():
 
 
 if __name__ == "__main__":
-    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0))
+    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0),
+              lambda name, payload: queue.enqueue(jobs.run, name, payload))

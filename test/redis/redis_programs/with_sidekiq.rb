@@ -1,4 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
+require "securerandom"
 require "sidekiq"
 require "sidekiq/api"
 
@@ -19,7 +20,7 @@ class Run
   sidekiq_options retry: 1
   sidekiq_retry_in { 1 }
 
-  def perform(name)
+  def perform(name, _payload = nil)
     File.write(ENV["RAN"], "#{name}\n", mode: "a")
     raise name if name == "broken" || (name == "flaky" && Run.count(name) == 1)
   end
@@ -47,6 +48,13 @@ def produce
     print "-#{line}"
     warn error.inspect
     sleep 0.2
+  end
+end
+
+def fill
+  (0..).each do |number|
+    Run.perform_async("job#{number}", SecureRandom.hex(1000))
+    puts "+job#{number}"
   end
 end
 
