@@ -29,7 +29,7 @@ constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
 constexpr Duration kCompactionPauseMin = Duration::seconds(1);
 constexpr uint64_t kCompactedBytesPerMilli = 10'000;
 
-// Returns the size of each group's snapshot, which also contains the data that is spilled to files.
+// Returns the size of each group's snapshot.
 std::map<GroupId, uint64_t> snapshot_sizes(node::Node& node) {
   std::map<GroupId, uint64_t> sizes;
   for (const wal::SnapshotInfo& info : node.storage().snapshots().list()) {
@@ -81,7 +81,7 @@ uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t
   uint64_t unsnapshotted_bytes = 0;
   for (const GroupId id : groups) {
     const uint64_t bytes =
-        std::max<uint64_t>(snapshot_bytes[id], deps_.node.group(id)->machine().memory_bytes());
+        std::max(snapshot_bytes[id], deps_.node.group(id)->machine().state_bytes());
     largest = std::max(largest, bytes);
     unsnapshotted_bytes +=
         std::min(bytes - snapshot_bytes[id], deps_.node.storage().retention().live_bytes_of(id));
@@ -139,13 +139,13 @@ void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_
     node::Group& group = *deps_.node.group(id);
     // Skip a snapshot that would not fit, because it would use up the space that the log needs.
     // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
-    // nearly full. Memory usage would be too high an estimate, because it includes the history of
+    // nearly full. state_bytes() would be too high an estimate, because it includes the history of
     // recent changes, which snapshots omit.
-    const uint64_t memory = group.machine().memory_bytes();
+    const uint64_t bytes = group.machine().state_bytes();
     const auto previous = snapshot_bytes.find(id);
-    if ((previous == snapshot_bytes.end() ? memory : std::min(memory, previous->second)) <
+    if ((previous == snapshot_bytes.end() ? bytes : std::min(bytes, previous->second)) <
         free_bytes) {
-      state_bytes += memory;
+      state_bytes += bytes;
       group.request_snapshot();
     }
   }

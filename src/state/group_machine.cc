@@ -416,7 +416,7 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
     encode_status(Status(Reason::kSettingsChanged), answer);
   } else if (query == kGroupSizeQuery) {
     encode_status(Status(), answer);
-    Writer(answer).varint(memory_bytes());
+    Writer(answer).varint(state_bytes());
   } else if (!answer_ready_query(query, *machine, answer)) {
     machine->query(query, now, answer);
   }
@@ -832,6 +832,16 @@ size_t GroupMachine::memory_bytes() const {
   for (const auto& machine : machines_) {
     if (machine != nullptr) {
       bytes += machine->memory_bytes();
+    }
+  }
+  return bytes;
+}
+
+uint64_t GroupMachine::spilled_bytes() const {
+  uint64_t bytes = is_staging() ? staged_->machine->spilled_bytes() : 0;
+  for (const auto& machine : machines_) {
+    if (machine != nullptr) {
+      bytes += machine->spilled_bytes();
     }
   }
   return bytes;

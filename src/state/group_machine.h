@@ -173,6 +173,10 @@ class GroupMachine {
   [[nodiscard]] uint8_t level() const { return level_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
+  [[nodiscard]] uint64_t spilled_bytes() const;
+  // The size of the whole state, in memory and in spill files. It estimates the size of a snapshot,
+  // and differs between replicas.
+  [[nodiscard]] uint64_t state_bytes() const { return memory_bytes() + spilled_bytes(); }
   // compact() defragments the memory of the services (see AnyMachine::compact()). It does nothing
   // while a command is paused or a speculative execution is in progress.
   [[nodiscard]] bool wants_compaction() const;

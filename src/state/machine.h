@@ -177,8 +177,8 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // the status ok, the number of followers that have persisted that entry as a varint, and a boolean
 // that says whether it has persisted the entry itself. Release 0.2.0 omits the boolean.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
-// Any replica answers this query with the status ok, and the memory of all its machines in bytes,
-// as a varint. It needs format level 4.
+// Any replica answers this query with the status ok, and GroupMachine::state_bytes() as a varint.
+// It needs format level 4.
 inline constexpr std::string_view kGroupSizeQuery = "\xfa";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
@@ -289,6 +289,8 @@ class AnyMachine {
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;
+  // The size of the data that is in spill files (spill.h), and so not part of memory_bytes().
+  [[nodiscard]] virtual uint64_t spilled_bytes() const { return 0; }
   // compact() defragments memory for a few milliseconds per call, and does not change the logical
   // state. It invalidates all views into the machine. REQUIRES: no command or speculative execution
   // is in progress.

@@ -317,6 +317,12 @@ class MachineAdapter final : public AnyMachine {
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }
+  [[nodiscard]] uint64_t spilled_bytes() const override {
+    if constexpr (requires { machine_.spilled_bytes(); }) {
+      return machine_.spilled_bytes();
+    }
+    return 0;
+  }
   [[nodiscard]] bool wants_compaction() const override {
     if constexpr (SupportsCompaction<M>) {
       return machine_.wants_compaction();

@@ -92,7 +92,7 @@ void SnapshotTaker::tick(Instant now) {
     set_excess_replay_time(Duration());
     return;  // the common case; returning here avoids touching the state machine's memory
   }
-  const uint64_t machine_bytes = state_bytes();
+  const uint64_t machine_bytes = state_.machine().state_bytes();
   const bool is_log_large = bytes >= context_.options.snapshot_log_bytes &&
                             bytes >= machine_bytes / 100 * context_.options.snapshot_log_percent;
   const bool has_many_entries = entries >= std::max(context_.options.snapshot_log_entries,
@@ -127,7 +127,7 @@ void SnapshotTaker::check_backlog() {
   }
   set_behind(bytes / 2 >= options.snapshot_log_bytes && !pending_compaction_.has_value() &&
              state_.is_usable() && !state_.machine().is_staging() &&
-             bytes / 2 >= state_bytes() / 100 * percent);
+             bytes / 2 >= state_.machine().state_bytes() / 100 * percent);
 }
 
 void SnapshotTaker::set_behind(bool is_behind) {
@@ -147,18 +147,6 @@ bool SnapshotTaker::is_hole_overdue(Instant now) {
   }
   hole_seen_at_ = std::min(hole_seen_at_, now);
   return now - hole_seen_at_ >= kRepairTimeout;
-}
-
-// Estimates the size of the state as the larger of its memory usage and its last snapshot. Memory
-// usage alone may be far too low, because most of the data may have been spilled to files.
-uint64_t SnapshotTaker::state_bytes() const {
-  const uint64_t in_memory = state_.machine().memory_bytes();
-  for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
-    if (info.group == log_.id()) {
-      return std::max(in_memory, info.bytes);
-    }
-  }
-  return in_memory;
 }
 
 void SnapshotTaker::start() {
@@ -251,7 +239,7 @@ void SnapshotTaker::on_finished(Status status) {
   }
   ++context_.counters.snapshots_taken;
   pending_compaction_ = meta;
-  state_bytes_ = state_bytes();
+  state_bytes_ = state_.machine().state_bytes();
   sender_.drop_idle();
   storage_.snapshots().prune(log_.id());
   scheduler_.mark_dirty();

@@ -81,8 +81,6 @@ class SnapshotTaker : private SnapshotJob {
   // Drops the log before the newest snapshot, unless a follower still needs some of it.
   void compact_log();
   [[nodiscard]] bool is_hole_overdue(Instant now);
-  // The size of the state, in memory or as a snapshot, whichever is larger.
-  [[nodiscard]] uint64_t state_bytes() const;
 
   Instant hole_seen_at_ = Instant::never();  // when an applied entry was found unreadable
   bool is_requested_ = false;

@@ -115,6 +115,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] uint64_t work() const { return table_.work(); }
   [[nodiscard]] uint64_t steps() const { return table_.steps() + spill_.steps(); }
   [[nodiscard]] size_t memory_bytes() const;
+  [[nodiscard]] uint64_t spilled_bytes() const { return spill_.file_bytes(); }
 
  private:
   Answer run(const Configure& command, const ApplyContext& context);
