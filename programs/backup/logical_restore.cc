@@ -728,6 +728,25 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
 
 // ---- the other services -------------------------------------------------------------------------
 
+// Sends a page of messages in small requests, because encoding a request takes several times its
+// size in memory. Only the last request has the other fields of `restore`.
+Status send_messages(CommandContext& context, queue::Restore restore) {
+  constexpr size_t kRequestBytesTarget = 1024 * 1024;
+  queue::Restore part{.queue = restore.queue};
+  size_t bytes = 0;
+  for (queue::Restore::Message& message : restore.messages) {
+    if (bytes >= kRequestBytesTarget) {
+      RETURN_IF_ERROR(call_verb(context, part));
+      part.messages.clear();
+      bytes = 0;
+    }
+    bytes += message.body.size();
+    part.messages.push_back(std::move(message));
+  }
+  restore.messages = std::move(part.messages);
+  return call_verb(context, restore).status();
+}
+
 // Copies one group's partition of a queue. The target queue stays paused until all messages are
 // copied, so that consumers cannot receive messages with the same key out of order.
 Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string& name) {
@@ -753,7 +772,7 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
     // raises the queue's id counter to the newest id in the backup. It must not arrive before the
     // messages, because a message keeps its old id only if that is above the counter.
     const std::vector<queue::Restore::DedupEntry> ids = std::exchange(restore.dedup_entries, {});
-    Status status = call_verb(context_, restore).status();
+    Status status = send_messages(context_, std::move(restore));
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
       const auto part =
           std::span(ids).subspan(at, std::min(ids.size() - at, limits::kBatchItemsMax));

@@ -8,6 +8,7 @@
 #include "kv/client/keyspaces.h"
 #include "kv/machine/state.h"
 #include "meta/state.h"
+#include "programs/backup/temporary_files.h"
 #include "programs/cli/requests.h"
 #include "raft/types.h"
 #include "server/all_services.h"
@@ -16,9 +17,10 @@ namespace quorate::cli {
 namespace {
 
 const state::Registry& machine_registry() {
+  static TemporarySpillDisk disk;
   static const state::Registry kRegistry = [] {
     state::Registry registry;
-    server::register_all_machines(registry, nullptr);
+    server::register_all_machines(registry, &disk);
     return registry;
   }();
   return kRegistry;

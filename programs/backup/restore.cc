@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <boost/json/serialize.hpp>
-#include <cstdlib>
 
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
@@ -14,6 +13,7 @@
 #include "meta/state.h"
 #include "programs/backup/backup_job.h"
 #include "programs/backup/logical_restore.h"
+#include "programs/backup/temporary_files.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "service/stream/state.h"
@@ -437,21 +437,17 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
   return Status::success();
 }
 
-// A restore reads its input twice, so a pipe is first copied into a temporary file. That file has
-// no name, and disappears with the process. Returns a path by which it can be opened.
+// A restore reads its input twice, so a pipe is first copied into a temporary file. Returns a
+// path by which it can be opened.
 Result<std::string> spool(const std::string& path, system::File& copy, ProgressReporter& progress) {
   struct stat file_stat {};
   if (path != "-" && (::stat(path.c_str(), &file_stat) != 0 || !S_ISFIFO(file_stat.st_mode))) {
     return path;
   }
-  const char* const directory = std::getenv("TMPDIR");
-  std::string name = std::string(directory == nullptr ? "/var/tmp" : directory) + "/quorate-XXXXXX";
-  const int fd = ::mkstemp(name.data());
-  copy.reset(fd < 0 ? nullptr : ::fdopen(fd, "wb"));
-  if (copy == nullptr) {
-    return system::write_error(name);
-  }
-  (void)::unlink(name.c_str());
+  Result<system::File> created = create_temporary_file();
+  RETURN_IF_ERROR(created);
+  copy = std::move(*created);
+  const std::string name = temporary_directory();
   const system::File input(path == "-" ? ::fdopen(::dup(STDIN_FILENO), "rb")
                                        : std::fopen(path.c_str(), "rb"));
   progress.begin("reading the backup");
@@ -464,7 +460,7 @@ Result<std::string> spool(const std::string& path, system::File& copy, ProgressR
   if (std::fflush(copy.get()) != 0) {
     return system::write_error(name);
   }
-  return "/dev/fd/" + std::to_string(fd);
+  return "/dev/fd/" + std::to_string(::fileno(copy.get()));
 }
 
 // Returns the lines before the summary.
