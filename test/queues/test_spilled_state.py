@@ -14,6 +14,8 @@ from cluster import BINARY, STEADY, Cluster
 MIB = 1 << 20
 BODY_BYTES, MESSAGES = 16 << 10, 11_200
 BACKLOG_BYTES = BODY_BYTES * MESSAGES  # a node keeps 64 MiB of these 175 MiB in memory
+# The log of a backlog is as large as its state, so at 100 % a few bytes would decide on a snapshot.
+SETTINGS = {**STEADY, "storage.segment_bytes": "1MiB", "storage.snapshot_state_percent": 120}
 # The peak of a child includes the memory of its parent at the fork, so the parent must be small.
 PRINT_PEAK_KIB = ("import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True); "
                   "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)")
@@ -36,7 +38,7 @@ def metric(node, name):
 def source(request):
     """A cluster of one node with the backlog."""
     with tempfile.TemporaryDirectory(dir=request.config.place) as directory, \
-            Cluster(directory, 1, {**STEADY, "storage.segment_bytes": "1MiB"}) as cluster:
+            Cluster(directory, 1, SETTINGS) as cluster:
         client = connect(cluster.start().nodes[1])
         for first in range(0, MESSAGES, 50):
             client.execute_command("QUEUE.PRODUCEMANY", "jobs",
@@ -44,8 +46,8 @@ def source(request):
         yield cluster
 
 
-def test_a_growing_backlog_is_not_written_to_snapshots_again_and_again(source):
-    assert metric(source.nodes[1], "quorate_node_snapshots_taken_total") <= 1
+def test_a_growing_backlog_takes_no_snapshot_while_its_log_is_no_larger_than_its_state(source):
+    assert metric(source.nodes[1], "quorate_node_snapshots_taken_total") == 0
 
 
 def test_the_disk_reserve_has_room_for_a_snapshot_of_the_spilled_bodies(source):
