@@ -474,6 +474,23 @@ def consume(s, node, queue, wait="10m", lease="5m"):
     return s.call(node, f"POST /v1/queues/{queue}/consume", lease=lease, wait=wait)["messages"]
 
 
+def deliver(s, queue, body, action="ack"):
+    """Consumes the only message that may be delivered now, and settles it. During a fault, a
+    consume with an unknown outcome may take the message, or a lease may expire. Then it returns."""
+    lease = "5s" if s.faulty_node else "5m"
+    while True:
+        [message] = consume(s, s.node, queue, lease=lease)
+        repeated = consume(s, s.peer, queue, "0s", lease)
+        assert message["body"] == body and (s.may_refuse or not repeated)
+        assert all(each["body"] == body for each in repeated)
+        try:
+            s.call(s.node, f"POST /v1/queues/{queue}/{action}", receipts=[message["receipt"]])
+            return
+        except Rejected:
+            if not s.may_refuse:
+                raise
+
+
 @contextlib.contextmanager
 def outliving_a_consumer(s):
     """A consumer dies before the block. Its message returns, but only after its lease."""
@@ -499,9 +516,7 @@ def test_a_message_is_delivered_until_it_is_acknowledged(s):
         for number in s.rounds():
             s.call(s.peer, f"POST /v1/queues/{queue}/produce", messages=[{"body": str(number)}])
             for action in "nack", "ack":
-                [message] = consume(s, s.node, queue)
-                assert message["body"] == str(number)
-                s.call(s.node, f"POST /v1/queues/{queue}/{action}", receipts=[message["receipt"]])
+                deliver(s, queue, str(number), action)
     assert not consume(s, s.peer, queue, "0s")
 
 
@@ -512,9 +527,7 @@ def test_messages_with_one_key_keep_their_order(s):
         for node, body in (s.node, "first"), (s.peer, "second"):
             s.call(node, f"POST /v1/queues/{queue}/produce", messages=[{"body": body, "key": "k"}])
         for body in "first", "second":
-            [message] = consume(s, s.node, queue)
-            assert message["body"] == body and not consume(s, s.peer, queue, "0s")
-            s.call(s.node, f"POST /v1/queues/{queue}/ack", receipts=[message["receipt"]])
+            deliver(s, queue, body)
 
 
 @guarantee(QUEUES_ONLY)
@@ -524,7 +537,8 @@ def test_a_message_id_is_enqueued_once(s):
         for node in s.peer, s.node:
             s.call(node, f"POST /v1/queues/{queue}/produce",
                    messages=[{"body": "body", "id": str(number)}])
-        assert consume(s, s.peer, queue) and not consume(s, s.peer, queue, "0s")
+        deliver(s, queue, "body")
+        assert not consume(s, s.peer, queue, "0s")
 
 
 # ---- the cache ----------------------------------------------------------------------------------
@@ -542,8 +556,10 @@ def test_no_cached_value_is_stale(s):
 def test_one_client_loads_a_missing_value(s):
     load = f"POST /v1/caches/{s.keyspace}/load"
     for _ in s.rounds():
-        token = s.call(s.peer, load, key=(key := s.new_name()), lease="5m")["load"]
+        token = s.call(s.peer, load, key=(key := s.new_name()), lease="5m").get("load")
         assert not s.call(s.node, load, key=key).get("load")
+        if not token and s.errors:
+            continue  # an attempt with an unknown outcome has taken the lease
         s.call(s.peer, f"POST /v1/caches/{s.keyspace}/store", key=key, value="v", load=token)
         assert s.call(s.node, load, key=key, wait="10m")["value"] == "v"
 
