@@ -265,10 +265,10 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
       directory + "/idle.log");
   const auto cpu_seconds = [port] {
     const std::string text = http_retry({port}, http_request("GET", "/metrics"));
-    const std::string_view name = "\nquorate_process_cpu_micros_total{";
+    const std::string_view name = "\nquorate_process_cpu_seconds_total{";
     std::vector<double> node_seconds;
     for (size_t at = text.find(name); at != std::string::npos; at = text.find(name, at + 1)) {
-      node_seconds.push_back(std::atof(&text[text.find(' ', at)]) / 1e6);
+      node_seconds.push_back(std::atof(&text[text.find(' ', at)]));
     }
     return node_seconds;
   };

@@ -69,8 +69,8 @@ class ServicesBench {
         store_(arguments, directory + "/" + std::to_string(nodes), nodes),
         ports_(store_.http_ports()) {
     RedisClient client(store_.leader());
-    client.call(
-        {"CACHE.SET", "default", "ENTRIES", std::to_string(kCacheCapacity), "EVICTION", "lru"});
+    client.call({"CACHE.CONFIGURE", "default", "ENTRIES", std::to_string(kCacheCapacity),
+                 "EVICTION", "lru"});
     client.call_pipelined(arguments.by_mode(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
       return Words{"SET", "key-" + std::to_string(key), std::string(kCacheValueBytes, '.')};
     });

@@ -53,7 +53,7 @@ def metric_of(cluster, name):
 
 
 def measure_published_load(cluster, node):
-    counters = {"cpu": ("process_cpu_micros_total", 1e-4), "mbit": ("net_sent_bytes_total", 8e-6)}
+    counters = {"cpu": ("process_cpu_seconds_total", 100), "mbit": ("net_sent_bytes_total", 8e-6)}
     before = {name: metric_of(cluster, metric) for name, (metric, _) in counters.items()}
     begin = time.monotonic()
     figures = run_locust(node, 30)
@@ -71,7 +71,7 @@ def measure(directory, quick):
         with Cluster(directory / str(count), count=count) as cluster:
             cluster.start()
             node = cluster.wait_settled().leader() if count > 1 else cluster.leader()
-            subprocess.run([node.binary, "cache", "set", "default", "--entries-max", "100",
+            subprocess.run([node.binary, "cache", "configure", "default", "--entries-max", "100",
                             "--eviction", "lru", "--node", f"127.0.0.1:{node.http}"], check=True)
             if count == 3:
                 figures |= measure_published_load(cluster, node)

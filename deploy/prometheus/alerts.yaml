@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: "No node responds"
           action: "Start the nodes in any order. If they run, check the network, their certificates and the access token of Prometheus."
-      - alert: QuorateNotReady
+      - alert: QuorateNodeNotReady
         expr: quorate_node_ready == 0
         for: 30s
         labels: {severity: warning}
@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "A group has had no leader for 15 seconds, so its keys cannot be read or written"
           action: "Run quorate cluster status. Check that a majority of the nodes is up, and that they can reach each other."
-      - alert: QuorateGroupsExposed
+      - alert: QuorateQuorumAtRisk
         expr: max by (zone, host) (quorate_groups_at_risk) > 0
         for: 15m
         labels: {severity: warning}
@@ -53,13 +53,13 @@ groups:
           summary: "The leader lease of {{ $labels.instance }} is too short for the round-trip time to the other nodes"
           action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global; see docs/guide/regions.md."
       - alert: QuorateNodeBusy
-        expr: rate(quorate_node_busy_micros_total[5m]) > 0.8e6
+        expr: rate(quorate_node_busy_seconds_total[5m]) > 0.8
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is busy more than 80 % of the time"
           action: "Add processes or machines, and spread the load over more groups; see docs/guide/capacity.md."
-      - alert: QuorateAvailability
+      - alert: QuorateHighErrorRate
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))
              + (sum(rate(quorate_resp_failed_total[5m])) or vector(0)))
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: "More than 0.1 % of the requests fail"
           action: "The error panels of the dashboards show the failing routes, commands and nodes."
-      - alert: QuorateTooLarge
+      - alert: QuorateCommandsTooLarge
         expr: increase(quorate_resp_too_large_total[15m]) > 0
         labels: {severity: warning}
         annotations:
@@ -95,10 +95,10 @@ groups:
           summary: "The p95 latency of Redis commands on {{ $labels.instance }} is over 100 ms"
           action: "A slow disk is the usual cause: see QuorateSlowDisk. The dashboard store.json shows the slowest commands."
       - alert: QuorateLongCommand
-        expr: quorate_node_long_command_ms > 2000
+        expr: quorate_node_long_command_seconds > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.command }} has blocked group {{ $labels.group }} at {{ $labels.instance }} for {{ $value }} ms"
+          summary: "{{ $labels.command }} has blocked group {{ $labels.group }} at {{ $labels.instance }} for {{ $value | humanizeDuration }}"
           action: "quorate cluster status and the lines long_command of the log name its client. Make that client send smaller commands."
       - alert: QuorateSlowDisk
         expr: |
@@ -109,32 +109,32 @@ groups:
         annotations:
           summary: "The p99 disk sync latency of {{ $labels.instance }} is over 50 ms"
           action: "Check whether another program writes to that disk. Every write waits until a majority of the nodes has synced it."
-      - alert: QuorateElections
+      - alert: QuorateFrequentElections
         expr: sum(increase(quorate_node_leader_changes_total[1h])) > 40 * max(quorate_node_groups)
         labels: {severity: warning}
         annotations:
           summary: "Leaders change more often than restarts can explain"
           action: "Check for overloaded nodes, paused virtual machines and packet loss."
-      - alert: QuorateElectionsPerWeek
+      - alert: QuorateFrequentElectionsWeekly
         expr: max(increase(quorate_node_leader_changes_total[7d])) / max(quorate_node_groups) > 20
         labels: {severity: warning}
         annotations:
           summary: "On average, each group has changed its leader more than twenty times in a week"
-          action: "Restarts, replica moves and rebalancing also change leaders. If there were none, see QuorateElections."
-      - alert: QuorateCertificateEnds
-        expr: quorate_tls_certificate_days < 21
+          action: "Restarts, replica moves and rebalancing also change leaders. If there were none, see QuorateFrequentElections."
+      - alert: QuorateCertificateExpiring
+        expr: quorate_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Create a new certificate with 'quorate certs', copy it to the node, and send SIGHUP. If the certificates of all nodes expire together, the whole cluster stops."
-      - alert: QuorateCertificateEndsNow
-        expr: quorate_tls_certificate_days < 3
+      - alert: QuorateCertificateExpiringCritical
+        expr: quorate_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
         labels: {severity: critical}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within three days, or has expired"
           action: "After the expiry, no client and no other node can connect. See 'Renewing a certificate' in docs/guide/security.md."
-      - alert: QuorateClockSet
-        expr: abs(quorate_node_clock_behind_ms) > 5000 or quorate_node_clock_skewed == 1
+      - alert: QuorateClockSkew
+        expr: abs(quorate_node_clock_offset_seconds) > 5 or quorate_node_clock_skewed == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -146,20 +146,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} dead messages have exceeded their delivery limit"
-          action: "Find the queue with quorate queue ls, and inspect the messages with quorate queue peek NAME --dead. Then use redrive or purge --dead."
+          action: "Find the queue with quorate queue list, and inspect the messages with quorate queue peek NAME --dead. Then use redrive or purge --dead."
       - alert: QuorateJobFailed
         expr: sum(quorate_stream_failed_jobs) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} stream jobs have failed and will not be restarted"
-          action: "quorate stream ls shows the errors. Resubmit the job with --from JOB to resume from its last checkpoint."
-      - alert: QuorateJobRestarts
+          action: "quorate stream list shows the errors. Resubmit the job with --from JOB to resume from its last checkpoint."
+      - alert: QuorateJobRestarting
         expr: quorate_stream_job_failures > 2
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.name }} has failed {{ $value }} times in a row"
           action: "quorate stream status {{ $labels.name }} shows the error. Usually a broker or the checkpoint directory is unreachable."
-      - alert: QuorateJobWaits
+      - alert: QuorateJobPending
         expr: quorate_stream_job_running == 0 and quorate_stream_job_failures == 0
         for: 1m
         labels: {severity: warning}
@@ -173,48 +173,48 @@ groups:
         annotations:
           summary: "The job {{ $labels.name }} makes no progress: it waits for {{ $labels.step }}"
           action: "For a source or a sink, check that its brokers respond and that its queue has room. For a Python step, check the services that it calls."
-      - alert: QuorateJobBehind
+      - alert: QuorateJobLagging
         expr: quorate_stream_job_lag_rows > 10000 and deriv(quorate_stream_job_lag_rows[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.name }} lags by {{ $value }} rows, and the lag is growing"
           action: "If the job is busy, run quorate stream rescale {{ $labels.name }} N. If it is blocked, its sink or its checkpoints are slow."
-      - alert: QuorateJobDropsRows
+      - alert: QuorateJobDroppingRows
         expr: increase(quorate_stream_job_late_rows_total[10m]) + increase(quorate_stream_job_skipped_lines_total[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.name }} has dropped {{ $value }} late or malformed rows in ten minutes"
           action: "Run quorate stream status {{ $labels.name }}. If 'late' grows, increase the watermark delay of the table. If 'skipped' grows, a producer writes lines that do not match the table."
-      - alert: QuorateJobTimeAhead
-        expr: quorate_stream_job_watermark_ahead_ms > 60000
+      - alert: QuorateJobWatermarkAhead
+        expr: quorate_stream_job_watermark_ahead_seconds > 60
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The event time of the job {{ $labels.name }} is ahead of the clock, so events with a correct time are late"
           action: "quorate stream status {{ $labels.name }} shows the partitions. Check the clocks and time zones of their producers."
-      - alert: QuorateCheckpointLate
-        expr: quorate_stream_job_checkpoint_age_ms > 60000 and quorate_stream_job_running == 1
+      - alert: QuorateCheckpointOverdue
+        expr: quorate_stream_job_checkpoint_age_seconds > 60 and quorate_stream_job_running == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The job {{ $labels.name }} has completed no checkpoint for a minute, so its output is not committed"
           action: "Check whether the checkpoint directory is slow or full, and run quorate stream status {{ $labels.name }}."
-      - alert: QuorateFollowerLate
-        expr: quorate_node_lag_ms_max > 1000
+      - alert: QuorateReplicationLag
+        expr: quorate_node_lag_max_seconds > 1
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "A follower of a group led by {{ $labels.instance }} lags by more than a second"
           action: "Check for a failed node, a slow disk or a slow network. quorate cluster status shows the follower."
-      - alert: QuorateFollowerBehind
+      - alert: QuorateReplicationBacklog
         expr: quorate_node_lag_entries_max > 50000
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "A follower of a group led by {{ $labels.instance }} is far behind"
           action: "Until it catches up, the loss of another node may stop writes. quorate cluster status shows the follower."
-      - alert: QuorateDamage
+      - alert: QuorateLogCorruption
         expr: increase(quorate_node_corrupt_entries_total[1h]) > 0
         labels: {severity: warning}
         annotations:
@@ -226,33 +226,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} had acknowledged writes that the cluster has lost"
           action: "A node was started from an old copy of its data directory. Restore the missing data from a backup. Next time, start the node with an empty directory."
-      - alert: QuorateDamageAtStart
+      - alert: QuorateCorruptionAtStartup
         expr: quorate_node_startup_corruptions > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found corruption in its log or its snapshots at startup"
           action: "The 'recovery' lines in its log show where. The data is repaired from the other nodes. Replace the disk. The alert clears after a start without corruption."
-      - alert: QuorateConnections
+      - alert: QuorateConnectionsRefused
         expr: increase(quorate_http_connections_refused_total[5m]) + increase(quorate_resp_connections_refused_total[5m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is rejecting connections"
           action: "Raise http.connections_max or resp.connections_max, and the limit on file descriptors, or make the clients reuse their connections."
-      - alert: QuorateMemory
-        expr: quorate_state_bytes - quorate_state_evictable_bytes > 0.8 * quorate_state_bytes_max
+      - alert: QuorateMemoryHigh
+        expr: quorate_state_bytes - quorate_state_evictable_bytes > 0.8 * quorate_state_max_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The data on {{ $labels.instance }} that cannot be evicted has reached 80 % of the memory limit"
           action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
-        expr: quorate_state_bytes - quorate_state_evictable_bytes > quorate_state_bytes_max
+        expr: quorate_state_bytes - quorate_state_evictable_bytes > quorate_state_max_bytes
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is rejecting writes that need more memory"
           action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
       - alert: QuorateWritesThrottled
-        expr: rate(quorate_node_throttled_micros_total[5m]) > 1e5
+        expr: rate(quorate_node_throttled_seconds_total[5m]) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -271,40 +271,40 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes that add data, because its disk is nearly full"
           action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/guide/sizing.md."
-      - alert: QuorateBacklog
+      - alert: QuorateQueueBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages are waiting, and the backlog is growing"
-          action: "Find the queue with quorate queue ls, and check that its consumers are running."
-      - alert: QuorateTasksWait
+          action: "Find the queue with quorate queue list, and check that its consumers are running."
+      - alert: QuorateTasksPending
         expr: sum(quorate_task_waiting_tasks) > 0 and sum(quorate_task_running_tasks) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} tasks are waiting, and none is running"
-          action: "quorate runs show RUN shows the reason. Usually the run's pool has no worker."
+          action: "quorate runs info RUN shows the reason. Usually the run's pool has no worker."
       - alert: QuorateCacheWritesLost
         expr: increase(quorate_cache_lost_writes_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has lost unsaved values of a write_back cache"
           action: "A leader was cut off before it saved the values, or an operator discarded them. The 'cache' lines in its log show how many."
-      - alert: QuorateRetries
+      - alert: QuorateBackgroundTaskFailing
         expr: rate(quorate_node_retries_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The background task {{ $labels.work }} keeps failing on {{ $labels.instance }}"
           action: "The 'retry' lines in its log show the reason. For cache_save, the backing store of a region is down or full. For snapshot, the disk is failing or full."
-      - alert: QuorateBackupOld
-        expr: time() - max(max_over_time(quorate_backup_completed_seconds[14d])) > 26 * 3600
+      - alert: QuorateBackupOverdue
+        expr: time() - max(max_over_time(quorate_backup_completed_timestamp_seconds[14d])) > 26 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The last backup is more than 26 hours old"
           action: "Check the job that runs quorate backup. This alert does not fire before the first backup."
-      - alert: QuorateArchiveBehind
+      - alert: QuorateArchiveLagging
         expr: min by (job, archive) (quorate_archive_lag_seconds) > 900
         labels: {severity: warning}
         annotations:
@@ -317,24 +317,24 @@ groups:
           summary: "The cluster was restored from one with an archive, but has none, so point-in-time recovery is off"
           action: "Start the archiver with a new directory. If no archive is wanted, run quorate backup forget missing."
       - alert: QuorateArchiveLogNearlyFull
-        expr: quorate_backup_log_bytes > 0.75 * (quorate_backup_log_bytes_max > 0)  # 0 while the disk is full
+        expr: quorate_backup_log_bytes > 0.75 * (quorate_backup_log_max_bytes > 0)  # 0 while the disk is full
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} will soon drop log entries that an archive lacks"
           action: "Start the archiver, or raise storage.backup_log_max. Otherwise the archive gets a gap."
       - alert: QuorateArchiveGap
-        expr: time() - max by (job, archive) (quorate_archive_gap_seconds) < 24 * 3600
+        expr: time() - max by (job, archive) (quorate_archive_gap_timestamp_seconds) < 24 * 3600
         labels: {severity: critical}
         annotations:
           summary: "The archive {{ $labels.archive }} got a gap during the last day"
           action: "The archiver has started a new base backup. quorate backup verify shows which moments can still be restored."
-      - alert: QuorateStatesUnequal
+      - alert: QuorateChecksumMismatch
         expr: increase(quorate_node_checksum_mismatches_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The state of a replica on {{ $labels.instance }} has changed without a write"
           action: "The cause is faulty memory or a bug. Restart the node with an empty data directory, and report the problem."
-      - alert: QuorateHalted
+      - alert: QuorateGroupHalted
         expr: quorate_node_groups_halted > 0
         labels: {severity: critical}
         annotations:
@@ -346,4 +346,4 @@ groups:
       - record: records_processed_total
         expr: quorate_stream_job_rows_total
       - record: checkpoint_age_seconds
-        expr: quorate_stream_job_checkpoint_age_ms / 1000
+        expr: quorate_stream_job_checkpoint_age_seconds

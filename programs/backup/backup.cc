@@ -332,23 +332,31 @@ const Command kCommands[] = {
      1,
      1,
      require_local_path<verify>},
-    {"restore", "FILE|DIR|-", "Restore an empty cluster from a backup, or to a point in time.",
-     "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
-     "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
-     "standard input into a temporary file in $TMPDIR or /var/tmp.\n"
-     "'quorate restore FILE' is the same. Examples:\n"
-     "  quorate restore monday.qb --node 10.0.0.1:8001\n"
-     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
-     "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
-     "To recover deleted keys in a cluster that is in use, and keep later writes:\n"
-     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --missing\n"
-     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
-     kRestoreFlags, 1, 1, require_local_path<restore>},
 };
+
+const Command kRestoreCommand = {
+    "restore",
+    "FILE|DIR|-",
+    "Restore an empty cluster from a backup, or to a point in time.",
+    "The cluster can have any number of nodes. Existing users and tokens are not changed. Stream\n"
+    "jobs do not run until you call 'quorate stream resume'. With -, the backup is read from\n"
+    "standard input into a temporary file in $TMPDIR or /var/tmp. Examples:\n"
+    "  quorate restore monday.qb --node 10.0.0.1:8001\n"
+    "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z\n"
+    "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
+    "To recover deleted keys in a cluster that is in use, and keep later writes:\n"
+    "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --missing\n"
+    "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
+    kRestoreFlags,
+    1,
+    1,
+    require_local_path<restore>};
 
 }  // namespace
 
 std::span<const Command> backup_commands() { return kCommands; }
+
+std::span<const FlagSpec> restore_flags() { return kRestoreFlags; }
 
 ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
   constexpr std::string_view kIntro =
@@ -358,6 +366,10 @@ ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const auto is_command = [](const std::string& word) {
     return word != "-" && (word.starts_with("-") || word.find_first_of("./") == std::string::npos);
   };
+  if (!words.empty() && words[0] == "restore") {
+    io.error("quorate: no such command: backup restore; did you mean quorate restore?\n");
+    return ExitCode::kUsage;
+  }
   if (words.empty() || is_command(words[0])) {
     return run_command("backup", kIntro, kCommands, words, io);
   }
@@ -367,12 +379,7 @@ ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
 }
 
 ExitCode restore_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  std::vector<std::string> full_words = {"restore"};
-  full_words.insert(full_words.end(), words.begin(), words.end());
-  if (!words.empty() && words[0] == "help") {
-    full_words = {"help", "restore"};
-  }
-  return run_command("backup", "", kCommands, full_words, io);
+  return run_standalone_command(kRestoreCommand, words, io);
 }
 
 }  // namespace quorate::cli

@@ -11,6 +11,7 @@
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> backup_commands();
+[[nodiscard]] std::span<const FlagSpec> restore_flags();
 [[nodiscard]] ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io);
 [[nodiscard]] ExitCode restore_main(const std::vector<std::string>& words, ConsoleIo& io);
 

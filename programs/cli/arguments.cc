@@ -12,6 +12,10 @@
 namespace quorate::cli {
 namespace {
 
+// The flags of 0.3.0 that have a new name.
+constexpr std::pair<std::string_view, std::string_view> kRenamedFlags[] = {{"--with", "--contains"},
+                                                                           {"--drop", "--delete"}};
+
 const FlagSpec* find_flag(std::string_view name, std::span<const FlagSpec> flags) {
   for (const FlagSpec& flag : flags) {
     if (flag.name == name) {
@@ -29,7 +33,12 @@ Status unknown_flag_error(std::string_view name, std::span<const FlagSpec> comma
       known.push_back(flag.name);
     }
   }
-  const std::string_view suggestion = closest_match(name, known);
+  std::string_view suggestion = closest_match(name, known);
+  for (const auto& [former, current] : kRenamedFlags) {
+    if (name == former && find_flag(current, command_flags) != nullptr) {
+      suggestion = current;
+    }
+  }
   return Status(Code::kInvalidArgument,
                 "no such flag: " + std::string(name) +
                     (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));

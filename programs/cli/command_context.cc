@@ -153,18 +153,34 @@ ExitCode report_usage_error(std::string_view text, std::string_view help_topic, 
   return ExitCode::kUsage;
 }
 
-// Pairs of an alias and the command that it stands for. The aliases are names that users know from
-// other tools or from other quorate commands.
-constexpr std::pair<std::string_view, std::string_view> kSynonyms[] = {
-    {"set", "put"},        {"set", "change"},  {"change", "set"},     {"delete", "del"},
-    {"delete", "rm"},      {"delete", "drop"}, {"delete", "remove"},  {"rm", "remove"},
-    {"rm", "del"},         {"rm", "drop"},     {"remove", "del"},     {"remove", "rm"},
-    {"remove", "drop"},    {"drop", "rm"},     {"ls", "scan"},        {"ls", "list"},
-    {"ls", "status"},      {"list", "scan"},   {"list", "ls"},        {"list", "status"},
-    {"keys", "scan"},      {"info", "status"}, {"info", "show"},      {"status", "info"},
-    {"status", "show"},    {"show", "info"},   {"show", "status"},    {"create", "add"},
-    {"add", "create"},     {"create", "set"},  {"unlock", "release"}, {"send", "produce"},
+// Words that users know from 0.3.0 or from other tools, each with a command that they may mean. The
+// first command that the group has is suggested. It is never run, because the guess may be wrong.
+constexpr std::pair<std::string_view, std::string_view> kSuggestions[] = {
+    {"rm,remove,drop", "delete-region"},
+    {"rm,remove,drop,del,delete", "delete-node"},
+    {"rm,remove,drop,del", "delete"},
+    {"drop-index", "delete-index"},
+    {"ls", "list"},
+    {"ls,list,keys", "scan"},
+    {"status,show", "info"},
+    {"ls,list,info,show", "status"},
+    {"set,change,create", "configure"},
+    {"set", "put"},
+    {"add,create", "add-node"},
+    {"add", "create"},
+    {"create", "add"},
+    {"replace", "replace-node"},
+    {"replication", "set-replication"},
+    {"leaders", "set-leader-zones"},
+    {"tests", "history"},
+    {"unlock", "release"},
+    {"send", "produce"},
     {"receive", "consume"}};
+
+const Command* find_command(std::string_view name, std::span<const Command> commands) {
+  const auto found = std::ranges::find(commands, name, &Command::name);
+  return found == commands.end() ? nullptr : &*found;
+}
 
 // Returns a retry callback that prints, once, what the command is waiting for. It prints after
 // kRetryWarningDelay, or at once if all addresses refuse the connection, because then waiting
@@ -274,20 +290,17 @@ std::string_view hint_for(const Status& status) {
 
 }  // namespace
 
-const Command* find_command(std::string_view name, std::span<const Command> commands) {
-  const auto find_by_name = [commands](std::string_view wanted) {
-    const auto at =
-        std::find_if(commands.begin(), commands.end(),
-                     [wanted](const Command& candidate) { return candidate.name == wanted; });
-    return at == commands.end() ? nullptr : &*at;
-  };
-  const Command* found = find_by_name(name);
-  for (const auto& [word, canonical_name] : kSynonyms) {
-    if (found == nullptr && word == name) {
-      found = find_by_name(canonical_name);
+std::string_view intended_command(std::string_view word, std::span<const Command> commands) {
+  if (const Command* const command = find_command(word, commands)) {
+    return command->name;
+  }
+  for (const auto& [words, name] : kSuggestions) {
+    if (std::ranges::count(split_comma_list(words), word) != 0 &&
+        find_command(name, commands) != nullptr) {
+      return name;
     }
   }
-  return found;
+  return {};
 }
 
 Result<client::Options> read_client_options(const Arguments& arguments) {
@@ -410,7 +423,10 @@ ExitCode run_command(std::string_view group, std::string_view intro,
     for (const Command& candidate : commands) {
       known.push_back(candidate.name);
     }
-    const std::string_view suggestion = closest_match(name, known);
+    std::string_view suggestion = intended_command(name, commands);
+    if (suggestion.empty()) {
+      suggestion = closest_match(name, known);
+    }
     return report_usage_error(
         "no such command: " + std::string(group) + " " + name +
             (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"),

@@ -116,8 +116,10 @@ struct Command {
                                    std::span<const Command> commands,
                                    const std::vector<std::string>& words, ConsoleIo& io);
 
-// Finds a command by its name or a synonym: "set" finds put. Returns null if there is none.
-[[nodiscard]] const Command* find_command(std::string_view name, std::span<const Command> commands);
+// Returns the name of the command for which `word` is the name, a former name or a synonym: "rm"
+// gives "delete". The result is for error messages, and empty if there is no such command.
+[[nodiscard]] std::string_view intended_command(std::string_view word,
+                                                std::span<const Command> commands);
 
 // Runs a top-level command that has no subcommands, such as "quorate top".
 [[nodiscard]] ExitCode run_standalone_command(const Command& command,

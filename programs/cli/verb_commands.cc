@@ -37,10 +37,11 @@ struct VerbCommand {
 
 namespace {
 
-// The command line uses the customary shell names for some verbs.
+// The Redis commands that have another name on the command line. A row without a service applies to
+// all services.
 constexpr std::pair<std::string_view, std::string_view> kShellAliases[] = {
-    {"list", "ls"},
-    {"drop", "rm"},
+    {"cache.drop", "delete-region"},  // "cache delete" deletes keys
+    {"drop", "delete"},
     {"getmany", "get-many"},
     {"putmany", "put-many"},
     {"resetfence", "reset-fence"}};
@@ -50,11 +51,15 @@ constexpr FlagSpec kFenceFlag = {"--fence", "LOCK=TOKEN",
 constexpr FlagSpec kDomainFlag = {"--fence-domain", "N",
                                   "the domain of the lock in --fence (default: 0)"};
 
-std::string_view name_of(const verb::Verb& verb) {
+std::string_view name_of(std::string_view service, const verb::Verb& verb) {
   const std::string_view name = verb::command_name_of(verb);
-  const auto* const found = std::find_if(std::begin(kShellAliases), std::end(kShellAliases),
-                                         [name](const auto& word) { return word.first == name; });
-  return found == std::end(kShellAliases) ? name : found->second;
+  const std::string full_name = std::string(service) + "." + std::string(name);
+  for (const auto& [redis_name, shell_name] : kShellAliases) {
+    if (redis_name == full_name || redis_name == name) {
+      return shell_name;
+    }
+  }
+  return name;
 }
 
 std::string_view value_placeholder(const FieldInfo& field) {
@@ -291,6 +296,9 @@ bool report_unprocessed(const verb::Verb& verb, const json::object& answer,
 }  // namespace
 
 std::string flag_name_of(const FieldInfo& field) {
+  if (field.name == "drop") {
+    return "--delete";
+  }
   std::string name = "--" + std::string(field.name);
   std::replace(name.begin(), name.end(), '_', '-');
   return name;
@@ -328,10 +336,10 @@ std::vector<Command> verb_commands(const verb::ServiceInfo& service,
   static std::deque<VerbCommand> storage;
   std::vector<Command> commands(overrides.begin(), overrides.end());
   for (const verb::VerbInfo& info : service.verbs()) {
-    const std::string_view name = name_of(info.verb);
+    const std::string_view name = name_of(service.name.singular, info.verb);
     std::vector<FieldInfo> fields = verb::fields_of(info);
-    if (!verb::has_command_name(info.verb) || has_struct_list_field(fields) ||
-        std::ranges::count(commands, name, &Command::name) != 0) {
+    if (!verb::has_command_name(info.verb) || info.verb.audience != verb::Audience::kUsers ||
+        has_struct_list_field(fields) || std::ranges::count(commands, name, &Command::name) != 0) {
       continue;
     }
     const auto required_count =

@@ -62,15 +62,6 @@ std::vector<CompletionItem> server_flags() {
   return flags;
 }
 
-std::span<const quorate::cli::FlagSpec> restore_flags() {
-  for (const quorate::cli::Command& command : quorate::cli::backup_commands()) {
-    if (command.name == "restore") {
-      return command.flags;
-    }
-  }
-  return {};
-}
-
 std::vector<CompletionItem> test_flag_items() {
   std::vector<CompletionItem> flags;
   for (const quorate::cli::FlagSpec& flag : quorate::cli::test_flags()) {
@@ -202,7 +193,7 @@ std::vector<TopLevelCommand> node_commands() {
            {},
            {{"node", "certificates of nodes"},
             {"client", "certificates of clients"},
-            {"show", "list the certificates"}},
+            {"list", "list the certificates"}},
            {{"--dir", "certificate directory"}, {"--hosts", "host names of the nodes"}}},
           {"audit",
            "check an audit log",
@@ -210,7 +201,7 @@ std::vector<TopLevelCommand> node_commands() {
            {},
            {{"verify", "verify the hash chain of the log"}},
            {{"--after", "chain hash of the preceding log"},
-            {"--with", "a chain hash that the log must contain"}}},
+            {"--contains", "a chain hash that the log must contain"}}},
           {"bench",
            "run benchmarks on this machine",
            run_client<run_bench>,
@@ -225,7 +216,7 @@ std::vector<TopLevelCommand> node_commands() {
 std::vector<TopLevelCommand> admin_commands() {
   namespace cli = quorate::cli;
   return {
-      {"cluster", "show, add and remove nodes", run_client<cli::cluster_main>,
+      {"cluster", "show, add and delete nodes", run_client<cli::cluster_main>,
        cli::cluster_commands()},
       {"top",
        "show live statistics of the nodes",
@@ -239,7 +230,7 @@ std::vector<TopLevelCommand> admin_commands() {
        run_client<cli::restore_main>,
        {},
        {},
-       cli::completion_flags(restore_flags())},
+       cli::completion_flags(cli::restore_flags())},
       {"user", "manage users", run_client<cli::user_main>, cli::user_commands()},
       {"token", "manage access tokens for programs", run_client<cli::token_main>,
        cli::token_commands()}};
@@ -308,9 +299,9 @@ int unknown_command(const std::string& name) {
     const auto command =
         std::find_if(top_level_commands().begin(), top_level_commands().end(),
                      [group](const TopLevelCommand& each) { return each.name == group; });
-    const quorate::cli::Command* const found = quorate::cli::find_command(name, command->commands);
-    if (found != nullptr) {
-      suggestion = std::string(group) + " " + std::string(found->name);
+    const std::string_view intended = quorate::cli::intended_command(name, command->commands);
+    if (!intended.empty()) {
+      suggestion = std::string(group) + " " + std::string(intended);
     }
   }
   std::cerr << "quorate: no such command: " << name;

@@ -51,7 +51,7 @@ inline constexpr std::string_view kLastPort = "LAST_PORT";
 inline constexpr std::string_view kTourCounter = "tour/counter";
 // The shell command that removes the tour's data from an existing cluster (--node) at the end.
 inline constexpr std::string_view kTourCleanUp =
-    "quorate kv delete-range --prefix tour/ && quorate queue rm tour-mail";
+    "quorate kv delete-range --prefix tour/ && quorate queue delete tour-mail";
 
 namespace {
 

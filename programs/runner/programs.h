@@ -27,9 +27,9 @@ struct ListedCase {
 };
 [[nodiscard]] Result<std::vector<ListedCase>> read_gtest_list(std::string_view text);
 
-// Parses a file for `quorate test list`. Each line is one test: a shell command or a JSON object.
-// The object's fields are name, command, cwd, env, timeout, needs, and either junit or tap. A test
-// passes with exit code 0, and counts as skipped with exit code 77.
+// Parses a file for `quorate test commands`. Each line is one test: a shell command or a JSON
+// object. The object's fields are name, command, cwd, env, timeout, needs, and either junit or tap.
+// A test passes with exit code 0, and counts as skipped with exit code 77.
 [[nodiscard]] Result<DiscoveredTests> parse_test_list(std::string_view text, Duration time_limit);
 
 }  // namespace quorate::runner

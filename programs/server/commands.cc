@@ -48,7 +48,7 @@ the log. Such a log needs no --after. Rejected requests have a chain of their
 own, DATA/audit_rejected*.log, which is checked too if you give one directory.
 
   --after CHAIN    the chain value of the line before the first one
-  --with CHAIN     a chain value that the log had earlier (GET /access/audit
+  --contains CHAIN a chain value that the log had earlier (GET /access/audit
                    returns the newest). Without it, you cannot detect that the
                    newest lines were removed
 
@@ -56,7 +56,7 @@ Exit codes: 0 complete and unchanged; 1 changed, incomplete or unreadable; 2
 wrong command line.
 )";
 
-constexpr cli::FlagSpec kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--with", "CHAIN", ""}};
+constexpr cli::FlagSpec kAuditFlags[] = {{"--after", "CHAIN", ""}, {"--contains", "CHAIN", ""}};
 
 bool is_chain_hash(const std::string& text) {
   return text.size() == kInitialChainHash.size() &&
@@ -118,7 +118,7 @@ int audit_main(const Args& args) {
     return report_usage_error("audit", arguments.status().message());
   }
   const AuditLogVerifier::KnownHashes known_hashes = {arguments->value("--after").value_or(""),
-                                                      arguments->value("--with").value_or("")};
+                                                      arguments->value("--contains").value_or("")};
   for (const auto& [flag, chain_hash] : arguments->flags) {
     if (!is_chain_hash(chain_hash)) {
       return report_usage_error("audit", flag + " must be a chain value of 64 hexadecimal digits");
@@ -155,7 +155,7 @@ Creates certificates for a cluster, and an authority that signs them.
 
   node N... [--hosts HOST,...]  node certificates (TLS server and client)
   client NAME...                certificates of clients (tls.clients = required)
-  show                          list the certificates
+  list                          list the certificates
 
   --dir DIR         directory for the certificates and the CA. Default: certs
   --hosts HOST,...  names and addresses by which clients reach the nodes.
@@ -185,7 +185,7 @@ bool is_safe_name(const std::string& text) {
              ".-_@") == std::string::npos;
 }
 
-int show_certificates(const std::string& directory) {
+int list_certificates(const std::string& directory) {
   std::vector<std::string> files;
   std::error_code error;
   for (const auto& entry : std::filesystem::directory_iterator(directory, error)) {
@@ -234,10 +234,13 @@ int certs_main(const Args& args) {
   }
   const std::string directory = arguments->value("--dir").value_or("certs");
   if (args[0] == "show") {
+    return report_usage_error("certs", "no such command: certs show; did you mean list?");
+  }
+  if (args[0] == "list") {
     if (arguments->words.empty()) {
-      return show_certificates(directory);
+      return list_certificates(directory);
     }
-    return report_usage_error("certs", "certs show takes no arguments");
+    return report_usage_error("certs", "certs list takes no arguments");
   }
   const bool is_node_cert = args[0] == "node";
   if (!is_node_cert && args[0] != "client") {

@@ -364,7 +364,7 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
       << ", and run its script 'install' there as root. The node then joins.\n"
          "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n";
   if (replaced != 0) {
-    std::cerr << "Run 'quorate cluster remove " << replaced
+    std::cerr << "Run 'quorate cluster delete-node " << replaced
               << "', with --force if that machine is lost.\n"
                  "If the new machine has the same name, do that first.\n";
   }

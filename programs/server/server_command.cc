@@ -58,7 +58,7 @@ constexpr std::string_view kConfigHelp =
 
   check [FILE] [--KEY VALUE]...  exit code 0 if a server would start with it
   show [FILE] [--KEY VALUE]...   the settings in effect, and where each is from
-  keys                           all settings as a Markdown table
+  keys                           all settings as Markdown tables
 
 'check' reports all errors at once. It also reads the certificates, the root
 token and the data directory, and warns of settings that are unsafe. Examples:
@@ -68,8 +68,10 @@ token and the data directory, and warns of settings that are unsafe. Examples:
 )";
 
 std::string keys_help() {
-  std::string text;
+  std::string common;
+  std::string advanced;
   for (const ConfigKeySpec& key : config_keys()) {
+    std::string& text = key.is_advanced() ? advanced : common;
     std::string default_suffix;
     if (!key.default_value.empty()) {
       default_suffix = " [" + std::string(key.default_value) + "]";
@@ -77,7 +79,7 @@ std::string keys_help() {
     text += cli::format_help_entry("  " + flag_of(key.name), std::string(key.help) + default_suffix,
                                    28);
   }
-  return text;
+  return common + "\nAdvanced settings, which few installations need to change:\n\n" + advanced;
 }
 
 bool asks_for_help(const Args& args) {
@@ -148,28 +150,28 @@ int run_node(Config config, const std::vector<std::string>& warnings) {
   const Logger log(clock, config.log_level, make_log_sink(config));
   log.info("start", {{"version", kVersion}, {"node", config.node}, {"pid", getpid()}});
   for (const std::string& warning : warnings) {
-    log.warning("config", {{"what", warning}});
+    log.warning("config", {{"message", warning}});
   }
   // This check precedes the join, so that the cluster does not gain a node that cannot start.
   if (const Status limit_status = check_descriptor_limit(os::descriptor_limit(), true);
       !limit_status.ok()) {
-    log.error("failed", {{"why", limit_status.message()}});
+    log.error("failed", {{"reason", limit_status.message()}});
     return exit_code_of(limit_status);
   }
   if (const Status joined = join_cluster(config, log); !joined.ok()) {
-    log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
+    log.error("failed", {{"reason", "cannot join: " + joined.to_string()}});
     return exit_code_of(joined);
   }
   Result<std::unique_ptr<NodeRuntime>> opened =
       NodeRuntime::open(config, log, {.stops_on_failure = true, .owns_process = true});
   if (!opened.ok()) {
-    log.error("failed", {{"why", opened.status().message()}});
+    log.error("failed", {{"reason", opened.status().message()}});
     return exit_code_of(opened.status());
   }
   NodeRuntime& runtime = **opened;
   PidFile pid(config.pid_file);
   if (const Status written = pid.write(); !written.ok()) {
-    log.error("failed", {{"why", "pid_file: " + written.message()}});
+    log.error("failed", {{"reason", "pid_file: " + written.message()}});
     return 1;
   }
   const os::SignalWatcher signals(
@@ -185,7 +187,7 @@ int run_node(Config config, const std::vector<std::string>& warnings) {
   system::on_fatal_signal(node::CrashLoopGuard::on_fatal_signal);
   runtime.run();
   if (const Status& failure = runtime.failure(); !failure.ok()) {
-    log.error("failed", {{"why", "the disk failed: " + failure.message()}});
+    log.error("failed", {{"reason", "the disk failed: " + failure.message()}});
     return kExitFailed;
   }
   return kExitStopped;
@@ -195,11 +197,11 @@ int run_processes(const Config& machine_config, const std::vector<std::string>& 
   const os::Clock clock;
   const Logger log(clock, machine_config.log_level, standard_error_sink());
   for (const std::string& warning : warnings) {
-    log.warning("config", {{"what", warning}});
+    log.warning("config", {{"message", warning}});
   }
   PidFile pid(machine_config.pid_file);
   if (const Status written = pid.write(); !written.ok()) {
-    log.error("failed", {{"why", "pid_file: " + written.message()}});
+    log.error("failed", {{"reason", "pid_file: " + written.message()}});
     return kExitFailed;
   }
   return supervise(machine_config, log,

@@ -78,7 +78,7 @@ class MachineSupervisor {
     if (process != 0) {
       text += "; to run it as a new node, delete " + config.data + " and restart";
     }
-    log_.info("process", {{"node", config.node}, {"what", text}});
+    log_.info("process", {{"node", config.node}, {"message", text}});
   }
 
   void poll() {
@@ -97,13 +97,13 @@ class MachineSupervisor {
     const bool failed_at_startup =
         process == 0 && !was_killed && clock_.now() - started_at_ < kStartupPeriod;
     if (code != kExitFailed || failed_at_startup) {
-      log_.error("process", {{"node", node}, {"code", code}, {"what", "all processes stop"}});
+      log_.error("process", {{"node", node}, {"code", code}, {"message", "all processes stop"}});
       exit_code_ = code;
       return children_.stop(SIGTERM);
     }
     log_.warning("process", {{"node", node},
                              {was_killed ? "signal" : "code", was_killed ? status.signal : code},
-                             {"what", "the process has exited, and starts again in a second"}});
+                             {"message", "the process has exited, and starts again in a second"}});
     children_.schedule_start(process, kRestartPause);
   }
 
@@ -122,7 +122,7 @@ class MachineSupervisor {
 int supervise(const Config& machine_config, const Logger& log,
               const std::function<int(Config)>& serve) {
   if (const Status status = check_ports(machine_config); !status.ok()) {
-    log.error("failed", {{"why", status.message()}});
+    log.error("failed", {{"reason", status.message()}});
     return kExitFailed;
   }
   return MachineSupervisor(machine_config, log, serve).run();

@@ -290,7 +290,7 @@ class RemoteExecution {
             task_details.ok() && !task_details->worker.empty()
                 ? task_details->worker +
                       " started the command too late. It was cancelled, but may have partly run"
-                : "no worker became available in time; see 'quorate workers ls'");
+                : "no worker became available in time; see 'quorate workers list'");
       } else if (ProcessPool::now() - started_at_ >= kWaitMessageDelay &&
                  !std::exchange(has_explained_wait_, true)) {
         explain_wait();
@@ -333,7 +333,7 @@ class RemoteExecution {
       print_message("waiting: " + pool + " has no worker; 'quorate worker' starts one");
     } else {
       print_message("waiting for a worker in " + pool +
-                    " with enough free resources; see 'quorate workers ls'");
+                    " with enough free resources; see 'quorate workers list'");
     }
   }
 

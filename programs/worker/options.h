@@ -17,7 +17,7 @@
 namespace quorate::worker {
 
 struct TestOptions {
-  std::string tool;                        // "ctest", "gtest", "pytest", "list", or an adapter
+  std::string tool;                        // "ctest", "gtest", "pytest", "commands", or an adapter
   std::vector<std::string> tool_args;      // arguments for the tool
   std::vector<std::string> original_args;  // tool and arguments as typed, without --last-failed
   uint32_t slots = 1;

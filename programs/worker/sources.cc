@@ -97,7 +97,7 @@ Result<DiscoveredTests> find_programs(const TestOptions& options, const std::str
 Result<DiscoveredTests> load_test_list(const TestOptions& options) {
   if (options.tool_args.size() != 1) {
     return Status(Code::kInvalidArgument,
-                  "'quorate test list' needs one file, with one command per line");
+                  "'quorate test commands' needs one file, with one command per line");
   }
   const Result<std::string> text = runner::read_text_file(options.tool_args[0]);
   if (!text.ok()) {
@@ -229,7 +229,7 @@ Result<DiscoveredTests> find_tests(const TestOptions& options, const std::string
   if (options.tool == "gtest") {
     return find_programs(options, folder);
   }
-  if (options.tool == "list") {
+  if (options.tool == "commands") {
     return load_test_list(options);
   }
   const Result<runner::CtestOptions> ctest = ctest_options(options);

@@ -163,7 +163,7 @@ constexpr cli::Subcommand kTestSubcommands[] = {
     {"vitest", "[ARGUMENTS OF VITEST]", "the tests that Vitest would run"},
     {"ctest", "[BUILD_TREE] [-R RE] [-L RE]", "the tests of a CMake project"},
     {"gtest", "PROGRAM... [--gtest_filter=F]", "the tests of GoogleTest programs"},
-    {"list", "FILE", "one command per line; it may report many tests\nas JUnit XML or TAP"},
+    {"commands", "FILE", "one command per line; it may report many tests\nas JUnit XML or TAP"},
     {"rerun", "[RUN]", "runs the tests that an interrupted run left out"},
     {"results", "[RUN] [--failed|--flaky|--slowest|--json]", "shows the results of an earlier run"},
     {"flaky", "", "lists tests that failed, then passed on a retry"},
@@ -617,6 +617,9 @@ int rerun(HistoryStore& store, const Words& words, bool only_failed) {
     return fail(run.status());
   }
   Words args = run->args;
+  if (args[0] == "list") {  // a run of 0.3.0
+    args[0] = "commands";
+  }
   args.insert(args.end(), words.begin() + (has_number ? 1 : 0), words.end());
   Result<TestOptions> options = parse_test_options(args[0], {args.begin() + 1, args.end()});
   if (!options.ok()) {
@@ -649,7 +652,7 @@ int rerun(HistoryStore& store, const Words& words, bool only_failed) {
 // ---- choosing the tool --------------------------------------------------------------------------
 
 int run_named_tool(HistoryStore& store, const std::string& tool, const Words& words) {
-  std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
+  std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "commands"};
   for (const runner::ToolAdapter* const adapter : runner::adapters()) {
     if (adapter->plan != nullptr) {
       names.push_back(adapter->name);
@@ -657,7 +660,8 @@ int run_named_tool(HistoryStore& store, const std::string& tool, const Words& wo
   }
   if (!runner::is_one_of(tool, names)) {
     names.insert(names.end(), {"results", "rerun", "flaky", "audit", "output"});
-    const std::string_view suggestion = closest_match(tool, names);
+    // "list" is the name that "commands" had in 0.3.0.
+    const std::string_view suggestion = tool == "list" ? "commands" : closest_match(tool, names);
     return fail(TestExitCode::kUsage,
                 "no such command: test " + tool +
                     (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));

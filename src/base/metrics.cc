@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/metrics.h"
 
+#include <algorithm>
+
 #include "base/assert.h"
 
 namespace quorate {
@@ -52,23 +54,32 @@ std::string render_labels(const Labels& labels) {
   return text;
 }
 
-// Formats nanoseconds as seconds without floating point: 1500 -> 0.0000015.
-std::string format_seconds(uint64_t nanos) {
-  std::string text = std::to_string(nanos / 1'000'000'000);
-  std::string fraction = std::to_string(nanos % 1'000'000'000);
-  fraction.insert(0, 9 - fraction.size(), '0');
-  fraction.erase(fraction.find_last_not_of('0') + 1);
-  if (fraction.empty()) {
-    return text;
+// Moves the decimal point `places` to the left without floating point: 1500, 9 -> 0.0000015.
+std::string format_decimal(uint64_t value, size_t places) {
+  std::string text = std::to_string(value);
+  text.insert(0, std::max(text.size(), places + 1) - text.size(), '0');
+  text.insert(text.size() - places, 1, '.');
+  text.erase(text.find_last_not_of('0') + 1);
+  if (text.ends_with('.')) {
+    text.pop_back();
   }
-  return text + "." + fraction;
+  return text;
 }
 
-std::string format_number(uint64_t value, HistogramUnit unit) {
-  if (unit == HistogramUnit::kNanos) {
-    return format_seconds(value);
+std::string format_number(uint64_t value, MetricUnit unit) {
+  switch (unit) {
+    case MetricUnit::kNanos: return format_decimal(value, 9);
+    case MetricUnit::kPercent: return format_decimal(value, 2);
+    case MetricUnit::kUnitless: break;
   }
   return std::to_string(value);
+}
+
+std::string format_signed(int64_t value, MetricUnit unit) {
+  if (value < 0) {
+    return "-" + format_number(0 - static_cast<uint64_t>(value), unit);
+  }
+  return format_number(static_cast<uint64_t>(value), unit);
 }
 
 void write_line(std::string_view name, std::string_view labels, std::string_view value,
@@ -98,7 +109,7 @@ auto& find_or_add(std::map<std::string, size_t, std::less<>>& series, std::strin
 }  // namespace
 
 Metrics::Family& Metrics::family(std::string_view name, std::string_view help, Kind kind,
-                                 HistogramUnit unit) {
+                                 MetricUnit unit) {
   auto at = families_.find(name);
   if (at == families_.end()) {
     ASSERT(is_valid_name(name), "invalid metric name");
@@ -109,17 +120,18 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
   return at->second;
 }
 
-Counter& Metrics::counter(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kCounter, HistogramUnit::kUnitless).series,
-                     render_labels(labels), counters_);
+Counter& Metrics::counter(std::string_view name, std::string_view help, const Labels& labels,
+                          MetricUnit unit) {
+  return find_or_add(family(name, help, Kind::kCounter, unit).series, render_labels(labels),
+                     counters_);
 }
 
-Gauge& Metrics::gauge(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kUnitless).series,
-                     render_labels(labels), gauges_);
+Gauge& Metrics::gauge(std::string_view name, std::string_view help, const Labels& labels,
+                      MetricUnit unit) {
+  return find_or_add(family(name, help, Kind::kGauge, unit).series, render_labels(labels), gauges_);
 }
 
-Histogram& Metrics::histogram(std::string_view name, std::string_view help, HistogramUnit unit,
+Histogram& Metrics::histogram(std::string_view name, std::string_view help, MetricUnit unit,
                               const Labels& labels) {
   return find_or_add(family(name, help, Kind::kHistogram, unit).series, render_labels(labels),
                      histograms_);
@@ -146,13 +158,13 @@ void Metrics::merge(const Metrics& other) {
   }
 }
 
-void Metrics::write_histogram(std::string_view name, std::string_view labels, HistogramUnit unit,
+void Metrics::write_histogram(std::string_view name, std::string_view labels, MetricUnit unit,
                               const Histogram& histogram, std::string& out) {
   // The exported bucket bounds are powers of two. These are also bounds of Histogram's buckets, so
   // the counts are exact, and a histogram needs only about thirty lines. The lowest bound is about
   // 8 microseconds for durations, and 32 for other values.
-  const int min_exponent = unit == HistogramUnit::kNanos ? 13 : Histogram::kSubBucketBits;
-  const int max_exponent = unit == HistogramUnit::kNanos ? 36 : 30;
+  const int min_exponent = unit == MetricUnit::kNanos ? 13 : Histogram::kSubBucketBits;
+  const int max_exponent = unit == MetricUnit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";
   std::string prefix;
   if (!labels.empty()) {
@@ -181,7 +193,14 @@ void Metrics::for_each_series(const std::function<void(const Series&)>& visit) c
   }
 }
 
-std::string Metrics::format_value(uint64_t value, HistogramUnit unit) {
+std::string Metrics::Series::value_text() const {
+  if (counter != nullptr) {
+    return format_number(counter->value(), unit);
+  }
+  return format_signed(gauge->value(), unit);
+}
+
+std::string Metrics::format_value(uint64_t value, MetricUnit unit) {
   return format_number(value, unit);
 }
 
@@ -196,10 +215,11 @@ void Metrics::write(std::string& out) const {
     for (const auto& [labels, series_index] : family.series) {
       switch (family.kind) {
         case Kind::kCounter:
-          write_line(name, labels, std::to_string(counters_[series_index].value()), out);
+          write_line(name, labels, format_number(counters_[series_index].value(), family.unit),
+                     out);
           break;
         case Kind::kGauge:
-          write_line(name, labels, std::to_string(gauges_[series_index].value()), out);
+          write_line(name, labels, format_signed(gauges_[series_index].value(), family.unit), out);
           break;
         case Kind::kHistogram:
           write_histogram(name, labels, family.unit, histograms_[series_index], out);

@@ -44,18 +44,21 @@ class Gauge {
   int64_t value_ = 0;
 };
 
-// The unit of a histogram's values. kNanos values are nanoseconds, and are printed as seconds.
-// kUnitless values are printed unchanged.
-enum class HistogramUnit : uint8_t { kNanos, kUnitless };
+// The unit of a metric's values, which are integers. Prometheus expects base units, so kNanos
+// values are printed as seconds, and kPercent values as ratios. kUnitless values are printed
+// unchanged.
+enum class MetricUnit : uint8_t { kNanos, kPercent, kUnitless };
 
 class Metrics {
  public:
   // These return the series with this name and these labels, and create it if it is new. The help
   // text of the first call is kept. REQUIRES: the name and the label names match
   // [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used for another kind of metric.
-  Counter& counter(std::string_view name, std::string_view help, const Labels& labels = {});
-  Gauge& gauge(std::string_view name, std::string_view help, const Labels& labels = {});
-  Histogram& histogram(std::string_view name, std::string_view help, HistogramUnit unit,
+  Counter& counter(std::string_view name, std::string_view help, const Labels& labels = {},
+                   MetricUnit unit = MetricUnit::kUnitless);
+  Gauge& gauge(std::string_view name, std::string_view help, const Labels& labels = {},
+               MetricUnit unit = MetricUnit::kUnitless);
+  Histogram& histogram(std::string_view name, std::string_view help, MetricUnit unit,
                        const Labels& labels = {});
 
   // Adds the values of another Metrics object. Counters, histograms and gauges are all summed.
@@ -70,26 +73,29 @@ class Metrics {
   struct Series {
     std::string_view name;
     std::string_view labels;  // the rendered labels, without braces
-    HistogramUnit unit = HistogramUnit::kUnitless;
+    MetricUnit unit = MetricUnit::kUnitless;
     const Counter* counter = nullptr;
     const Gauge* gauge = nullptr;
     const Histogram* histogram = nullptr;
+
+    // Formats the value for the output. REQUIRES: the series is a counter or a gauge.
+    [[nodiscard]] std::string value_text() const;
   };
   void for_each_series(const std::function<void(const Series&)>& visit) const;
-  // Formats a value for the output. Nanoseconds are converted to seconds.
-  [[nodiscard]] static std::string format_value(uint64_t value, HistogramUnit unit);
+  // Formats a value for the output, in its base unit.
+  [[nodiscard]] static std::string format_value(uint64_t value, MetricUnit unit);
 
  private:
   enum class Kind : uint8_t { kCounter, kGauge, kHistogram };
   struct Family {
     Kind kind;
-    HistogramUnit unit = HistogramUnit::kUnitless;
+    MetricUnit unit = MetricUnit::kUnitless;
     std::string help;
     std::map<std::string, size_t, std::less<>> series;  // rendered labels -> index in the deque
   };
 
-  Family& family(std::string_view name, std::string_view help, Kind kind, HistogramUnit unit);
-  static void write_histogram(std::string_view name, std::string_view labels, HistogramUnit unit,
+  Family& family(std::string_view name, std::string_view help, Kind kind, MetricUnit unit);
+  static void write_histogram(std::string_view name, std::string_view labels, MetricUnit unit,
                               const Histogram& histogram, std::string& out);
 
   std::map<std::string, Family, std::less<>> families_;

@@ -115,10 +115,26 @@ TEST(metrics, the_exposition_matches_the_expected_text) {
             "quorate_http_requests_total{verb=\"put\"} 3\n");
 }
 
+TEST(metrics, counters_and_gauges_are_printed_in_base_units_also_after_a_merge) {
+  Metrics metrics;
+  metrics.counter("a_seconds_total", "A.", {}, MetricUnit::kNanos).add(20'000'000'000);
+  metrics.gauge("b_seconds", "B.", {}, MetricUnit::kNanos).set(-1'500'000);
+  metrics.gauge("c_ratio", "C.", {}, MetricUnit::kPercent).set(7);
+  metrics.gauge("d_ratio", "D.", {}, MetricUnit::kPercent).set(0);
+  Metrics merged;
+  merged.merge(metrics);
+  std::string text;
+  merged.write(text);
+  for (const char* const line :
+       {"\na_seconds_total 20\n", "\nb_seconds -0.0015\n", "\nc_ratio 0.07\n", "\nd_ratio 0\n"}) {
+    EXPECT_NE(text.find(line), std::string::npos) << text;
+  }
+}
+
 TEST(metrics, a_histogram_is_cumulative_and_in_seconds) {
   Metrics metrics;
   Histogram& histogram = metrics.histogram("quorate_kv_put_seconds", "Time of a put.",
-                                           HistogramUnit::kNanos, {{"group", "1"}});
+                                           MetricUnit::kNanos, {{"group", "1"}});
   histogram.record(Duration::micros(9));
   histogram.record(Duration::millis(1'500));
   std::string text;
@@ -137,8 +153,8 @@ TEST(metrics, every_line_matches_the_grammar_of_the_format) {
   Metrics metrics;
   metrics.counter("a_total", "A.", {{"x", "\\\"\n"}, {"y", ""}}).add(1ull << 60);
   metrics.gauge("b", "").set(INT64_MIN);
-  metrics.histogram("c_bytes", "C.", HistogramUnit::kUnitless).record(100);
-  metrics.histogram("d_seconds", "D.", HistogramUnit::kNanos, {{"k", "v"}}).record(100);
+  metrics.histogram("c_bytes", "C.", MetricUnit::kUnitless).record(100);
+  metrics.histogram("d_seconds", "D.", MetricUnit::kNanos, {{"k", "v"}}).record(100);
   std::string text;
   metrics.write(text);
   const std::regex comment(
@@ -163,13 +179,13 @@ TEST(metrics, merging_sums_counters_and_adding_counters_keeps_references_valid) 
   first.add(5);
   shards[1].counter("n_total", "N.", {{"a", "0"}}).add(7);
   shards[1].gauge("g", "G.").set(2);
-  shards[1].histogram("h", "H.", HistogramUnit::kUnitless).record(1);
+  shards[1].histogram("h", "H.", MetricUnit::kUnitless).record(1);
   Metrics sum;
   sum.merge(shards[0]);
   sum.merge(shards[1]);
   EXPECT_EQ(sum.counter("n_total", "N.", {{"a", "0"}}).value(), 12u);
   EXPECT_EQ(sum.gauge("g", "G.").value(), 2);
-  EXPECT_EQ(sum.histogram("h", "H.", HistogramUnit::kUnitless).count(), 1u);
+  EXPECT_EQ(sum.histogram("h", "H.", MetricUnit::kUnitless).count(), 1u);
 }
 
 }  // namespace

@@ -53,7 +53,7 @@ constexpr std::array<ErrorReasonInfo, 16> kReasons = {{
      "the key holds a value of another type"},
     {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
      "another key has this value, and the index is unique"},
-    {Reason::kShortOfMemory, "short_of_memory", Code::kResourceExhausted,
+    {Reason::kShortOfMemory, "out_of_memory", Code::kResourceExhausted,
      "a node is short of memory, so writes that need more are refused"},
     {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
      "the group is overloaded with writes; try again"},
@@ -71,7 +71,7 @@ constexpr std::array<ErrorReasonInfo, 16> kReasons = {{
      "the client could not connect to a node"},
     {Reason::kOutOfDescriptors, "out_of_descriptors", Code::kResourceExhausted,
      "the node has run out of file descriptors"},
-    {Reason::kShortOfDisk, "short_of_disk", Code::kResourceExhausted,
+    {Reason::kShortOfDisk, "disk_full", Code::kResourceExhausted,
      "a node is short of disk space, so writes that add data are refused"},
 }};
 

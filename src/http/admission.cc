@@ -269,7 +269,7 @@ void Connection::run_and_audit(Server::SharedState& shared,
   const std::string action = destructive_audit_action(request);
   shared.run_handler(exchange);
   if (!exchange->was_forbidden()) {
-    shared.options.authenticator->audit(request.caller->name(), request.peer, action, "asked");
+    shared.options.authenticator->audit(request.caller->name(), request.peer, action, "requested");
   }
 }
 

@@ -149,7 +149,7 @@ Status get_metrics(Admin& admin, const Request&, const Responder& responder) {
   return Status::success();
 }
 
-void write_histogram(const Histogram& histogram, HistogramUnit unit, JsonWriter& json) {
+void write_histogram(const Histogram& histogram, MetricUnit unit, JsonWriter& json) {
   json.begin_object().field("count", histogram.count());
   json.key("sum").raw(Metrics::format_value(histogram.sum(), unit));
   json.key("p50").raw(Metrics::format_value(histogram.quantile(500'000), unit));
@@ -173,10 +173,8 @@ void write_metrics(Admin& admin, JsonWriter& json) {
       name.append("{").append(series.labels).append("}");
     }
     json.key(name);
-    if (series.counter != nullptr) {
-      json.number(series.counter->value());
-    } else if (series.gauge != nullptr) {
-      json.signed_number(series.gauge->value());
+    if (series.histogram == nullptr) {
+      json.raw(series.value_text());
     } else {
       write_histogram(*series.histogram, series.unit, json);
     }
@@ -506,9 +504,10 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .pattern = "/cluster/backups",
       .group = "Cluster",
       .summary = "Record that a backup has just completed. This sets the metric "
-                 "quorate_backup_completed_seconds.",
+                 "quorate_backup_completed_timestamp_seconds.",
       .response_example = "{}",
-      .access = RouteAccess::kAdmin},
+      .access = RouteAccess::kAdmin,
+      .audience = verb::Audience::kOwnPrograms},
      record_backup},
     {{.method = Method::kPost,
       .pattern = "/cluster/replication",

@@ -149,7 +149,8 @@ void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
                         .response_example = route->response_example,
                         .may_block = route->verb.may_wait || verb.may_block,
                         .is_administrative = route->verb.is_administrative(),
-                        .is_destructive = route->verb.is_destructive()};
+                        .is_destructive = route->verb.is_destructive(),
+                        .audience = verb.audience};
   router.add(doc, [route, doc](const Request& request, const Responder& responder) {
     const Status status = check_query(request, doc.parameters);
     if (status.ok()) {

@@ -161,7 +161,7 @@ TEST(cluster, the_status_routes_return_the_data_of_the_admin_interface) {
             "# HELP up It is.\n# TYPE up gauge\nup 1\n");
   admin.counted.counter("zero_total", "Nothing.");
   admin.counted.counter("asked_total", "Asked.", {{"verb", "a\"b"}}).add(7);
-  admin.counted.histogram("lag_seconds", "Lag.", HistogramUnit::kNanos).record(500'000'000);
+  admin.counted.histogram("lag_seconds", "Lag.", MetricUnit::kNanos).record(500'000'000);
   EXPECT_EQ(send_test_request(router, Method::kGet, "/cluster/metrics").body,
             "{\"node\":2,\"metrics\":{\"asked_total{verb=\\\"a\\\\\\\"b\\\"}\":7,"
             "\"lag_seconds\":{\"count\":1,\"sum\":0.5,\"p50\":0.5,\"p99\":0.5,\"p999\":0.5,"

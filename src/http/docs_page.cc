@@ -15,6 +15,28 @@
 namespace quorate::http {
 namespace {
 
+constexpr std::string_view kInternalHeading = "Internal";
+constexpr std::string_view kInternalNote =
+    "Only Quorate's own programs call these routes. They may change with any release.";
+
+bool is_internal(const RouteDoc& doc) { return doc.audience == verb::Audience::kOwnPrograms; }
+
+std::string_view heading_of(const RouteDoc& doc) {
+  return is_internal(doc) ? kInternalHeading : doc.group;
+}
+
+// Returns the routes to document, with the internal ones last.
+std::vector<const RouteDoc*> documented_routes(const Router& router) {
+  std::vector<const RouteDoc*> docs;
+  for (const Router::Route& route : router.routes()) {
+    if (route.doc.audience != verb::Audience::kPreviousRelease) {
+      docs.push_back(&route.doc);
+    }
+  }
+  std::ranges::stable_partition(docs, [](const RouteDoc* doc) { return !is_internal(*doc); });
+  return docs;
+}
+
 std::string_view location_name(ParameterLocation in) {
   switch (in) {
     case ParameterLocation::kPath: return "path";
@@ -58,7 +80,7 @@ struct SchemaConstraint {
 };
 constexpr SchemaConstraint kSchemaConstraints[] = {
     {"consistency", "string", R"("enum":["linearizable","follower","bounded","eventual"])"},
-    {"when", "string", R"("enum":["always","if_forever","if_ending","if_later","if_sooner"])"},
+    {"when", "string", R"("enum":["always","nx","xx","gt","lt"])"},
     {"format", "string", R"("enum":["lines","events"])"},
     {"Idempotency-Key", "string", R"("minLength":1,"maxLength":256)"},
     {"fence", "string", R"("pattern":"^[^=].*=[0-9]+$")"},
@@ -224,7 +246,10 @@ void write_media_type(const MediaTypeDoc& content, JsonWriter& json) {
 
 void write_operation(const RouteDoc& doc, JsonWriter& json) {
   json.key(lower_case(name_of(doc.method))).begin_object();
-  json.field("summary", doc.summary).key("tags").begin_array().text(doc.group).end_array();
+  json.field("summary", doc.summary).key("tags").begin_array().text(heading_of(doc)).end_array();
+  if (is_internal(doc)) {
+    json.field("x-internal", true);
+  }
   write_parameters(doc, json);
   if (doc.body != BodyKind::kNone) {
     json.key("requestBody").begin_object().key("content").begin_object();
@@ -376,9 +401,9 @@ std::string link_to(const RouteDoc& doc) {
 // Returns the headings of the routes, in the order of their first use.
 std::vector<std::string_view> route_groups(const Router& router) {
   std::vector<std::string_view> groups;
-  for (const Router::Route& route : router.routes()) {
-    if (std::ranges::count(groups, route.doc.group) == 0) {
-      groups.push_back(route.doc.group);
+  for (const RouteDoc* const doc : documented_routes(router)) {
+    if (std::ranges::count(groups, heading_of(*doc)) == 0) {
+      groups.push_back(heading_of(*doc));
     }
   }
   return groups;
@@ -416,7 +441,7 @@ void write_route(const RouteDoc& doc, std::string& out) {
     out += "</pre>";
   }
   if (!doc.response_example.empty()) {
-    out.append("<small>answer</small><pre>").append(escape_html(doc.response_example));
+    out.append("<small>response</small><pre>").append(escape_html(doc.response_example));
     out += "</pre>";
   }
   out += "</section>\n";
@@ -425,11 +450,15 @@ void write_route(const RouteDoc& doc, std::string& out) {
 void write_route_group(const Router& router, std::string_view group, std::string& out) {
   std::string sections;
   out.append("<h2 id=\"").append(anchor_of(group)).append("\">").append(group);
-  out += "</h2><details><summary>List of routes</summary><ul>";
-  for (const Router::Route& route : router.routes()) {
-    if (route.doc.group == group) {
-      out += "<li>" + link_to(route.doc);
-      write_route(route.doc, sections);
+  out += "</h2>";
+  if (group == kInternalHeading) {
+    out.append("<p>").append(kInternalNote).append("</p>");
+  }
+  out += "<details><summary>List of routes</summary><ul>";
+  for (const RouteDoc* const doc : documented_routes(router)) {
+    if (heading_of(*doc) == group) {
+      out += "<li>" + link_to(*doc);
+      write_route(*doc, sections);
     }
   }
   out += "</ul></details>\n" + sections;
@@ -439,8 +468,8 @@ void write_route_group(const Router& router, std::string_view group, std::string
 
 std::string openapi_document(const Router& router, std::string_view version) {
   std::map<std::string, std::vector<const RouteDoc*>> by_path;
-  for (const Router::Route& route : router.routes()) {
-    by_path[openapi_path(route.doc.pattern)].push_back(&route.doc);
+  for (const RouteDoc* const doc : documented_routes(router)) {
+    by_path[openapi_path(doc->pattern)].push_back(doc);
   }
   std::string out;
   JsonWriter json(out);

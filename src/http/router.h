@@ -20,6 +20,7 @@
 
 #include "base/function.h"
 #include "http/message.h"
+#include "verb/rules.h"
 
 namespace quorate::http {
 
@@ -82,7 +83,12 @@ struct RouteDoc {
   bool skips_audit = false;
   // True for a route that returns stored data without a request to its group.
   bool exports_data = false;
+  verb::Audience audience = verb::Audience::kUsers;
 };
+[[nodiscard]] constexpr RouteDoc only_for(verb::Audience audience, RouteDoc doc) {
+  doc.audience = audience;
+  return doc;
+}
 [[nodiscard]] constexpr RouteDoc as_blocking(RouteDoc doc) {
   doc.may_block = true;
   return doc;

@@ -159,7 +159,7 @@ void Server::SharedState::record_response(const Router::Route* route, int status
     entry.latency =
         &metrics->histogram("quorate_http_request_seconds",
                             "Time from receiving the complete request to sending the response.",
-                            HistogramUnit::kNanos, {{"route", name_of(route)}});
+                            MetricUnit::kNanos, {{"route", name_of(route)}});
   }
   entry.requests_by_status_class[status_class]->add();
   entry.latency->record(elapsed);

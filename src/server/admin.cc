@@ -239,7 +239,7 @@ void NodeAdmin::reload_certificate_expiry() {
 // The time of the backup is only kept in memory, so a restart loses it. The alert for old backups
 // therefore takes the maximum of this metric over the last days.
 void NodeAdmin::record_backup() {
-  set_gauge(deps_.metrics, "quorate_backup_completed_seconds",
+  set_gauge(deps_.metrics, "quorate_backup_completed_timestamp_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
             static_cast<uint64_t>(deps_.clock.wall().millis() / 1'000));
 }
@@ -843,11 +843,9 @@ constexpr Duration kReplicaLagGrace = Duration::seconds(5);
 
 void collect_write_stalls(const node::WriteStalls& stalls, Metrics& metrics) {
   for (const node::WriteStallName& name : node::kWriteStallNames) {
-    Counter& counter =
-        metrics.counter("quorate_node_write_stall_micros_total",
-                        "Time for which leaders held back writes, summed over their groups.",
-                        {{"reason", std::string(name.label)}});
-    counter.add(static_cast<uint64_t>(stalls.total(name.reason).micros()) - counter.value());
+    set_counter(metrics, "quorate_node_write_stall_seconds_total",
+                "Time for which leaders held back writes, summed over their groups.",
+                stalls.total(name.reason), {{"reason", std::string(name.label)}});
   }
 }
 
@@ -855,10 +853,10 @@ void collect_process(Metrics& metrics) {
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
       .set(static_cast<int64_t>(usage.resident_bytes));
-  metrics.gauge("quorate_process_descriptors", "Open descriptors.")
+  metrics.gauge("quorate_process_open_fds", "Open file descriptors.")
       .set(static_cast<int64_t>(os::open_descriptors()));
-  set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
-              static_cast<uint64_t>((usage.user_time + usage.system_time).micros()));
+  set_counter(metrics, "quorate_process_cpu_seconds_total", "CPU time used.",
+              usage.user_time + usage.system_time);
 }
 
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
@@ -888,8 +886,10 @@ void NodeAdmin::collect_metrics() {
   Metrics& metrics = deps_.metrics;
   const node::Counters& node = deps_.node.counters();
   if (certificate_expiry_.ok()) {
-    metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
-        .set(days_until(*certificate_expiry_, deps_.clock.wall()));
+    metrics
+        .gauge("quorate_tls_certificate_expiry_timestamp_seconds",
+               "Unix time at which the certificate in use expires.")
+        .set(certificate_expiry_->millis() / 1'000);
   }
   set_counter(metrics, "quorate_node_loop_iterations_total", "Iterations of the node's event loop.",
               node.turns);
@@ -918,9 +918,9 @@ void NodeAdmin::collect_metrics() {
               node.flow_control_pauses);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
-  set_counter(metrics, "quorate_node_throttled_micros_total",
+  set_counter(metrics, "quorate_node_throttled_seconds_total",
               "Time for which leaders delayed writes so that writing snapshots could keep up.",
-              node.throttled_micros);
+              Duration::micros(static_cast<int64_t>(node.throttled_micros)));
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
   collect_write_stalls(deps_.node.write_stalls(), metrics);
@@ -932,16 +932,15 @@ void NodeAdmin::collect_metrics() {
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
-                    HistogramUnit::kNanos) = deps_.disk.counters().sync_latency;
+                    MetricUnit::kNanos) = deps_.disk.counters().sync_latency;
   metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
   collect_net(deps_.net.counters(), metrics);
   deps_.services.collect_metrics(metrics);
   collect_cache_metrics(deps_.node, metrics);
-  metrics
-      .gauge("quorate_node_clock_behind_ms",
-             "How far the system clock is ahead of the cluster's common time, in milliseconds.")
-      .set(deps_.node.clock().system_clock_lead().millis());
+  set_gauge(metrics, "quorate_node_clock_offset_seconds",
+            "How far the system clock is ahead of the cluster's common time.",
+            deps_.node.clock().system_clock_lead());
   metrics
       .gauge("quorate_node_clock_skewed",
              "1 while expiry times such as EXAT are refused, because system clocks have jumped.")
@@ -976,9 +975,9 @@ void NodeAdmin::collect_corruption_metrics() {
 
 void NodeAdmin::collect_cluster_metrics() {
   Metrics& metrics = deps_.metrics;
-  set_counter(metrics, "quorate_node_busy_micros_total",
+  set_counter(metrics, "quorate_node_busy_seconds_total",
               "Busy time of the event loop, excluding waits for clients and the disk.",
-              static_cast<uint64_t>(deps_.loop.counters().busy_time.micros()));
+              deps_.loop.counters().busy_time);
   set_gauge(metrics, "quorate_node_format_level", "The newest data format this node supports.",
             state::kFormatLevel);
   set_gauge(metrics, "quorate_cluster_format_level",
@@ -990,9 +989,9 @@ void NodeAdmin::collect_cluster_metrics() {
             "Users and access tokens, of which a cluster can have " +
                 std::to_string(limits::kPrincipalsMax) + ".",
             meta_state == nullptr ? 0 : meta_state->principal_count());
-  set_gauge(metrics, "quorate_node_round_trip_ms",
+  set_gauge(metrics, "quorate_node_round_trip_seconds",
             "Round-trip time to the farthest node; 0 within a data center.",
-            static_cast<uint64_t>(deps_.node.round_trip().millis()));
+            deps_.node.round_trip());
   set_gauge(metrics, "quorate_node_lease_too_short",
             "1 if the read lease is too short for the round trip to the farthest node.",
             is_lease_too_short() ? 1 : 0);
@@ -1002,11 +1001,9 @@ void NodeAdmin::collect_cluster_metrics() {
 
 void NodeAdmin::collect_thread_metrics() {
   const auto report = [this](const std::string& thread, Duration time) {
-    Counter& counter = deps_.metrics.counter(
-        "quorate_process_thread_cpu_micros_total",
-        "Processor time of the event loop's thread and of each I/O thread, in microseconds.",
-        {{"thread", thread}});
-    counter.add(static_cast<uint64_t>(time.micros()) - counter.value());
+    set_counter(deps_.metrics, "quorate_process_thread_cpu_seconds_total",
+                "CPU time of the event loop's thread and of each I/O thread.", time,
+                {{"thread", thread}});
   };
   report("loop", login::thread_cpu_time());
   const std::vector<Duration> times = deps_.io_threads.cpu_times();
@@ -1067,9 +1064,8 @@ const Metrics& NodeAdmin::metrics() {
   metrics
       .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")
       .set(static_cast<int64_t>(lag));
-  metrics
-      .gauge("quorate_node_lag_ms_max", "Largest follower lag in groups led here, in milliseconds.")
-      .set(lag_.max_lag().millis());
+  set_gauge(metrics, "quorate_node_lag_max_seconds", "Largest follower lag in groups led here.",
+            lag_.max_lag());
   std::string reason;
   metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).")
       .set(ready(reason) ? 1 : 0);

@@ -30,7 +30,7 @@ void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
         log_.warning(
             "evicted",
             {{"node", node.id.value()},
-             {"what", "the node has been dead for too long; its replicas move to other nodes"}});
+             {"message", "the node has been dead for too long; its replicas move to other nodes"}});
       }
     }
     const bool should_be_alive = node.state == "active" || node.state == "draining";
@@ -38,11 +38,11 @@ void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
       continue;
     }
     if (node.alive) {
-      log_.info("peer", {{"node", node.id.value()}, {"what", "it responds again"}});
+      log_.info("peer", {{"node", node.id.value()}, {"message", "it responds again"}});
     } else {
       log_.warning("peer", {{"node", node.id.value()},
                             {"raft", node.raft_address},
-                            {"what", "it does not respond"}});
+                            {"message", "it does not respond"}});
     }
   }
 }
@@ -74,7 +74,7 @@ void ClusterEventLogger::check_warnings(const http::ClusterStatus& status) {
   for (const std::string& warning : status.warnings) {
     poll_counts[warning] = std::min(warning_poll_counts_[warning], kStablePolls) + 1;
     if (poll_counts[warning] == kStablePolls) {
-      log_.warning("status", {{"what", warning}});
+      log_.warning("status", {{"message", warning}});
     }
   }
   warning_poll_counts_ = std::move(poll_counts);
@@ -85,27 +85,28 @@ void ClusterEventLogger::observe(const node::Counters& counters,
   if (const uint64_t previous_count =
           std::exchange(snapshots_installed_, counters.snapshots_installed);
       previous_count != snapshots_installed_) {
-    log_.info("rebuild", {{"replicas", snapshots_installed_ - previous_count},
-                          {"what", "the replicas were replaced by snapshots from their leaders"}});
+    log_.info("rebuild",
+              {{"replicas", snapshots_installed_ - previous_count},
+               {"message", "the replicas were replaced by snapshots from their leaders"}});
   }
   if (std::exchange(checksum_mismatches_, counters.checksum_mismatches) !=
       counters.checksum_mismatches) {
-    log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
+    log_.error("diverged", {{"reason", "the state of a replica differs from that of its leader"}});
   }
   if (const uint64_t previous_count =
           std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
       previous_count != slow_disk_transfers_) {
-    log_.warning(
-        "slow_disk",
-        {{"groups", slow_disk_transfers_ - previous_count},
-         {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
+    log_.warning("slow_disk",
+                 {{"groups", slow_disk_transfers_ - previous_count},
+                  {"message",
+                   "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
   if (flow_control_log_throttle_.count != counters.flow_control_pauses &&
       now >= flow_control_log_throttle_.next_log_at) {
     log_.warning("flow_control",
                  {{"pauses", counters.flow_control_pauses - flow_control_log_throttle_.count},
                   {"follower", counters.slow_follower.value()},
-                  {"what",
+                  {"message",
                    "writes are slowed down, because a follower cannot apply the "
                    "log fast enough; check its CPU"}});
     flow_control_log_throttle_ = {counters.flow_control_pauses, now + kFailureLogInterval};
@@ -115,7 +116,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
     log_.warning(
         "throttled",
         {{"delay_ms", (counters.throttled_micros - write_delay_log_throttle_.count) / 1'000},
-         {"what",
+         {"message",
           "writes are slowed down, because the snapshots of a replica cannot "
           "keep up with the log"}});
     write_delay_log_throttle_ = {counters.throttled_micros, now + kFailureLogInterval};
@@ -125,7 +126,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
     if (log_throttle.count != task_failures.count && now >= log_throttle.next_log_at) {
       log_.warning("retry", {{"work", task_name},
                              {"failures", task_failures.count - log_throttle.count},
-                             {"why", task_failures.last_error.message()}});
+                             {"reason", task_failures.last_error.message()}});
       log_throttle = {task_failures.count, now + kFailureLogInterval};
     }
   }
@@ -134,7 +135,7 @@ void ClusterEventLogger::observe(const node::Counters& counters,
 void ClusterEventLogger::observe_halts(const std::map<GroupId, std::string>& halted) {
   for (const auto& [group, reason] : halted) {
     if (!halted_.contains(group) || halted_.at(group) != reason) {
-      log_.error("halted", {{"group", group.value()}, {"why", reason}});
+      log_.error("halted", {{"group", group.value()}, {"reason", reason}});
     }
   }
   for (const auto& [group, reason] : halted_) {
@@ -155,7 +156,7 @@ void ClusterEventLogger::observe_clock(const env::Clock& clock) {
   const Duration clock_jump = offset - std::exchange(clock_offset_, offset).value_or(offset);
   if (clock_jump >= kClockJumpMin || clock_jump <= Duration() - kClockJumpMin) {
     log_.warning("clock", {{"step_ms", clock_jump.millis()},
-                           {"what",
+                           {"message",
                             "the system clock has jumped. If the clocks of most nodes agree, the "
                             "cluster's time adjusts, which takes up to eight times as long as the "
                             "jump. Until then, absolute expiry times may be refused"}});

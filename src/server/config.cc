@@ -769,14 +769,17 @@ std::string show_config(const ConfigSources& sources) {
 }
 
 std::string config_table() {
-  std::string text = "| key | type | default | what it does |\n|---|---|---|---|\n";
+  const std::string header = "| key | type | default | what it does |\n|---|---|---|---|\n";
+  std::string common = header;
+  std::string advanced = header;
   for (const ConfigKeySpec& key : config_keys()) {
+    std::string& text = key.is_advanced() ? advanced : common;
     text.append("| `").append(key.name).append("` | ").append(key.type).append(" | ");
     text.append(key.default_value.empty() ? "" : "`" + std::string(key.default_value) + "`")
         .append(" | ");
     text.append(key.help).append(" |\n");
   }
-  return text;
+  return common + "\n### Advanced settings\nFew installations need to change these.\n\n" + advanced;
 }
 
 }  // namespace quorate::server

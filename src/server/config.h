@@ -153,6 +153,9 @@ struct ConfigKeySpec {
   std::string_view help;
   Status (*set)(Config& config, const std::vector<std::string>& values);
   bool is_list = false;
+
+  // True for a setting that few installations need. The help and the guide list these apart.
+  [[nodiscard]] bool is_advanced() const;
 };
 
 [[nodiscard]] std::span<const ConfigKeySpec> config_keys();

@@ -152,7 +152,8 @@ Status set_name(Config& config, const SettingValues& values) {
                          " letters, digits, '-', '_' and '.'");
   }
   if (values[0] == "any") {
-    return invalid_value("must not be 'any', which is a keyword of 'quorate cluster leaders'");
+    return invalid_value(
+        "must not be 'any', which is a keyword of 'quorate cluster set-leader-zones'");
   }
   return set_text<field>(config, values);
 }
@@ -390,7 +391,7 @@ constexpr ConfigKeySpec kKeys[] = {
      set_count<&Config::cluster_partitions, 1, kSlots>},
     {"cluster.replication", "number", "",
      "Number of replicas per group in a new cluster. Default: 3, or 5 with five or more machines. "
-     "Change it later with 'quorate cluster replication'.",
+     "Change it later with 'quorate cluster set-replication'.",
      set_count<&Config::cluster_replication, 1, 9>},
     {"cluster.initial_size", "number", "",
      "Number of machines of a new cluster, if some of them use cluster.join. The default of "
@@ -502,6 +503,24 @@ constexpr ConfigKeySpec kKeys[] = {
 };
 
 }  // namespace
+
+bool ConfigKeySpec::is_advanced() const {
+  static constexpr std::string_view kAdvanced[] = {"http.page",
+                                                   "resp.drain_time",
+                                                   "raft.compress",
+                                                   "cluster.initial_size",
+                                                   "consensus.election_timeout_min",
+                                                   "consensus.election_timeout_max",
+                                                   "consensus.heartbeat_interval",
+                                                   "consensus.lease",
+                                                   "consensus.lease_reads",
+                                                   "consensus.quiet_after",
+                                                   "storage.segment_bytes",
+                                                   "storage.snapshot_log_bytes",
+                                                   "storage.snapshot_state_percent",
+                                                   "loop.spin"};
+  return std::ranges::count(kAdvanced, name) != 0;
+}
 
 std::span<const ConfigKeySpec> config_keys() { return kKeys; }
 

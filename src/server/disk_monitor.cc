@@ -119,7 +119,8 @@ void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint6
   } else if (shortage == DiskShortage::kPeers) {
     message = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
-  deps_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", message}});
+  deps_.log.warning("disk",
+                    {{"free_bytes", free_bytes}, {"reserve", reserve}, {"message", message}});
 }
 
 // Frees disk space by requesting snapshots. All groups share the segments of the log, so all must

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Logger: the server's log, with one line per event, readable by people and programs:
 //
-//   2026-01-31T12:00:00.123456Z info  leader group=3 node=2 term=7 why="election won"
+//   2026-01-31T12:00:00.123456Z info  leader group=3 node=2 term=7 reason="election won"
 //
 // A line has the time, the level, the event's name, and fields. A value is quoted unless it is one
 // plain word. Stored values, tokens and certificate contents are never logged, because they may be

@@ -9,6 +9,7 @@
 #include "resp/protocol/server.h"
 #include "server/all_services.h"
 #include "server/kv_work.h"
+#include "server/set_metric.h"
 
 namespace quorate::server {
 
@@ -121,13 +122,12 @@ Duration LongCommandMonitor::age_max() const {
 
 void LongCommandMonitor::collect_metrics(Metrics& metrics) const {
   for (const auto& [group, command] : commands_) {
-    metrics
-        .gauge("quorate_node_long_command_ms", "Age of a long command that is still running.",
-               {{"group", std::to_string(group.value())},
-                {"command", command.name},
-                {"client", command.client},
-                {"user", command.user}})
-        .set((polled_at_ - command.started_at).millis());
+    set_gauge(metrics, "quorate_node_long_command_seconds",
+              "Age of a long command that is still running.", polled_at_ - command.started_at,
+              {{"group", std::to_string(group.value())},
+               {"command", command.name},
+               {"client", command.client},
+               {"user", command.user}});
   }
 }
 

@@ -140,7 +140,7 @@ void MemoryMonitor::update_limit() {
   } else {
     deps_.log.warning("memory", {{"limit", limit},
                                  {"source", source},
-                                 {"what",
+                                 {"message",
                                   "the limit was lowered to three quarters of the memory of the "
                                   "machine or control group"}});
   }
@@ -315,7 +315,7 @@ void MemoryMonitor::update_refused_services() {
               " is over its limit, so writes that need more memory are refused for: " + names;
   }
   deps_.log.warning("memory",
-                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", message}});
+                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"message", message}});
 }
 
 // Deleting data does not free fences, so the error names them if they fill the memory.
@@ -335,7 +335,7 @@ void MemoryMonitor::publish_metrics() const {
   Metrics& metrics = deps_.metrics;
   set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
             usage_.used);
-  set_gauge(metrics, "quorate_state_bytes_max",
+  set_gauge(metrics, "quorate_state_max_bytes",
             "Limit above which keys are evicted, or writes that need memory are rejected.",
             bytes_max_);
   set_gauge(metrics, "quorate_state_evictable_bytes",

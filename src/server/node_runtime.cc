@@ -303,7 +303,7 @@ Status NodeRuntime::reserve_descriptors() {
          {"for_peers", descriptor_budget_.reserved_for_peers},
          {"http_connections_max", descriptor_budget_.http_connections_max},
          {"resp_connections_max", descriptor_budget_.resp_connections_max},
-         {"what",
+         {"message",
           "the connection limits were lowered to fit the limit on file descriptors; if you "
           "need more connections, raise 'ulimit -n' or LimitNOFILE"}});
   }
@@ -647,7 +647,7 @@ Status NodeRuntime::open_resp() {
   };
   options.on_deletion = std::bind_front(&NodeRuntime::record_deletion, this);
   options.on_subscribers_dropped = [this](size_t count, std::string_view reason) {
-    log_.warning("subscribers", {{"disconnected", count}, {"why", reason}});
+    log_.warning("subscribers", {{"disconnected", count}, {"reason", reason}});
   };
   options.on_timeout = [this](GroupId group, Instant started_at, const Caller* caller,
                               bool may_be_self_inflicted) {
@@ -724,7 +724,7 @@ void NodeRuntime::poll_health() {
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
     diverged_logged_ = diverged;
-    log_.error("diverged", {{"replicas", diverged}, {"why", reason}});
+    log_.error("diverged", {{"replicas", diverged}, {"reason", reason}});
   }
   skip_voting_->poll();
   event_logger_.observe_halts(node_->replicas().halted());
@@ -780,7 +780,7 @@ void NodeRuntime::log_readiness(bool ready, const std::string& reason) {
   if (ready) {
     log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().leader_count()}});
   } else {
-    log_.warning("unready", {{"node", config_.node}, {"why", reason}});
+    log_.warning("unready", {{"node", config_.node}, {"reason", reason}});
   }
 }
 
@@ -798,7 +798,7 @@ void NodeRuntime::log_refused_connections(Instant now) {
                {{"links", refused},
                 {"without_certificate", net.refused_tls},
                 {"of_two_processes", net.refused_duplicate_ids},
-                {"what",
+                {"message",
                  "the other node belongs to another cluster, speaks another version of the "
                  "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
 }
@@ -839,7 +839,7 @@ void NodeRuntime::log_lost_writes() {
     log_.warning(
         "cache",
         {{"lost_writes", lost - std::exchange(lost_writes_logged_, lost)},
-         {"what", "write_back values were dropped before they reached the backing store"}});
+         {"message", "write_back values were dropped before they reached the backing store"}});
   }
 }
 
@@ -862,7 +862,7 @@ void NodeRuntime::report_emptied_keyspaces() {
             ? "It has a new leader, which starts without keys."
             : "Partitions with a new leader, which starts without keys: " + std::to_string(count) +
                   " of " + std::to_string(object.partitions.size()) + ".";
-    log_.warning("emptied", {{"keyspace", object.name}, {"what", message}});
+    log_.warning("emptied", {{"keyspace", object.name}, {"message", message}});
     console_->record_event({.severity = ClusterEvent::Severity::kWarning,
                             .kind = "emptied",
                             .title = "The volatile keyspace " + object.name + " was emptied",
@@ -895,7 +895,7 @@ void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
 void NodeRuntime::check_root_token() {
   const Result<std::string> token = read_root_token(config_.access_root_token_file);
   if (config_.access_control && token.ok() && hash_token(*token) != root_token_hash_) {
-    log_.warning("reload", {{"what",
+    log_.warning("reload", {{"message",
                              "the root token has changed, but the old one stays valid until the "
                              "node is restarted"}});
   }
@@ -909,7 +909,7 @@ void NodeRuntime::reload_certificates() {
     return;
   }
   certificate_watch_.retry_later(clock_.now());
-  log_.warning("reload", {{"what", "nothing was reloaded"}, {"why", status.message()}});
+  log_.warning("reload", {{"message", "nothing was reloaded"}, {"reason", status.message()}});
 }
 
 Status NodeRuntime::load_certificates() {
@@ -1039,7 +1039,7 @@ void NodeRuntime::end_loop() {
     log_.error(
         "cache",
         {{"lost_writes", unsaved},
-         {"what", "the node is stopping, and some write_back cache values could not be saved"}});
+         {"message", "the node is stopping, and some write_back cache values could not be saved"}});
   }
   loop_->stop();
 }

@@ -63,7 +63,7 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   chronicle.observe(status);
   chronicle.observe(status);
   EXPECT_EQ(std::exchange(lines, {}),
-            "warn  peer node=1 raft=\"\" what=\"it does not respond\"\n"
+            "warn  peer node=1 raft=\"\" message=\"it does not respond\"\n"
             "info  leader node=2 before=1 groups=0\n");
 
   node::BackgroundFailures retries;
@@ -74,8 +74,8 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
     chronicle.observe({}, retries, Instant() + Duration::seconds(second));
   }
   EXPECT_EQ(lines,
-            "warn  retry work=snapshot failures=1 why=full\n"
-            "warn  retry work=snapshot failures=2 why=full\n");
+            "warn  retry work=snapshot failures=1 reason=full\n"
+            "warn  retry work=snapshot failures=2 reason=full\n");
 }
 
 // The directories of a machine's other processes are inside that of its first process.

@@ -98,9 +98,9 @@ void record_removal(const Config& process_config, const Logger& log) {
   log.warning("removed",
               {{"node", process_config.node},
                {"data", process_config.data},
-               {"what", is_first_process ? "the process exits. Keep its directory, which also "
-                                           "holds the data of the machine's other processes"
-                                         : "the process exits, and its data may be deleted"}});
+               {"message", is_first_process ? "the process exits. Keep its directory, which also "
+                                              "holds the data of the machine's other processes"
+                                            : "the process exits, and its data may be deleted"}});
   if (has_siblings) {
     std::ofstream(removal_marker_path(process_config))
         << "This node was removed from its cluster.\n";
@@ -120,7 +120,7 @@ Status check_process_directories(const Config& machine_config) {
       return Status(Code::kInvalidArgument,
                     config.data + " belongs to node " + node +
                         ", which needs processes = " + std::to_string(process + 1) +
-                        ". To run fewer, first run 'quorate cluster " + "remove " + node +
+                        ". To run fewer, first run 'quorate cluster delete-node " + node +
                         "' and wait until it has ended. If the cluster has " +
                         "already removed it, delete that directory");
     }

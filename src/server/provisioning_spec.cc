@@ -369,7 +369,7 @@ void Provisioner::provision_user(const ProvisioningSpec::User& declared) {
     if (const Status status = deps_.authenticator->check_config_change_allowed(); !status.ok()) {
       return end_step(status);
     }
-    deps_.authenticator->audit("", "", "declare user " + declared.name, "asked");
+    deps_.authenticator->audit("", "", "declare user " + declared.name, "requested");
     deps_.principal_admin.put_user(declared.name, password_matches ? "" : declared.password,
                                    declared.grants,
                                    [this](const Status& status) { end_step(status); });

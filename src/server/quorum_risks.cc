@@ -60,7 +60,7 @@ std::string describe_better_replication(const meta::ClusterMap& map, size_t spar
   }
   const size_t best = meta::best_voter_count(nodes, meta::kLargeClusterReplicas);
   if (spare_machines_with(best) > spare_machines) {
-    return " 'quorate cluster replication " + std::to_string(best) + "' would raise that to " +
+    return " 'quorate cluster set-replication " + std::to_string(best) + "' would raise that to " +
            std::to_string(spare_machines_with(best)) + ".";
   }
   if (current == best && best < meta::kLargeClusterReplicas &&

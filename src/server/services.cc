@@ -44,8 +44,9 @@ class StatsAccumulator final : public verb::NullFieldSink {
 void collect_speculation_metrics(const node::Counters& node, Metrics& metrics) {
   set_counter(metrics, "quorate_node_speculations_total",
               "Batches with scripts that this node executed speculatively.", node.speculations);
-  set_counter(metrics, "quorate_node_speculation_micros_total",
-              "Time that groups were blocked by speculative execution.", node.speculation_micros);
+  set_counter(metrics, "quorate_node_speculation_seconds_total",
+              "Time that groups were blocked by speculative execution.",
+              Duration::micros(static_cast<int64_t>(node.speculation_micros)));
   set_counter(metrics, "quorate_node_speculations_stopped_total",
               "Scripts stopped by their time limit, a client or a change of leader.",
               node.speculations_stopped);

@@ -6,12 +6,19 @@
 #include <string_view>
 
 #include "base/metrics.h"
+#include "base/time.h"
 
 namespace quorate::server {
 
 inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view help,
                       uint64_t value) {
   metrics.gauge(name, help).set(static_cast<int64_t>(value));
+}
+
+// A duration is exported in seconds.
+inline void set_gauge(Metrics& metrics, std::string_view name, std::string_view help,
+                      Duration value, const Labels& labels = {}) {
+  metrics.gauge(name, help, labels, MetricUnit::kNanos).set(value.nanos());
 }
 
 // Sets a counter to `value`, which may be lower than before. Some counters are sums over the groups
@@ -21,6 +28,12 @@ inline void set_counter(Metrics& metrics, std::string_view name, std::string_vie
                         uint64_t value) {
   Counter& counter = metrics.counter(name, help);
   counter.add(value - counter.value());
+}
+
+inline void set_counter(Metrics& metrics, std::string_view name, std::string_view help,
+                        Duration value, const Labels& labels = {}) {
+  Counter& counter = metrics.counter(name, help, labels, MetricUnit::kNanos);
+  counter.add(static_cast<uint64_t>(value.nanos()) - counter.value());
 }
 
 }  // namespace quorate::server

@@ -124,6 +124,13 @@ struct Hooks {
   bool operator==(const Hooks&) const = default;
 };
 
+// The callers for whom an HTTP route exists. It affects only the documentation.
+enum class Audience : uint8_t {
+  kUsers,
+  kOwnPrograms,      // the route is marked as internal, and may change with any release
+  kPreviousRelease,  // another route has replaced it, so it is not documented
+};
+
 struct Verb {
   std::string_view name;
   std::string_view text;  // documentation
@@ -155,6 +162,7 @@ struct Verb {
   bool may_grow = false;
   bool is_heartbeat = false;  // the query renews leases, so only the leader answers it
   Hooks hooks = {};
+  Audience audience = Audience::kUsers;
 };
 
 // The names of a service. Its state machine declares them in the constant kName.

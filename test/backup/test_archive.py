@@ -68,7 +68,7 @@ def restored(directory, archive, *flags):
         done = run(target, "restore", str(archive), *flags)
         assert done.returncode == 0, done.stderr
         indexes = json.loads(run(target, "kv", "indexes", "--json").stdout)["indexes"]
-        has_orders = run(target, "keyspace", "status", "orders").returncode == 0
+        has_orders = run(target, "keyspace", "info", "orders").returncode == 0
         return {"default": contents(target),
                 "orders": contents(target, "orders") if has_orders else None,
                 "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes)}
@@ -76,7 +76,7 @@ def restored(directory, archive, *flags):
 
 def state(cluster):
     indexes = json.loads(run(cluster, "kv", "indexes", "--json").stdout)["indexes"]
-    has_orders = run(cluster, "keyspace", "status", "orders").returncode == 0
+    has_orders = run(cluster, "keyspace", "info", "orders").returncode == 0
     return {"default": contents(cluster),
             "orders": contents(cluster, "orders") if has_orders else None,
             "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes)}
@@ -208,7 +208,8 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
     with Cluster(f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
                  ) as source:
         name = catch_up(source.start(), archive).split("the name ")[1].split()[0]
-        assert any(metric(node, "quorate_backup_completed_seconds") for node in source.running())
+        assert any(metric(node, "quorate_backup_completed_timestamp_seconds")
+                   for node in source.running())
         run(source, "kv", "put", "{one}a", "between")
         between = moment(source)
         run(source, "kv", "put", "{one}a", "after")
@@ -246,7 +247,7 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
         assert b"no longer has all the log" in run(source, "cluster", "status").stdout
         done = run(source, "backup", "follow", str(archive), "--once")
         assert done.returncode == 1 and b"gap" in done.stderr and b"base:" in done.stdout, done
-        wait_until(lambda: metric(node, "quorate_archive_gap_seconds") > 0)
+        wait_until(lambda: metric(node, "quorate_archive_gap_timestamp_seconds") > 0)
         after = moment(source)
         catch_up(source, archive)
         verified = run(source, "backup", "verify", str(archive))
@@ -262,7 +263,7 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
 def begin_to_replace_the_only_node(source):
     """Returns once the removal of node 1 waits for an archive."""
     wait_until(source.join(2).ready)
-    wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+    wait_until(lambda: run(source, "cluster", "delete-node", "1").returncode == 0)
 
     def is_waiting():
         status = source.nodes[2].status(30)
@@ -316,7 +317,7 @@ def test_the_operator_can_end_the_wait_of_a_removal_for_an_archive(directory, tm
         if end == "forget":
             run(source, "backup", "forget", name)
         else:
-            run(source, "cluster", "remove", "1", "--force")
+            run(source, "cluster", "delete-node", "1", "--force")
         wait_until(lambda: is_first_node_removed(source))
         source.forget(1)
         source.wait_healthy()
@@ -330,7 +331,7 @@ def test_a_removal_does_not_wait_for_log_that_was_dropped(directory, tmp_path):
         overwrite_through_snapshots(source, 12)
         wait_until(lambda: metric(source.nodes[1], "quorate_backup_log_drops_total") > 0)
         wait_until(source.join(2).ready)
-        wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+        wait_until(lambda: run(source, "cluster", "delete-node", "1").returncode == 0)
         wait_until(lambda: is_first_node_removed(source))
 
 
@@ -342,7 +343,7 @@ def test_a_removal_does_not_wait_if_a_node_that_stays_has_the_log(source, tmp_pa
         run(types.SimpleNamespace(nodes={0: node}), "backup", str(tmp_path / f"{node.number}.qb"))
     source.join(4)
     wait_until(lambda: any(group["leader"] == 4 for group in source.nodes[2].status(30)["groups"]))
-    wait_until(lambda: run(source, "cluster", "remove", "1").returncode == 0)
+    wait_until(lambda: run(source, "cluster", "delete-node", "1").returncode == 0)
     wait_until(lambda: is_first_node_removed(source))
     source.forget(1)
     assert "base" not in catch_up(source, tmp_path / "archive")

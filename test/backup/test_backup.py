@@ -115,9 +115,9 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
         assert all(int(value) <= tried[key] for key, (value, _) in after.items()
                    if key.startswith(f"busy{len(shape)}-"))
         assert contents(target, "orders") == contents(source, "orders")
-        said = json.loads(run(target, "keyspace", "status", "orders", "--json").stdout)
+        said = json.loads(run(target, "keyspace", "info", "orders", "--json").stdout)
         assert said["keys_max"] == 100
-        said = json.loads(run(target, "keyspace", "status", "full", "--json").stdout)
+        said = json.loads(run(target, "keyspace", "info", "full", "--json").stdout)
         assert (said["keys"], said["keys_max"]) == (5, 2), "a smaller quota deletes nothing"
         indexes = run(target, "kv", "indexes", "--keyspace", "orders", "--json").stdout
         index = json.loads(indexes)["indexes"][0]
@@ -126,7 +126,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
             assert http.put("/v1/keyspaces/orders", json={"keys_max": 0}).is_success
         again = run(target, "restore", path, "--keyspace", "orders", "--force")
         assert again.returncode == 0, again.stderr
-        said = json.loads(run(target, "keyspace", "status", "orders", "--json").stdout)
+        said = json.loads(run(target, "keyspace", "info", "orders", "--json").stdout)
         assert said["keys_max"] == 100
 
 
@@ -295,8 +295,8 @@ def test_keys_round_trip_through_export_and_import(source, directory, tmp_path):
 
 def test_a_backup_goes_through_pipes_but_not_to_a_url(source, directory, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for command in "create", "follow", "verify", "restore":
-        done = run(source, "backup", command, "s3://bucket/monday.qb")
+    for command in "backup create", "backup follow", "backup verify", "restore":
+        done = run(source, *command.split(), "s3://bucket/monday.qb")
         assert done.returncode == 2 and b"not a local path" in done.stderr, done
     assert run(source, "backup", "follow", "-").returncode == 2
     backup = run(source, "backup", "-")

@@ -267,8 +267,8 @@ def test_an_archive_of_the_baseline_release_continues_across_an_upgrade(director
 def test_a_backup_of_the_baseline_release_is_restored(directory, files, name, shape):
     with Cluster(directory, count=1, settings=shape) as cluster:
         cluster.start()
-        for command in "verify", "restore":
-            done = run(cluster, "backup", command, str(files / name))
+        for command in ["backup", "verify"], ["restore"]:
+            done = run(cluster, *command, str(files / name))
             assert done.returncode == 0, done
         assert_has_the_data(cluster, files, is_copied=bool(shape))
         assert send(cluster.nodes[1].resp, "DELEX earlytext") == [1], "the level must not fall"

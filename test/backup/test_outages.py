@@ -108,7 +108,7 @@ def test_nodes_that_joined_later_restart_after_all_addresses_have_changed(cluste
     for number in (4, 5, 6):
         cluster.join(number)
         cluster.wait_healthy()
-        done = run(cluster, "cluster", "remove", str(number - 3))
+        done = run(cluster, "cluster", "delete-node", str(number - 3))
         assert done.returncode == 0, done.stderr
         cluster.wait(lambda old=cluster.nodes[number - 3]: "it runs yet" if old.running else "")
         cluster.forget(number - 3)

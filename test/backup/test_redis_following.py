@@ -242,7 +242,7 @@ def test_the_guide_gives_a_keyspace_in_use_more_partitions(ours, flags, uses_url
                     for line in blocks("text", "redis-moving")[-1].splitlines())
     port, old, new = ours.nodes[3].resp, ("KV.USE", "shop"), ("KV.USE", "shop2")
     for name in ("shop", "shop2"):
-        run(ours, "keyspace", "drop", name)
+        run(ours, "keyspace", "delete", name)
     assert run(ours, "keyspace", "create", "shop", *flags).returncode == 0
     send(port, old, *every_kind(), "SELECT 0", *BUSY_STREAM, "SET foo 1", "SET bar 2")
     assert run(ours, *create).returncode == 0

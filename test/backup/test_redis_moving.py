@@ -301,11 +301,11 @@ def test_a_redis_database_is_listed_as_a_keyspace_once_it_has_keys(ours):
     assert run(ours, "kv", "put", "a", "1", "--keyspace", "db12").returncode == 0
     assert send(ours.nodes[1].resp, "EXISTS a", "SELECT 12", "GET a") == [0, b"OK", b"1"]
     wait_until(lambda: listed() == ["db12"])
-    for words in (["create", "db1"], ["drop", "db12"], ["change", "db15", "--keys-max", "1"]):
+    for words in (["create", "db1"], ["delete", "db12"], ["configure", "db15", "--keys-max", "1"]):
         assert b"is a database" in run(ours, "keyspace", *words).stderr
     for name in ("db0", "db16", "db01"):
         assert b"no keyspace" in run(ours, "kv", "get", "a", "--keyspace", name).stderr
-    assert run(ours, "cache", "ls").returncode == 0
+    assert run(ours, "cache", "list").returncode == 0
 
 
 def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands(
@@ -491,7 +491,7 @@ def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
     with Cluster(directory, count=1, settings=ONE_GROUP) as cluster:
         port = cluster.start().nodes[1].resp
         run_all(port, random_commands(chance, 100))
-        assert run(cluster, "keyspace", "change", "default", "--keys-max", "5", "--bytes-max",
+        assert run(cluster, "keyspace", "configure", "default", "--keys-max", "5", "--bytes-max",
                    "500").returncode == 0
         before, refused = everything(lasting(port)), 0
         for _ in range(50):
@@ -545,7 +545,8 @@ def test_a_restore_continues_after_a_refused_key(ours, directory, tmp_path):
     assert run(ours, "backup", str(tmp_path / "all.qb")).returncode == 0
     with Cluster(directory, count=1, settings=ONE_GROUP) as target:
         port = target.start().nodes[1].resp
-        assert run(target, "keyspace", "change", "default", "--bytes-max", "1000").returncode == 0
+        assert run(target, "keyspace", "configure", "default", "--bytes-max",
+                   "1000").returncode == 0
         said = run(target, "restore", str(tmp_path / "all.qb"), "--force")
         assert said.returncode == 1 and b"1 key(s) could not be restored" in said.stderr, said
         assert b"first failure: large" in said.stderr, said

@@ -54,7 +54,7 @@ def test_missing_undoes_a_flush_and_keeps_later_writes(single, tmp_path):
     first.flushall()
     first.rpush("jobs", "new")
     first.function_load(library % 2, replace=True)
-    say(single, "kv", "rm", "--keyspace", "billing", "gone")
+    say(single, "kv", "delete", "--keyspace", "billing", "gone")
     say(single, "queue", "consume", "mails", "--ack")
     catch_up(single, tmp_path)
     restore = ("restore", tmp_path, "--at", time_before(single, "flushall in default"))
@@ -101,7 +101,7 @@ def test_flushes_in_scripts_and_transactions_and_drops_are_events(single):
     client.pipeline().flushdb().execute()
     client.execute_command("QUEUE.PRODUCE", "mails", "x")
     client.execute_command("QUEUE.PURGE", "mails")
-    say(single, "queue", "rm", "mails")
+    say(single, "queue", "delete", "mails")
     for action in ("flushdb in db2", "flushall in default", "flushdb in default",
                    "queue.purge mails", "DELETE /v1/queues/mails"):
         assert time_before(single, action)

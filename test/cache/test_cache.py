@@ -103,7 +103,7 @@ def test_a_pipeline_can_create_a_cache_region_and_use_it_at_once(shared):
         region = f"piped{number}"
         with redis.Redis(port=node.resp) as client:
             pipeline = client.pipeline(transaction=False)
-            pipeline.execute_command("CACHE.SET", region)
+            pipeline.execute_command("CACHE.CONFIGURE", region)
             pipeline.execute_command("CACHE.PUT", region, "key", "value")
             pipeline.execute_command("CACHE.GET", region, "key")
             assert pipeline.execute() == [b"OK", b"OK", b"value"]

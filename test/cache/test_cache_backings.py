@@ -399,7 +399,7 @@ def test_a_keyspace_cannot_be_dropped_while_one_of_its_databases_is_a_backing(sh
     assert client.post("/v1/keyspaces", {"name": "shop"}).ok
     region(shared, "prices", backing_keyspace="shop:db1")
     refused = client.call("DELETE", "/v1/keyspaces/shop")
-    assert refused.status == 412 and b"cache rm prices" in refused.body, refused
+    assert refused.status == 412 and b"cache delete-region prices" in refused.body, refused
 
 
 def test_a_leadership_transfer_flushes_dirty_values(steady):

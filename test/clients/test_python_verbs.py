@@ -46,9 +46,7 @@ WITHOUT_SCENE = {
     "a LockSession sends these by itself, in the background or after a failure": [
         "GET /v1/lock-owners/*", "POST /v1/lock-owners/*"],
     "the client does the same by another route": [
-        "POST /v1/caches/{region}/get", "POST /v1/caches/{region}/put",
-        "DELETE /v1/caches/{region}/{key}", "POST /v1/queues/{queue}/messages",
-        "GET /v1/runs/{run}/follow"],
+        "DELETE /v1/caches/{region}/{key}", "GET /v1/runs/{run}/follow"],
 }
 
 

@@ -188,7 +188,7 @@ def cached(region, *settings):
     """A short request that reads one value many times."""
     def send(cluster):
         node = cluster.running()[0]
-        assert resp(node, ("CACHE.SET", region, *settings),
+        assert resp(node, ("CACHE.CONFIGURE", region, *settings),
                     ("CACHE.PUT", region, "{t}big", "x" * BIG), lines=2) == b"+OK\r\n" * 2
         keys = json.dumps({"keys": ["{t}big"] * 10_000})
         for node in cluster.running():

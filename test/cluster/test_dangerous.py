@@ -74,11 +74,11 @@ def audit_log(node):
     return "".join((node.data / name).read_text() for name in ("audit.log", "audit_rejected.log"))
 
 
-def audited(node, user, outcome="asked"):
+def audited(node, user, outcome="requested"):
     lines = map(json.loads, audit_log(node).splitlines())
     lines = [line for line in lines if (line["caller"], line["outcome"]) == (user, outcome)]
     assert all(line["peer"].startswith("127.0.0.1:") for line in lines)
-    return [line["deed"] for line in lines]
+    return [line["action"] for line in lines]
 
 
 def test_a_denied_command_cannot_be_reached_by_another_route(node):
@@ -203,8 +203,8 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         for number in range(5_000):
             batch.execute_command("CACHE.INVALIDATE", number, "prefix")
         batch.flushall().execute(raise_on_error=False)
-        lines = [line["deed"] for line in map(json.loads, audit_log(node).splitlines())
-                 if line["outcome"] == "asked"]
+        lines = [line["action"] for line in map(json.loads, audit_log(node).splitlines())
+                 if line["outcome"] == "requested"]
         assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
 
 

@@ -71,8 +71,8 @@ def thread_times(node):
     else:
         with contextlib.closing(node.client(60)) as client:
             text = client.get("/metrics").body
-    found = re.findall(r'thread_cpu_micros_total{.*thread="(.*?)".*} (\d+)', text.decode())
-    return {name: int(micros) for name, micros in found}
+    found = re.findall(r'thread_cpu_seconds_total{.*thread="(.*?)".*} (\S+)', text.decode())
+    return {name: float(seconds) for name, seconds in found}
 
 
 def test_pipelines_stay_in_order_and_use_every_thread(node):

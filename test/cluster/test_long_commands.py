@@ -119,14 +119,14 @@ def test_a_long_command_is_reported_with_its_client(three):
     before = links_down(own)
     with sent(own, long_command(own, 2 * SECONDS)) as address, throttled(*three.running()):
         wait_for_line(three, own, STARTED)
-        assert re.search(rf'^quorate_node_long_command_ms{{group="1",command="zunionstore",'
-                         rf'client="{address}",user=""}} \d{{3,}}$', metrics_of(own), re.M)
+        assert re.search(rf'^quorate_node_long_command_seconds{{group="1",command="zunionstore",'
+                         rf'client="{address}",user=""}} [\d.]+$', metrics_of(own), re.M)
         assert re.search(rf"age_ms=\d{{3,}} client={address} ", own.log_text())
         named = re.compile(rf"Node {own.number} has been running 'zunionstore' in group 1 for "
                            rf"\d+ ms, for the client {address}")
         three.wait(lambda: "" if named.search(cluster_status(other)) else "it is not in the status")
     wait_for_line(three, own, ENDED)
-    three.wait(lambda: "still shown" if "long_command_ms" in metrics_of(own) else "")
+    three.wait(lambda: "still shown" if "long_command_seconds" in metrics_of(own) else "")
     assert links_down(own) == before, "a long command must not break the links between nodes"
 
 
@@ -142,7 +142,7 @@ def test_status_and_metrics_report_the_cause_of_a_write_stall(three):
     warning = f"Writes are slow on node {leader.number}: they wait for a running script (script)."
     with sent(leader, b'EVAL "while true do end" 0\r\n' * 3):
         three.wait(lambda: "" if warning in cluster_status(follower) else "it is not in the status")
-        assert re.search(r'^quorate_node_write_stall_micros_total{reason="script"} \d{7,}$',
+        assert re.search(r'^quorate_node_write_stall_seconds_total{reason="script"} [1-9][\d.]*$',
                          metrics_of(leader), re.M)
 
 

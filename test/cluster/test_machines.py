@@ -35,11 +35,11 @@ def ttl_ms(client, key):
 
 def metric(node, name):
     text = node.client(30).get("/metrics").body.decode()
-    return next(int(line.split()[1]) for line in text.splitlines() if line.startswith(name + " "))
+    return next(float(line.split()[1]) for line in text.splitlines() if line.startswith(name + " "))
 
 
-def behind_ms(node):
-    return metric(node, "quorate_node_clock_behind_ms")
+def clock_offset(node):
+    return metric(node, "quorate_node_clock_offset_seconds")
 
 
 class Lifetime:
@@ -70,7 +70,7 @@ def notice(cluster, of, ahead):
     for machine in of.values():
         machine.set_clock_ahead(ahead)
     for node in cluster.nodes.values():
-        cluster.wait(lambda n=node: "" if (abs(behind_ms(n)) > HOUR * 1000) == (ahead != 0)
+        cluster.wait(lambda n=node: "" if (abs(clock_offset(n)) > HOUR) == (ahead != 0)
                      else "the node has not noticed its clock")
 
 
@@ -92,7 +92,7 @@ def test_absolute_expiry_times_are_refused_after_a_majority_of_clocks_jumped(mac
     assert client.execute_command("ONCE", "first", "INCR", "n") == 1
 
     of[1].set_clock_ahead(ahead)
-    cluster.wait(lambda: "" if abs(behind_ms(node)) > HOUR * 1000 else "the jump is not noticed")
+    cluster.wait(lambda: "" if abs(clock_offset(node)) > HOUR else "the jump is not noticed")
     time.sleep(1)
     assert accepts_absolute_expiry(client), "one wrong clock must be outvoted"
 

@@ -219,7 +219,7 @@ def test_a_node_removed_while_offline_learns_of_it_when_it_returns(cluster):
     cluster.running()[0].client().put("/v1/kv/a", b"1")  # the others have gone on
     node.start()
     assert node.process.wait(60) == 0
-    assert "why=\"this node was removed from the cluster\"" in node.log_text()
+    assert "reason=\"this node was removed from the cluster\"" in node.log_text()
     cluster.forget(4)
     cluster.wait_healthy()
 
@@ -259,7 +259,7 @@ def test_an_unconfirmed_membership_change_is_reported_as_an_unknown_outcome():
 
     node = threading.Thread(target=take_and_die)
     node.start()
-    done = subprocess.run([BINARY, "cluster", "remove", "3", "--force", "--node",
+    done = subprocess.run([BINARY, "cluster", "delete-node", "3", "--force", "--node",
                            f"127.0.0.1:{port}", "--timeout", "1"],
                           capture_output=True, text=True, timeout=60)
     node.join()
@@ -277,8 +277,8 @@ def test_the_command_line_changes_members(cluster):
 
     cluster.wait_healthy()
     node = cluster.prepare(4)
-    assert "4" in say("add", f"{node.host}:{node.raft}", "--http", f"127.0.0.1:{node.http}")
-    say("replace", "2", "4")
+    assert "4" in say("add-node", f"{node.host}:{node.raft}", "--http", f"127.0.0.1:{node.http}")
+    say("replace-node", "2", "4")
     node.start()
     wait_removed(cluster, 2, 4)
     cluster.wait_healthy(voters=[1, 3, 4])
@@ -288,7 +288,7 @@ def test_the_command_line_changes_members(cluster):
     cluster.join(5)
     cluster.wait_healthy()
     say("rebalance")
-    say("remove", "5")
+    say("delete-node", "5")
     wait_removed(cluster, 5)
     cluster.wait_healthy(voters=[1, 3, 4])
     assert "4" in say("status")

@@ -108,8 +108,9 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
         hang_up("does not name node-1")
         assert served() == first
         with urllib.request.urlopen(f"https://127.0.0.1:{node.http}/metrics", context=trust) as got:
-            days = re.search(r"^quorate_tls_certificate_days (\d+)$", got.read().decode(), re.M)
-        assert days and int(days[1]) > 800
+            expiry = re.search(r"^quorate_tls_certificate_expiry_timestamp_seconds (\d+)$",
+                               got.read().decode(), re.M)
+        assert expiry and int(expiry[1]) > time.time() + 800 * 86_400
         (tmp_path / "node-1.pem").unlink()
         (tmp_path / "node-1.key").unlink()
         second = make_certificate()
@@ -119,7 +120,7 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
 
 def metric(node, name):
     page = node.client(30).get("/metrics").body.decode()
-    return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
+    return float(re.search(rf"^{name} (\S+)$", page, re.M)[1])
 
 
 def test_a_queue_at_the_memory_limit_refuses_messages_while_keys_and_locks_work(directory):
@@ -195,7 +196,7 @@ def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
                 is_over.set()
             for writer in writers:
                 writer.result()
-        assert metric(node, "quorate_node_throttled_micros_total") > 0
+        assert metric(node, "quorate_node_throttled_seconds_total") > 0
 
 
 def test_a_client_does_not_fail_over_to_another_cluster(directory):
@@ -252,12 +253,12 @@ def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
         time.sleep(0.01)
     assert b"errors: 0" in done[0].stdout and writer.dbsize() == keys + 1
     memory = metric(node, "quorate_process_resident_bytes")
-    state = metric(node, "quorate_state_bytes")
+    state = int(metric(node, "quorate_state_bytes"))
     disk = sum(path.stat().st_size for path in node.data.rglob("*") if path.is_file())
     node.kill()
     node.start()
     steady.wait(lambda: "" if node.ready() else "the node is not ready")
-    restart = metric(node, "quorate_process_cpu_micros_total") / 1e6
+    restart = metric(node, "quorate_process_cpu_seconds_total")
     print(f"\nlongest write {longest:.2f} s; {keys * 209 >> 20} MiB of data take {state >> 20} MiB "
           f"of state, {memory >> 20} MiB of memory, {disk >> 20} MiB of disk, and "
           f"{restart:.1f} s of processor time at a restart")

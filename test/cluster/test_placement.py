@@ -84,7 +84,7 @@ def test_a_pinned_leader_returns_after_a_transfer_unless_it_has_volatile_keys(sh
     quorate(node, "keyspace", "create", "pages", "--volatile", "--group", 12)
     quorate(node, "cluster", "transfer", 12, second)
     wait_until(lambda: "volatile keys keep its leader" in status(node))
-    quorate(node, "keyspace", "drop", "pages")
+    quorate(node, "keyspace", "delete", "pages")
     wait_until(lambda: shared.leader(12).number == first)
     quorate(node, "cluster", "pin", 12, "none")
     wait_until(lambda: "pinned" not in status(node))

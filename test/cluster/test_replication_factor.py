@@ -8,7 +8,8 @@ from test_membership import ask
 from test_processes import start_machines
 from test_zones import in_zones, voters, wait_for_line, wait_for_status
 
-GROWN = "The cluster can lose 1 machine. 'quorate cluster replication 5' would raise that to 2.\n"
+GROWN = ("The cluster can lose 1 machine. "
+         "'quorate cluster set-replication 5' would raise that to 2.\n")
 
 
 def wait_for_replicas(cluster, count):

@@ -181,7 +181,8 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
         assert ask(last, "GET", "/v1/kv/a", context=known) == (200, b"1")
         in_the_clear(first)
         metrics = ask(first, "GET", "/metrics", context=known)[1].decode()
-        assert int(metrics.split("\nquorate_tls_certificate_days ")[1].split()[0]) > 800
+        expiry = metrics.split("\nquorate_tls_certificate_expiry_timestamp_seconds ")[1].split()[0]
+        assert int(expiry) > time.time() + 800 * 86_400
         assert ask(first, "GET", "/v1/kv/a", context=trusting(ours))[0] is None, "no certificate"
         stranger = trusting(ours)
         stranger.load_cert_chain(other / "client-ops.pem", other / "client-ops.key")
@@ -218,14 +219,14 @@ def revoke_and_look_back(first, last, token):
     assert PASSWORD not in changes + log and "r" * 48 not in changes + log
     assert '"caller":"ada"' in log and "/access/users/ada" in log
     logs = [path.read_text() for node in (first, last) for path in node.data.glob("audit*.log")]
-    assert any('"deed":"resp ' in each for each in logs)
+    assert any('"action":"resp ' in each for each in logs)
     tampered = last.directory / "tampered.log"
     tampered.write_text(log.replace('"caller":"ada"', '"caller":"eve"', 1))
     assert quorate("audit", "verify", str(tampered)).returncode == 1
     tampered.write_text(log.split("\n", 1)[1])
     cut = quorate("audit", "verify", str(tampered))
     assert cut.returncode == 1 and "line 1 is missing" in cut.stderr, cut
-    assert quorate("audit", "verify", str(last.data), "--with", head["chain"]).returncode == 0
+    assert quorate("audit", "verify", str(last.data), "--contains", head["chain"]).returncode == 0
 
 
 def asks_in_one_breath(node):
@@ -325,7 +326,7 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
                 {"service": "kv", "prefix": "app/", "rights": ["read"]}]}), headers=root)
         assert status == 200
         token = bearer(json.loads(body)["token"])
-        listed = quorate("token", "ls", "--node", f"127.0.0.1:{first.http}", "--token",
+        listed = quorate("token", "list", "--node", f"127.0.0.1:{first.http}", "--token",
                          f"@{root_token}")
         assert re.search(r"^ci  until \d{4}-\d\d-\d\dT[0-9:]{8}Z$", listed.stdout, re.M), listed
         ada = basic("ada", PASSWORD)

@@ -40,7 +40,7 @@ def test_a_cloned_node_is_refused_with_a_reason_until_the_original_exits(cluster
                 time.sleep(0.1)
             reason = "node 2 is already running as another process at 127.0.0.1:"
             assert reason in second.status()["ready_why"]
-            assert f'why="{reason}' in second.log_text()
+            assert f'reason="{reason}' in second.log_text()
             load.wait_acknowledged(20)
             cluster.wait_caught_up()
 

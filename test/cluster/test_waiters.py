@@ -77,7 +77,7 @@ def test_the_first_send_after_a_change_of_partitions_succeeds(nodes):
     name, producer = name_in(KEYS_GROUP), connect(nodes["without"])
     producer.execute_command("QUEUE.PRODUCE", name, "first")
     producer.execute_command("QUEUE.PURGE", name)
-    connect(nodes["leader"]).execute_command("QUEUE.SET", name, "PARTITIONS", 3)
+    connect(nodes["leader"]).execute_command("QUEUE.CONFIGURE", name, "PARTITIONS", 3)
     producer.execute_command("QUEUE.PRODUCE", name, "second")
     assert b"second" in producer.execute_command("QUEUE.CONSUME", name, "WAIT", 60_000)[0]
 
@@ -108,7 +108,7 @@ def test_consumers_receive_from_other_partitions_while_partition_0_has_no_leader
         dead = next(set(pair) for pair in itertools.combinations(replicas[1], 2)
                     if any(len(nodes - set(pair)) > 1 for nodes in replicas.values()))
         name, producer = name_in(1), connect(next(iter(dead)))
-        producer.execute_command("QUEUE.SET", name, "PARTITIONS", GROUPS)
+        producer.execute_command("QUEUE.CONFIGURE", name, "PARTITIONS", GROUPS)
         for number in range(10 * GROUPS):
             producer.execute_command("QUEUE.PRODUCE", name, number)
         cluster.wait_caught_up()

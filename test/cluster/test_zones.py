@@ -84,7 +84,7 @@ def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
         return lambda status: {group["leader"] for group in status["groups"][1:]} == set(numbers)
 
     def prefer(zones):  # a node reports its zone shortly after it is ready
-        cluster.wait(lambda: quorate(cluster.nodes[1], "cluster", "leaders", zones).stderr)
+        cluster.wait(lambda: quorate(cluster.nodes[1], "cluster", "set-leader-zones", zones).stderr)
 
     with Cluster(directory, settings=in_zones("abc")) as cluster:
         cluster.start()

@@ -105,7 +105,7 @@ def test_kv_puts_gets_and_deletes_a_key(kv):
     assert kv("put", "greeting", "hello").returncode == 0
     got = kv("get", "greeting")
     assert (got.returncode, got.stdout.rstrip(b"\n")) == (0, b"hello")
-    assert kv("del", "greeting").returncode == 0
+    assert kv("delete", "greeting").returncode == 0
     assert kv("get", "greeting").returncode == 1
 
 
@@ -144,7 +144,7 @@ def test_kv_put_prints_a_hint_when_it_reads_the_value_from_a_terminal(kv, shared
 
 def test_queue_info_prints_the_configured_settings(shared):
     node = f"127.0.0.1:{shared.nodes[1].http}"
-    assert run("queue", "set", "shown", "--lease", "5m", "--node", node).returncode == 0
+    assert run("queue", "configure", "shown", "--lease", "5m", "--node", node).returncode == 0
     text = run("queue", "info", "shown", "--node", node).stdout.decode()
     assert re.search(r"^lease +5 min$", text, re.M) and re.search(r"^ttl +none$", text, re.M)
 
@@ -152,12 +152,12 @@ def test_queue_info_prints_the_configured_settings(shared):
 def test_cache_ls_lists_every_keyspace_as_a_cache_region(shared):
     node = "--node", f"127.0.0.1:{shared.nodes[1].http}"
     assert run("keyspace", "create", "plain", *node).returncode == 0
-    assert run("cache", "set", "tuned", "--ttl", "1m", *node).returncode == 0
-    lines = run("cache", "ls", *node).stdout.decode().splitlines()
+    assert run("cache", "configure", "tuned", "--ttl", "1m", *node).returncode == 0
+    lines = run("cache", "list", *node).stdout.decode().splitlines()
     assert [line.split()[:3] for line in lines] == [
         ["REGION", "BACKING", "SETTINGS"], ["default", "keyspace", "default"],
         ["plain", "keyspace", "default"], ["tuned", "keyspace", "own"]]
-    regions = map(json.loads, run("cache", "ls", "--json", *node).stdout.splitlines())
+    regions = map(json.loads, run("cache", "list", "--json", *node).stdout.splitlines())
     assert [each["region"] for each in regions] == ["default", "plain", "tuned"]
     hint = b"has no cache settings"
     assert hint in run("cache", "info", "plain", *node).stdout
@@ -404,7 +404,7 @@ def test_metrics_are_available_as_json(curl, shared):
     assert said["node"] == 2
     metrics = said["metrics"]
     assert metrics["quorate_http_connections"] >= 1
-    assert metrics["quorate_node_lag_ms_max"] >= 0
+    assert metrics["quorate_node_lag_max_seconds"] >= 0
     took = metrics['quorate_resp_command_seconds{command="set"}']
     assert took["count"] >= 3 and 0 < took["p50"] <= took["p99"] <= took["max"] <= took["sum"] < 90
 

@@ -148,7 +148,7 @@ def test_a_worker_refuses_a_journal_of_a_later_format(single, tmp_path):
 def test_saved_test_results_in_a_newer_format_are_refused(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     (tmp_path / "tests.txt").write_text("true\n")
-    assert run("test", "list", "tests.txt", cwd=tmp_path).returncode == 0
+    assert run("test", "commands", "tests.txt", cwd=tmp_path).returncode == 0
     for path in tmp_path.rglob("run-*.json"):
         path.write_text(path.read_text().replace('"format":1', '"format":2'))
     done = run("test", "results", cwd=tmp_path)

@@ -15,8 +15,8 @@ TOPICS = ["kv", "lock", "queue", "cache", "runs", "workers", "exec", "keyspace",
 # Other tests run the examples of these.
 ELSEWHERE = {"tour", "dev", "stream", "worker", "restore", "server", "config", "certs", "audit",
              "init", "bench", "test", "completion", "version", "help"}
-# These need other machines, or an empty cluster.
-NOT_HERE = {"cluster remove", "cluster replace", "backup restore"}
+# These need other machines.
+NOT_HERE = {"cluster delete-node", "cluster replace-node"}
 # These run until they are interrupted.
 ENDLESS = ("quorate kv watch", "quorate lock watch", "quorate top --node",
            "quorate backup follow /var/backups/quorate --keep")
@@ -25,14 +25,14 @@ ENDLESS = ("quorate kv watch", "quorate lock watch", "quorate top --node",
 RECEIPT = """quorate queue purge jobs
 quorate queue produce jobs 'resize 4711'
 receipt=$(quorate queue consume jobs | cut -f 1)"""
-RUN = """quorate runs rm nightly-17
+RUN = """quorate runs delete nightly-17
 printf 'true\\ntrue\\ntrue\\nfalse\\n' | quorate runs submit nightly-17
 quorate runs wait nightly-17"""
 OWNER = "quorate lock open worker-7"
 BEFORE = {
     "kv get": "quorate kv put greeting hello",
-    "kv del": "quorate kv put lock me",
-    "kv cas": "quorate kv put seat free; quorate kv del config leader\n"
+    "kv delete": "quorate kv put lock me",
+    "kv cas": "quorate kv put seat free; quorate kv delete config leader\n"
               "for _ in 1 2 3 4 5 6 7; do quorate kv put config '{}'; done",
     "kv exists": "quorate kv put ready yes",
     "kv ttl": "quorate kv put session:42 x",
@@ -43,8 +43,8 @@ BEFORE = {
     "kv find": "quorate kv create-index mails mail; quorate kv create-index ages age\n"
                """quorate kv put ada '{"age":36,"mail":"ada@example.org"}'
                until ! quorate kv indexes | grep -v ready; do sleep 0.1; done""",
-    "kv create-index": "quorate keyspace create users; quorate kv drop-index ages",
-    "kv drop-index": "quorate kv create-index ages user.age",
+    "kv create-index": "quorate keyspace create users; quorate kv delete-index ages",
+    "kv delete-index": "quorate kv create-index ages user.age",
     "kv indexes": "quorate keyspace create users\n"
                   "quorate kv create-index mails mail --keyspace users",
     "kv watch": "read -r ready < <(\n"
@@ -53,34 +53,35 @@ BEFORE = {
     "lock upgrade": "quorate lock break report",
     "lock downgrade": "quorate lock acquire report --owner ci-42",
     "lock release": "quorate lock acquire deploy --owner ci-42",
-    "lock ls": "quorate lock acquire backups/nightly --owner ci-42",
+    "lock list": "quorate lock acquire backups/nightly --owner ci-42",
     "lock info": "quorate lock acquire backups/nightly --owner ci-42",
     "lock owner": "quorate lock open ci-42",
     "lock renew": OWNER, "lock close": OWNER, "lock cancel": OWNER, "lock wait": OWNER,
     "queue consume": "quorate queue produce jobs 1; quorate queue produce jobs 2",
-    "queue ls": "quorate queue produce mails/new 1",
+    "queue list": "quorate queue produce mails/new 1",
     "queue info": RECEIPT, "queue partitions": RECEIPT, "queue peek": RECEIPT,
     "queue ack": RECEIPT, "queue nack": RECEIPT, "queue extend": RECEIPT, "queue purge": RECEIPT,
-    "queue redrive": RECEIPT, "queue reset-fence": RECEIPT, "queue rm": "quorate queue purge jobs",
+    "queue redrive": RECEIPT, "queue reset-fence": RECEIPT,
+    "queue delete": "quorate queue purge jobs",
     "cache cas": "quorate cache delete default user-7; quorate cache put default user-7 ada",
     "cache store": "quorate cache delete default user-7\n"
                    "load=$(quorate cache load default user-7)",
     "cache get": "quorate cache put default user-7 ada",
     "cache get-many": "quorate cache put default user-7 ada",
     "cache load": "quorate cache put default user-7 ada",
-    "cache rm": "quorate cache set sessions",
-    "runs ls": RUN, "runs show": RUN, "runs results": RUN, "runs audit": RUN, "runs cancel": RUN,
-    "runs rm": RUN, "runs retry": RUN,
+    "cache delete-region": "quorate cache configure sessions",
+    "runs list": RUN, "runs info": RUN, "runs results": RUN, "runs audit": RUN, "runs cancel": RUN,
+    "runs delete": RUN, "runs retry": RUN,
     "runs wait": "quorate runs submit convert commands.txt",
     "runs follow": "quorate runs submit convert commands.txt",
-    "keyspace create": "quorate keyspace drop orders; quorate keyspace drop sessions",
-    "keyspace status": "quorate keyspace create orders",
-    "keyspace change": "quorate keyspace create orders",
-    "keyspace drop": "quorate keyspace create orders",
+    "keyspace create": "quorate keyspace delete orders; quorate keyspace delete sessions",
+    "keyspace info": "quorate keyspace create orders",
+    "keyspace configure": "quorate keyspace create orders",
+    "keyspace delete": "quorate keyspace create orders",
     "backup verify": "quorate backup monday.qb; quorate backup follow archive --once",
     "backup forget": "name=$(quorate backup follow other --once | sed -n 's/.*the name //p')",
-    "user rm": "quorate user add ada --grant reader --password-stdin < password",
-    "token rm": "quorate token create ci --grant reader",
+    "user delete": "quorate user add ada --grant reader --password-stdin < password",
+    "token delete": "quorate token create ci --grant reader",
 }
 # Substitutions for values that the cluster generates, and for paths and hosts of other machines.
 INSTEAD = [("1-17-42", "$receipt"), ("--load 17", "--load $load"), ("3:120", "$cursor"),
@@ -145,7 +146,7 @@ def a_shell(tmp_path_factory):
             return subprocess.run(["bash", "-c", text], cwd=folder, env=environment, timeout=60,
                                   capture_output=True, text=True, check=False)
         try:
-            run("until quorate workers ls | grep build-3; do sleep 0.1; done")
+            run("until quorate workers list | grep build-3; do sleep 0.1; done")
             yield run
         finally:
             worker.kill()

@@ -71,7 +71,7 @@ def test_the_tour_removes_its_data_from_an_existing_cluster(place, tmp_path_fact
         ask("kv", "put", "mine", "stays")
         assert "A node dies" not in ask("tour", "--quick")
         assert ask("kv", "scan") == "mine\tstays\n"
-        assert "tour" not in ask("queue", "ls")
+        assert "tour" not in ask("queue", "list")
         assert all(node.process.poll() is None for node in cluster.nodes.values())
 
 

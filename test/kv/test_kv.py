@@ -242,7 +242,7 @@ def test_the_command_line_supports_every_key_operation(kv):
     assert kv("incr", "cl/n", "5").stdout == b"5\n"
     assert kv("decr", "cl/n", "7").stdout == b"-2\n"
     assert kv("touch", "cl/n", "--ttl", "1h").returncode == 0
-    assert kv("touch", "cl/n", "--ttl", "2h", "--when", "if_sooner").stdout.startswith(b"unchanged")
+    assert kv("touch", "cl/n", "--ttl", "2h", "--when", "lt").stdout.startswith(b"unchanged")
     assert kv("persist", "cl/n").stdout == b"ok, no expiry\n"
     assert kv("touch-many", "cl/a", "cl/n", "cl/none", "--ttl", "1h").stdout == b"2 touched\n"
     assert kv("put-many", "cl/b=2", "cl/c=3").returncode == 0
@@ -307,16 +307,16 @@ def test_a_keyspace_can_be_created_used_and_dropped(shared, http):
              for node in shared.nodes.values()]
     sizes = re.findall(r'^quorate_kv_keys{keyspace="orders"} (\d+)$', "\n".join(texts), re.M)
     assert sum(map(int, sizes)) == 50, sizes
-    assert run(shared, "keyspace", "change", "orders", "--keys-max", "none").returncode == 0
+    assert run(shared, "keyspace", "configure", "orders", "--keys-max", "none").returncode == 0
     assert http.put("/v1/kv/o99?keyspace=orders", content=b"1").status_code == 200
     listed = run(shared, "keyspace", "list").stdout.decode()
     assert [line.split()[0] for line in listed.splitlines()] == ["NAME", "default", "orders"]
-    assert run(shared, "keyspace", "drop", "orders").returncode == 0
+    assert run(shared, "keyspace", "delete", "orders").returncode == 0
     for node in shared.nodes.values():
         gone = httpx.put(f"http://127.0.0.1:{node.http}/v1/kv/o7?keyspace=orders", content=b"1",
                          timeout=30)
         assert gone.status_code == 404
-    assert run(shared, "keyspace", "status", "orders").returncode == 1
+    assert run(shared, "keyspace", "info", "orders").returncode == 1
 
 
 def test_dropping_removes_every_key_on_every_replica(shared, http):
@@ -324,7 +324,7 @@ def test_dropping_removes_every_key_on_every_replica(shared, http):
     watcher = Watcher(shared.nodes[3], keyspace="big", prefix="big")
     items = [{"key": f"big{n}", "value": "x" * 20} for n in range(5_000)]
     assert http.post("/v1/kv:put_many?keyspace=big", json={"items": items}).status_code == 200
-    assert json.loads(run(shared, "keyspace", "status", "big", "--json").stdout)["keys"] == 5_000
+    assert json.loads(run(shared, "keyspace", "info", "big", "--json").stdout)["keys"] == 5_000
     assert http.delete("/v1/keyspaces/big").status_code == 200
     watcher.until(lambda: watcher.error is not None)
     assert [e["type"] for e in watcher.changes].count("delete") == 5_000
@@ -340,9 +340,9 @@ def test_dropping_removes_every_key_on_every_replica(shared, http):
 # ---- completion ---------------------------------------------------------------------------------
 
 COMPLETIONS = [
-    (["k"], "kv keyspace"), (["kv", "del"], "del delete-range"), (["kv", "wat"], "watch"),
-    (["kv", "scan", "--re"], "--reverse"), (["cluster", "rem"], "remove"),
-    (["config", "c"], "check"), (["certs", ""], "node client show"), (["audit", ""], "verify"),
+    (["k"], "kv keyspace"), (["kv", "delete-r"], "delete-range"), (["kv", "wat"], "watch"),
+    (["kv", "scan", "--re"], "--reverse"), (["cluster", "del"], "delete-node"),
+    (["config", "c"], "check"), (["certs", ""], "node client list"), (["audit", ""], "verify"),
     (["server", "--resp-li"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
     (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
     (["restore", "--shift"], "--shift-ttls"), (["restore", "a.qb", "--a"], "--at"),

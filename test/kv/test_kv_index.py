@@ -156,7 +156,7 @@ def test_building_a_unique_index_fails_on_duplicate_values(shared, http):
         time.sleep(0.05)
     assert (said["state"], said["conflict"]) == ("failed", "b")
     assert http.post("/v1/kv:find?keyspace=twice", json={"index": "ages"}).status_code == 412
-    assert run(shared, "kv", "drop-index", "ages", "--keyspace", "twice").returncode == 0
+    assert run(shared, "kv", "delete-index", "ages", "--keyspace", "twice").returncode == 0
     listed = run(shared, "kv", "indexes", "--keyspace", "twice")
     assert listed.returncode == 0 and b"ready" not in listed.stdout
 

@@ -64,7 +64,7 @@ def test_large_values_are_stored_compressed_and_read_back_unchanged(shared, http
     shared.wait(lambda: saved_by_metrics(shared) != before)  # leaders may still be rebalancing
     assert http.put("/v1/kv/doc/x", content=document("x")).status_code == 200
     assert http.get("/v1/kv:stats").json()["saved_bytes"] == before
-    changed = run(shared, "keyspace", "change", "default", "--compress-above", "512")
+    changed = run(shared, "keyspace", "configure", "default", "--compress-above", "512")
     assert b"compressed from 512 bytes on" in changed.stdout, changed
 
 

@@ -67,10 +67,10 @@ WRITES = {
         ["persist", "KEY"], ("persist", "KEY")),
     "delete": Write(
         OLD, None, "del", "delete", ["DEL", "KEY"], ["KV.DEL", "KEY"], ("DELETE", "/KEY", None),
-        {"op": "delete"}, ["del", "KEY"], ("delete", "KEY")),
+        {"op": "delete"}, ["delete", "KEY"], ("delete", "KEY")),
     "delete_many": Write(
         OLD, None, "del", "delete", ["DEL", "KEY", "none"], ["KV.MDEL", "KEY", "none"],
-        ("POST", ":delete_many", {"keys": ["KEY", "none"]}), None, ["del", "KEY", "none"],
+        ("POST", ":delete_many", {"keys": ["KEY", "none"]}), None, ["delete", "KEY", "none"],
         ("delete_many", ["KEY", "none"])),
     "delete_range": Write(
         OLD, None, "del", "delete", None, None, ("POST", ":delete_range", {"prefix": "KEY"}), None,

@@ -99,7 +99,7 @@ def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
             refused_by_python(db, late, reason)
             refused_by_redis(node, late, reason)
             cas = ["cas", KEY, "x", "--if-version", "1"]
-            for words in (["put", KEY, "x"], ["del", KEY], cas):
+            for words in (["put", KEY, "x"], ["delete", KEY], cas):
                 refused = put_by_command(node, late, *words)
                 assert refused.returncode == 1 and reason in refused.stderr, refused
             written = put_by_command(node, held.fence, *cas)

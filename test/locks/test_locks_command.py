@@ -65,7 +65,7 @@ def test_a_command_runs_under_its_lock(shared, tmp_path):
     for thread in threads:
         thread.join(60)
     assert path.read_text().strip() == "10"
-    assert quorate_lock(shared, "ls", "cli/").stdout.count("\n") == 1, "all are given back"
+    assert quorate_lock(shared, "list", "cli/").stdout.count("\n") == 1, "all are given back"
 
 
 def test_a_lock_wait_can_outlast_the_request_timeout(shared):
@@ -95,7 +95,7 @@ def test_a_command_does_not_run_without_its_lock(shared):
     refused = quorate_lock(shared, "cli/busy", "--wait", "700ms", "--", "echo", "ran")
     assert (refused.returncode, refused.stdout) == (1, ""), refused.stderr
     assert 0.6 < time.monotonic() - begun < SOON
-    listed = quorate_lock(shared, "ls", "cli/busy").stdout
+    listed = quorate_lock(shared, "list", "cli/busy").stdout
     assert "exclusive" in listed and "me" in listed
     assert re.search(r"holds  exclusive  me  token \d+  for \d+\.\d s\n",
                      quorate_lock(shared, "info", "cli/busy").stdout)
@@ -201,10 +201,10 @@ def test_a_command_is_terminated_when_its_lock_is_force_released(shared):
 
 
 def test_a_command_runs_under_several_locks_or_not_at_all(shared):
-    look = " ".join(command_of(shared, "ls", "cli/two/"))
+    look = " ".join(command_of(shared, "list", "cli/two/"))
     done = quorate_lock(shared, "cli/two/a", "cli/two/b", "--", "sh", "-c", look)
     assert done.returncode == 0 and done.stdout.count("exclusive") == 2, done
-    assert quorate_lock(shared, "ls", "cli/two/").stdout.count("exclusive") == 0
+    assert quorate_lock(shared, "list", "cli/two/").stdout.count("exclusive") == 0
     assert quorate_lock(shared, "acquire", "cli/two/b", "--owner", "me").returncode == 0
     refused = quorate_lock(shared, "cli/two/a", "cli/two/b", "--try", "--", "echo", "ran")
     assert (refused.returncode, refused.stdout) == (1, ""), refused
@@ -223,7 +223,7 @@ def test_a_nested_command_with_more_locks_keeps_the_outer_token(shared):
     assert outer.returncode == 0, outer
     mine, again = outer.stdout.split()
     assert mine == again
-    assert quorate_lock(shared, "ls", "cli/own/").stdout.count("exclusive") == 0
+    assert quorate_lock(shared, "list", "cli/own/").stdout.count("exclusive") == 0
 
 
 def test_the_cli_upgrades_and_downgrades_a_lock(shared):
@@ -262,9 +262,11 @@ def test_a_command_that_would_wait_for_its_own_lock_gets_an_error(shared):
 
 
 def test_a_lock_named_like_a_subcommand_needs_an_explicit_run(shared):
-    refused = quorate_lock(shared, "ls", "--", "echo", "ran")
-    assert refused.returncode == 2 and "quorate lock run ls -- COMMAND" in refused.stderr, refused
-    assert quorate_lock(shared, "run", "ls", "--", "echo", "ran").stdout == "ran\n"
+    for name in "info", "list", "ls":
+        refused = quorate_lock(shared, name, "--", "echo", "ran")
+        assert refused.returncode == 2, refused
+        assert f"quorate lock run {name} -- COMMAND" in refused.stderr
+        assert quorate_lock(shared, "run", name, "--", "echo", "ran").stdout == "ran\n"
     forgotten = quorate_lock(shared, "nightly", "./backup.sh")
     assert "quorate lock nightly -- COMMAND" in forgotten.stderr, forgotten
     told = subprocess.run([BINARY, "lock", "--help"], capture_output=True, text=True, timeout=60)

@@ -65,7 +65,7 @@ def test_an_unused_queue_is_removed_and_a_waiting_consumer_gets_the_next_message
         machine = Machine(node, build(directory))
         cluster.start()
         client = connect(node)
-        client.execute_command("QUEUE.SET", "configured")
+        client.execute_command("QUEUE.CONFIGURE", "configured")
         client.execute_command("QUEUE.PRODUCE", "reply", "first")
         [first] = client.execute_command("QUEUE.CONSUME", "reply")
         assert client.execute_command("QUEUE.ACK", "reply", first[b"receipt"]) == 1

@@ -236,15 +236,15 @@ def test_the_command_line_works_as_its_help_says(shared):
     late = run("ack", "cli", receipt)
     assert late.returncode == 1 and "stale" in late.stderr
     assert run("consume", "cli", "--ack").stdout == "a\n"
-    assert run("ls", "cli").stdout.split()[-6:-1] == ["cli", "1", "0", "0", "0"]
+    assert run("list", "cli").stdout.split()[-6:-1] == ["cli", "1", "0", "0", "0"]
     # An unset shell variable expands to an empty value.
     assert "--id is empty" in run("produce", "cli", "x", "--id", "").stderr
-    assert run("set", "cli", "--paused", "yes").stdout == "changed\n"
+    assert run("configure", "cli", "--paused", "yes").stdout == "changed\n"
     empty = run("consume", "cli")
     assert empty.returncode == 1 and "no message" in empty.stderr
-    assert run("rm", "cli").returncode == 1
+    assert run("delete", "cli").returncode == 1
     assert run("purge", "cli").stdout == "removed 1\n"
-    assert run("rm", "cli").stdout == "removed\n"
+    assert run("delete", "cli").stdout == "removed\n"
     assert run("info", "cli").returncode == 1
 
 
@@ -253,11 +253,11 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         command = [BINARY, "queue", *words, "--node", ",".join(nodes_of(shared))]
         return subprocess.run(command, capture_output=True, text=True, timeout=60)
 
-    assert "from 1 to" in run("set", "parts", "--partitions", "99999").stderr
-    refused = run("set", "parts", "--partitions", "4000")
+    assert "from 1 to" in run("configure", "parts", "--partitions", "99999").stderr
+    refused = run("configure", "parts", "--partitions", "4000")
     assert refused.returncode == 1 and "the number of groups" in refused.stderr
-    assert run("set", "parts", "--partitions", "3").stdout == "created\n"
-    assert "remove it first" in run("set", "parts", "--partitions", "2").stderr
+    assert run("configure", "parts", "--partitions", "3").stdout == "created\n"
+    assert "remove it first" in run("configure", "parts", "--partitions", "2").stderr
     keys, each = 12, 5
     with queue_of(shared, "parts") as queue:
         ids = queue.send_many([{"body": f"{key} {number}", "key": f"k{key}"}
@@ -287,10 +287,10 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
             other.send("late", key="k7")
         waiter.join(60)
         assert [message.text for message in got] == ["late"]
-        assert run("rm", "parts").returncode == 1, "it has a message"
+        assert run("delete", "parts").returncode == 1, "it has a message"
         assert queue.stats()["in_flight"] == 1
         got[0].ack()
-    assert run("rm", "parts").stdout == "removed\n"
+    assert run("delete", "parts").stdout == "removed\n"
     assert run("info", "parts").returncode == 1
     assert run("produce", "parts", "x").stdout == "sent 1\n", "a new queue has one partition"
 

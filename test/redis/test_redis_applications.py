@@ -224,7 +224,7 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
         node = start(cluster).nodes[1]
         Link(node, 'auth jobs "first one"', "set job 1")
         assert Link(node, 'auth web "change this password"').ask("keys *").startswith("-NOPERM")
-        assert "at most 268435456" in quorate(cluster, "keyspace", "status", "cache")
+        assert "at most 268435456" in quorate(cluster, "keyspace", "info", "cache")
         before = quorate(cluster, "keyspace", "list", "--json")
         node.stop()
         assert quorate(start(cluster), "keyspace", "list", "--json") == before
@@ -235,7 +235,7 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
         assert link.ask('auth jobs "first one"').startswith("-WRONGPASS")
         assert [link.ask('auth jobs "second one"'), link.ask("get job")] == ["OK", "1"]
         assert (node.data / "audit.log").read_text().count("declare user jobs") == 2
-        assert "at most 1048576" in quorate(cluster, "keyspace", "status", "cache")
+        assert "at most 1048576" in quorate(cluster, "keyspace", "info", "cache")
 
 
 @pytest.mark.parametrize("text, error", [

@@ -77,7 +77,7 @@ def test_memory_pressure_evicts_cache_keys_to_make_room_for_other_keyspaces(dire
 
         def is_within_limit():
             memory = client.info("memory")
-            assert memory["maxmemory"] == 24 * MIB == metric(small, "quorate_state_bytes_max")
+            assert memory["maxmemory"] == 24 * MIB == metric(small, "quorate_state_max_bytes")
             return "" if memory["used_memory"] <= 24 * MIB else f"{memory['used_memory']} are used"
 
         cluster.wait(is_within_limit)

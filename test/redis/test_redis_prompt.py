@@ -174,11 +174,11 @@ def test_rights_denials_and_the_audit_log_are_those_of_the_port(secured, name, g
                         for line in LINES])
         lines = audit_lines(secured, user)
         assert all(line["peer"].startswith("127.0.0.1:") for line in lines)
-        logs.append([(line["deed"], line["outcome"]) for line in lines])
+        logs.append([(line["action"], line["outcome"]) for line in lines])
     assert replies[0] == replies[1] and logs[0] == logs[1]
     assert [outcome for _, outcome in logs[1]].count("403") >= denials_min
     assert (("resp flushdb", "403") in logs[1]) == (name != "writer")
-    assert name != "writer" or ("resp flushdb default", "asked") in logs[1]
+    assert name != "writer" or ("resp flushdb default", "requested") in logs[1]
 
 
 def test_a_node_without_a_redis_port_runs_no_command(directory):

@@ -72,7 +72,7 @@ def pages(shared, request):
     name = f"pages{random.Random(request.node.name).getrandbits(32)}"
     create(shared, name, volatile=True)
     yield name
-    quorate(shared, "keyspace", "drop", name)
+    quorate(shared, "keyspace", "delete", name)
 
 
 def follower_of(cluster, keyspace):
@@ -83,7 +83,7 @@ def follower_of(cluster, keyspace):
 
 @pytest.mark.parametrize("local_reads", ["off", "on"])
 def test_random_commands_agree_with_redis(shared, pages, tmp_path, rounds, local_reads):
-    quorate(shared, "keyspace", "change", pages, "--local-reads", local_reads)
+    quorate(shared, "keyspace", "configure", pages, "--local-reads", local_reads)
     with real_redis(tmp_path) as port:
         is_installed = version_at(port)[:2] == (7, 0)
     with real_redis(tmp_path, None if is_installed else redis_7_0()) as port:
@@ -151,7 +151,7 @@ def test_a_drop_ends_blocked_commands_and_no_read_misses_the_new_keyspace(shared
     for reader, popper in zip(readers, poppers):
         popper.send_command("BLPOP", "list", 0)
         wait_until(lambda it=reader: it.info("clients")["blocked_clients"])
-    quorate(shared, "keyspace", "drop", name)
+    quorate(shared, "keyspace", "delete", name)
     create(shared, name, volatile=is_volatile)
     assert wait_until(lambda: ask(use(shared.nodes[1], name), "SET", "key", "new") is True)
     for reader, popper in zip(readers, poppers):
@@ -190,14 +190,14 @@ def test_a_keyspace_never_changes_between_durable_and_volatile(shared, pages):
         answer = http.put(f"/v1/keyspaces/{name}", f'{{"volatile": {wanted}}}')
         assert b"cannot be changed" in answer.body
     assert run(shared, "keyspace", "create", "orders", "--volatile").returncode != 0
-    assert "durable" in run(shared, "cache", "set", "orders", "--backing", "none").stderr
+    assert "durable" in run(shared, "cache", "configure", "orders", "--backing", "none").stderr
     with pytest.raises(redis.ResponseError):
         client.config_set("appendonly", "no")
     assert client.get("order") == b"1" and not client.info("persistence")["volatile_keyspace"]
 
 
 def test_a_new_region_without_a_backing_store_is_a_volatile_keyspace(shared):
-    quorate(shared, "cache", "set", "drafts", "--backing", "none")
+    quorate(shared, "cache", "configure", "drafts", "--backing", "none")
     clients = [use(node, "drafts") for node in shared.running()]
     assert clients[0].info("persistence")["volatile_keyspace"]
     for number, writer in enumerate(clients * 3):
@@ -233,7 +233,7 @@ def test_a_url_selects_a_declared_volatile_keyspace(tmp_path):
 # ---- memory and disk ----------------------------------------------------------------------------
 
 def test_a_quota_evicts_by_default_and_refuses_without_a_policy(shared, pages):
-    quorate(shared, "keyspace", "change", pages, "--keys-max", "100")
+    quorate(shared, "keyspace", "configure", pages, "--keys-max", "100")
     client = use(follower_of(shared, pages), pages)
     assert client.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-lru"}
     for key in range(500):
@@ -314,7 +314,7 @@ def test_balancing_leaves_the_leaders_of_volatile_partitions_alone(steady):
         client.set(key, "value")
     time.sleep(6)  # several pauses between balancing moves
     assert leaders() == before and 3 not in before and client.dbsize() == 100
-    quorate(steady, "keyspace", "drop", "pages")
+    quorate(steady, "keyspace", "delete", "pages")
     wait_until(lambda: 3 in leaders())
 
 
@@ -372,7 +372,7 @@ def test_local_reads_are_served_by_a_follower_and_see_every_write(shared, keyspa
     reads = [lambda: reader.get("a"), lambda: reader.mget("a", "none")[0],
              lambda: (answer := http.get(f"/v1/kv/a?keyspace={name}")).ok and answer.body or None]
     assert not any(is_local(read) for read in reads * 2)
-    quorate(shared, "keyspace", "change", keyspace, "--local-reads", "on")
+    quorate(shared, "keyspace", "configure", keyspace, "--local-reads", "on")
     for write, value in (("SET a 1", b"1"), ("APPEND a 2", b"12"), ("RENAME a b", None),
                          ("EVAL redis.call('rename','b','a') 0", b"12"), ("MOVE a 5", None),
                          ("MSET a 3 b 4", b"3"), ("FLUSHDB ASYNC", None), ("SET a 5", b"5"),
@@ -390,5 +390,5 @@ def test_local_reads_are_served_by_a_follower_and_see_every_write(shared, keyspa
         with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
             reader.get("a")
     writer.flushall()
-    quorate(shared, "keyspace", "change", keyspace, "--local-reads", "off")
+    quorate(shared, "keyspace", "configure", keyspace, "--local-reads", "off")
     wait_until(lambda: not any(is_local(read) for read in reads))

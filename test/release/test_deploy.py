@@ -45,10 +45,10 @@ def test_dashboard_and_alerts_name_metrics_that_exist(directory):
     assert len(named) >= 15
     with Cluster(directory, count=1) as cluster:
         known = metrics_of(cluster.start())
-    known.add("quorate_tls_certificate_days")  # only with TLS: test_security.py
+    known.add("quorate_tls_certificate_expiry_timestamp_seconds")  # only with TLS: test_security.py
     known.add("quorate_node_retries_total")  # after the first failure
     known.add("quorate_groups_at_risk")  # only while a group is exposed: test_zones.py
-    known.add("quorate_node_long_command_ms")  # while one runs: test_long_commands.py
+    known.add("quorate_node_long_command_seconds")  # while one runs: test_long_commands.py
     assert not named - known, named - known
 
 

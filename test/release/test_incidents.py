@@ -136,8 +136,8 @@ def test_a_leaked_root_token_ends_with_a_rolling_restart(tmp_path):
                 assert not node.running or node.stop() == 0
                 node.start()
             wait_until(lambda: all(node.ready() for node in cluster.nodes.values()))
-            assert run(cluster, "token", "ls", "--token", secret).returncode == 0
-        assert run(cluster, "token", "ls", "--token", "a" * 48).returncode == 1
+            assert run(cluster, "token", "list", "--token", secret).returncode == 0
+        assert run(cluster, "token", "list", "--token", "a" * 48).returncode == 1
 
 
 @pytest.mark.parametrize("processes", [1, 2])

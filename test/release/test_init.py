@@ -115,7 +115,7 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
         checked = quorate("config", "check", *flags_for(folder))
         assert (checked.returncode, checked.stderr) == (0, "")
         assert f'listen = "{listen}:7001"' in (folder / "quorate.conf").read_text()
-        shown = quorate("certs", "show", "--dir", folder).stdout
+        shown = quorate("certs", "list", "--dir", folder).stdout
         assert f"{names} DNS:redis.example DNS:*.redis.example " in shown
     checked = quorate("config", "check", *flags_for(folder), "--resp-advertise", "db9:7001")
     assert checked.returncode == 0 and "is not valid for db9," in checked.stderr
@@ -220,7 +220,7 @@ def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
     for wrong in [hosts[0]], [hosts[2], "--node", "2"], [hosts[2], "db4"]:
         assert quorate("init", "--add", *wrong, "--dir", made).returncode == 2
     assert quorate("init", "--add", hosts[2], "--dir", made).stdout == f"{made}/node-3\n"
-    shown = quorate("certs", "show", "--dir", made / "node-3").stdout
+    shown = quorate("certs", "list", "--dir", made / "node-3").stdout
     assert "DNS:redis.example" in shown and "DNS:other.example" in shown and "db1" not in shown
     assert 'load_balancer = "redis.example:7001"' in (made / "node-3/quorate.conf").read_text()
     assert f"{hosts[2]}:8001" in (made / "client.env").read_text()
@@ -243,7 +243,7 @@ def test_a_replacement_takes_the_name_of_a_lost_machine_and_its_place_in_the_fil
         assert "--replace" in add(hosts[2]).stderr
         assert add(hosts[2], "--replace", "7").returncode == 2
         assert add(hosts[2], "--replace", "3").stdout == f"{made}/node-4\n"
-        done = as_operator(made, '"$0" cluster remove 3 --force --timeout 60s')
+        done = as_operator(made, '"$0" cluster delete-node 3 --force --timeout 60s')
         assert done.returncode == 0, done.stderr
         with running(made / "node-4"):
             done = as_operator(made, f'"$0" kv get a --node {hosts[2]}:8001 --timeout 60s')
@@ -279,5 +279,5 @@ def test_expired_tokens_disappear_and_new_ones_warn_without_access_control(direc
         assert added.returncode == 0 and "access control is off" in added.stderr
         for name, ttl in ("brief", "50ms"), ("lasting", "1h"):
             assert quorate("token", "create", name, "--ttl", ttl, *address).returncode == 0
-        cluster.wait(lambda: "brief" in quorate("token", "ls", *address).stdout)
+        cluster.wait(lambda: "brief" in quorate("token", "list", *address).stdout)
         assert b"\nquorate_cluster_users_and_tokens 2\n" in node.client(60).get("/metrics").body

@@ -39,7 +39,7 @@ CREATE TABLE totals (customer VARCHAR, total BIGINT) WITH (connector = 'keys', v
 INSERT INTO totals SELECT customer, sum(twice(amount)) FROM orders GROUP BY customer;
 """
 # The job needs this setting, which a worker with only the role writer may not change.
-PREPARE_QUEUE = "queue set orders --deliveries-max 0"
+PREPARE_QUEUE = "queue configure orders --deliveries-max 0"
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ SELECT * FROM numbers;
 CLIENTS = [
     "worker --dir DIR --node HTTP",
     "exec --pool idle --node HTTP -- true",
-    "test list tests --pool idle --node HTTP",
+    "test commands tests --pool idle --node HTTP",
     "lock DIR --node HTTP -- sleep 1000",
     "lock watch watched --node HTTP",
     "kv watch watched --node HTTP",
@@ -34,7 +34,7 @@ CLIENTS = [
 ]
 STANDALONE = [
     "stream run job.sql",
-    "test list tests --local",
+    "test commands tests --local",
     "tour",
     "dev --nodes 1 --dir DIR",
     "server --data DIR",
@@ -137,5 +137,5 @@ def test_each_spelling_of_a_size_works_in_all_programs(cluster, tmp_path, size):
     address = f"127.0.0.1:{cluster.nodes[1].http}"
     with running(f"worker --dir DIR --pool {size} --memory {size} --node {address}", tmp_path):
         wait_until(lambda: subprocess.run(
-            [BINARY, "workers", "ls", "--pool", size, "--json", "--node", address],
+            [BINARY, "workers", "list", "--pool", size, "--json", "--node", address],
             capture_output=True, text=True, timeout=60).stdout.count(str(4 << 30)))

@@ -281,12 +281,12 @@ class NpmSuite:
 
 
 class TapeSuite(NpmSuite):
-    """Each file is a line of `quorate test list` that writes TAP."""
+    """Each file is a line of `quorate test commands` that writes TAP."""
 
     def prepare(self):
         super().prepare()
         self.files = sorted(f"test/{path.name}" for path in self.folder.glob("test/*.js"))
-        self.words = ["list", "tests.jsonl"]
+        self.words = ["commands", "tests.jsonl"]
         (self.folder / "quorate-test.json").write_text(json.dumps(
             {"setup": "npm ci", "lock": ["package-lock.json"], "keep": ["node_modules"]}))
         (self.folder / "tests.jsonl").write_text("".join(
@@ -348,7 +348,7 @@ ALL = {
         needs={"jest": "30.5.2", "@babel/plugin-transform-modules-commonjs": "^7"},
         settings={"babel": {"plugins": ["@babel/plugin-transform-modules-commonjs"]}}),
     "zod": NpmSuite("zod@4.6.7", "vitest", "src/v4/mini", needs={"vitest": "4.1.12"}),
-    "minimist": TapeSuite("minimist@1.2.8", "list", needs={"tape": "^5"}),
+    "minimist": TapeSuite("minimist@1.2.8", "commands", needs={"tape": "^5"}),
 }
 
 
@@ -434,7 +434,7 @@ def measure(words, folder, environment):
 
 def race(name, suite, times, scratch):
     """Prints the median times of `quorate test` and of the usual tool, run alternately."""
-    slots = ["--slots", "2"] if suite.tool in ("ctest", "gtest", "pytest", "list") else []
+    slots = ["--slots", "2"] if suite.tool in ("ctest", "gtest", "pytest", "commands") else []
     ours = [BINARY, "test", suite.words[0], "--local", *slots, *suite.words[1:]]
     environment = {"XDG_CACHE_HOME": str(scratch / "cache")}
     # The first round warms the caches, and lets both tools record the test durations.

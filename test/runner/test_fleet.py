@@ -66,19 +66,20 @@ echo why; exit 3
 """)
     expected = {"true": "passed", "exit 77": "skipped", "echo why; exit 3": "failed",
                 "here": "passed", "slow": "timed out", "one": "passed", "two": "passed"}
-    results = project.run("list", "tests", code=1)
+    results = project.run("commands", "tests", code=1)
     assert outcomes(results) == expected
     assert {each["worker"] for each in results.values()} <= {"w1", "w2"}
     assert results["echo why; exit 3"]["output"] == "why\n"
-    assert outcomes(project.run("list", "tests", "--local", code=1)) == expected
-    shown = project.call("list", "tests").stdout
+    assert outcomes(project.run("commands", "tests", "--local", code=1)) == expected
+    shown = project.call("commands", "tests").stdout
     assert re.search(r"7 tests, 2 workers with 4 slots", shown), shown
     assert re.search(r"FAIL echo why; exit 3 \(\d+\.\d+ s on w[12]\)", shown), shown
 
 
 def test_a_flaky_test_is_distinguished_from_a_failed_one(project):
     project.write("tests", "mkdir x && exit 1; true\nfalse\n")
-    done = project.call("list", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html")
+    done = project.call("commands", "tests", "--retries", "1", "--junit", "a.xml",
+                        "--html", "a.html")
     assert done.returncode == 1
     assert re.search(r"FLAKY mkdir x", done.stdout), done.stdout
     assert re.search(r"failed on w[12], passed on w[12]", done.stdout), done.stdout
@@ -156,7 +157,7 @@ def test_it(server): pass
 
 def test_the_audit_confirms_that_no_test_was_lost_or_counted_twice(project):
     project.write("tests", "".join(f"test {n} != 7\n" for n in range(50)))
-    assert project.call("list", "tests").returncode == 1
+    assert project.call("commands", "tests").returncode == 1
     del project.environment["QUORATE_NODES"]  # the run knows its cluster
     done = project.call("audit")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -166,7 +167,7 @@ def test_the_audit_confirms_that_no_test_was_lost_or_counted_twice(project):
 
 def test_truncated_test_output_can_be_fetched_in_full_from_the_worker(project):
     project.write("tests", "seq 100000; exit 1\n")
-    results = project.run("list", "tests", code=1)
+    results = project.run("commands", "tests", code=1)
     assert "bytes left out" in results["seq 100000; exit 1"]["output"]
     del project.environment["QUORATE_NODES"]  # the run knows its cluster
     project.fleet.wait_for_workers()  # a worker whose lease briefly expired has no address
@@ -176,7 +177,7 @@ def test_truncated_test_output_can_be_fetched_in_full_from_the_worker(project):
 
 def test_the_project_folder_does_not_reveal_the_secret_key_of_the_run(project):
     project.write("tests", "ls .quorate-*; cat .quorate-*; exit 1\n")
-    results = project.run("list", "tests", code=1)
+    results = project.run("commands", "tests", code=1)
     output = next(iter(results.values()))["output"]
     assert re.fullmatch(r"\.quorate-[0-9a-f]+\n", output), output
     stored, = (project.folder / "cache").rglob("run-*.json")
@@ -188,14 +189,14 @@ def test_a_run_times_out_at_its_deadline_even_without_workers(shared, tmp_path):
     project = Project(tmp_path)
     project.environment["QUORATE_NODES"] = nodes_of(shared)
     project.write("tests", "true\n")
-    done = project.call("list", "tests", "--pool", "empty", "--deadline", "1s", timeout=30)
+    done = project.call("commands", "tests", "--pool", "empty", "--deadline", "1s", timeout=30)
     assert done.returncode == 4, done.stdout + done.stderr
 
 
 def test_nothing_is_submitted_after_a_batch_was_refused(project):
     too_long = json.dumps({"name": "x" * 2000, "command": "true"})
     project.write("tests", too_long + "\n" + "".join(f"test {n}\n" for n in range(2500)))
-    done = project.call("list", "tests")
+    done = project.call("commands", "tests")
     assert done.returncode == 3, done.stdout + done.stderr
     assert all(run["tasks"] < 500 for run in project.fleet.get("/v1/runs")["runs"])
 
@@ -230,7 +231,7 @@ test ! -e ignored
 echo two >> data && test $(wc -l < data) = 2
 """)
     for _ in range(2):  # the second time, the workers have cached the files
-        results = distant.run("list", "tests", code=1)
+        results = distant.run("commands", "tests", code=1)
         assert [name for name, result in results.items() if result["outcome"] != "passed"] == [
             "tool/check.sh 1 2"]
         assert {result["worker"] for result in results.values()} <= {"w1", "w2"}
@@ -258,7 +259,7 @@ add_test(lean "test" "!" "-e" "{distant.folder}/build/part.o")
 
 def test_sigint_stops_the_tests_on_all_workers(project):
     project.write("tests", "".join(f"sleep {98760 + n}\n" for n in range(6)))
-    running = subprocess.Popen([BINARY, "test", "list", "tests"], cwd=project.folder,
+    running = subprocess.Popen([BINARY, "test", "commands", "tests"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
     wait_until(lambda: processes_with("sleep\x009876"), 120)
     running.send_signal(signal.SIGINT)
@@ -293,7 +294,7 @@ def test_a_rerun_includes_the_files_that_an_interrupted_run_had_not_collected(pr
         "test_a.py::test_a": "passed", "test_b.py::test_b": "failed", "test_c.py::test_c": "passed"}
 
 
-@pytest.mark.parametrize("command", [["test", "list", "tests"], ["test", "pytest"],
+@pytest.mark.parametrize("command", [["test", "commands", "tests"], ["test", "pytest"],
                                      ["exec", "--", "sleep", "98750"]])
 def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
         directory, tmp_path, command, timed):
@@ -345,7 +346,7 @@ def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000))
     return results, kills
 
 
-@pytest.mark.parametrize("tool", ["list", pytest.param("pytest", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("tool", ["commands", pytest.param("pytest", marks=pytest.mark.soak)])
 def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
         directory, tmp_path, rounds, tool):
     project = Project(tmp_path / "project")
@@ -356,7 +357,7 @@ def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
     project.write("tests", "".join(f"sleep ${{PAUSE:-0}}; test {n} != 7\n" for n in range(count)))
     project.write("test_a.py", PYTEST.format(count=count // 2))
     project.write("test_b.py", PYTEST.format(count=count // 2))
-    words = ["list", "tests"] if tool == "list" else ["pytest", "--divide"]
+    words = ["commands", "tests"] if tool == "commands" else ["pytest", "--divide"]
     expected = outcomes(project.run(*words, "--local", code=1))
     with Cluster(directory, 3) as cluster:
         cluster.start()

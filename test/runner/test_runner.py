@@ -89,18 +89,19 @@ exit 77
 {"name": "one", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
 {"name": "two", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
 """)
-    assert outcomes(project.run("list", "tests", "-j4", code=1)) == {
+    assert outcomes(project.run("commands", "tests", "-j4", code=1)) == {
         "true": "passed", "exit 77": "skipped", "json": "passed", "slow": "timed out",
         "one": "passed", "two": "passed"}
     project.write("wrong", 'true\n{"comand": "x"}\n')
-    done = project.call("list", "wrong")
+    done = project.call("commands", "wrong")
     assert done.returncode == 2 and "line 2: comand is unknown" in done.stderr
 
 
 def test_junit_and_html_reports_are_written(project):
     project.write("tests", '{"name": "bad", "command": "printf \'<\\\\033[1m&\\\\001\'; exit 1"}\n'
                            '{"name": "flaky", "command": "mkdir x && exit 1; true"}\ntrue\n')
-    done = project.call("list", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html")
+    done = project.call("commands", "tests", "--retries", "1", "--junit", "a.xml",
+                        "--html", "a.html")
     assert done.returncode == 1
     suite = xml.etree.ElementTree.parse(project.folder / "a.xml").getroot()
     assert suite.tag == "testsuite"
@@ -116,7 +117,7 @@ def test_junit_and_html_reports_are_written(project):
 def test_the_results_of_earlier_runs_can_be_shown(project):
     assert project.call("results").returncode == 2
     project.write("tests", "true\necho why; false\n")
-    project.call("list", "tests")
+    project.call("commands", "tests")
     shown = project.call("results", "--failed").stdout
     assert "run 1" in shown and "1 failed, 1 passed" in shown and "    why" in shown
     path = project.call("results", "--json").stdout.strip()
@@ -125,22 +126,23 @@ def test_the_results_of_earlier_runs_can_be_shown(project):
 
 def test_fail_fast_starts_no_more_tests(project):
     project.write("tests", "".join(f"exit 1 # {n}\n" for n in range(9)))
-    results = project.run("list", "tests", "-j1", "--fail-fast=2", code=1)
+    results = project.run("commands", "tests", "-j1", "--fail-fast=2", code=1)
     assert sorted(outcomes(results).values()) == ["failed"] * 2 + ["not run"] * 7
 
 
 def test_the_deadline_ends_the_run(project, timed):
     project.write("tests", "sleep 300\nsleep 301\n")
     begin = time.monotonic()
-    results = project.run("list", "tests", "-j1", "--deadline", "1s", code=4)
+    results = project.run("commands", "tests", "-j1", "--deadline", "1s", code=4)
     assert time.monotonic() - begin < (10 if timed else 200)
     assert set(outcomes(results).values()) == {"not run"}
 
 
 def test_wrong_usage_says_what_is_wrong(project):
     rows = [(["pyest"], "did you mean pytest?"), (["ctest"], "not the build tree"),
-            (["list", "x", "--shard", "3/2"], "--shard must be"), (["gtest"], "needs the path"),
-            (["list", "x", "--slots", "many"], "--slots must be"), (["list", "x"], "cannot read x"),
+            (["commands", "x", "--shard", "3/2"], "--shard must be"), (["gtest"], "needs the path"),
+            (["commands", "x", "--slots", "many"], "--slots must be"),
+            (["commands", "x"], "cannot read x"),
             (["gtest", "/bin/true"], "does not list its tests")]
     for words, error in rows:
         done = project.call(*words)
@@ -178,7 +180,7 @@ class Terminal:
 
 def test_the_terminal_keeps_failures_and_clears_the_progress_bar(project):
     project.write("tests", "echo reason; exit 3\nuntil [ -e seen ]; do sleep 0.05; done\n")
-    terminal = Terminal(project, "list", "tests", "-j2")
+    terminal = Terminal(project, "commands", "tests", "-j2")
     terminal.read_until("1 of 2, 1 failed")
     project.write("seen", "")
     assert terminal.wait() == 1
@@ -192,7 +194,7 @@ def test_the_terminal_keeps_failures_and_clears_the_progress_bar(project):
 @pytest.mark.parametrize("first, interrupts", [("true", 1), ("trap '' INT", 2)])
 def test_an_interrupt_stops_the_tests(project, first, interrupts, timed):
     project.write("tests", "".join(f"{first}; mkdir begun{n}; sleep 30\n" for n in (1, 2, 3)))
-    terminal = Terminal(project, "list", "tests", "-j2")
+    terminal = Terminal(project, "commands", "tests", "-j2")
     terminal.read_until("begun2; sleep 30")
     wait_until(lambda: len(list(project.folder.glob("begun*"))) >= 2, 120)
     with Stopwatch() as watch:

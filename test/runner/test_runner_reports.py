@@ -62,7 +62,7 @@ def problems_of(element, path=""):
 
 def test_jenkins_and_surefire_accept_the_junit_report(project):
     project.write("tests", TESTS)
-    assert project.call("list", "tests", "--retries", "1", "--junit", "a.xml").returncode == 1
+    assert project.call("commands", "tests", "--retries", "1", "--junit", "a.xml").returncode == 1
     suite = xml.etree.ElementTree.parse(project.folder / "a.xml").getroot()
     assert not problems_of(suite)
     assert {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")} == {
@@ -83,7 +83,7 @@ def test_jenkins_and_surefire_accept_the_junit_report(project):
 ])
 def test_each_outcome_of_a_run_has_its_exit_code(project, code, tests, flags, said):
     project.write("tests", tests)
-    done = project.call("list", "tests", "-j1", *flags)
+    done = project.call("commands", "tests", "-j1", *flags)
     assert done.returncode == code, done.stdout + done.stderr
     assert said in done.stdout + done.stderr
 
@@ -91,5 +91,5 @@ def test_each_outcome_of_a_run_has_its_exit_code(project, code, tests, flags, sa
 def test_a_runner_setup_error_exits_with_3(project):
     project.write("tests", "false\n")
     project.environment["TMPDIR"] = os.fspath(project.folder / "missing")
-    done = project.call("list", "tests")
+    done = project.call("commands", "tests")
     assert done.returncode == 3 and "cannot make a temporary folder" in done.stderr

@@ -150,7 +150,8 @@ def test_the_full_jest_suite_runs_once_the_previously_failed_tests_pass(project)
     ({"go.mod": "", "Cargo.toml": ""}, "for go and for cargo"),
     ({"package.json": '{"scripts": {"test": "eslint . && jest"}}'}, "'npm test' does more"),
     ({"package.json": '{"scripts": {"test": "vitest run --watch"}}'}, "test vitest -- --watch'"),
-    ({"quorate-test.json": '{"test": ["list", "nothing"]}', "go.mod": ""}, "cannot read nothing"),
+    ({"quorate-test.json": '{"test": ["commands", "nothing"]}', "go.mod": ""},
+     "cannot read nothing"),
     ({"quorate-test.json": '{"tests": []}'}, "tests is unknown"),
     ({}, "Usage:")])
 def test_project_autodetection_explains_why_it_cannot_run_a_project(project, files, said):
@@ -183,7 +184,7 @@ def test_junit_reports_are_imported_unless_stale_or_truncated(anywhere):
         old={"command": "true", "junit": "old/*.xml"},
         cut={"command": "head -c 200 source.xml > cut.xml", "junit": "cut.xml"},
         checks={"command": "cp TEST-a.xml b; exit 1", "junit": "b", "cwd": "old"})
-    results = anywhere.run("list", "tests", code=1)
+    results = anywhere.run("commands", "tests", code=1)
     assert outcomes(results) == {
         "new::a.B.good": "passed", "new::a.B.bad": "failed", "new::later": "skipped",
         "new::empty": "failed", "old": "failed", "cut": "failed", "checks::it": "passed",
@@ -199,7 +200,7 @@ def test_junit_reports_are_imported_unless_stale_or_truncated(anywhere):
 def test_an_old_report_is_not_accepted_because_of_its_timestamps(project, command, code):
     os.utime(project.write("a.xml", '<testsuite><testcase name="it"/></testsuite>'), (1, 1))
     write_list(project, old={"command": command, "junit": "*.xml"})
-    project.run("list", "tests", code=code)
+    project.run("commands", "tests", code=code)
 
 
 def test_failures_in_nested_or_namespaced_junit_elements_are_detected(project):
@@ -208,7 +209,7 @@ def test_failures_in_nested_or_namespaced_junit_elements_are_detected(project):
         <group><testcase name="d"><result><Error/></result></testcase></group></testsuite>""")
     write_list(project, x={"command": "rm -f out.xml; cp -p in out.xml", "junit": "out.xml"})
     for _ in range(2):  # the second report has the same mtime as the first
-        assert outcomes(project.run("list", "tests", code=1)) == {
+        assert outcomes(project.run("commands", "tests", code=1)) == {
             f"x::{name}": "failed" for name in "abcd"}
 
 
@@ -234,7 +235,7 @@ def test_tap_output_without_its_plan_line_fails(project):
         "all": "cat all; echo 'not ok 5' >&2", "short": "echo 1..2; echo ok",
         "bails": "echo 1..1; echo ok; echo 'Bail out! no database'", "none": "true",
         "skips": "echo '1..0 # SKIP no database'"}.items()})
-    results = project.run("list", "tests", code=1)
+    results = project.run("commands", "tests", code=1)
     assert outcomes(results) == {
         "all::outer # one > inner": "passed", "all::outer # one": "passed", "all::bad": "failed",
         "all::3": "skipped", "all::later": "expected failure", "short::1": "passed",
@@ -251,7 +252,7 @@ def test_tap_output_without_its_plan_line_fails(project):
 def test_tap_with_an_open_block_or_missing_subtests_fails(project, text):
     project.write("text", text)
     write_list(project, it={"command": "cat text", "tap": True})
-    project.run("list", "tests", code=1)
+    project.run("commands", "tests", code=1)
 
 
 def test_a_passing_retry_does_not_hide_a_bad_exit_code_or_a_missing_test(anywhere):
@@ -262,7 +263,7 @@ def test_a_passing_retry_does_not_hide_a_bad_exit_code_or_a_missing_test(anywher
     write_list(anywhere, flaky=second_time("a", "echo ok 1 it"),
                hides=second_time("b", "echo ok 1 it; exit 1"),
                renames=second_time("c", "echo ok 1 other"))
-    assert outcomes(anywhere.run("list", "tests", "--retries", "1", code=1)) == {
+    assert outcomes(anywhere.run("commands", "tests", "--retries", "1", code=1)) == {
         "flaky::it": "flaky", "hides::it": "flaky", "hides": "failed", "renames::it": "failed",
         "renames::other": "passed"}
 
@@ -270,7 +271,7 @@ def test_a_passing_retry_does_not_hide_a_bad_exit_code_or_a_missing_test(anywher
 def test_a_remote_command_can_report_thousands_of_test_results(remote):
     write_list(remote, many={"tap": True, "command": """echo 1..9001
         head -c 108000 /dev/urandom | base64 -w 16 | sed 's/^/ok - /'; echo not ok - last"""})
-    results = outcomes(remote.run("list", "tests", code=1))
+    results = outcomes(remote.run("commands", "tests", code=1))
     assert results["many::last"] == "failed" and len(results) == 9001
 
 
@@ -285,7 +286,7 @@ def test_the_setup_runs_once_for_each_run(remote, tmp_path):
     remote.fleet.workers[1].stop()
     for lock in ("one", "one", "two"):
         remote.write("lock", lock)
-        remote.run("list", "tests", code=0)
+        remote.run("commands", "tests", code=0)
     assert (tmp_path / "setups").read_text() == "one\none\ntwo\n"
 
 
@@ -304,7 +305,7 @@ def test_sources_in_a_folder_named_like_an_output_of_the_setup_are_always_sent(r
     remote.fleet.workers[1].stop()
     for text, code in (("good", 0), ("bad", 1)):
         remote.write("src/env/new", text)
-        remote.run("list", "tests", code=code)
+        remote.run("commands", "tests", code=code)
 
 
 @pytest.mark.parametrize("tool, file", [
@@ -333,7 +334,7 @@ def test_the_user_decides_whether_other_ignored_files_are_sent(remote, file):
     for choice, code in (({}, 3), ({"omit": ["**"], "send": [file]}, 1), ({"omit": [file]}, 0)):
         remote.write("quorate-test.json", json.dumps(
             {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"], **choice}))
-        done = remote.call("list", "tests")
+        done = remote.call("commands", "tests")
         assert done.returncode == code, done.stdout
         assert (f"would not be sent: {file}. " in done.stdout) == (code == 3)
 
@@ -353,14 +354,14 @@ def test_a_link_to_files_that_are_not_sent_is_refused(remote, target):
     remote.write("tests", "true\n")
     (remote.folder / "cases").symlink_to(target)
     git(remote, "init", "-q")
-    done = remote.call("list", "tests")
+    done = remote.call("commands", "tests")
     assert done.returncode == 3 and "cases leads to" in done.stdout, done.stdout
 
 
 def test_a_worker_whose_setup_fails_is_excluded_from_the_run(remote):
     remote.write("quorate-test.json", json.dumps({"setup": "echo no compiler; exit 3"}))
     remote.write("tests", "true\n")
-    done = remote.call("list", "tests")
+    done = remote.call("commands", "tests")
     assert done.returncode == 3 and "No worker in the pool can run" in done.stdout, done.stdout
     for name in ("w1", "w2"):
         assert (f"Excluding worker {name}: the set-up 'echo no compiler; exit 3' has failed"
@@ -381,14 +382,14 @@ def test_files_that_tests_create_are_copied_back(remote, tmp_path):
     make = ("mkdir -p a/b; seq 500000 > a/b/large.log; echo $QUORATE_WORKER > out/who.txt; "
             "ln -s /etc/passwd out/link; touch out/empty other")
     remote.write("tests", f"{meet}; {make}; true\n{meet}; {make}; false\n")
-    done = remote.call("list", "tests", "--collect", "**/*.log", "--collect", "out")
+    done = remote.call("commands", "tests", "--collect", "**/*.log", "--collect", "out")
     assert done.returncode == 1 and "Collected 4 files" in done.stdout, done.stdout
     files = {str(path.relative_to(remote.folder)): path.read_text()
              for path in remote.folder.rglob("*") if path.is_file()}
     assert {files.pop("out/who.txt"), files.pop("out/who.2.txt")} == {"w1\n", "w2\n"}
     assert files.keys() == {"tests", "out/sent", "out/empty", "a/b/large.log"}
     assert files["a/b/large.log"].split() == [str(number) for number in range(1, 500_001)]
-    assert remote.call("list", "tests", "--collect", "../*").returncode == 2
+    assert remote.call("commands", "tests", "--collect", "../*").returncode == 2
 
 
 # ---- the real tools -----------------------------------------------------------------------------

@@ -155,7 +155,7 @@ def run_under_kills(directory, cluster, broker, kills, seed=26):
     killed, chance = collections.Counter(), random.Random(seed)
     with redis.Redis(port=cluster.running()[0].resp) as client:
         # Make the queue forget message ids, as if each worker were replaced only after minutes.
-        client.execute_command("QUEUE.SET", "hot_queue", "REMEMBER", 1)
+        client.execute_command("QUEUE.CONFIGURE", "hot_queue", "REMEMBER", 1)
     with Workers(cluster, directory) as workers:
         workers.start()
         workers.start()

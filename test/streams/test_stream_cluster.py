@@ -172,7 +172,7 @@ def test_jobs_can_be_listed_cancelled_and_resumed(tmp_path, directory, keep):
         assert "no worker of its pool has a free slot" in quorate(cluster, "status", "slow").stdout
         workers.start()
         wait_until(lambda: status(cluster, "slow").get("checkpoint", 0) >= 3)
-        listed = quorate(cluster, "ls").stdout
+        listed = quorate(cluster, "list").stdout
         assert "slow" in listed and "running" in listed
         rows = status(cluster, "slow")["rows"]
         saved = quorate(cluster, "savepoint", "slow").stdout.split()
@@ -274,7 +274,7 @@ def test_a_full_queue_applies_backpressure_to_a_job(tmp_path, directory, keep, s
         cluster.start()
         node = cluster.running()[0]
         with redis.Redis(port=node.resp, protocol=3, decode_responses=True) as client:
-            client.execute_command("QUEUE.SET", "few", "MESSAGES", 20)
+            client.execute_command("QUEUE.CONFIGURE", "few", "MESSAGES", 20)
             running = subprocess.Popen([BINARY, "stream", "run", "--cluster",
                                         f"127.0.0.1:{node.resp}", "--checkpoints",
                                         tmp_path / "state", job])

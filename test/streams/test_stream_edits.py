@@ -171,7 +171,7 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
         done = submit_sql(cluster, tmp_path, totals(), "--pool", "far", "--from", "sums", *options,
                           "--name", "next")
         assert done.returncode == 1 and hint in done.stderr
-    for command in "cancel", "remove":
+    for command in "cancel", "delete":
         assert quorate(cluster, command, "sums", "--pool", "far").returncode == 0
 
 

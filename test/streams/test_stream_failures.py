@@ -42,7 +42,7 @@ def test_a_full_keyspace_applies_backpressure_to_a_job(tmp_path, directory, keep
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         http = f"127.0.0.1:{cluster.running()[0].http}"
-        change = [BINARY, "keyspace", "change", "default", "--node", http, "--keys-max"]
+        change = [BINARY, "keyspace", "configure", "default", "--node", http, "--keys-max"]
         subprocess.run([*change, "20"], check=True, timeout=60)
         submit(cluster, tmp_path, "numbers", """
             CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n',
@@ -124,7 +124,7 @@ def test_checkpoints_of_a_removed_job_are_deleted(tmp_path, directory, keep):
         submit(cluster, tmp_path, "many", MANY)
         wait_until(lambda: list(place.glob("default/many/*/*-part")))
         assert quorate(cluster, "cancel", "many").returncode == 0
-        assert quorate(cluster, "remove", "many").returncode == 0
+        assert quorate(cluster, "delete", "many").returncode == 0
         wait_until(lambda: not (place / "default" / "many").exists())
         assert other.exists()
         keep(cluster)
@@ -143,7 +143,7 @@ def test_clusters_that_share_a_checkpoint_folder_keep_separate_files(tmp_path, d
             wait_until(lambda at=one: status(at, "many").get("checkpoint", 0) > 4)
         others.running[0].kill()  # another worker resumes its job below
         assert quorate(cluster, "cancel", "many").returncode == 0
-        assert quorate(cluster, "remove", "many").returncode == 0
+        assert quorate(cluster, "delete", "many").returncode == 0
         wait_until(lambda: len(list(place.glob("default/many/*"))) == 1)
         others.start("--checkpoints", str(place))
         seen = wait_for(other, "many", "finished")
@@ -166,7 +166,7 @@ def test_a_resubmitted_job_leaves_no_files_behind(tmp_path, directory, keep):
         wait_for(cluster, "many", "finished")
         time.sleep(11)  # a worker checks every ten seconds
         assert list(first.glob("*-part")), "the savepoint needs them"
-        assert quorate(cluster, "savepoint", "many", "--drop", savepoint).returncode == 0
+        assert quorate(cluster, "savepoint", "many", "--delete", savepoint).returncode == 0
         wait_until(lambda: not first.exists())
         assert list(place.glob("default/many/*"))
         keep(cluster)
@@ -238,7 +238,7 @@ def test_a_stale_job_process_cannot_consume_the_messages_of_its_successor(
         wait_until(lambda: status(cluster, "clicks")["state"] == "running")
         # The job polls the queue, even while it is being created.
         wait_until(lambda: "cmdstat_queue.consume" in client.info("commandstats"))
-        client.execute_command("QUEUE.SET", "clicks", "PARTITIONS", partitions)
+        client.execute_command("QUEUE.CONFIGURE", "clicks", "PARTITIONS", partitions)
         produce(client, "clicks", clicks(0, 1_000))
         # The job would learn that it was replaced only at its next checkpoint, after 8 s.
         wait_until(lambda: status(cluster, "clicks").get("checkpoint"))
@@ -263,7 +263,7 @@ def test_a_resubmitted_job_waits_for_messages_leased_by_its_predecessor(tmp_path
         produce(client, "clicks", clicks(0, 500))
         wait_until_taken(client, 500)
         assert quorate(cluster, "cancel", "clicks").returncode == 0
-        assert quorate(cluster, "remove", "clicks").returncode == 0
+        assert quorate(cluster, "delete", "clicks").returncode == 0
         submit(cluster, tmp_path, "clicks", CLICKS)
         produce(client, "clicks", clicks(500, 1_500))
         expect_all_counted(client, 1_500)

@@ -30,7 +30,7 @@ def test_a_stalled_job_names_the_step_that_it_waits_for(tmp_path, directory):
         submit(cluster, tmp_path, "held", held, "--parallel", "2")
         submit(cluster, tmp_path, "full", full)
         for job, step in ("held", "the function held"), ("full", "the sink small"):
-            for words in ("status", job), ("ls", job):
+            for words in ("status", job), ("list", job):
                 wait_until(lambda words=words, step=step: f"stalled: it waits for {step}"
                            in quorate(cluster, *words).stdout, 120)
             wait_until(lambda job=job, step=step: f'stalled{{name="{job}",pool="default",step="'

@@ -237,7 +237,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
             Workers(cluster.start(), tmp_path) as workers:
         def start_over():
             accept_tables(cluster)
-            quorate(cluster, "remove", "pages")
+            quorate(cluster, "delete", "pages")
             submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         workers.start()
         start_over()
@@ -266,7 +266,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
             wait_until(lambda: flink.jobs[2][2] == "FINISHED")
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
         assert quorate(cluster, "cancel", "pages").returncode == 0
-        assert quorate(cluster, "remove", "pages").returncode == 0
+        assert quorate(cluster, "delete", "pages").returncode == 0
         wait_until(lambda: flink.jobs[3][2] == "FINISHED")
         start_over()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
@@ -289,7 +289,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         wait_until(lambda: flink.jobs[-1][2] == "CANCELED")
         assert [job[2] for job in flink.jobs[4:]] == ["CANCELED", "RUNNING", "CANCELED"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
-        assert quorate(cluster, "remove", "pages").returncode == 0
+        assert quorate(cluster, "delete", "pages").returncode == 0
 
         submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "sum(random() * "),
                "--runner", f"flink={flink.url}", "--no-check")
@@ -487,8 +487,9 @@ def test_jobs_export_metrics(tmp_path, directory, keep):
         wait_until(lambda: 500 < metrics()["throughput"] < 2000)
         assert metrics()["records_processed"] > 0
         text = client.get("/metrics").body.decode()
-        for name in ("rows_total", "lag_rows", "watermark_delay_ms", "busy_percent",
-                     "blocked_percent", "checkpoint_ms", "checkpoint_bytes", "checkpoint_age_ms"):
+        for name in ("rows_total", "lag_rows", "watermark_delay_seconds", "busy_ratio",
+                     "blocked_ratio", "checkpoint_duration_seconds", "checkpoint_bytes",
+                     "checkpoint_age_seconds"):
             assert f'quorate_stream_job_{name}{{name="slow",pool="default"}}' in text
         assert 'quorate_stream_job_running{name="slow",pool="default"} 1' in text
         assert quorate(cluster, "cancel", "slow").returncode == 0
@@ -587,7 +588,7 @@ def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
     with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
         node = cluster.running()[0]
         client = redis.Redis(port=node.resp, protocol=3, decode_responses=True)
-        client.execute_command("QUEUE.SET", "numbers", "PARTITIONS", 2, "REMEMBER", 1)
+        client.execute_command("QUEUE.CONFIGURE", "numbers", "PARTITIONS", 2, "REMEMBER", 1)
         workers.start()
         workers.start()
         submit(cluster, tmp_path, "clicks", script)

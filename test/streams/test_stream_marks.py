@@ -193,7 +193,7 @@ def test_a_job_cannot_take_over_the_output_tables_of_a_running_job(tmp_path, clu
     lead(client, "b", 2)
     first = status(cluster, "first")
     assert first["attempt"] == 1
-    assert quorate(cluster, "remove", "second").returncode == 0
+    assert quorate(cluster, "delete", "second").returncode == 0
     assert not jobs.start("second", BOARD, "--from", "first")
     with pytest.raises(redis.ResponseError, match="(?i)fenc"):  # as from a suspended worker
         client.execute_command("FENCE", "stream/default/first", first["token"],
@@ -239,7 +239,7 @@ def test_equivalent_key_expressions_count_as_the_same_sink(cluster, client, jobs
     lead(client, "a", 1)
     for key in ("''board''", "''bo'' || ''ard''", "lower(''BOARD'')"):
         assert set(jobs.start("spelled", board(key))) == {"top"}
-    assert "missing. See: quorate stream status spelled" in quorate(cluster, "ls").stdout
+    assert "missing. See: quorate stream status spelled" in quorate(cluster, "list").stdout
     assert not jobs.start("apart", board("''board2''"))
     client.execute_command("KV.MDEL", "board", "board2")
     assert not jobs.start("spelled", board("concat(''b'', ''oard'')"))

@@ -238,7 +238,7 @@ def test_the_backlog_of_a_partitioned_queue_is_not_dropped_as_late(
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().running()[0]
         with redis.Redis(port=node.resp) as client:
-            client.execute_command("QUEUE.SET", "clicks", "PARTITIONS", 4)
+            client.execute_command("QUEUE.CONFIGURE", "clicks", "PARTITIONS", 4)
             for first in range(0, size * batches, size):
                 client.execute_command("QUEUE.PRODUCEMANY", "clicks",
                                        *[f'{{"t": {t}}}' for t in range(first, first + size)])

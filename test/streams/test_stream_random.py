@@ -86,7 +86,7 @@ class Job:
         """Fails if a query crashes or gives wrong rows. Returns the accepted queries."""
         with redis.Redis(port=self.node.resp) as client:
             for queue in self.events.queues:
-                client.execute_command("QUEUE.SET", queue, "PARTITIONS", self.mode.partitions)
+                client.execute_command("QUEUE.CONFIGURE", queue, "PARTITIONS", self.mode.partitions)
             if self.mode.rate == BACKLOG:
                 self.send(client, 0)
             while errors := self.run(client):

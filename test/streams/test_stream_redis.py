@@ -32,9 +32,9 @@ def cluster(tmp_path_factory):
 def client(cluster):
     with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as made:
         yield made
-        for job in json.loads(quorate(cluster, "ls", "--json").stdout)["jobs"]:
+        for job in json.loads(quorate(cluster, "list", "--json").stdout)["jobs"]:
             quorate(cluster, "cancel", job["name"])
-            quorate(cluster, "remove", job["name"])
+            quorate(cluster, "delete", job["name"])
         made.flushall()
 
 
@@ -356,12 +356,12 @@ def test_a_resubmitted_job_does_not_renew_the_lock_on_its_previous_queue(tmp_pat
             submit(cluster, tmp_path, "moving", counting(queue, queue))
             wait_until(lambda name=queue: client.get(f"{name}:all") == "0" and holder(name))
             assert quorate(cluster, "cancel", "moving").returncode == 0
-            assert quorate(cluster, "remove", "moving").returncode == 0
+            assert quorate(cluster, "delete", "moving").returncode == 0
         assert holder("first") != holder("second"), "one lease would cover both claims"
 
 
 def test_a_job_restart_moves_no_messages_to_the_dead_letter_queue(tmp_path, cluster, client):
-    client.execute_command("QUEUE.SET", "fragile", "DELIVERIES", 1)
+    client.execute_command("QUEUE.CONFIGURE", "fragile", "DELIVERIES", 1)
     client.execute_command("QUEUE.PRODUCEMANY", "fragile", *['{"n": 1}'] * 100)
     with Workers(cluster, tmp_path) as workers:
         workers.start("--python", sys.executable)
@@ -430,4 +430,4 @@ def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
             root.execute_command("QUEUE.PRODUCE", "q", '{"n": 1}')
             done = run_with("CREATE TABLE q (n INT) WITH (connector = 'queue'); FROM q LIMIT 1;",
                             "writer:queue:q", "writer:lock:stream/")
-            assert "quorate queue set q --deliveries-max 0" in done.stderr
+            assert "quorate queue configure q --deliveries-max 0" in done.stderr

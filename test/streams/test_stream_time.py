@@ -121,7 +121,7 @@ def test_the_status_and_a_metric_say_that_event_time_is_ahead(tmp_path, cluster,
         submit(cluster, tmp_path, "ahead", source("connector = 'stream'")
                + f"CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS {COUNTS};")
         wait_until(lambda: " min ahead of the clock" in quorate(cluster, "status", "ahead").stdout)
-        wait_until(lambda: 'watermark_ahead_ms{name="ahead",pool="default"} 8'
+        wait_until(lambda: 'watermark_ahead_seconds{name="ahead",pool="default"} 8'
                    in cluster.running()[0].client().get("/metrics").body.decode())
 
 

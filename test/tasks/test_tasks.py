@@ -132,9 +132,9 @@ def test_the_command_line_works_as_its_help_says(shared):
     submitted = run_cli(shared, "runs", "submit", "cli", "--retries", "2", "--pool", "none",
                         input=commands)
     assert submitted.stdout == "submitted 2\n", submitted
-    shown = run_cli(shared, "runs", "show", "cli", "--pool", "none").stdout
+    shown = run_cli(shared, "runs", "info", "cli", "--pool", "none").stdout
     assert shown == "cli: sealed\n2 tasks: 2 waiting\n2 tasks wait: the pool none has no worker\n"
-    assert run_cli(shared, "runs", "ls", "cli").stdout.split()[7:13] == [
+    assert run_cli(shared, "runs", "list", "cli").stdout.split()[7:13] == [
         "cli", "none", "sealed", "2", "2", "0"]
     assert "waiting    make lint" in run_cli(shared, "runs", "results", "cli", "--pool",
                                              "none").stdout
@@ -148,10 +148,10 @@ def test_the_command_line_works_as_its_help_says(shared):
     assert followed.returncode == 1 and followed.stdout.count("cancelled  make") == 2, followed
     assert run_cli(shared, "runs", "audit", "cli", "--pool", "none").stdout.endswith("audit ok\n")
     again = run_cli(shared, "runs", "retry", "cli", "2", "--pool", "none").stdout.strip()
-    assert run_cli(shared, "runs", "rm", "cli", "--pool", "none").stdout == "removed\n"
+    assert run_cli(shared, "runs", "delete", "cli", "--pool", "none").stdout == "removed\n"
     assert run_cli(shared, "runs", "results", again, "--pool", "none").stdout.split() == (
         "1 waiting make lint the pool none has no worker".split())
-    assert run_cli(shared, "runs", "show", "cli", "--pool", "none").returncode == 1
+    assert run_cli(shared, "runs", "info", "cli", "--pool", "none").returncode == 1
 
 
 def test_a_task_event_stream_resumes_at_any_node_without_gaps_or_duplicates(shared):
@@ -231,7 +231,7 @@ def test_the_coordinator_routes_store_workers_and_refuse_invalid_requests(shared
               if each["name"] == "worker-1"]
     assert (shown["status"], shown["labels"], shown["attributes"]) == (
         "running", ["cuda"], {"host": "h", "port": "9001", "cpu_usage": "80.5"})
-    listed = subprocess.check_output([BINARY, "workers", "ls", "--node", nodes_of(shared)[1]])
+    listed = subprocess.check_output([BINARY, "workers", "list", "--node", nodes_of(shared)[1]])
     assert b"worker-1 default idle running cuda" in b" ".join(listed.split())
     assert client.call("DELETE", "/v1/workers/worker-1").ok
     client.close()

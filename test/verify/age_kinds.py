@@ -150,7 +150,7 @@ KINDS = (
     Kind("messages", "queue.kMessage queue.kDeliveryState queue.kDedup",
          ("QUEUE.PRODUCE jobs x KEY key@ ID id@",), (acknowledge_all,)),
     Kind("dead-letters", "queue.kDead", ("QUEUE.PRODUCE dead x", kill_messages),
-         prepare=("QUEUE.SET dead DELIVERIES 1",),
+         prepare=("QUEUE.CONFIGURE dead DELIVERIES 1",),
          finish=("DELETE /v1/queues/dead/messages?dead=true",)),
     Kind("queue-writers", "queue.kWriter", ("QUEUE.APPEND rows writer@ 1 x",),
          ("QUEUE.PURGE rows",)),
@@ -167,12 +167,12 @@ KINDS = (
          "stream.kReport stream.kWorker stream.kTotals /v1/jobs /jobs /jobs/submit "
          "/v1/stream-workers",
          (run_jobs,), ("STREAM.CANCEL job@ POOL jobs", "STREAM.LEAVE job@ POOL jobs",
-                       "STREAM.REMOVE job@ POOL jobs"), count=FEW),
+                       "STREAM.DROP job@ POOL jobs"), count=FEW),
     Kind("cache-regions", "cache /v1/caches /cache /api/cache",
-         ("CACHE.SET region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
+         ("CACHE.CONFIGURE region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
          ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"), count=FEW),
     Kind("cached-values", "", ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),
-         ("CACHE.DELETE pages key@",), prepare=("CACHE.SET pages",)),
+         ("CACHE.DELETE pages key@",), prepare=("CACHE.CONFIGURE pages",)),
     Kind("users", "/access/users", (add_users,),
          ("DELETE /access/users/user@",), count=FEW, is_slow=True),
     Kind("tokens", "/access/tokens", (f"POST /access/tokens {body(name='token@')}",),
@@ -206,7 +206,7 @@ KINDS += (
     expiring("messages", "QUEUE.PRODUCE old x KEY key@ TTL 1000"),
     expiring("workers", "TASK.REGISTER old@ POOL old@ LEASE 1000", count=10_000 - ROOM),
     expiring("cached-values", f"CACHE.PUT old-pages key@ x TTL {HOUR_MS}",
-             "CACHE.GET old-pages key@", prepare=("CACHE.SET old-pages",)),
+             "CACHE.GET old-pages key@", prepare=("CACHE.CONFIGURE old-pages",)),
     expiring("tokens", f"POST /access/tokens {body(name='old@', ttl='10ms')}"),
 )
 

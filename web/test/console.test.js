@@ -220,7 +220,7 @@ test('keys: are shown as a tree by prefix, and an edit detects concurrent writes
   await confirm('quorate kv persist greeting', 'Change it')
   await panel.getByText('never').waitFor()
 
-  await act('Delete…', 'quorate kv del greeting', 'Delete the key')
+  await act('Delete…', 'quorate kv delete greeting', 'Delete the key')
   await page.getByText('No key starts with greet.').waitFor()
 })
 
@@ -405,10 +405,10 @@ test('queues: each partition is shown with its leader', async () => {
   assert.match(await partitions.first().innerText(), /node \d/)
   await fact('Ready').getByText('30', { exact: true }).waitFor()
   const received = async () => (await node.ask('/v1/queues/orders/consume', { json: {} })).messages.length
-  await act('Pause…', 'quorate queue set orders --paused yes', 'Pause')
+  await act('Pause…', 'quorate queue configure orders --paused yes', 'Pause')
   await button('Resume…').waitFor()
   assert.equal(await received(), 0)
-  await act('Resume…', 'quorate queue set orders --paused no', 'Resume')
+  await act('Resume…', 'quorate queue configure orders --paused no', 'Resume')
   await button('Pause…').waitFor()
   assert.equal(await received(), 1)
 })
@@ -529,7 +529,7 @@ test('runs: the page gives the commands that run the failed tests again, and tho
   inFolder("printf 'sleep 0.5; test -e repaired\\nsleep 0.1\\nsleep 0.2\\n' > checks")
   /** The command that the page copies, after the first test has failed and the others were not run. */
   const afterFailure = async (name, command) => {
-    inFolder('quorate test list checks --pool checks --fail-fast || true')
+    inFolder('quorate test commands checks --pool checks --fail-fast || true')
     const { runs } = await node.ask('/v1/runs?pool=checks')
     await open(`/ui/runs/${runs[0].name}?pool=checks`)
     await page.getByText('1 failed').waitFor()
@@ -639,7 +639,7 @@ test('streams: a job that failed says why, and one that runs shows its bottlenec
   await page.getByText('The job waits for a worker.').waitFor()
   await act('Cancel…', 'quorate stream cancel clicks', 'Cancel the job')
   await page.getByText('The job was cancelled').waitFor()
-  await act('Remove…', 'quorate stream remove clicks', 'Remove the job', 'clicks')
+  await act('Remove…', 'quorate stream delete clicks', 'Remove the job', 'clicks')
   await page.getByText('There is no such job.').waitFor()
   await open('/ui/events')
   await row('Job wrong has failed').getByRole('link', { name: 'Look' }).click()
@@ -697,7 +697,7 @@ test('groups: a group shows its keyspaces with their sizes, and its pin', async 
   cluster.shell('quorate keyspace create placed --group 2 && quorate kv put k 123456789 --keyspace placed && quorate cluster pin 2 1')
   await open('/ui/groups')
   await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
-  cluster.shell('quorate cluster pin 2 none && quorate keyspace drop placed')
+  cluster.shell('quorate cluster pin 2 none && quorate keyspace delete placed')
 })
 
 test('nodes: a node can be added and removed, and the groups can be balanced', async () => {
@@ -705,9 +705,9 @@ test('nodes: a node can be added and removed, and the groups can be balanced', a
   await page.getByText('The cluster can lose 1 machine.').waitFor()
   await button('Add a node…').click()
   await page.getByRole('dialog').getByLabel('Address between nodes').fill('127.0.0.1:1')
-  await confirm('quorate cluster add 127.0.0.1:1', 'Add the node', 'It is node 4.')
+  await confirm('quorate cluster add-node 127.0.0.1:1', 'Add the node', 'It is node 4.')
   await row('127.0.0.1:1').getByRole('link').click()
-  await act('Remove node 4…', 'quorate cluster remove 4 --force', 'Remove the node', '4', 'will move')
+  await act('Remove node 4…', 'quorate cluster delete-node 4 --force', 'Remove the node', '4', 'will move')
   await page.getByText('There is no node 4.').waitFor()
   await open('/ui/nodes')
   await act('Rebalance…', 'quorate cluster rebalance', 'Rebalance', '', 'will move')
@@ -744,7 +744,7 @@ test('keyboard: views, filter, rows, commands, search and help', async () => {
 
 test('commands are copied, also where the browser gives no clipboard: without TLS', async () => {
   await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
-  for (const [view, command, hasClipboard] of [['queues', 'quorate queue ls', true], ['nodes', 'quorate cluster status', false]]) {
+  for (const [view, command, hasClipboard] of [['queues', 'quorate queue list', true], ['nodes', 'quorate cluster status', false]]) {
     await open(`/ui/${view}`)
     await page.locator('.bar code', { hasText: command }).waitFor()
     const clipboard = await page.evaluateHandle(() => navigator.clipboard)

@@ -231,7 +231,7 @@ test('users and tokens are made and removed', async () => {
   await hers.locator('.who', { hasText: 'ada' }).getByRole('button', { name: 'Log out' }).click()
   await hers.getByLabel('Token').last().waitFor()
   await hers.context().close()
-  await remove('ada', 'quorate user rm ada', 'Remove the user')
+  await remove('ada', 'quorate user delete ada', 'Remove the user')
 
   await page.getByRole('button', { name: 'Create a token…' }).click()
   await dialog.getByLabel('Name', { exact: true }).fill('ci')
@@ -241,7 +241,7 @@ test('users and tokens are made and removed', async () => {
   const token = await dialog.locator('.command', { hasText: 'qt_' }).innerText()
   assert.equal((await fetch(`${cluster.nodes[0].url}/access/self`, { headers: { Authorization: `Bearer ${token}` } })).status, 200)
   await dialog.getByRole('button', { name: 'Close' }).click()
-  await remove('ci', 'quorate token rm ci', 'Revoke the token')
+  await remove('ci', 'quorate token delete ci', 'Revoke the token')
   await page.context().close()
   assert.deepEqual(page.problems, [])
 })

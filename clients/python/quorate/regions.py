@@ -52,7 +52,7 @@ class Region:
                                 to_bytes(value))
 
     def delete(self, keys: Iterable[Text]) -> Call[int]:
-        return self._post("delete", _keys_of(keys), _field("count"))
+        return self._post("delete_many", _keys_of(keys), _field("count"))
 
     def cas(self, key: Text, value: Text, version: int, ttl: Optional[float]) -> Call[bool]:
         body = {"version": version, **expiry(ttl)}

@@ -6,7 +6,7 @@ image:
   pullSecrets: []
 
 # The number of nodes, at least 3. If you install 5 or more, the data has five copies. To add a node,
-# raise it. Before you lower it, run 'quorate cluster remove N' for the node with the highest number.
+# raise it. Before you lower it, run 'quorate cluster delete-node N' for the node with the highest number.
 replicas: 3
 # If true, no two nodes run on one machine. Turn it off only for tests.
 separateMachines: true

@@ -258,8 +258,15 @@ std::span<const Command> user_commands() {
        "  quorate user add ada --password-stdin --grant writer:kv:app/ < password\n"
        "  quorate user add ops --grant admin --password-stdin < password",
        kFlags, 1, 1, put_user},
-      {"ls", "", "List users and their rights.", "", {}, 0, 0, list_users},
-      {"rm", "NAME", "Remove a user.", "Example:\n  quorate user rm ada", {}, 1, 1, remove_user},
+      {"list", "", "List users and their rights.", "", {}, 0, 0, list_users},
+      {"delete",
+       "NAME",
+       "Delete a user.",
+       "Example:\n  quorate user delete ada",
+       {},
+       1,
+       1,
+       remove_user},
       {"whoami",
        "",
        "Show the user or token that you are logged in with.",
@@ -283,8 +290,15 @@ std::span<const Command> token_commands() {
        "  quorate token create ci --grant writer:kv:ci/ --ttl 30d\n"
        "  QUORATE_TOKEN=qt_ci_... quorate kv put ci/build 7",
        kFlags, 1, 1, create_token},
-      {"ls", "", "List tokens and their rights.", "", {}, 0, 0, list_tokens},
-      {"rm", "NAME", "Revoke a token.", "Example:\n  quorate token rm ci", {}, 1, 1, remove_token},
+      {"list", "", "List tokens and their rights.", "", {}, 0, 0, list_tokens},
+      {"delete",
+       "NAME",
+       "Revoke a token.",
+       "Example:\n  quorate token delete ci",
+       {},
+       1,
+       1,
+       remove_token},
   };
   return kCommands;
 }

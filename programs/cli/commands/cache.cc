@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/limits.h"
+#include "base/text.h"
 #include "programs/cli/commands/kv.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
@@ -29,9 +30,20 @@ std::string format_value(CommandContext& context, std::string_view value) {
 
 ExitCode get(CommandContext& context) {
   const std::vector<std::string>& words = context.arguments().words;
-  return print_response(
-      context, client::call_verb(context, cache::Get{words[0], words[1]}),
-      [&context](const cache::Entry& entry) { return format_value(context, entry.value); });
+  // Unlike the route for one key, this one returns the version and the expiry as JSON.
+  const auto found = client::call_verb(context, cache::GetMany{words[0], {words[1]}});
+  if (!found.ok()) {
+    return context.fail(found.status());
+  }
+  if (found->entries.empty()) {
+    return context.fail(Status(Reason::kNoSuchKey));
+  }
+  if (context.json()) {
+    context.print(json::serialize(get_list(found->body->tree.get_object(), "entries")[0]) + "\n");
+  } else {
+    context.print(format_value(context, found->entries[0].value));
+  }
+  return ExitCode::kDone;
 }
 
 ExitCode get_cached_values(CommandContext& context) {
@@ -98,7 +110,18 @@ Result<uint64_t> number_flag(const CommandContext& context, std::string_view fla
   return parse_unsigned_flag(context.arguments().value(flag).value_or("0"), flag);
 }
 
-ExitCode put(CommandContext& context) { return write_value(context, cache::Put()); }
+ExitCode put(CommandContext& context) {
+  Result<std::string> value = read_value(context, 2);
+  if (!value.ok()) {
+    return context.fail_input(value.status());
+  }
+  const std::vector<std::string>& words = context.arguments().words;
+  UrlBuilder url("/v1/caches/" + percent_encode(words[0]) + "/" + percent_encode(words[1]));
+  url.add_flag(context.arguments(), "--ttl", "ttl");
+  return print_response(
+      context, context.write({.method = "PUT", .target = url.text(), .body = std::move(*value)}),
+      [](const json::object&) { return "stored\n"; });
+}
 
 ExitCode cas(CommandContext& context) {
   const Result<uint64_t> version = number_flag(context, "--version");
@@ -190,7 +213,7 @@ ExitCode info(CommandContext& context) {
                         describe_region);
 }
 
-// Returns one row of "quorate cache ls": the statistics of a region, summed over all nodes.
+// Returns one row of "quorate cache list": the statistics of a region, summed over all nodes.
 std::vector<std::string> summary_of(const std::string& name, const cache::RegionInfo& region) {
   std::vector<std::string> row = {name, enum_name(region.backing),
                                   region.configured ? "own" : "default"};
@@ -292,10 +315,10 @@ const Command kCacheCommands[] = {
      3,
      1 + 2 * limits::kBatchItemsMax,
      put_many},
-    {"ls",
+    {"list",
      "",
      "List the regions, with their statistics summed over all nodes.",
-     "Every keyspace is a region. Example:\n  quorate cache ls",
+     "Every keyspace is a region. Example:\n  quorate cache list",
      {},
      0,
      0,
@@ -330,7 +353,7 @@ std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {
     std::vector<Command> commands = verb_commands(service::describe_cache(), kCacheCommands);
     std::erase_if(commands, [](const Command& command) { return command.name == "settings"; });
-    return commands;  // "settings" is only for backups; people use `ls` and `info`
+    return commands;  // "settings" is only for backups; people use `list` and `info`
   }();
   return kAll;
 }

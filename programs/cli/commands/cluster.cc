@@ -506,24 +506,25 @@ const Command kClusterCommands[] = {
      1,
      1,
      upgrade},
-    {"add", "HOST:PORT", "Reserve a number for a new node, before it starts.",
-     "HOST:PORT is its Raft address. You need this command only for 'replace': a node that you\n"
+    {"add-node", "HOST:PORT", "Reserve a number for a new node, before it starts.",
+     "HOST:PORT is its Raft address. You need this command only for 'replace-node': a node that "
+     "you\n"
      "start with cluster.join adds itself. Example:\n"
-     "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001",
+     "  quorate cluster add-node 10.0.0.4:9001 --http 10.0.0.4:8001",
      kAddFlags, 1, 1, add},
-    {"remove", "NODE", "Move a node's replicas away, then remove it.",
+    {"delete-node", "NODE", "Move a node's replicas away, then remove it.",
      "Fails if fewer nodes than the replication factor would remain. Examples:\n"
-     "  quorate cluster remove 2\n"
-     "  quorate cluster remove 2 --force      # the machine will not come back",
+     "  quorate cluster delete-node 2\n"
+     "  quorate cluster delete-node 2 --force  # the machine will not come back",
      kRemoveFlags, 1, 1, remove},
-    {"replace",
+    {"replace-node",
      "OLD NEW",
      "Move all replicas of node OLD to node NEW, and remove OLD.",
      "Do it in this order:\n"
-     "  quorate cluster add 10.0.0.4:9001 --http 10.0.0.4:8001   # prints NEW, here 4\n"
-     "  quorate cluster replace 2 4\n"
+     "  quorate cluster add-node 10.0.0.4:9001 --http 10.0.0.4:8001  # prints NEW, here 4\n"
+     "  quorate cluster replace-node 2 4\n"
      "  then start the new node with 'node = 4' and cluster.join\n"
-     "If you start the new node earlier, it gets replicas of its own, and 'replace' fails.",
+     "If you start the new node earlier, it gets replicas of its own, and 'replace-node' fails.",
      {},
      2,
      2,
@@ -556,21 +557,21 @@ const Command kClusterCommands[] = {
      0,
      0,
      rebalance},
-    {"replication",
+    {"set-replication",
      "N",
      "Keep N replicas of each group, if there are enough nodes.",
      "3 replicas tolerate one failed node, and 5 tolerate two. Example:\n"
-     "  quorate cluster replication 5",
+     "  quorate cluster set-replication 5",
      {},
      1,
      1,
      replication},
-    {"leaders",
+    {"set-leader-zones",
      "ZONE,...",
      "Keep the leaders in a zone, near their clients.",
      "A group's leader is placed in the first listed zone with a live voter. Examples:\n"
-     "  quorate cluster leaders us-east,us-west\n"
-     "  quorate cluster leaders any           # spread them over all zones again",
+     "  quorate cluster set-leader-zones us-east,us-west\n"
+     "  quorate cluster set-leader-zones any  # spread them over all zones again",
      {},
      1,
      1,

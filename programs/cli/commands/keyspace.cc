@@ -246,26 +246,26 @@ const Command kKeyspaceCommands[] = {
      0,
      0,
      list_keyspaces},
-    {"status",
+    {"info",
      "NAME",
      "Show a keyspace and its size.",
-     "Example:\n  quorate keyspace status orders",
+     "Example:\n  quorate keyspace info orders",
      {},
      1,
      1,
      status},
-    {"change", "NAME", "Change the quotas, the compression threshold or local reads.",
+    {"configure", "NAME", "Change the quotas, the compression threshold or local reads.",
      "Lowering a quota deletes nothing. Writes are rejected until there is room. Examples:\n"
-     "  quorate keyspace change orders --bytes-max 1073741824\n"
-     "  quorate keyspace change orders --keys-max none\n"
-     "  quorate keyspace change orders --compress-above 4096\n"
-     "  quorate keyspace change orders --local-reads on",
+     "  quorate keyspace configure orders --bytes-max 1073741824\n"
+     "  quorate keyspace configure orders --keys-max none\n"
+     "  quorate keyspace configure orders --compress-above 4096\n"
+     "  quorate keyspace configure orders --local-reads on",
      kChangeFlags, 1, 1, update_keyspace},
-    {"drop",
+    {"delete",
      "NAME",
-     "Drop a keyspace with all its keys.",
+     "Delete a keyspace with all its keys.",
      "Writes are rejected immediately, and the keys are deleted in the background. Example:\n"
-     "  quorate keyspace drop orders",
+     "  quorate keyspace delete orders",
      {},
      1,
      1,

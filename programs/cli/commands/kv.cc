@@ -171,9 +171,9 @@ const Command kKvCommands[] = {
      "Examples:\n  quorate kv get greeting\n  quorate kv get greeting --meta\n"
      "  quorate kv get greeting --consistency bounded --bound 200ms",
      kGetFlags, 1, 1, kv_get},
-    make_command<kv::Delete>({"del", "KEY...",
+    make_command<kv::Delete>({"delete", "KEY...",
                               "With --if-present, a missing key is an error. Examples:\n"
-                              "  quorate kv del a b c\n  quorate kv del lock --if-value me",
+                              "  quorate kv delete a b c\n  quorate kv delete lock --if-value me",
                               "Delete keys."},
                              kv_del),
     make_command<kv::Put>(
@@ -190,7 +190,7 @@ const Command kKvCommands[] = {
      1, 1, kv_ttl},
     make_command<kv::Touch>({"touch", "KEY",
                              "Examples:\n  quorate kv touch session:42 --ttl 30m\n"
-                             "  quorate kv touch session:42 --ttl 30m --when if_later"},
+                             "  quorate kv touch session:42 --ttl 30m --when gt"},
                             kv_touch),
     {"persist", "KEY", "Remove the TTL of a key.", "Example:\n  quorate kv persist session:42",
      kPersistFlags, 1, 1, kv_persist},
@@ -235,7 +235,8 @@ const Command kKvCommands[] = {
          "Examples:\n"
          "  quorate kv create-index ages user.age\n"
          "  quorate kv create-index mails mail --unique --keyspace users"}),
-    make_command<kv::DropIndex>({"drop-index", "INDEX", "Example:\n  quorate kv drop-index ages"}),
+    make_command<kv::DropIndex>(
+        {"delete-index", "INDEX", "Example:\n  quorate kv delete-index ages"}),
     make_command<kv::ResetFence>(
         {"reset-fence", "LOCK", "Example:\n  quorate kv reset-fence report"}),
     make_command<kv::Indexes>({"indexes", "", "Example:\n  quorate kv indexes --keyspace users"},

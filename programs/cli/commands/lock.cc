@@ -71,14 +71,14 @@ const Command kLockCommands[] = {
      "3 if the cluster is unavailable, 5 if a lock was lost, and 126 or 127 if the command\n"
      "cannot be started.\n\n"
      "With --owner \"$QUORATE_LOCK_OWNER\", the command itself can take the same lock again.\n"
-     "If the lock has the name of a command of 'quorate lock', such as ls, 'run' is required.\n\n"
+     "If the lock has the name of a command of 'quorate lock', such as list, 'run' is required.\n\n"
      "Examples:\n"
      "  quorate lock backups/nightly -- ./backup.sh\n"
      "  quorate lock reports --shared --wait 30s -- make report\n"
      "  quorate lock builders --permits 1/4 -- make\n"
      "  quorate lock accounts/7 accounts/9 -- ./transfer 7 9\n"
      "  quorate lock leader --try --lease 5s -- ./serve\n"
-     "  quorate lock run ls -- ./tidy_up",
+     "  quorate lock run list -- ./tidy_up",
      kRunFlags, 2, kWordsMax, lock_run},
     {"acquire", "NAME...", "Take a lock until its lease expires; prints the token and the owner.",
      "Meant for scripts. The lease is not renewed. Either all locks are taken, or none.\n"
@@ -100,8 +100,8 @@ const Command kLockCommands[] = {
      kDomainOnly, 2, 2, lock_downgrade},
     {"release", "NAME OWNER", "Release a lock.", "Example:\n  quorate lock release deploy ci-42",
      kReleaseFlags, 2, 2, lock_release},
-    {"ls", "[PREFIX]", "List the locks in use, with holders, waiting clients and tokens.",
-     "Examples:\n  quorate lock ls\n  quorate lock ls backups/ --json", kDomainOnly, 0, 1,
+    {"list", "[PREFIX]", "List the locks in use, with holders, waiting clients and tokens.",
+     "Examples:\n  quorate lock list\n  quorate lock list backups/ --json", kDomainOnly, 0, 1,
      lock_list},
     {"info", "NAME", "Show who holds a lock and who waits for it.",
      "The exit code is 1 if the lock is not in use. Example:\n  quorate lock info backups/nightly",
@@ -132,12 +132,18 @@ constexpr std::string_view kLockIntro =
     "Locks with leases, tokens and fair queues.\n\n"
     "  quorate lock NAME -- COMMAND          Runs a command while holding the lock.\n"
     "  quorate lock A B -- COMMAND           Runs a command while holding both locks.\n"
-    "  quorate lock run ls -- COMMAND        Use 'run' if the lock is named like a subcommand.";
+    "  quorate lock run list -- COMMAND      Use 'run' if the lock is named like a subcommand.";
 
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
 ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
   std::vector<std::string> full_words = words;
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
+  // In 0.3.0, "lock list -- X" ran X, and "lock ls -- X" listed locks. Neither may do the other.
+  if (has_command && (words[0] == "list" || words[0] == "ls")) {
+    io.error("quorate: use 'quorate lock list PREFIX', or 'quorate lock run " + words[0] +
+             " -- COMMAND'\n");
+    return ExitCode::kUsage;
+  }
   if (!words.empty() && has_command && (words[0] != "run") && !is_command(words[0])) {
     full_words.insert(full_words.begin(), "run");
   }

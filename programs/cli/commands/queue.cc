@@ -65,10 +65,10 @@ const Command kQueueCommands[] = {
      "  quorate queue consume jobs --wait 20s\n"
      "  quorate queue consume jobs --limit 100 --ack",
      kConsumeFlags, 1, 1, queue_consume},
-    {"ls",
+    {"list",
      "[PREFIX]",
      "List queues, with the number of waiting, delivered and dead messages.",
-     "Examples:\n  quorate queue ls\n  quorate queue ls mails/ --json",
+     "Examples:\n  quorate queue list\n  quorate queue list mails/ --json",
      {},
      0,
      1,
@@ -84,7 +84,8 @@ const Command kQueueCommands[] = {
     {"partitions",
      "NAME",
      "Show where the partitions of a queue are, and their message counts.",
-     "Set the partition count of an empty queue: quorate queue set jobs --partitions 4. Example:\n"
+     "Set the partition count of an empty queue: quorate queue configure jobs --partitions 4. "
+     "Example:\n"
      "  quorate queue partitions jobs",
      {},
      1,
@@ -119,16 +120,31 @@ namespace {
 constexpr size_t kLinesPerRequest = 1'000;
 constexpr size_t kLineBytesPerRequest = limits::kRequestBytesMax / 4;
 
-// Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
-ExitCode produce_lines(CommandContext& context) {
-  const Arguments& arguments = context.arguments();
-  const std::string key = arguments.value("--key").value_or("");
+// Returns a message without a body, with the options that the flags give. It points into
+// `arguments`.
+Result<queue::Produce::Message> message_from_flags(const Arguments& arguments) {
+  const auto text_of = [&arguments](std::string_view flag) {
+    const auto found = arguments.flags.find(flag);
+    return found == arguments.flags.end() ? std::string_view() : std::string_view(found->second);
+  };
+  const Result<uint64_t> priority =
+      parse_unsigned_flag(arguments.value("--priority").value_or("0"), "--priority");
   const Result<Duration> delay =
       parse_duration_flag(arguments.value("--delay").value_or("0"), "--delay");
   const Result<Duration> ttl = parse_duration_flag(arguments.value("--ttl").value_or("0"), "--ttl");
-  if (!delay.ok() || !ttl.ok()) {
-    return context.usage_error((delay.ok() ? ttl : delay).status().message());
-  }
+  RETURN_IF_ERROR(priority);
+  RETURN_IF_ERROR(delay);
+  RETURN_IF_ERROR(ttl);
+  return queue::Produce::Message{.key = text_of("--key"),
+                                 .priority = *priority,
+                                 .delay = *delay,
+                                 .ttl = *ttl,
+                                 .dedup_id = text_of("--id")};
+}
+
+// Sends each line of standard input as the body of a copy of `message`.
+ExitCode produce_lines(CommandContext& context, queue::Produce::Message message) {
+  const Arguments& arguments = context.arguments();
   const Result<std::string> input = context.io().read_input();
   if (!input.ok()) {
     return context.fail_input(input.status());
@@ -138,9 +154,9 @@ ExitCode produce_lines(CommandContext& context) {
   uint64_t sent = 0;
   for (size_t at = 0; at < input->size();) {
     const size_t end = std::min(input->find('\n', at), input->size());
-    const std::string_view line = std::string_view(*input).substr(at, end - at);
-    batch.messages.push_back({.body = line, .key = key, .delay = *delay, .ttl = *ttl});
-    bytes += line.size();
+    message.body = std::string_view(*input).substr(at, end - at);
+    batch.messages.push_back(message);
+    bytes += message.body.size();
     at = end + 1;
     if (batch.messages.size() == kLinesPerRequest || bytes > kLineBytesPerRequest ||
         at >= input->size()) {
@@ -161,6 +177,10 @@ ExitCode produce_lines(CommandContext& context) {
 
 ExitCode queue_produce(CommandContext& context) {
   const Arguments& arguments = context.arguments();
+  Result<queue::Produce::Message> message = message_from_flags(arguments);
+  if (!message.ok()) {
+    return context.usage_error(message.status().message());
+  }
   if (arguments.has("--lines")) {
     const bool has_conflicting_args = arguments.words.size() > 1 || arguments.has("--file") ||
                                       arguments.has("--id") || arguments.has("--priority");
@@ -169,21 +189,15 @@ ExitCode queue_produce(CommandContext& context) {
           "--lines reads its messages from standard input, and cannot be used with "
           "--id or --priority");
     }
-    return produce_lines(context);
+    return produce_lines(context, *message);
   }
-  Result<std::string> body = read_value(context, 1);
+  const Result<std::string> body = read_value(context, 1);
   if (!body.ok()) {
     return context.fail_input(body.status());
   }
-  // This route takes the message as the raw HTTP body, and the message's options in the query
-  // string.
-  UrlBuilder url =
-      make_url(context, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
-  for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
-    url.add_flag(arguments, flag, flag.substr(2));
-  }
-  const auto answer = client::decode_response<queue::ProduceResult::ClientForm>(client::body_of(
-      context.write({.method = "POST", .target = url.text(), .body = std::move(*body)})));
+  message->body = *body;
+  const auto answer = call_verb(context, queue::Produce{arguments.words[0], {*message}},
+                                {"--fence", "--fence-domain"});
   return print_response(context, answer, [](const queue::ProduceResult::ClientForm& sent) {
     std::string id;
     if (!sent.ids.empty()) {
@@ -261,8 +275,8 @@ namespace queue = service::queue;
 
 namespace {
 
-// Formats a setting with the name and the units that 'quorate queue set' accepts. The value 0 is
-// shown as "none".
+// Formats a setting with the name and the units that 'quorate queue configure' accepts. The value 0
+// is shown as "none".
 std::vector<std::string> setting_row(std::string name, const json::value& value) {
   const bool is_duration = name.ends_with("_ms");
   name.resize(name.size() - (is_duration ? 3 : 0));

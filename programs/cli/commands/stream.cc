@@ -33,10 +33,6 @@ namespace {
 
 constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
                                                 "bench", "export",  "worker"};
-// These commands are hidden from the command line. They are only called through the APIs, by
-// workers and by "quorate stream export".
-constexpr std::string_view kHiddenCommands[] = {"take", "complete", "end",   "leave",
-                                                "beat", "state",    "report"};
 
 constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
                                      "quorate-stream"};
@@ -341,10 +337,10 @@ const Command kStreamCommands[] = {
      "Examples:\n  quorate stream submit clicks.sql\n"
      "  quorate stream submit tables.sql q5.sql --name q5 --interval 1s",
      kJobSubmitFlags, 1, 100, submit},
-    {"ls",
+    {"list",
      "[PREFIX]",
      "List jobs with their states, workers and errors.",
-     "Example:\n  quorate stream ls",
+     "Example:\n  quorate stream list",
      {},
      0,
      1,
@@ -367,14 +363,8 @@ const Command kStreamCommands[] = {
 }  // namespace
 
 std::span<const Command> stream_commands() {
-  static const std::vector<Command> kAll = [] {
-    std::vector<Command> commands = verb_commands(service::describe_stream(), kStreamCommands);
-    std::erase_if(commands, [](const Command& command) {
-      return std::find(std::begin(kHiddenCommands), std::end(kHiddenCommands), command.name) !=
-             std::end(kHiddenCommands);
-    });
-    return commands;
-  }();
+  static const std::vector<Command> kAll =
+      verb_commands(service::describe_stream(), kStreamCommands);
   return kAll;
 }
 

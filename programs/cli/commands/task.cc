@@ -174,10 +174,10 @@ constexpr FlagSpec kResultFlags[] = {
 constexpr FlagSpec kTestFlags[] = {kPoolFlag, {"--flaky", "", "only flaky tests"}};
 
 const Command kRunsCommands[] = {
-    {"ls", "[PREFIX]", "List runs, newest first.", "Example:\n  quorate runs ls nightly",
+    {"list", "[PREFIX]", "List runs, newest first.", "Example:\n  quorate runs list nightly",
      kListFlags, 0, 1, list_runs},
-    {"show", "RUN", "Show the state and counts of a run, and why its tasks wait.",
-     "Example:\n  quorate runs show nightly-17", kPoolOnly, 1, 1, show_run},
+    {"info", "RUN", "Show the state and counts of a run, and why its tasks wait.",
+     "Example:\n  quorate runs info nightly-17", kPoolOnly, 1, 1, show_run},
     {"submit", "RUN [FILE|-]", "Run each line of a file as a command on some worker.",
      "The first command creates the run. 'quorate worker' runs each command in a shell.\n"
      "Examples:\n"
@@ -197,8 +197,8 @@ const Command kRunsCommands[] = {
      "Checks that each task has a verdict, and that the totals of the run match.\n"
      "Example:\n  quorate runs audit nightly-17",
      kPoolOnly, 1, 1, run_audit},
-    {"tests", "SUITE", "Show the history of the tests of a suite.",
-     "Example:\n  quorate runs tests backend --flaky", kTestFlags, 1, 1, run_tests},
+    {"history", "SUITE", "Show the history of the tests of a suite.",
+     "Example:\n  quorate runs history backend --flaky", kTestFlags, 1, 1, run_tests},
     {"cancel", "RUN [TASK...]", "Cancel a run, or some of its tasks by their numbers.",
      "Workers end the processes within a second. Examples:\n"
      "  quorate runs cancel nightly-17 --reason 'a newer commit'\n"
@@ -210,8 +210,8 @@ const Command kRunsCommands[] = {
      "'quorate runs results' shows the numbers of the tasks. Example:\n"
      "  quorate runs retry nightly-17 3 4",
      kPoolOnly, 2, 1'001, retry_tasks},
-    {"rm", "RUN", "Remove a run that has ended, with its results.",
-     "Example:\n  quorate runs rm nightly-17", kPoolOnly, 1, 1, remove_run},
+    {"delete", "RUN", "Delete a run that has ended, with its results.",
+     "Example:\n  quorate runs delete nightly-17", kPoolOnly, 1, 1, remove_run},
 };
 
 }  // namespace
@@ -536,15 +536,15 @@ constexpr FlagSpec kDrainFlags[] = {kPoolFlag,
                                     {"--undo", "", "let the worker receive tasks again"}};
 
 constexpr Command kWorkersCommands[] = {
-    {"ls", "", "List workers with their resources and current load.",
-     "Example:\n  quorate workers ls", kListWorkersFlags, 0, 0, list_workers},
+    {"list", "", "List workers with their resources and current load.",
+     "Example:\n  quorate workers list", kListWorkersFlags, 0, 0, list_workers},
     {"drain", "WORKER", "Give a worker no new tasks, and let it finish its current ones.",
      "Examples:\n  quorate workers drain build-3\n  quorate workers drain build-3 --undo",
      kDrainFlags, 1, 1, drain_worker},
-    {"rm", "WORKER", "Remove a worker at once; its tasks run elsewhere.",
+    {"delete", "WORKER", "Delete a worker at once; its tasks run elsewhere.",
      "A dead worker is removed automatically when its lease expires.\n"
      "Example:\n"
-     "  quorate workers rm build-3",
+     "  quorate workers delete build-3",
      kRemoveWorkerFlags, 1, 1, remove_worker},
 };
 

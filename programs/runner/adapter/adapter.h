@@ -65,7 +65,7 @@ struct ToolAdapter {
   std::string_view name;
   // Returns the commands ("suites") that run the project's tests. This pointer is null for pytest.
   // It is also null for adapters that only parse a report format, such as TAP, because the user
-  // supplies their commands through `quorate test list`.
+  // supplies their commands through `quorate test commands`.
   Result<DiscoveredTests> (*plan)(const SuiteRequest& request) = nullptr;
   std::unique_ptr<ReportReader> (*make_reader)(ReportReader::Options options) = nullptr;
   bool reads_stderr = false;  // the reader also receives the lines of stderr

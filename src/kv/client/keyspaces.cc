@@ -28,7 +28,8 @@ Status used_by_cache_error(const std::string& region, bool is_backing) {
   const std::string reason = is_backing
                                  ? "the keyspace is the backing of a cache region; remove that"
                                  : "the keyspace has cache settings; remove them";
-  return Status(Code::kPreconditionFailed, reason + " first: quorate cache rm " + region);
+  return Status(Code::kPreconditionFailed,
+                reason + " first: quorate cache delete-region " + region);
 }
 
 Status backed_keyspace_error(const std::string& name) {

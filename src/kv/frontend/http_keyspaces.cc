@@ -445,13 +445,18 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
       R"("bytes_max":null,"compress_above":1024,"volatile":false,"local_reads":false,"keys":12,)"
       R"("bytes":48000,"saved_bytes":21000})"},
      describe},
-    {{Method::kGet, "/v1/keyspaces/{name}/changes", "Keys and values",
-      "List the keys that have changed in one partition, in all Redis databases. Import and export "
-      "use this. More follow while 'after' is below 'revision'. An empty key stands for all keys. "
-      "'new' is false if a collection keeps earlier elements. If the history is too short, the "
-      "error is precondition_failed.",
-      kChangedKeysParameters, BodyKind::kNone, "",
-      R"({"partitions":1,"after":8,"revision":8,"changes":[{"database":0,"key":"a","new":true}]})"},
+    {only_for(
+         verb::Audience::kOwnPrograms,
+         {Method::kGet, "/v1/keyspaces/{name}/changes", "Keys and values",
+          "List the keys that have changed in one partition, in all Redis databases. Import and "
+          "export "
+          "use this. More follow while 'after' is below 'revision'. An empty key stands for all "
+          "keys. "
+          "'new' is false if a collection keeps earlier elements. If the history is too short, the "
+          "error is precondition_failed.",
+          kChangedKeysParameters, BodyKind::kNone, "",
+          R"({"partitions":1,"after":8,"revision":8,)"
+          R"("changes":[{"database":0,"key":"a","new":true}]})"}),
      list_changed_keys},
     {{Method::kPut, "/v1/keyspaces/{name}", "Keys and values",
       "Change the quotas, the compression threshold or local_reads of a keyspace. An omitted "

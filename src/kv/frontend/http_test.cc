@@ -367,7 +367,7 @@ TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
       {Method::kPost, "/v1/kv:scan", R"({"chance":1})", 400},
       {Method::kPost, "/v1/kv:scan", R"({"keyspace":3})", 400},
       {Method::kPost, "/v1/kv:find", R"({"index":"i","begin":"a"})", 400},
-      {Method::kPost, "/v1/kv/k/touch?ttl=1s&when=if_ending_sooner", "", 400},
+      {Method::kPost, "/v1/kv/k/touch?ttl=1s&when=xx_lt", "", 400},
       {Method::kDelete, "/v1/kv/k?if_absent", "", 400},
       // Fields that would be ignored, or whose default would do harm.
       {Method::kPost, "/v1/kv:delete_range", R"({"prefix":"a","limit_base64":"MQ"})", 400},

@@ -94,9 +94,8 @@ struct Touch {
   };
   static constexpr Rule kWhen = {
       .text =
-          "When to change the expiry: always (default), if_forever (only if the key has no TTL), "
-          "if_ending (only if it has a TTL), if_later (only to extend the TTL), or if_sooner (only "
-          "to shorten it)."};
+          "When to change the expiry: always (default), nx (only if the key has no TTL), xx (only "
+          "if it has a TTL), gt (only to extend the TTL), or lt (only to shorten it)."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
   Expiration expiration = {};  // the default removes the TTL, like PERSIST
@@ -231,5 +230,5 @@ struct RateLimit {
 namespace quorate::verb {
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::TtlCondition> = {
-    "always", "if_forever", "if_ending", "if_later", "if_sooner"};
+    "always", "nx", "xx", "gt", "lt"};
 }  // namespace quorate::verb

@@ -74,10 +74,17 @@ void RequestBuilder::read_field(const Field& field, Duration& duration) {
 
 void RequestBuilder::read_field(const Field& field, Touch::TtlCondition& when) {
   const auto& names = kNamesOf<Touch::TtlCondition>;
-  const auto* const found = std::ranges::find(names, source_.text(field).value_or("always"));
-  refuse_if(found == names.end(),
-            "'when' must be always, if_forever, if_ending, if_later or if_sooner");
-  when = static_cast<Touch::TtlCondition>(found - names.begin());
+  // Clients of 0.3.0 send these names.
+  constexpr std::string_view kFormerNames[] = {"always", "if_forever", "if_ending", "if_later",
+                                               "if_sooner"};
+  const std::string_view word = source_.text(field).value_or("always");
+  for (size_t at = 0; at < names.size(); ++at) {
+    if (word == names[at] || word == kFormerNames[at]) {
+      when = static_cast<Touch::TtlCondition>(at);
+      return;
+    }
+  }
+  refuse_if(true, "'when' must be always, nx, xx, gt or lt");
 }
 
 void RequestBuilder::read_field(Field field, std::vector<std::string_view>& keys) {

@@ -131,12 +131,12 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
 }
 
 // Writes destructive and administrative commands to the audit log. The line is written before the
-// command runs, with the outcome "asked", because the real outcome may never become known.
+// command runs, with the outcome "requested", because the real outcome may never become known.
 void Client::audit_call(const CommandTable::Entry& entry) const {
   if (redis::is_destructive(entry.spec->flags) && login_.has_rights(rights::kWrite, "")) {
-    audit(entry.name + " " + login_.database_name(), "asked");
+    audit(entry.name + " " + login_.database_name(), "requested");
   } else if ((entry.spec->flags & kAdmin) != 0) {
-    audit(entry.name, "asked");
+    audit(entry.name, "requested");
   }
 }
 

@@ -85,7 +85,7 @@ TEST(resp, a_read_that_is_answered_at_once_counts_in_the_latencies) {
   EXPECT_EQ(harness.ask("GET k"), "$-1\r\n");
   EXPECT_EQ(harness.groups.queries, 0u) << "nobody was asked";
   const Histogram& seconds = harness.metrics.histogram("quorate_resp_command_seconds", "",
-                                                       HistogramUnit::kNanos, {{"command", "get"}});
+                                                       MetricUnit::kNanos, {{"command", "get"}});
   EXPECT_EQ(seconds.count(), 1u);
 }
 

@@ -325,7 +325,7 @@ void run_diagnostic_if_allowed(Client& client, Arguments arguments, ReplyWriter&
   if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
     return reply.error(error);
   }
-  client.audit(lower_case(arguments[0]) + " " + client.login().keyspace_name(), "asked");
+  client.audit(lower_case(arguments[0]) + " " + client.login().keyspace_name(), "requested");
   kRun(client, arguments, reply);
 }
 

@@ -339,7 +339,7 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
     login_.audit(std::string(name) + " " + login_.keyspace_name() + " in a script", outcome);
   };
   for (const std::string_view name : result.destructive_commands) {
-    audit(name, "asked");
+    audit(name, "requested");
     login_.report_deletion(std::string(name) + " in " + login_.keyspace_name(),
                            deadline_ - kLeaderTimeout);
   }
@@ -522,7 +522,7 @@ void Pipeline::on_failure(const Status& status) {
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(in_flight_batch_.commands)) {
-    login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "asked");
+    login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "requested");
   }
   if (is_outcome_unknown(status) && !in_flight_batch_.done &&
       !MUTANT(pipeline_reports_lost_leader)) {

@@ -280,7 +280,7 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
     if (redis::is_destructive(queued.entry->spec->flags) ||
         (queued.entry->spec->flags & kAdmin) != 0) {
       client.audit(queued.entry->name + " " + client.login().keyspace_name() + " in a transaction",
-                   "asked");
+                   "requested");
     }
     if (redis::is_destructive(queued.entry->spec->flags)) {
       client.login().report_deletion(queued.entry->name + " in " + client.login().keyspace_name(),

@@ -377,7 +377,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
     settings.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
   for (const SettingValue& entry : settings) {
-    client.audit("config|set " + std::string(entry.name), "asked");
+    client.audit("config|set " + std::string(entry.name), "requested");
   }
   set_memory_and_settings(target, settings);
 }

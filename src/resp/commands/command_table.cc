@@ -12,8 +12,8 @@ namespace {
 
 constexpr size_t kNameBytesMax = 32;
 
-// Advice for Redis commands that Quorate does not have. A name that ends with a dot stands for all
-// commands of a module.
+// Advice for commands that Quorate does not have, or has renamed. A name that ends with a dot
+// stands for all commands of a module.
 struct Alternative {
   std::string_view names;  // in lower case, each between two commas
   std::string_view advice;
@@ -24,11 +24,11 @@ constexpr Alternative kAlternatives[] = {
     {",dump,restore,restore-asking,migrate,",
      "use COPY, or quorate kv export and quorate kv import"},
     {",sync,psync,replconf,",
-     "use quorate cluster add for another replica, or quorate kv export for a copy"},
+     "use quorate cluster add-node for another replica, or quorate kv export for a copy"},
     {",slaveof,", "use quorate kv import --follow"},
     {",failover,cluster failover,", "failover is automatic; use quorate cluster transfer"},
     {",cluster meet,cluster forget,cluster replicate,cluster addslots,cluster setslot,",
-     "use quorate cluster add, remove or rebalance"},
+     "use quorate cluster add-node, remove or rebalance"},
     {",shutdown,", "send SIGTERM to the node"},
     {",swapdb,", "use SELECT, or MOVE for each key"},
     {",increx,", "use INCRBY and EXPIRE in a MULTI"},
@@ -39,7 +39,11 @@ constexpr Alternative kAlternatives[] = {
     {",ft.,", "modules are not supported; use KV.CREATEINDEX and KV.FIND"},
     {",ts.,", "modules are not supported; use a stream or a sorted set"},
     {",bf.,cf.,", "modules are not supported; use a set or SETBIT"},
-    {",module load,module loadex,module unload,", "modules are not supported; use FUNCTION LOAD"}};
+    {",module load,module loadex,module unload,", "modules are not supported; use FUNCTION LOAD"},
+    {",cache.set,", "use CACHE.PUT to store a value, or CACHE.CONFIGURE to configure a region"},
+    {",task.set,", "use TASK.CONFIGURE"},
+    {",stream.ls,", "use STREAM.LIST"},
+    {",stream.remove,", "use STREAM.DROP"}};
 
 // Redis's own text stays in front, because clients recognize the error by it.
 void append_alternative(Arguments arguments, std::string& error) {
@@ -123,6 +127,10 @@ CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_co
       add_data_command(*command);
     }
   }
+  // The C++ client and the stream worker of 0.3.0 send this name. COMMAND does not list it.
+  if (Entry* const entry = find("queue.configure")) {
+    by_name_.emplace("queue.set", entry);
+  }
   std::sort(commands_.begin(), commands_.end(),
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }
@@ -176,7 +184,7 @@ void CommandTable::ensure_metrics(Entry& entry) {
   if (entry.spec->action.execution_kind != ExecutionKind::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "Time from the arrival of a command to its reply.",
-                                               HistogramUnit::kNanos, {{"command", entry.name}});
+                                               MetricUnit::kNanos, {{"command", entry.name}});
   }
 }
 

@@ -673,7 +673,7 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   // A user who is not an administrator only sees the lines that contain " user=NAME ". A client
   // cannot forge that text, because the fields that it sets cannot contain spaces.
   if (client.login().is_admin()) {
-    client.audit("client|list", "asked");
+    client.audit("client|list", "requested");
   } else {
     list.user_filter = " user=" + client.caller()->name() + " ";
   }

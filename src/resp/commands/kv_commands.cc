@@ -579,7 +579,7 @@ AcceptResult create_index(Client& client, Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
-    client.audit("kv.createindex " + std::string(arguments[1]), "asked");
+    client.audit("kv.createindex " + std::string(arguments[1]), "requested");
   }
   client.context().kv.create_index({.keyspace = client.database(),
                                     .index = arguments[1],
@@ -597,7 +597,7 @@ AcceptResult drop_index(Client& client, Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
-    client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
+    client.audit("kv.dropindex " + std::string(arguments[1]), "requested");
   }
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),

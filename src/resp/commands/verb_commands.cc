@@ -95,7 +95,7 @@ void audit_verb(Client& client, const VerbCommand& command, Arguments arguments)
   }
   const std::string_view object =
       arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : "";
-  client.audit(command.name + " " + std::string(object), "asked");
+  client.audit(command.name + " " + std::string(object), "requested");
   if (const std::string_view name = command.verb->verb.name;
       name == "drop" || name == "purge" || name == "delete_range") {
     client.login().report_deletion(command.name + " " + percent_encode(object),

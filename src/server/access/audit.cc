@@ -210,7 +210,7 @@ void AuditLog::record(const AuditEvent& event) {
     return std::array{sanitize(audit_event.caller), sanitize(audit_event.peer),
                       sanitize(audit_event.action), sanitize(audit_event.outcome)};
   };
-  if (event.outcome == "asked" && !repeats_.contains(key_of(event)) &&
+  if (event.outcome == "requested" && !repeats_.contains(key_of(event)) &&
       !take_request_token(event.caller, second)) {
     // The caller has exceeded its rate limit. Log only the Redis command name or the HTTP method.
     // Further requests then look identical, so they are counted instead of getting a line each.
@@ -302,7 +302,7 @@ void AuditChain::write_line(const AuditEvent& event) {
                                {"node", options_.node},
                                {"caller", sanitize(event.caller)},
                                {"peer", sanitize(event.peer)},
-                               {"deed", sanitize(event.action)},
+                               {"action", sanitize(event.action)},
                                {"outcome", sanitize(event.outcome)}};
   std::string body = json::serialize(object);
   body.pop_back();  // the closing brace
@@ -470,8 +470,14 @@ Status AuditLogVerifier::check_removal(std::string_view body) {
   if (unchecked_body_.empty()) {
     return Status::success();
   }
-  const std::string fields = R"("caller":"","peer":"","deed":")" +
-                             removal_action(first_line_number_ - 1) + R"(","outcome":")";
+  const auto fields_with = [this](const std::string& action_field) {
+    return R"("caller":"","peer":"",")" + action_field + R"(":")" +
+           removal_action(first_line_number_ - 1) + R"(","outcome":")";
+  };
+  std::string fields = fields_with("action");
+  if (body.find(fields) == std::string_view::npos) {
+    fields = fields_with("deed");  // the line may be from 0.3.0
+  }
   const size_t found = body.find(fields);
   if (found == std::string_view::npos) {
     return Status::success();

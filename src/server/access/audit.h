@@ -94,8 +94,8 @@ class AuditLog {
  public:
   // The logging of denied requests is rate-limited to one per second, with this burst size.
   static constexpr int64_t kDenialBurstMax = 100;
-  // Requests are logged before they run, with the outcome "asked". These lines are rate-limited per
-  // caller, with this burst size. Requests above the limit are logged without their details.
+  // Requests are logged before they run, with the outcome "requested". These lines are rate-limited
+  // per caller, with this burst size. Requests above the limit are logged without their details.
   static constexpr int64_t kRequestBurstMax = 1'000;
 
   // Opens the log in `directory` for appending. Its files take at most `bytes_max` bytes together.

@@ -219,13 +219,13 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
 TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
   const auto audit = open();
   for (int i = 0; i < 1'000; ++i) {
-    audit->record({"ada", "127.0.0.1:9", "resp flushdb default", "asked"});
+    audit->record({"ada", "127.0.0.1:9", "resp flushdb default", "requested"});
   }
-  audit->record({"bob", "127.0.0.1:8", "resp flushdb default", "asked"});
+  audit->record({"bob", "127.0.0.1:8", "resp flushdb default", "requested"});
   EXPECT_EQ(audit->lines(), 2u);
   audit->sync();
   EXPECT_EQ(audit->lines(), 3u);
-  EXPECT_NE(text().find("asked, 999 more"), std::string::npos);
+  EXPECT_NE(text().find("requested, 999 more"), std::string::npos);
 }
 
 TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {

@@ -292,16 +292,12 @@ Result<Stamp> certificate_expiry(const std::string& file) {
   return Stamp::from_millis(int64_t{::timegm(&end)} * 1'000);
 }
 
-int64_t days_until(Stamp end, Stamp now) {
-  constexpr int64_t kDayMillis = 86'400'000;
-  const int64_t millis_left = end.millis() - now.millis();
-  return millis_left / kDayMillis - (millis_left < 0 ? 1 : 0);
-}
-
 Result<int64_t> days_left(const std::string& file) {
   const Result<Stamp> end = certificate_expiry(file);
   RETURN_IF_ERROR(end);
-  return days_until(*end, Stamp::from_millis(int64_t{std::time(nullptr)} * 1'000));
+  constexpr int64_t kDayMillis = 86'400'000;
+  const int64_t millis_left = end->millis() - int64_t{std::time(nullptr)} * 1'000;
+  return millis_left / kDayMillis - (millis_left < 0 ? 1 : 0);
 }
 
 }  // namespace quorate::server

@@ -46,8 +46,6 @@ struct CertificateSpec {
 // True if the certificate in `file` is valid for the host name or IP address `host`.
 [[nodiscard]] Result<bool> is_valid_for(const std::string& file, const std::string& host);
 [[nodiscard]] Result<Stamp> certificate_expiry(const std::string& file);
-// The whole days from `now` until `end`; negative after `end`.
-[[nodiscard]] int64_t days_until(Stamp end, Stamp now);
 // The days until the certificate expires; negative if it has expired.
 [[nodiscard]] Result<int64_t> days_left(const std::string& file);
 

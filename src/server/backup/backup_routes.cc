@@ -268,7 +268,8 @@ constexpr http::RouteDoc backup_route(http::Method method, std::string_view patt
           .parameters = parameters,
           .response_example = response_example,
           .access = http::RouteAccess::kAdmin,
-          .returns_raw_value = response_example.empty()};
+          .returns_raw_value = response_example.empty(),
+          .audience = verb::Audience::kOwnPrograms};
 }
 constexpr http::RouteDoc without_audit(http::RouteDoc doc,
                                        http::BodyKind body = http::BodyKind::kNone,

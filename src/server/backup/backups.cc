@@ -641,12 +641,13 @@ void Backups::update_log_retention() {
   for (const GroupId group : archives_loaded_ ? dropped_groups : std::vector<GroupId>()) {
     ++log_drops_;
     deps_.log.warning(
-        "backup", {{"group", group.value()},
-                   {"what", log_bytes_max_ == 0
-                                ? "the disk is nearly full, so log entries were dropped before a "
-                                  "backup or an archiver had read them"
-                                : "storage.backup_log_max is exceeded, so log entries were dropped "
-                                  "before a backup or an archiver had read them"}});
+        "backup",
+        {{"group", group.value()},
+         {"message", log_bytes_max_ == 0
+                         ? "the disk is nearly full, so log entries were dropped before a "
+                           "backup or an archiver had read them"
+                         : "storage.backup_log_max is exceeded, so log entries were dropped "
+                           "before a backup or an archiver had read them"}});
   }
 }
 
@@ -733,7 +734,7 @@ void Backups::collect_metrics(Metrics& metrics) const {
   set_gauge(metrics, "quorate_backup_log_bytes",
             "Bytes of log that this node keeps only for backups and archivers.",
             deps_.node.storage().retention().retained_bytes());
-  set_gauge(metrics, "quorate_backup_log_bytes_max", "The limit of quorate_backup_log_bytes.",
+  set_gauge(metrics, "quorate_backup_log_max_bytes", "The limit of quorate_backup_log_bytes.",
             log_bytes_max_);
   set_counter(metrics, "quorate_backup_log_drops_total",
               "Times that this node dropped log entries before a backup or archiver had read them.",
@@ -749,7 +750,7 @@ void Backups::collect_metrics(Metrics& metrics) const {
                {{"archive", name}})
         .set(std::max<int64_t>(now.millis() - archive.position.timestamp.millis(), 0) / 1'000);
     metrics
-        .gauge("quorate_archive_gap_seconds",
+        .gauge("quorate_archive_gap_timestamp_seconds",
                "Unix time at which the archiver last found that it had missed log entries; 0 if "
                "never.",
                {{"archive", name}})

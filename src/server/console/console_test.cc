@@ -31,11 +31,11 @@ TEST(meter, commands_are_classified_by_service_and_by_whether_they_block) {
 
 TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds) {
   Metrics metrics;
-  Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
+  Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
                                       {{"route", "GET /v1/kv/{key...}"}});
-  Histogram& waits = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
+  Histogram& waits = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
                                        {{"route", "POST /v1/locks/{name...}/acquire"}});
-  Histogram& others = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
+  Histogram& others = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
                                         {{"route", "GET /cluster/status"}});
   http::Router router;
   router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);

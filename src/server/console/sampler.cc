@@ -245,15 +245,20 @@ void NodeMetricsSampler::sample_services() {
 }
 
 void NodeMetricsSampler::sample_node_counts() {
-  constexpr std::string_view kPrefix = "quorate_";
-  constexpr std::string_view kGauges[] = {"quorate_state_bytes", "quorate_state_bytes_max",
-                                          "quorate_disk_bytes", "quorate_disk_free_bytes",
-                                          "quorate_disk_reserve_bytes"};
+  // Each gauge, and its name in a sample. Nodes of the previous release read these names too.
+  static constexpr std::pair<std::string_view, std::string_view> kGauges[] = {
+      {"quorate_state_bytes", "state_bytes"},
+      {"quorate_state_max_bytes", "state_bytes_max"},
+      {"quorate_disk_bytes", "disk_bytes"},
+      {"quorate_disk_free_bytes", "disk_free_bytes"},
+      {"quorate_disk_reserve_bytes", "disk_reserve_bytes"}};
   auto& counts =
       find_or_add_row(sample_.services, &ServiceSample::service, ServiceId::kNode).counts;
   deps_.metrics.for_each_series([&](const Metrics::Series& series) {
-    if (std::ranges::count(kGauges, series.name) != 0) {
-      counts.emplace_back(series.name.substr(kPrefix.size()), series.gauge->value());
+    for (const auto& [metric, name] : kGauges) {
+      if (series.name == metric) {
+        counts.emplace_back(name, series.gauge->value());
+      }
     }
   });
   if (redis_ == nullptr) {

@@ -107,14 +107,15 @@ Status old_region_error(const Region& region) {
     flags += " --eviction lru";
   }
   const bool has_values = settings.backing == BackingKind::kKeyspace;
-  return Status(
-      Code::kPreconditionFailed,
-      "the region '" + region.name +
-          "' is of an older release. Once the upgrade is finalized, run 'quorate cache rm " +
-          region.name + "', which makes it an ordinary durable region" +
-          (has_values ? " with all its saved values" : "") +
-          ". For the former behavior, then run 'quorate cache set NEW_NAME" + flags + "'" +
-          (has_values ? "" : ", or drop the keyspace first and keep the name"));
+  return Status(Code::kPreconditionFailed,
+                "the region '" + region.name +
+                    "' is of an older release. Once the upgrade is finalized, run 'quorate cache "
+                    "delete-region " +
+                    region.name + "', which makes it an ordinary durable region" +
+                    (has_values ? " with all its saved values" : "") +
+                    ". For the former behavior, then run 'quorate cache configure NEW_NAME" +
+                    flags + "'" +
+                    (has_values ? "" : ", or drop the keyspace first and keep the name"));
 }
 
 }  // namespace
@@ -279,9 +280,10 @@ Status RegionCatalog::check_usable(const Region& region) const {
   if (!is_backed) {
     return old_region_error(region);
   }
-  return Status(Code::kUnavailable, "the region '" + region.name +
-                                        "' is being created or removed; if that was interrupted, "
-                                        "repeat 'quorate cache set' or 'quorate cache rm'");
+  return Status(Code::kUnavailable,
+                "the region '" + region.name +
+                    "' is being created or removed; if that was interrupted, "
+                    "repeat 'quorate cache configure' or 'quorate cache delete-region'");
 }
 
 void RegionCatalog::confirm(const Region& region, UniqueFunction<void(const Status&)> done) {
@@ -367,7 +369,7 @@ Status RegionCatalog::plan_settings(Configuration& configuration) const {
   const kv::BackingMode current_mode = keyspaces_.backing_of(current.keyspace);
   if (current_mode == kv::BackingMode::kClosed) {
     return Status(Code::kPreconditionFailed,
-                  "the region is being removed: repeat 'quorate cache rm' first");
+                  "the region is being removed: repeat 'quorate cache delete-region' first");
   }
   const bool has_other_store = settings.backing != current.settings.backing ||
                                settings.backing_keyspace != current.settings.backing_keyspace ||
@@ -546,7 +548,8 @@ void RegionCatalog::close_backing(const Region& region, bool force, ConfigureCal
       }
       const Status error(Code::kUnavailable,
                          "some values of the region cannot be saved (" + failure.message() +
-                             "); retry, or discard them: quorate cache rm --force " + region.name);
+                             "); retry, or discard them: quorate cache delete-region --force " +
+                             region.name);
       if (region.settings_id == 0) {
         return done(error, false);
       }

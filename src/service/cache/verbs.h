@@ -61,7 +61,8 @@ struct Put {
       .http = "POST /v1/caches/{region}/put",
       .reply_field = "ok",
       .cli_text = "stored",
-      .hooks = {.need = true}};
+      .hooks = {.need = true},
+      .audience = verb::Audience::kPreviousRelease};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -80,7 +81,7 @@ struct Delete {
   using Answer = CountResult;
   static constexpr Verb kVerb = {.name = "delete",
                                  .text = "Delete values. Keys without a value are ignored.",
-                                 .http = "POST /v1/caches/{region}/delete",
+                                 .http = "POST /v1/caches/{region}/delete_many",
                                  .reply_field = "count",
                                  .cli_text = "deleted {count}",
                                  .hooks = {.need = true}};
@@ -292,7 +293,8 @@ struct Get {
       .text = "Return the current value, from the node's memory if it is cached there.",
       .http = "POST /v1/caches/{region}/get",
       .reply_field = "value",
-      .hooks = {.need = true}};
+      .hooks = {.need = true},
+      .audience = verb::Audience::kPreviousRelease};
   std::string_view region = {};
   std::string_view key = {};
   static void fields(auto& self, auto& io) {
@@ -345,7 +347,6 @@ struct Configure {
       .text = "Create a region, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/caches/{region}",
-      .command_name = "set",
       .reply_field = "ok",
       .cli_text = "{created?created:changed}",
       .hooks = {.need = true}};

@@ -33,7 +33,8 @@ struct Export {
           "the deduplication ids. While `more` is set, request the next page by passing the last "
           "message number, the last deduplication id and `through` from the response.",
       .rights = rights::kRead,
-      .command_name = "-"};
+      .command_name = "-",
+      .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kAfter = {.text = "Continue after this message."};
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
@@ -69,7 +70,8 @@ struct Restore {
                                  .http = "POST /v1/queues/{queue...}/restore",
                                  .command_name = "-",
                                  .may_grow = true,
-                                 .hooks = {.error = true}};
+                                 .hooks = {.error = true},
+                                 .audience = verb::Audience::kOwnPrograms};
   // The maximum is half the range of an id, so that ids assigned after a restore cannot overflow.
   static constexpr Rule kNumber = {.max = INT64_MAX,
                                    .text = "Number of the message in the backup."};

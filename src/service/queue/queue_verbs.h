@@ -29,7 +29,6 @@ struct Configure {
       .text = "Create a queue, or change its settings. Omitted settings are unchanged.",
       .rights = rights::kAdmin,
       .http = "PUT /v1/queues/{queue...}",
-      .command_name = "set",
       .reply_field = "ok",
       .cli_text = "{created?created:changed}",
       .version = 1,

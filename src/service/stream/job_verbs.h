@@ -199,6 +199,7 @@ struct Remove {
           "Remove a job and its state. Fails with precondition_failed if the job has not ended.",
       .rights = rights::kWrite,
       .http = "DELETE /v1/jobs/{job...}",
+      .command_name = "drop",
       .reply_field = "ok",
       .cli_text = "removed"};
   std::string_view job = {};
@@ -257,7 +258,8 @@ struct GetState {
                                      "Get the newest checkpoint or a savepoint of a job: its "
                                      "bytes, or the location of its file.",
                                  .rights = rights::kRead,
-                                 .http = "GET /v1/jobs/{job...}/state"};
+                                 .http = "GET /v1/jobs/{job...}/state",
+                                 .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kSavepoint = {.text = "Savepoint number (default: the newest checkpoint).",
                                       .example = "3"};
   std::string_view job = {};
@@ -278,7 +280,6 @@ struct List {
       .text = "All jobs, by name.",
       .rights = rights::kRead,
       .http = "GET /v1/jobs",
-      .command_name = "ls",
       .details = "A very long list omits source tables and shortens errors.",
       .hooks = {.merge = true}};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,

@@ -50,7 +50,8 @@ struct LeaseJobs {
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/take",
                                  .reply_field = "jobs",
-                                 .hooks = {.is_empty = true, .undo = true}};
+                                 .hooks = {.is_empty = true, .undo = true},
+                                 .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kSlots = {.min = 1,
                                   .max = limits::kStreamSlotsMax,
                                   .text = "How many jobs the worker runs at a time (default: 1).",
@@ -87,7 +88,8 @@ struct CommitCheckpoint {
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
                                  .reply_field = "keep",
-                                 .hooks = {.error = true}};
+                                 .hooks = {.error = true},
+                                 .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kNumber = {
       .min = 1,
       .text = "Number of the checkpoint: one more than the previous one.",
@@ -209,7 +211,8 @@ struct ReportHealth {
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/report",
       .reply_field = "state",
-      .levels = {kHealthLevel}};
+      .levels = {kHealthLevel},
+      .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kStalledOn = {
       .max = limits::kStreamStalledOnBytesMax,
       .text = "If the job makes no progress: the step that it waits for.",
@@ -247,7 +250,8 @@ struct EndAttempt {
       .http = "POST /v1/stream-workers/{worker...}/end",
       .reply_field = "state",
       .version = 1,
-      .levels = {0, kEditLevel}};
+      .levels = {0, kEditLevel},
+      .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kOutcome = {
       .text =
           "How the attempt ended: finished, broken (transient error; the job is retried), fatal "
@@ -295,7 +299,8 @@ struct Leave {
                                  .text = "Unregister a worker. Other workers take over its jobs.",
                                  .rights = kWorkerRights,
                                  .http = "DELETE /v1/stream-workers/{worker...}",
-                                 .reply_field = "jobs"};
+                                 .reply_field = "jobs",
+                                 .audience = verb::Audience::kOwnPrograms};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {
@@ -315,7 +320,8 @@ struct Heartbeat {
       .rights = kWorkerRights,
       .http = "POST /v1/stream-workers/{worker...}/beat",
       .reply_field = "jobs",
-      .is_heartbeat = true};
+      .is_heartbeat = true,
+      .audience = verb::Audience::kOwnPrograms};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   static constexpr void fields(auto& self, auto& io) {

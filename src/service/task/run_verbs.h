@@ -281,7 +281,6 @@ struct Configure {
       .text = "Change the settings of a run, or create it without tasks.",
       .rights = rights::kWrite,
       .http = "PUT /v1/runs/{run...}",
-      .command_name = "set",
       .reply_field = "ok",
       .cli_text = "{created?made:changed}"};
 

@@ -162,7 +162,7 @@ function actions(job: Details, again: () => void): Record<Verb, Action> {
       danger: true,
       confirm: job.name,
       effect: `Forgets the job${job.checkpoint ? ', its last checkpoint' : ''}${job.savepoints.length ? ` and ${plural(job.savepoints.length, 'savepoint')}` : ''}. This cannot be undone.`,
-      command: `quorate stream remove ${quoted(job.name)}${flags}`,
+      command: `quorate stream delete ${quoted(job.name)}${flags}`,
       run: async (key) => {
         await ask(path, { method: 'DELETE', query: { pool: job.pool }, headers: { 'Idempotency-Key': key } })
         again()

@@ -204,7 +204,7 @@ export function KeyPanel({ keyspace, name, onGone, onChange, close }: {
                     verb: 'Delete the key',
                     danger: true,
                     effect: <>Deletes <b class="mono">{shownName(name)}</b>, {text(bytes(data.bytes))}.</>,
-                    command: `quorate kv del ${quoted(shownName(name))}${flag}`,
+                    command: `quorate kv delete ${quoted(shownName(name))}${flag}`,
                     run: async (key) => {
                       await ask(path, { method: 'DELETE', query: { keyspace }, headers: noted(key) })
                       onGone()

@@ -217,7 +217,7 @@ export function OneRun({ name, pool }: { name: string; pool: string }) {
       )}
       sentence={missing ? 'There is no such run.' : run && storyOf(run)}
     >
-      {refusal && !run && (missing ? <Nothing text="Runs are forgotten some time after their end." command="quorate runs ls" /> : <Refused refusal={refusal} />)}
+      {refusal && !run && (missing ? <Nothing text="Runs are forgotten some time after their end." command="quorate runs list" /> : <Refused refusal={refusal} />)}
       {run && (
         <>
           <Waits run={run} />

@@ -149,7 +149,7 @@ function removal(kind: Kind, name: string, again: () => void): Action {
     danger: true,
     confirm: name,
     effect: `Requests with ${user ? 'this name' : 'this token'} are refused from now on.`,
-    command: `quorate ${user ? 'user' : 'token'} rm ${quoted(name)}`,
+    command: `quorate ${user ? 'user' : 'token'} delete ${quoted(name)}`,
     run: async () => {
       await ask(`/access/${kind}/${encodeURIComponent(name)}`, { method: 'DELETE' })
       again()
@@ -169,7 +169,7 @@ export default function Access() {
     )
   }
   return (
-    <Page title="Access" command="quorate user ls" sentence={administers ? 'Every request needs a user or a token.' : `You are ${name}. Only an administrator sees users and tokens.`}>
+    <Page title="Access" command="quorate user list" sentence={administers ? 'Every request needs a user or a token.' : `You are ${name}. Only an administrator sees users and tokens.`}>
       {administers && <><List kind="users" add={addUser} /><List kind="tokens" add={addToken} /></>}
     </Page>
   )

@@ -57,7 +57,7 @@ function AllLocks() {
   return (
     <Page
       title="Locks"
-      command={tree ? `quorate lock owner ${quoted(owner)}` : `quorate lock ls${prefix ? ` ${quoted(prefix)}` : ''}`}
+      command={tree ? `quorate lock owner ${quoted(owner)}` : `quorate lock list${prefix ? ` ${quoted(prefix)}` : ''}`}
       aside={data && <span>{count(data.locks)} held, {plural(data.waits, 'owner')} waiting, {plural(rate ?? 0, 'request')} per second</span>}
       sentence={data && sentence(data, tree, now)}
     >

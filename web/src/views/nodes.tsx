@@ -42,7 +42,7 @@ function removal(node: Node): Action {
     effect: force
       ? `Node ${node.id} does not respond. It is removed at once, and its ${plural(node.replicas, 'replica')} are made again on other nodes. Do this only if the machine will not come back.`
       : `Moves ${plural(node.replicas, 'replica')} to other nodes, then removes the node. It ends by itself.`,
-    command: `quorate cluster remove ${node.id}${force ? ' --force' : ''}`,
+    command: `quorate cluster delete-node ${node.id}${force ? ' --force' : ''}`,
     run: async () => moved(await ask(`/cluster/nodes/${node.id}`, { method: 'DELETE', query: { force: force || undefined } })),
   }
 }
@@ -167,7 +167,7 @@ function AddNode() {
     verb: 'Add the node',
     effect: 'Announces a node. It gets its share of the replicas once it runs and has caught up.',
     fields: () => <>{field('Address between nodes', raft, '10.0.0.4:9004')}{field('HTTP address', http, '10.0.0.4:8004')}</>,
-    command: () => `quorate cluster add ${raft.value || 'HOST:PORT'}${http.value ? ` --http ${http.value}` : ''}`,
+    command: () => `quorate cluster add-node ${raft.value || 'HOST:PORT'}${http.value ? ` --http ${http.value}` : ''}`,
     run: async () => {
       const { node } = await ask<{ node: number }>('/cluster/nodes', { method: 'POST', json: { raft: raft.value, ...(http.value && { http: http.value }) } })
       return <>It is node {node}. Start it there with <code>node = {node}</code> and <code>cluster.join</code> in its configuration.</>

@@ -85,7 +85,7 @@ function AllQueues() {
   return (
     <Page
       title="Queues"
-      command={`quorate queue ls${prefix ? ` ${quoted(prefix)}` : ''}`}
+      command={`quorate queue list${prefix ? ` ${quoted(prefix)}` : ''}`}
       aside={data && <span>{count(sum('waiting'))} ready, {count(sum('in_flight'))} in flight, {text(bytes(sum('bytes')))}</span>}
       sentence={data && (dead.length
         ? <><Warn>{plural(sum('dead'), 'dead message')}</Warn> in {dead.length === 1 ? <span class="named">{dead[0]!.name}</span> : plural(dead.length, 'queue')}.</>
@@ -166,7 +166,10 @@ function sending(name: string, again: () => void): Action {
     ),
     command: () => `quorate queue produce ${quoted(name)} ${valueWord(body.value)}${given().map(([flag, value]) => ` --${flag} ${quoted(value)}`).join('')}`,
     run: async (key) => {
-      const { ids } = await ask<{ ids: number[] }>(`/v1/queues/${inPath(name)}/messages`, { method: 'POST', query: Object.fromEntries(given()), body: body.value, headers: noted(key) })
+      const { priority = '0', ...texts } = Object.fromEntries(given())
+      // A priority that is not a number is sent as it is, so that the server explains the error.
+      const message = { ...texts, body: body.value, priority: /^\d+$/.test(priority) ? Number(priority) : priority }
+      const { ids } = await ask<{ ids: number[] }>(`/v1/queues/${inPath(name)}/produce`, { method: 'POST', json: { messages: [message] }, headers: noted(key) })
       again()
       return `Message ${ids[0]} was sent.`
     },
@@ -206,7 +209,7 @@ function actions(name: string, info: Info, again: () => void): Record<'redrive' 
       title: info.settings.paused ? 'Resume' : 'Pause',
       verb: info.settings.paused ? 'Resume' : 'Pause',
       effect: info.settings.paused ? 'Consumers get messages again.' : 'Consumers get no messages until the queue is resumed. Producers can go on.',
-      command: `quorate queue set ${word} --paused ${info.settings.paused ? 'no' : 'yes'}`,
+      command: `quorate queue configure ${word} --paused ${info.settings.paused ? 'no' : 'yes'}`,
       run: async (key) => {
         await ask(path, { method: 'PUT', json: { paused: !info.settings.paused }, headers: noted(key) })
         again()

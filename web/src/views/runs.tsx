@@ -121,7 +121,7 @@ function AllRuns() {
   return (
     <Page
       title="Runs"
-      command={`quorate runs ls${prefix ? ` ${quoted(prefix)}` : ''}${pool ? ` --pool ${quoted(pool)}` : ''}${which ? ` --which ${which}` : ''}`}
+      command={`quorate runs list${prefix ? ` ${quoted(prefix)}` : ''}${pool ? ` --pool ${quoted(pool)}` : ''}${which ? ` --which ${which}` : ''}`}
       sentence={data && (which ? `${amount} ${states[which]!.said}.` : sentenceOf(data.runs))}
     >
       {data && <Workers workers={workers} />}

@@ -62,7 +62,7 @@ function AllJobs() {
   useMemo(() => data && remember(data.jobs), [data])
   const rows = useMemo(() => [...(data?.jobs ?? [])].sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state)), [data])
   return (
-    <Page title="Streams" command={`quorate stream ls${prefix ? ` ${quoted(prefix)}` : ''}`} sentence={data && sentenceOf(rows, workers)}>
+    <Page title="Streams" command={`quorate stream list${prefix ? ` ${quoted(prefix)}` : ''}`} sentence={data && sentenceOf(rows, workers)}>
       {(data || refusal) && <Filter value={prefix} onChange={(value) => filter('prefix', value)} placeholder="Filter by prefix" note={data && `${plural(rows.length, 'job')}, problems first`} />}
       {refusal && !data && <Refused refusal={refusal} listed="jobs" />}
       {data && (

@@ -138,14 +138,15 @@ Status QueueReaderLock::remove_delivery_limit() {
   if (!queue.ok() || find_field(*queue, "deliveries_max").integer == 0) {
     return Status::success();
   }
-  const Status status = client_.write({"QUEUE.SET", queue_, "DELIVERIES", "0"}).wait().status();
+  const Status status =
+      client_.write({"QUEUE.CONFIGURE", queue_, "DELIVERIES", "0"}).wait().status();
   if (status.code() != Code::kPermissionDenied) {
     return Status::success();
   }
   return status.with_message(
       "each restart redelivers messages, which would turn them into dead letters, "
       "and the job lacks the permission to remove the queue's delivery limit. "
-      "Run: quorate queue set " +
+      "Run: quorate queue configure " +
       queue_ + " --deliveries-max 0");
 }
 

@@ -61,10 +61,10 @@ TEST_F(CachesOverHttp, keys_that_are_not_text_are_listed_in_base64) {
   const std::string keys = R"({"keys_base64":["/wE=","YQ=="]})";
   const std::string found = say(Method::kPost, "/v1/caches/default/get_many", keys).body;
   EXPECT_TRUE(found.starts_with(R"({"entries":[{"key_base64":"/wE=","value":"1",)")) << found;
-  EXPECT_EQ(say(Method::kPost, "/v1/caches/default/delete", keys).body, "{\"count\":1}\n");
+  EXPECT_EQ(say(Method::kPost, "/v1/caches/default/delete_many", keys).body, "{\"count\":1}\n");
   for (const char* wrong : {R"({"keys_base64":["?"]})", R"({"keys_base64":"YQ=="})",
                             R"({"keys":["a"],"keys_base64":["YQ=="]})"}) {
-    EXPECT_EQ(say(Method::kPost, "/v1/caches/default/delete", wrong).status, 400) << wrong;
+    EXPECT_EQ(say(Method::kPost, "/v1/caches/default/delete_many", wrong).status, 400) << wrong;
   }
 }
 

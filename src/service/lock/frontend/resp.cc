@@ -425,7 +425,7 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (verb->is_administrative() && *outcome != Code::kPermissionDenied) {
     client.audit("lock." + std::string(verb->verb.name) + " " +
                      std::string(arguments[4].substr(0, limits::kNameBytesMax)),
-                 "asked");
+                 "requested");
   }
   if (verb->verb.may_block && wait_id != 0 && !outcome->has_value()) {
     client.begin_wait([&locks, wait_id, target] {

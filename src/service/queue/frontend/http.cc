@@ -64,10 +64,12 @@ constexpr std::string_view kGroup = "Queues";
 constexpr std::string_view kProduceResponseExample = R"({"ids":[17],"known":0})";
 
 constexpr RouteDefinition<RouteContext> kRoutes[] = {
-    {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
-      "Send the raw body as one message. The response comes after a majority has stored it on "
-      "disk. The first message creates the queue.",
-      kProduceParameters, BodyKind::kRaw, "resize 4711", kProduceResponseExample},
+    {only_for(
+         verb::Audience::kPreviousRelease,
+         {Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
+          "Send the raw body as one message. The response comes after a majority has stored it on "
+          "disk. The first message creates the queue.",
+          kProduceParameters, BodyKind::kRaw, "resize 4711", kProduceResponseExample}),
      produce_raw_message},
 };
 

@@ -30,19 +30,23 @@ std::vector<IncidentCount> failed_jobs(const AnyMachine& machine, Stamp now) {
 // node that leads its group.
 constexpr size_t kJobsShownMax = 1'000;
 
-uint64_t millis_since(Stamp then, Stamp now) {
+Duration time_since(Stamp then, Stamp now) {
   if (then == Stamp()) {
-    return 0;
+    return {};
   }
-  return static_cast<uint64_t>(std::max<int64_t>((now - then).millis(), 0));
+  return std::max(now - then, Duration());
 }
 
 void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics) {
   const Labels labels = {{"name", std::string(job.name)}, {"pool", std::string(job.pool)}};
   const stream::Progress& progress = job.progress;
-  const auto set_gauge = [&](std::string_view name, std::string_view help, uint64_t value) {
-    metrics.gauge("quorate_stream_job_" + std::string(name), help, labels)
+  const auto set_gauge = [&](std::string_view name, std::string_view help, uint64_t value,
+                             MetricUnit unit = MetricUnit::kUnitless) {
+    metrics.gauge("quorate_stream_job_" + std::string(name), help, labels, unit)
         .set(static_cast<int64_t>(value));
+  };
+  const auto set_seconds = [&](std::string_view name, std::string_view help, Duration value) {
+    set_gauge(name, help, static_cast<uint64_t>(value.nanos()), MetricUnit::kNanos);
   };
   metrics.counter("quorate_stream_job_rows_total", "Rows that the job has read.", labels)
       .add(progress.rows);
@@ -64,25 +68,27 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
              "1 while the job makes no progress. The label names the step that it waits for.",
              labels_with_step)
       .set(step.empty() ? 0 : 1);
-  set_gauge("latency_p99_ms", "Time from when a record was sent until its rows were written.",
-            static_cast<uint64_t>(job.health.latency_p99.millis()));
+  set_seconds("latency_p99_seconds",
+              "Time from when a record was sent until its rows were written.",
+              job.health.latency_p99);
   set_gauge("failures", "Consecutive failed attempts.", job.job_status.failures);
   set_gauge("lag_rows", "Rows in the job's sources that have not been read yet.",
             progress.load.lag);
-  set_gauge("watermark_delay_ms", "How far event time is behind the clock.",
-            millis_since(progress.event_time, now));
-  set_gauge("watermark_ahead_ms", "How far event time is ahead of the clock.",
-            progress.event_time == Stamp::never() ? 0 : millis_since(now, progress.event_time));
-  set_gauge("busy_percent", "CPU usage in percent, averaged over the job's threads.",
-            progress.load.busy_percent);
-  set_gauge("blocked_percent",
-            "Share of the time in which the job waited for sinks and checkpoints.",
-            progress.load.blocked_percent);
-  set_gauge("checkpoint_ms", "Duration of the previous checkpoint.",
-            static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
+  set_seconds("watermark_delay_seconds", "How far event time is behind the clock.",
+              time_since(progress.event_time, now));
+  set_seconds(
+      "watermark_ahead_seconds", "How far event time is ahead of the clock.",
+      progress.event_time == Stamp::never() ? Duration() : time_since(now, progress.event_time));
+  set_gauge("busy_ratio", "CPU usage, averaged over the job's threads.", progress.load.busy_percent,
+            MetricUnit::kPercent);
+  set_gauge("blocked_ratio", "Share of the time in which the job waited for sinks and checkpoints.",
+            progress.load.blocked_percent, MetricUnit::kPercent);
+  set_seconds("checkpoint_duration_seconds", "Duration of the previous checkpoint.",
+              progress.load.checkpoint_time);
   set_gauge("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
-  set_gauge("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",
-            millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
+  set_seconds("checkpoint_age_seconds",
+              "Time since the newest checkpoint, or since the start of the job.",
+              time_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
 }
 
 void report_jobs(const LeaderMachines& leader_machines, Metrics& metrics) {
