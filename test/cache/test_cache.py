@@ -241,6 +241,15 @@ def test_the_cli_puts_gets_and_deletes_a_cached_value(shared):
     assert quorate_cache(shared, "get", "default", "shell").returncode == 1
 
 
+def test_a_key_may_have_the_name_of_an_operation(shared):
+    with cache_of(shared) as cache:
+        for key in "load", "delete_many":
+            assert quorate_cache(shared, "put", "default", key, "1").stdout == "stored\n"
+            assert cache.get(key) == b"1"
+            cache.put(key, "2")
+            assert quorate_cache(shared, "get", "default", key).stdout == "2"
+
+
 class Watched:
     """Increments keys while a reader runs at each node. A read is stale if it returns less than a
     value that was acknowledged before it began."""

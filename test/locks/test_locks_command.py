@@ -270,4 +270,4 @@ def test_a_lock_named_like_a_subcommand_needs_an_explicit_run(shared):
     forgotten = quorate_lock(shared, "nightly", "./backup.sh")
     assert "quorate lock nightly -- COMMAND" in forgotten.stderr, forgotten
     told = subprocess.run([BINARY, "lock", "--help"], capture_output=True, text=True, timeout=60)
-    assert "quorate lock NAME -- COMMAND" in told.stdout and "lock run ls --" in told.stdout
+    assert "quorate lock NAME -- COMMAND" in told.stdout and "lock run list --" in told.stdout

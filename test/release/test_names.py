@@ -36,6 +36,7 @@ def an_http_client(node):
 @pytest.fixture(name="send")
 def a_redis_connection(node):
     with redis.Redis(port=node.resp, socket_timeout=30) as client:
+        client.response_callbacks.clear()
         yield lambda line: client.execute_command(*line.split())
 
 

@@ -104,7 +104,10 @@ class Region:
                                 {"force": "true"} if force else {})
 
     def _path_of(self, key: Text) -> str:
-        return f"{self._path}/{segment(key, 'the key')}"
+        quoted = segment(key, "the key")
+        if quoted[0].islower():  # otherwise a key such as "load" would select that operation
+            quoted = f"%{ord(quoted[0]):X}{quoted[1:]}"
+        return f"{self._path}/{quoted}"
 
     def _post(self, verb: str, body: Mapping[str, Any],
               parse: Callable[[Answer], T]) -> Call[T]:

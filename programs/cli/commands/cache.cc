@@ -4,6 +4,7 @@
 #include "programs/cli/commands/cache.h"
 
 #include <boost/json/serialize.hpp>
+#include <cstdio>
 #include <string>
 #include <vector>
 
@@ -116,7 +117,16 @@ ExitCode put(CommandContext& context) {
     return context.fail_input(value.status());
   }
   const std::vector<std::string>& words = context.arguments().words;
-  UrlBuilder url("/v1/caches/" + percent_encode(words[0]) + "/" + percent_encode(words[1]));
+  std::string key = percent_encode(words[1]);
+  if (key.empty()) {
+    return context.usage_error("a key must not be empty");
+  }
+  if (key[0] >= 'a' && key[0] <= 'z') {  // otherwise a key such as "load" would select that route
+    char encoded[4];
+    std::snprintf(encoded, sizeof(encoded), "%%%02X", static_cast<unsigned char>(key[0]));
+    key.replace(0, 1, encoded);
+  }
+  UrlBuilder url("/v1/caches/" + percent_encode(words[0]) + "/" + key);
   url.add_flag(context.arguments(), "--ttl", "ttl");
   return print_response(
       context, context.write({.method = "PUT", .target = url.text(), .body = std::move(*value)}),
