@@ -103,7 +103,7 @@ def test_a_pipeline_can_create_a_cache_region_and_use_it_at_once(shared):
         region = f"piped{number}"
         with redis.Redis(port=node.resp) as client:
             pipeline = client.pipeline(transaction=False)
-            pipeline.execute_command("CACHE.SET", region)
+            pipeline.execute_command("CACHE.CONFIGURE", region)
             pipeline.execute_command("CACHE.PUT", region, "key", "value")
             pipeline.execute_command("CACHE.GET", region, "key")
             assert pipeline.execute() == [b"OK", b"OK", b"value"]
@@ -239,6 +239,15 @@ def test_the_cli_puts_gets_and_deletes_a_cached_value(shared):
     assert "HIT RATE" in told and len(told.splitlines()) == 5 + len(shared.nodes)
     assert quorate_cache(shared, "delete", "default", "shell").stdout == "deleted 1\n"
     assert quorate_cache(shared, "get", "default", "shell").returncode == 1
+
+
+def test_a_key_may_have_the_name_of_an_operation(shared):
+    with cache_of(shared) as cache:
+        for key in "load", "delete_many":
+            assert quorate_cache(shared, "put", "default", key, "1").stdout == "stored\n"
+            assert cache.get(key) == b"1"
+            cache.put(key, "2")
+            assert quorate_cache(shared, "get", "default", key).stdout == "2"
 
 
 class Watched:

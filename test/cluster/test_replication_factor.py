@@ -6,7 +6,8 @@ from cluster import Cluster
 from load import Load
 from membership import ask, in_zones, start_machines, voters, wait_for_line, wait_for_status
 
-GROWN = "The cluster can lose 1 machine. 'quorate cluster replication 5' would raise that to 2.\n"
+GROWN = ("The cluster can lose 1 machine. "
+         "'quorate cluster set-replication 5' would raise that to 2.\n")
 
 
 def wait_for_replicas(cluster, count):

@@ -23,9 +23,9 @@ def cluster(tmp_path_factory):
 def client(cluster):
     with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as made:
         yield made
-        for job in json.loads(quorate(cluster, "ls", "--json").stdout)["jobs"]:
+        for job in json.loads(quorate(cluster, "list", "--json").stdout)["jobs"]:
             quorate(cluster, "cancel", job["name"])
-            quorate(cluster, "remove", job["name"])
+            quorate(cluster, "delete", job["name"])
         made.flushall()
 
 
