@@ -507,13 +507,15 @@ class LosesLeader(Fault):
         self.faulty_node, self.peer = self.peer, self.node
         self.node = self.other_node()
 
+    def begin_change(self):
+        self.has_hit_leader = self.group()["leader"] == self.faulty_node.number
+        super().begin_change()
+
     def has_changed(self):
-        row = self.group()
-        return row["term"] > self.first_term and row["leader"] not in (
-            0, None, self.faulty_node.number)
+        return self.group()["leader"] not in (0, None, self.faulty_node.number)
 
     def kept_roles(self):
-        return True
+        return self.has_hit_leader
 
 
 class Failover(LosesLeader):

@@ -457,7 +457,8 @@ def test_a_lock_watch_shows_the_holder(s):
         return events
     prefix = s.new_name()
     acquire(s, s.peer, prefix + "held", prefix)
-    s.wait_ready()
+    if not s.may_refuse:
+        s.wait_ready()
     events = watch_held_lock(prefix)
     for _ in s.rounds():
         acquire(s, s.peer, prefix + "other", prefix)

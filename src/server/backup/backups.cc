@@ -423,6 +423,11 @@ Result<std::string> Backups::open_snapshot(const ReadRequest& read, node::Group&
       (!group.state().is_usable() || group.raft().is_suspect() || group.raft().leader().none())) {
     return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
   }
+  if (!read.is_survivor && !is_halted &&
+      deps_.node.flush_age() >= node::FlushWaitQueue::kHungFlushTimeout) {  // no snapshot would end
+    return Status(Code::kUnavailable,
+                  "the disk of node " + std::to_string(deps_.node.id().value()) + " hangs");
+  }
   if (!backups_.contains(read.backup_id) && backups_.size() == kBackupsMax) {
     backups_.erase(std::ranges::min_element(
         backups_, {}, [](const auto& each) { return each.second.expires_at; }));
