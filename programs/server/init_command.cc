@@ -13,6 +13,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/cli/arguments.h"
 #include "programs/cli/command_context.h"
@@ -41,7 +42,7 @@ is valid for all of them.
   --dir DIR         the directory to create. Default: quorate-cluster
   --hosts HOST,...  names that every certificate must also cover, such as the
                     name of a load balancer. A stopping node sends Redis clients
-                    to port 7001 of the first one
+                    to the first one, which may be HOST:PORT. Default port: 7001
   --add             prepare one more machine for the cluster in DIR. It gets the
                     --hosts of the other nodes
   --replace N       that machine replaces node N, and may have its name
@@ -102,6 +103,21 @@ struct ClusterInitSpec {
     return directory + "/node-" + std::to_string(node);
   }
 };
+
+// The first host is the load balancer. A host that is invalid is left for check_new_cluster().
+void set_shared_hosts(const std::string& list, ClusterInitSpec& cluster) {
+  cluster.shared_hosts = cli::split_comma_list(list);
+  if (cluster.shared_hosts.empty()) {
+    return;
+  }
+  const std::optional<Address> address = parse_address(cluster.shared_hosts.front(), kInitRespPort);
+  // Clients cannot use a wildcard or an IPv6 address for resp.load_balancer.
+  if (address.has_value() && address->port != 0 &&
+      address->host.find_first_of("*:") == std::string::npos) {
+    cluster.shared_hosts.front() = address->host;
+    cluster.load_balancer = address;
+  }
+}
 
 Status check_new_cluster(const ClusterInitSpec& cluster) {
   const auto invalid = [](const std::string& text) { return Status(Code::kInvalidArgument, text); };
@@ -388,12 +404,7 @@ int init_main(const Args& args) {
   }
   ClusterInitSpec cluster;
   cluster.directory = arguments->value("--dir").value_or("quorate-cluster");
-  cluster.shared_hosts = cli::split_comma_list(arguments->value("--hosts").value_or(""));
-  // Clients cannot use a wildcard or an IPv6 address for resp.load_balancer.
-  if (!cluster.shared_hosts.empty() &&
-      cluster.shared_hosts.front().find_first_of("*:") == std::string::npos) {
-    cluster.load_balancer = Address{cluster.shared_hosts.front(), kInitRespPort};
-  }
+  set_shared_hosts(arguments->value("--hosts").value_or(""), cluster);
   if (arguments->has("--add")) {
     return add_machine(*arguments, std::move(cluster));
   }

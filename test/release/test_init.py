@@ -115,6 +115,7 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
         checked = quorate("config", "check", *flags_for(folder))
         assert (checked.returncode, checked.stderr) == (0, "")
         assert f'listen = "{listen}:7001"' in (folder / "quorate.conf").read_text()
+        assert 'load_balancer = "redis.example:7001"' in (folder / "quorate.conf").read_text()
         shown = quorate("certs", "show", "--dir", folder).stdout
         assert f"{names} DNS:redis.example DNS:*.redis.example " in shown
     checked = quorate("config", "check", *flags_for(folder), "--resp-advertise", "db9:7001")
@@ -129,7 +130,8 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
 
 @pytest.mark.parametrize("words", [
     ["db1:7001"], ["10.0.0.256"], ["db1", "DB1"], ["0.0.0.0"], ["*.example"], ["db1", "127.0.0.1"],
-    ["db1", ""], ['db"1'], ["db1", "--hosts", "a b"], ["--dir", "here"]], ids=" ".join)
+    ["db1", ""], ['db"1'], ["db1", "--hosts", "a b"], ["db1", "--hosts", "lb:0"],
+    ["db1", "--hosts", "lb:65536"], ["db1", "--hosts", "lb,b:1"], ["--dir", "here"]], ids=" ".join)
 def test_hosts_that_cannot_work_are_refused_before_anything_is_written(tmp_path, words):
     done = quorate("init", *words, cwd=tmp_path)
     assert (done.returncode, done.stdout, list(tmp_path.iterdir())) == (2, "", [])
@@ -215,14 +217,14 @@ def as_operator(made, command):
 def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
     hosts, made = own_hosts(3), pathlib.Path(directory) / "cluster"
     assert quorate("init", "--add", hosts[2], "--dir", made).returncode == 1
-    quorate("init", f"{hosts[0]},db1.example", hosts[1], "--hosts", "redis.example,other.example",
-            "--dir", made)
+    quorate("init", f"{hosts[0]},db1.example", hosts[1], "--hosts",
+            "redis.example:6379,other.example", "--dir", made)
     for wrong in [hosts[0]], [hosts[2], "--node", "2"], [hosts[2], "db4"]:
         assert quorate("init", "--add", *wrong, "--dir", made).returncode == 2
     assert quorate("init", "--add", hosts[2], "--dir", made).stdout == f"{made}/node-3\n"
     shown = quorate("certs", "show", "--dir", made / "node-3").stdout
     assert "DNS:redis.example" in shown and "DNS:other.example" in shown and "db1" not in shown
-    assert 'load_balancer = "redis.example:7001"' in (made / "node-3/quorate.conf").read_text()
+    assert 'load_balancer = "redis.example:6379"' in (made / "node-3/quorate.conf").read_text()
     assert f"{hosts[2]}:8001" in (made / "client.env").read_text()
     with running(made / "node-1"), running(made / "node-2"), running(made / "node-3"):
         done = as_operator(made, f'QUORATE_NODES=https://{hosts[2]}:8001/ "$0" kv put a 1 '
