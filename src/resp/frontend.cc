@@ -12,15 +12,23 @@
 namespace quorate::resp {
 namespace {
 
-// If node-redis has asked for an address and gets none, a failed assertion ends its process. A
-// client without a library name may be node-redis too.
+// If node-redis has asked for an address and gets none, a failed assertion ends its process. It
+// does restore its state after a disconnection, so a connection with state is simply closed later.
 bool can_move(Connection& connection, const Frontend::Moving& moving) {
-  const Client::Attributes& client = client_of(connection).attributes;
-  const bool needs_address =
-      client.moving_request == Client::MovingRequest::kWithAddress &&
-      (client.library_name.empty() || client.library_name.starts_with("node-redis"));
-  return client.moving_request != Client::MovingRequest::kOff && connection.protocol() == 3 &&
-         !(needs_address && moving.address.empty());
+  Client& client = client_of(connection);
+  const Client::MovingRequest request = client.attributes.moving_request;
+  if (request == Client::MovingRequest::kOff || connection.protocol() != 3) {
+    return false;
+  }
+  const bool lacks_address =
+      request == Client::MovingRequest::kWithAddress && moving.address.empty();
+  return !client.may_be_node_redis() || !(lacks_address || client.has_session_state());
+}
+
+// A transaction ends soon, so a later call of move_clients() can send the message.
+bool would_lose_transaction(Client& client) {
+  return client.may_be_node_redis() &&
+         (client.transaction().is_open() || client.transaction().watched_count() > 0);
 }
 
 }  // namespace
@@ -97,8 +105,10 @@ bool Frontend::has_clients_to_move(const Moving& moving) {
 void Frontend::move_clients(const Moving& moving) {
   server_.stop_listening();
   for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {
-    Client::MovingRequest& request = client_of(*connection).attributes.moving_request;
-    if (request == Client::MovingRequest::kSent || !can_move(*connection, moving)) {
+    Client& client = client_of(*connection);
+    Client::MovingRequest& request = client.attributes.moving_request;
+    if (request == Client::MovingRequest::kSent || !can_move(*connection, moving) ||
+        would_lose_transaction(client)) {
       continue;
     }
     const bool names_address =

@@ -1,16 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs published Redis clients in other languages against a cluster, and checks that their counters
-stay correct while a leader is killed. A client is skipped, with the reason, if its toolchain is not
-installed or its package registry is unreachable.
+stay correct while a leader is killed, and that they keep their state when their node restarts. A
+client is skipped, with the reason, if its toolchain is not installed or its package registry is
+unreachable.
 """
+import contextlib
+import functools
 import os
 import pathlib
 import shutil
 import subprocess
+import sys
 
 import pytest
+import redis
 
-from cluster import GROUPS, Cluster
+from cluster import GROUPS, STEADY, Cluster, free_port
+from redis_servers import wait
+from waiting import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 SOURCES = HERE / "redis_clients"
@@ -25,6 +32,18 @@ ENVIRONMENT = {**os.environ, "PATH": TOOLS}
 BUILD_WITHIN = 170
 # Caches why a client could not be downloaded, so that each download is tried once per run.
 UNREACHED = {}
+HAPROXY_CONFIG = """
+global
+  maxconn 100
+listen redis
+  bind 127.0.0.1:{port}
+  timeout connect 1m
+  timeout client 1h
+  timeout server 1h
+  option redispatch 1
+  server first 127.0.0.1:{first} check inter 100ms fall 1
+  server second 127.0.0.1:{second} backup
+"""
 
 
 def fetch(name, command, place):
@@ -131,3 +150,63 @@ def test_each_stock_client_counts_correctly_while_a_leader_is_killed(client, clu
     value = subprocess.run(["redis-cli", "-p", str(survivor.resp), "get", key],
                            capture_output=True, text=True, timeout=30, check=True).stdout
     assert answered <= int(value) <= answered + unknown
+
+
+def restart_program(client):
+    """Returns the command of a program that has a subscriber, a connection in database 3, and a
+    client-side cache if the client has one. For each line of input, it prints the last message of
+    the channel `news`, the key `database` in database 3, and the cached key `price`."""
+    if client.startswith("redis-py"):
+        return [sys.executable, SOURCES / "restart.py", client]
+    if client in ("ioredis", "node-redis"):
+        place = made("restart_js", ["node", "npm"], ["npm", "install", "--no-audit", "--no-fund"])
+        return ["node", place / "restart.js", client]
+    if client == "go-redis":
+        place = made("restart_go", ["go"], ["go", "mod", "download"],
+                     [["go", "build", "-o", "restart", "."]])
+        return [place / "restart"]
+    place = made("restart_java", ["java", "javac", "mvn"],
+                 ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
+                 [["javac", "-cp", "jars/*", "Restart.java"]])
+    return ["java", "-cp", f"{place}/jars/*:{place}", "Restart", client]
+
+
+@contextlib.contextmanager
+def running(command, **options):
+    with subprocess.Popen(command, text=True, env=ENVIRONMENT, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("haproxy"), reason="HAProxy is not installed")
+@pytest.mark.parametrize("client", ["redis-py", "redis-py-resp2", "ioredis", "node-redis",
+                                    "go-redis", "jedis", "lettuce"])
+def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_path):
+    command, port = restart_program(client), free_port()
+    settings = {**STEADY, "cluster.partitions": 1, "resp.load_balancer": f"127.0.0.1:{port}"}
+    with Cluster(tmp_path / "cluster", settings=settings) as cluster:
+        first, second = cluster.nodes[1], cluster.nodes[2]
+        first.environment = {"QUORATE_RESP_DRAIN_TIME": "100ms"}
+        cluster.start()
+        (tmp_path / "haproxy.cfg").write_text(
+            HAPROXY_CONFIG.format(port=port, first=first.resp, second=second.resp))
+        other = redis.Redis(port=second.resp)
+        redis.Redis(port=second.resp, db=3).set("database", 3)
+
+        def sees(word):
+            other.publish("news", word)
+            print(file=program.stdin, flush=True)
+            print(seen := program.stdout.readline())
+            return seen.split() == [word, "3", word]
+        with running(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"]):
+            wait(redis.Redis(port=port, protocol=2).ping, "HAProxy reaches no node")
+            with running([*command, str(port)], stdin=subprocess.PIPE,
+                         stdout=subprocess.PIPE) as program:
+                for word in ("before", "moved", "after"):
+                    if word == "moved":
+                        assert first.stop() == 0
+                    other.set("price", word)
+                    wait_until(functools.partial(sees, word))

@@ -48,6 +48,14 @@ void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, Rep
   }
 }
 
+// True if the command can create state that lasts as long as the connection. WATCH is missing,
+// because it checks Client::moving_error() when it completes.
+bool creates_session_state(const CommandTable::Entry& entry) {
+  constexpr std::string_view kNames[] = {"client|tracking", "kv.use", "kv.watch",   "monitor",
+                                         "psubscribe",      "select", "ssubscribe", "subscribe"};
+  return std::ranges::count(kNames, entry.name) > 0;
+}
+
 // Frees a large list of keys at the end of a command. An idle connection would otherwise keep up to
 // 24 MB, which no memory limit accounts for.
 struct KeyUsesTrimmer {
@@ -89,7 +97,8 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
   const CommandSpec& spec = *entry->spec;
   // In the common case, none of the checks in admission_error() can fail, so skip the call.
   if (context_.authenticator != nullptr || is_in_push_mode() || (spec.flags & kNoInline) != 0 ||
-      arguments.size() > kHandlerArgumentsMax) {
+      arguments.size() > kHandlerArgumentsMax ||
+      attributes.moving_request == MovingRequest::kSent) {
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
       ++entry->rejected;
@@ -304,6 +313,9 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
     return "ERR Can't execute '" + entry.name + "': only " +
            (key_watch_id != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
            " / PING / QUIT / RESET are allowed in this context";
+  }
+  if (!moving_error().empty() && creates_session_state(entry)) {
+    return std::string(moving_error());
   }
   // Commands with kNoInline can start programs on other machines, so they must arrive as a RESP
   // array. An attacker who can make another service connect to this port can smuggle in a line of
@@ -801,6 +813,19 @@ std::string_view Client::last_command() const {
   return current_entry_->name;
 }
 
+bool Client::has_session_state() {
+  return login_.db() != 0 || attributes.has_chosen_keyspace || !subscriber_.is_unused() ||
+         key_watch_id != 0 || context_.tracking.find(connection_.id()) != nullptr ||
+         context_.monitors.contains(*this);
+}
+
+std::string_view Client::moving_error() const {
+  if (attributes.moving_request != MovingRequest::kSent || !may_be_node_redis()) {
+    return {};
+  }
+  return "TRYAGAIN this node is stopping; repeat the command on the new connection";
+}
+
 void Client::end_key_watch() {
   if (key_watch_id != 0) {
     context_.key_watches.loop().stop(std::exchange(key_watch_id, 0));
@@ -821,6 +846,7 @@ void Client::reset() {
   login_.reset();
   attributes.name.clear();
   attributes.read_only = attributes.no_evict = attributes.no_touch = false;
+  attributes.has_chosen_keyspace = false;
   attributes.moving_request = MovingRequest::kOff;
   connection_.set_protocol(2);
   connection_.mute(false);

@@ -56,6 +56,7 @@ class Client final : public Session {
     bool read_only = false;
     bool no_evict = false;
     bool no_touch = false;
+    bool has_chosen_keyspace = false;  // with KV.USE
     MovingRequest moving_request = MovingRequest::kOff;
   };
   // The assumed size of a reply if nothing is known about it.
@@ -94,6 +95,16 @@ class Client final : public Session {
   // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
   void stop_pushes();
   void end_key_watch();
+  // After MOVING, node-redis swaps in a new socket without restoring the state of the old one, and
+  // without an error. A client that has no library name may be node-redis too.
+  [[nodiscard]] bool may_be_node_redis() const {
+    return attributes.library_name.empty() || attributes.library_name.starts_with("node-redis");
+  }
+  // True if the client has chosen a database or keyspace, or receives push messages.
+  [[nodiscard]] bool has_session_state();
+  // Returns an error text if the client is about to lose any state that a command would create now,
+  // otherwise an empty string.
+  [[nodiscard]] std::string_view moving_error() const;
 
   Attributes attributes;
   uint64_t key_watch_id = 0;  // the id of the connection's KV.WATCH, or 0 if it has none

@@ -324,7 +324,11 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
 void finish_watch(const ReplyTarget& target, const Status& status,
                   std::span<const Transaction::WatchedKey> keys) {
   target.client().finish(target.ticket, status, NoResponsePolicy::kClose, [&](ReplyWriter& reply) {
-    if (const std::string_view error = target.client().transaction().watch(keys); !error.empty()) {
+    std::string_view error = target.client().moving_error();
+    if (error.empty()) {
+      error = target.client().transaction().watch(keys);
+    }
+    if (!error.empty()) {
       reply.error(error);
     } else {
       reply.ok();

@@ -458,6 +458,7 @@ void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (client.transaction().watched_count() != 0) {
     return done(Status(Code::kInvalidArgument, "this connection watches keys of another keyspace"));
   }
+  client.attributes.has_chosen_keyspace = true;
   client.login().use_keyspace(std::string(arguments[1]), std::move(done));
 }
 
