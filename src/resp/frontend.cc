@@ -31,6 +31,17 @@ bool would_lose_transaction(Client& client) {
          (client.transaction().is_open() || client.transaction().watched_count() > 0);
 }
 
+// Jedis looks for invalidations before it serves a cached value, but does not notice that its
+// connection has closed. So the last message to a client with a cache invalidates all keys.
+void close_with_invalidation(Connection& connection) {
+  connection.reply_in_order(nullptr, [](ReplyWriter& reply) {
+    reply.push(2);
+    reply.bulk("invalidate");
+    reply.null();
+  });
+  connection.close_after_replies();
+}
+
 }  // namespace
 
 Frontend::Frontend(const Dependencies& deps, Options options)
@@ -129,6 +140,12 @@ void Frontend::move_clients(const Moving& moving) {
 }
 
 void Frontend::drain(UniqueFunction<void()> done) {
+  for (const std::shared_ptr<Connection>& connection : server_.all_connections()) {
+    if (connection->is_open() && connection->protocol() == 3 &&
+        context_.tracking.find(connection->id()) != nullptr) {
+      close_with_invalidation(*connection);
+    }
+  }
   server_.drain(context_.lifetime.guard(
       [this, done = std::move(done)]() mutable { context_.subscribers.stop(std::move(done)); }));
 }

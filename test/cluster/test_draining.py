@@ -90,7 +90,7 @@ def test_moving_names_only_a_configured_address_and_spares_clients_that_need_one
 
 def test_node_redis_gets_no_moving_while_it_has_state_and_creates_none_afterwards(shared):
     node = restarted(shared, "10ms", BALANCER)
-    states = ["SELECT 3", "CLIENT TRACKING ON", "KV.USE default", "WATCH a", "MULTI"]
+    states = ["SELECT 3", "KV.USE default", "WATCH a", "MULTI"]
     with contextlib.ExitStack() as stack:
         def connect(library, *commands):
             return stack.enter_context(
@@ -98,12 +98,13 @@ def test_node_redis_gets_no_moving_while_it_has_state_and_creates_none_afterward
         stateful = [connect("node-redis", state) for state in states]
         subscriber, plain = connect("node-redis"), connect("node-redis(app)")
         assert subscriber.ask("SUBSCRIBE news") == ">3"
-        python = connect("redis-py", "SELECT 3")
+        cache, python = connect("node-redis", "CLIENT TRACKING ON"), connect("redis-py", "SELECT 3")
         node.process.terminate()
         assert plain.read_moving() == python.read_moving() == (":3", BALANCER)
         plain.socket.sendall(b"SELECT 3\r\nSUBSCRIBE news\r\nCLIENT TRACKING ON\r\n")
         assert [line[:9] for line in plain.lines] == ["-TRYAGAIN"] * 3
         assert [link.lines.read() for link in stateful] == [""] * len(states)
+        assert cache.lines.read().split() == [">2", "$10", "invalidate", "_"]
         assert "MOVING" not in subscriber.lines.read()
     assert node.process.wait(STOP_WITHIN) == 0
 

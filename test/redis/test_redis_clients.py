@@ -5,7 +5,6 @@ client is skipped, with the reason, if its toolchain is not installed or its pac
 unreachable.
 """
 import contextlib
-import functools
 import os
 import pathlib
 import shutil
@@ -17,7 +16,6 @@ import redis
 
 from cluster import GROUPS, STEADY, Cluster, free_port
 from redis_servers import wait
-from waiting import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 SOURCES = HERE / "redis_clients"
@@ -187,7 +185,8 @@ def running(command, **options):
 def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_path):
     command, port = restart_program(client), free_port()
     settings = {**STEADY, "cluster.partitions": 1, "resp.load_balancer": f"127.0.0.1:{port}"}
-    with Cluster(tmp_path / "cluster", settings=settings) as cluster:
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(tmp_path / "cluster", settings=settings))
         first, second = cluster.nodes[1], cluster.nodes[2]
         first.environment = {"QUORATE_RESP_DRAIN_TIME": "100ms"}
         cluster.start()
@@ -196,17 +195,20 @@ def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_pa
         other = redis.Redis(port=second.resp)
         redis.Redis(port=second.resp, db=3).set("database", 3)
 
-        def sees(word):
+        def complaint(word):
             other.publish("news", word)
             print(file=program.stdin, flush=True)
-            print(seen := program.stdout.readline())
-            return seen.split() == [word, "3", word]
-        with running(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"]):
-            wait(redis.Redis(port=port, protocol=2).ping, "HAProxy reaches no node")
-            with running([*command, str(port)], stdin=subprocess.PIPE,
-                         stdout=subprocess.PIPE) as program:
-                for word in ("before", "moved", "after"):
-                    if word == "moved":
-                        assert first.stop() == 0
-                    other.set("price", word)
-                    wait_until(functools.partial(sees, word))
+            seen = program.stdout.readline().split()
+            return "" if seen == [word, "3", word] else f"the client sees {seen}"
+
+        def expect(word):
+            other.set("price", word)
+            cluster.wait(lambda: complaint(word))
+        stack.enter_context(running(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"]))
+        wait(redis.Redis(port=port, protocol=2).ping, "HAProxy reaches no node")
+        program = stack.enter_context(
+            running([*command, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        expect("before")
+        assert first.stop() == 0
+        expect("moved")
+        expect("later")  # the new connection must track the key again

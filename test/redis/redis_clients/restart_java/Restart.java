@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // java Restart jedis|lettuce PORT: see restart_program() in test_redis_clients.py.
+import io.lettuce.core.RedisChannelHandler;
+import io.lettuce.core.RedisConnectionStateListener;
 import io.lettuce.core.TrackingArgs;
 import io.lettuce.core.pubsub.RedisPubSubAdapter;
 import io.lettuce.core.support.caching.CacheAccessor;
 import io.lettuce.core.support.caching.ClientSideCaching;
+import java.net.SocketAddress;
 import java.time.Duration;
 import java.util.Scanner;
 import java.util.concurrent.ConcurrentHashMap;
@@ -67,6 +70,13 @@ public class Restart {
     var connection = client.connect();
     var cache = ClientSideCaching.enable(
         CacheAccessor.forMap(values), connection, TrackingArgs.Builder.enabled());
+    // Lettuce does not turn tracking on again when it reconnects, with any server.
+    connection.addListener(new RedisConnectionStateListener() {
+      @Override
+      public void onRedisConnected(RedisChannelHandler<?, ?> handler, SocketAddress address) {
+        connection.async().clientTracking(TrackingArgs.Builder.enabled()).thenRun(values::clear);
+      }
+    });
     return () -> database.get("database") + " " + cache.get("price");
   }
 
