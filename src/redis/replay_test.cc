@@ -138,7 +138,18 @@ class Recorder final : private state::AnswerSink {
     std::string bytes;
     std::string name;
     uint32_t flags = 0;
+    uint32_t position = 0;
+    std::vector<kv::RedisBatch::CommandRange> transactions;
     for (const Words& command : commands) {
+      if (command[0] == "MULTI") {
+        transactions.push_back({.begin = position});
+        continue;
+      }
+      if (command[0] == "EXEC") {
+        transactions.back().end = position;
+        continue;
+      }
+      ++position;
       const std::vector<std::string_view> words(command.begin(), command.end());
       append_command(words, bytes);
       std::string error;
@@ -150,12 +161,13 @@ class Recorder final : private state::AnswerSink {
     const std::string pop_id = std::to_string(line_);
     std::string body;
     kv::encode(kv::RedisBatch{.is_speculative = (flags & kSpeculative) != 0,
-                              .kind = commands.size() > 1        ? Kind::kAtomic
-                                      : (flags & kBlocking) != 0 ? Kind::kBlocking
-                                                                 : Kind::kPipeline,
+                              .kind = position > 1 && transactions.empty() ? Kind::kAtomic
+                                      : (flags & kBlocking) != 0           ? Kind::kBlocking
+                                                                           : Kind::kPipeline,
                               .commands = bytes,
                               .pop_id = pop_id,
-                              .level = level_},
+                              .level = level_,
+                              .transactions = transactions},
                body);
     propose(body, name);
   }

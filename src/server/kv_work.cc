@@ -35,6 +35,15 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 // Such a command counts as copying the largest string.
 constexpr size_t kEstimatedWordsMax = 65'536;
 
+// A pipeline pauses once it has copied limits::kValueBytesMax bytes, but never within a
+// transaction. Its remaining commands are then submitted again, and get their own estimate.
+bool pauses_before(const kv::RedisBatch& batch, size_t position, uint64_t copied_bytes) {
+  return batch.kind == kv::RedisBatch::Kind::kPipeline && copied_bytes >= limits::kValueBytesMax &&
+         std::ranges::none_of(batch.transactions, [position](const auto& transaction) {
+           return transaction.begin < position && position < transaction.end;
+         });
+}
+
 uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::State& state,
                                      Stamp now) {
   const kv::KeyspaceId keyspace = kv::keyspace_of(batch.keyspace, batch.db);
@@ -45,8 +54,10 @@ uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::Stat
   redis::CommandFinder finder;
   const redis::Command* previous = nullptr;
   redis::CopyEstimator estimator = redis::nothing_copied;
+  size_t position = 0;
   for (const std::string_view commands : {batch.commands, batch.else_commands}) {
-    for (Reader reader(commands); redis::read_command(reader, words);) {
+    for (Reader reader(commands);
+         !pauses_before(batch, position++, bytes) && redis::read_command(reader, words);) {
       const redis::Command* const command = finder.find(words.front());
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
         continue;
@@ -77,9 +88,7 @@ uint64_t estimate_batch_copied_bytes(const kv::RedisBatch& batch, const kv::Stat
       }
     }
   }
-  // A pipeline pauses once it has copied limits::kValueBytesMax bytes. Its remaining commands are
-  // then submitted again, and get their own estimate.
-  if (batch.kind == kv::RedisBatch::Kind::kPipeline) {
+  if (batch.kind == kv::RedisBatch::Kind::kPipeline && batch.transactions.empty()) {
     return std::min<uint64_t>(bytes, limits::kValueBytesMax);
   }
   return bytes;
@@ -227,7 +236,7 @@ std::string name_of_batch(const kv::RedisBatch& batch) {
     return "effects of a script";
   }
   std::vector<std::string_view> names;
-  if (batch.kind == kv::RedisBatch::Kind::kAtomic) {
+  if (batch.kind == kv::RedisBatch::Kind::kAtomic || !batch.transactions.empty()) {
     names.push_back("multi");
   }
   std::vector<std::string_view> words;

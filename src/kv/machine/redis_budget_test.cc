@@ -244,6 +244,19 @@ TEST_F(RedisBudgetTest, optimized_commands_are_charged_a_fixed_number_of_work_st
   }
 }
 
+TEST_F(RedisBudgetTest, each_transaction_of_a_pipeline_has_one_budget_for_all_its_commands) {
+  for (const bool is_speculative : {false, true}) {
+    start(kSteps);
+    run("setrange large 1000000 x");
+    const std::string replies =
+        run("incr n;incr n;" + times(100, "digest large;"),
+            {.is_speculative = is_speculative, .level = 5, .transactions = {{0, 1}, {1, 102}}});
+    EXPECT_TRUE(replies.starts_with(":1\r\n-TOOLARGE the request needs too much work")) << replies;
+    EXPECT_EQ(run("get n"), "$1\r\n1\r\n");
+    leader->check_invariants();
+  }
+}
+
 TEST_F(RedisBudgetTest, a_digest_is_charged_by_the_size_of_the_stored_value) {
   start(kSteps);
   run("set small v;setrange large 1000000 x");

@@ -162,19 +162,20 @@ RedisBatchResult::Outcome to_batch_outcome(redis::Outcome outcome) {
   }
 }
 
-// True if the batch is a transaction that only reads, or a pipeline that begins with a read. A
-// large reply can get lost, so the commands that have produced it must be safe to repeat.
+// True if the batch begins with a read, or with a transaction that only reads. A large reply can
+// get lost, so the commands that have produced it must be safe to repeat.
 bool may_have_large_reply(const RedisBatch& batch, bool conditions_held) {
+  size_t commands_left = batch.kind == RedisBatch::Kind::kAtomic ? SIZE_MAX : 1;
+  if (!batch.transactions.empty() && batch.transactions.front().begin == 0) {
+    commands_left = batch.transactions.front().end;
+  }
   std::vector<std::string_view> words;
   std::string error;
   for (Reader reader(conditions_held ? batch.commands : batch.else_commands);
-       redis::read_command(reader, words);) {
+       commands_left > 0 && redis::read_command(reader, words); --commands_left) {
     const redis::Command* const command = redis::find_command(words, error);
     if (command == nullptr || !command->is_plain_read()) {
       return false;
-    }
-    if (batch.kind != RedisBatch::Kind::kAtomic) {
-      break;
     }
   }
   return true;
@@ -395,56 +396,62 @@ Result<RedisBatchResult> RedisExecutor::execute_batch(const RedisBatch& batch,
 
 Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext& context,
                                    redis::ReplyWriter& reply, RedisBatchResult& result) {
-  const bool is_atomic = batch.kind == RedisBatch::Kind::kAtomic;
-  const uint64_t work_max = is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes;
+  if (batch.kind != RedisBatch::Kind::kAtomic) {
+    run_pipeline(batch, context, reply, result);
+    return Status::success();
+  }
+  PrefetchingReader reader(result.conditions_met ? batch.commands : batch.else_commands, keys_,
+                           context, words_);
+  if (!reader.next()) {
+    return Status::success();
+  }
+  // A transaction that writes never gets the higher limit for its replies.
+  context.defers_large_reply = batch.accepts_large_reply && context.store == nullptr;
+  const Result<redis::Outcome> outcome = run_transaction(reader, SIZE_MAX, context, reply, result);
+  RETURN_IF_ERROR(outcome);
+  if (*outcome != redis::Outcome::kDone) {
+    result.outcome = to_batch_outcome(*outcome);
+  }
+  return Status::success();
+}
+
+void RedisExecutor::run_pipeline(const RedisBatch& batch, redis::BatchContext& context,
+                                 redis::ReplyWriter& reply, RedisBatchResult& result) {
   uint64_t work = 0;
   const uint64_t bytes_max = keys_.change_cost().memory_bytes + kPipelineWorkBytes;
-  size_t errors = 0;
-  for (PrefetchingReader reader(result.conditions_met ? batch.commands : batch.else_commands, keys_,
-                                context, words_);
-       reader.next();) {
-    if (work > work_max) {
-      if (is_atomic) {
-        result.outcome = RedisBatchResult::Outcome::kTooLong;
-      }
-      break;
-    }
-    if (!is_atomic && context.store != nullptr) {
+  auto transaction = batch.transactions.begin();
+  for (PrefetchingReader reader(batch.commands, keys_, context, words_);
+       reader.next() && work <= kPipelineWorkBytes;) {
+    if (context.store != nullptr) {
       if (context.steps + context.lua_steps > budget_.steps / kPipelineStepsDivisor ||
           keys_.change_cost().memory_bytes > bytes_max) {
         break;
       }
-      // Reset the work limit for each pipelined command, so that batching cannot make it fail.
+      // Reset the work limit for each command or transaction, so that batching cannot make it fail.
       context.steps_max = context.steps + budget_.steps;
       context.write_memory_bytes = 0;
     }
-    const size_t begin = replies_.size();
     // A read is deferred unless it is already in the place where it could get the higher limit: at
-    // the start of a speculative batch. A transaction that writes never gets that limit.
-    const bool cannot_defer_reply = is_atomic
-                                        ? context.store != nullptr
-                                        : context.effects != nullptr && result.reply_sizes.empty();
-    context.defers_large_reply = batch.accepts_large_reply && !cannot_defer_reply;
+    // the start of a speculative batch.
+    context.defers_large_reply =
+        batch.accepts_large_reply && (context.effects == nullptr || !result.reply_sizes.empty());
     const uint64_t work_before = keys_.work();
-    const redis::Outcome outcome = execute_next(reader, context, reply, result.reply_sizes.size());
-    if (const uint64_t added = keys_.work() - work_before; !is_atomic || added >= kLargeCopyBytes) {
-      work += added;
-    }
-    if (Status limit_status = std::exchange(context.limit_error, {});
-        is_atomic && !limit_status.ok()) {
-      return limit_status;
-    }
+    const bool is_transaction =
+        transaction != batch.transactions.end() && transaction->begin == result.reply_sizes.size();
+    const size_t begin = replies_.size();
+    const redis::Outcome outcome =
+        is_transaction
+            ? run_pipelined_transaction(reader, (transaction++)->end, context, reply, result)
+            : execute_next(reader, context, reply, result.reply_sizes.size());
+    work += keys_.work() - work_before;
+    context.limit_error = {};
     const bool is_stopped = outcome == redis::Outcome::kStopped;
-    if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
+    if (outcome != redis::Outcome::kDone && !is_stopped) {
       result.outcome = to_batch_outcome(outcome);
       break;
     }
-    result.reply_sizes.push_back(replies_.size() - begin);
-    if (is_atomic) {
-      if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
-        return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
-      }
-      continue;
+    if (!is_transaction) {
+      result.reply_sizes.push_back(replies_.size() - begin);
     }
     const size_t bytes = reply.charged_bytes() + (context.effects == nullptr ? 0 : effects_.size());
     if (is_stopped || reply.is_full() || bytes > kPipelineReplyBytes) {
@@ -452,7 +459,82 @@ Status RedisExecutor::run_commands(const RedisBatch& batch, redis::BatchContext&
     }
     reply.set_limit(limits::kRedisReplyBytesMax, nullptr);  // only the first reply may be large
   }
-  return Status::success();
+}
+
+Result<redis::Outcome> RedisExecutor::run_transaction(PrefetchingReader& reader, size_t end,
+                                                      redis::BatchContext& context,
+                                                      redis::ReplyWriter& reply,
+                                                      RedisBatchResult& result) {
+  uint64_t work = 0;
+  size_t errors = 0;
+  do {
+    if (work > limits::kKvWorkBytesMax) {
+      return redis::Outcome::kNeedsSlowPath;
+    }
+    const size_t begin = replies_.size();
+    const uint64_t work_before = keys_.work();
+    const redis::Outcome outcome = execute_next(reader, context, reply, result.reply_sizes.size());
+    if (const uint64_t added = keys_.work() - work_before; added >= kLargeCopyBytes) {
+      work += added;
+    }
+    if (!context.limit_error.ok()) {
+      return std::exchange(context.limit_error, {});
+    }
+    if (outcome != redis::Outcome::kDone) {
+      return outcome;
+    }
+    if (replies_[begin] == '-' && ++errors > kTransactionErrorsMax) {
+      return Status(Code::kTooLarge, "more than 10000 commands of the transaction have failed");
+    }
+    result.reply_sizes.push_back(replies_.size() - begin);
+  } while (result.reply_sizes.size() < end && reader.next());
+  return redis::Outcome::kDone;
+}
+
+// Returns the outcome that a single command would have. So a transaction that the sender must
+// repeat, for example as a write, leaves no reply.
+redis::Outcome RedisExecutor::run_pipelined_transaction(PrefetchingReader& reader, size_t end,
+                                                        redis::BatchContext& context,
+                                                        redis::ReplyWriter& reply,
+                                                        RedisBatchResult& result) {
+  const size_t begin = result.reply_sizes.size();
+  const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
+  const size_t effects_size = context.effects == nullptr ? 0 : effects_.size();
+  const redis::DbIndex effects_db = context.effects_db;
+  const redis::LookupCounters lookups = context.lookups;
+  if (context.store != nullptr) {
+    context.store->begin();
+  }
+  const Result<redis::Outcome> attempt = run_transaction(reader, end, context, reply, result);
+  const redis::Outcome outcome = attempt.ok() ? *attempt : redis::Outcome::kDone;
+  Status failure = attempt.status();
+  if (failure.ok() && outcome == redis::Outcome::kDone) {
+    if (context.store == nullptr || (failure = context.store->commit()).ok()) {
+      return outcome;
+    }
+  }
+  if (context.store != nullptr) {
+    context.store->undo();
+  }
+  if (context.effects != nullptr) {
+    effects_.resize(effects_size);
+  }
+  context.effects_db = effects_db;
+  context.lookups = lookups;
+  reply.roll_back_to(savepoint);
+  size_t commands_read = std::min(result.reply_sizes.size() + 1, end);
+  result.reply_sizes.resize(begin);
+  if (outcome == redis::Outcome::kLargeReply || (context.store == nullptr && failure.ok())) {
+    return outcome;
+  }
+  while (commands_read < end && reader.next()) {
+    ++commands_read;
+  }
+  reply.error(redis::error_text(error_of_undone_batch(failure, false)));
+  result.undone_transactions.push_back(begin);
+  result.reply_sizes.push_back(replies_.size() - savepoint.bytes);
+  result.reply_sizes.resize(commands_read);
+  return outcome == redis::Outcome::kStopped ? outcome : redis::Outcome::kDone;
 }
 
 Status RedisExecutor::run_large_read(const RedisBatch& batch, redis::BatchContext& context,

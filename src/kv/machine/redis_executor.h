@@ -11,8 +11,8 @@
 // and the buffers that its answers point into.
 //
 // A redis::WorkBudget limits the work and memory of commands as follows:
-//   1. A transaction has one budget for all its commands. In a pipeline, each command has its own.
-//      A transaction or command that exceeds its budget is rolled back.
+//   1. A transaction has one budget for all its commands. In a pipeline, each command and each
+//      transaction has its own. A transaction or command that exceeds its budget is rolled back.
 //   2. A pipeline stops early once it has used a small fraction of a budget. Likewise, once a log
 //      entry has used a small fraction of a budget, its remaining batches fail with an overload
 //      error. So applying one entry costs little more than one budget.
@@ -111,6 +111,18 @@ class RedisExecutor final : private KeyStore::EventPublisher {
                                     redis::ReplyWriter& reply, RedisBatchResult& result);
   [[nodiscard]] Status run_large_read(const RedisBatch& batch, redis::BatchContext& context,
                                       redis::ReplyWriter& reply, RedisBatchResult& result);
+  void run_pipeline(const RedisBatch& batch, redis::BatchContext& context,
+                    redis::ReplyWriter& reply, RedisBatchResult& result);
+  // These two run the reader's current command and the following ones, until `result` has `end`
+  // replies. Unless run_transaction() returns kDone, the caller must undo the changes and replies.
+  [[nodiscard]] Result<redis::Outcome> run_transaction(PrefetchingReader& reader, size_t end,
+                                                       redis::BatchContext& context,
+                                                       redis::ReplyWriter& reply,
+                                                       RedisBatchResult& result);
+  [[nodiscard]] redis::Outcome run_pipelined_transaction(PrefetchingReader& reader, size_t end,
+                                                         redis::BatchContext& context,
+                                                         redis::ReplyWriter& reply,
+                                                         RedisBatchResult& result);
   void fill_blocked_result(const redis::BlockedResult& blocked, RedisBatchResult& result);
   [[nodiscard]] bool is_entry_budget_spent() const;
   [[nodiscard]] uint64_t bytes_decompressed_by_compares(const RedisBatch& batch, Stamp now) const;

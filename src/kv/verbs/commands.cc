@@ -141,6 +141,13 @@ FieldError RedisBatch::error() const {
   if (commands.size() + else_commands.size() + answer.size() > limits::kRequestBytesMax) {
     return too_large("the commands exceed the size limit of a request");
   }
+  uint32_t previous_end = 0;
+  for (const CommandRange& transaction : transactions) {
+    if (transaction.begin < previous_end || transaction.end <= transaction.begin) {
+      return invalid("the transactions of a pipeline must be in order, and must not be empty");
+    }
+    previous_end = transaction.end;
+  }
   return FieldError();
 }
 

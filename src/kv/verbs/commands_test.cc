@@ -52,6 +52,7 @@ std::vector<Command> commands() {
                {"k", Compare::Property::kModified, Compare::Relation::kGreater, 5, {}},
                {"k", Compare::Property::kExpiryTime, Compare::Relation::kLess, 1u << 30, {}}},
           .else_commands = "\1\4ping"},
+      kv::RedisBatch{.commands = "\1\4ping\1\4ping", .transactions = {{0, 1}, {1, 2}}},
       kv::RedisBatch{.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = "h"},
       kv::RedisBatch{.kind = kv::RedisBatch::Kind::kEffects,
                      .digest = 7,
@@ -164,6 +165,21 @@ TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
   const Get get{.key = "k"};
   EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
   EXPECT_EQ(bytes_of(get), bytes_of(Query(get)));
+}
+
+TEST(kv_codec, transactions_in_a_pipeline_need_their_format_level_and_must_be_in_order) {
+  kv::RedisBatch batch{.commands = "\1\4ping", .transactions = {{0, 1}}};
+  std::string bytes;
+  EXPECT_EQ(kv::encode(batch, bytes), kPipelinedTransactionsLevel);
+  EXPECT_EQ(hex(bytes),
+            "43000000000601047069"
+            "6e67010000000000008080"
+            "010000"
+            "010001");
+  batch.transactions = {{0, 2}, {1, 3}};
+  EXPECT_EQ(batch.error().code, Code::kInvalidArgument);
+  batch.transactions = {{1, 1}};
+  EXPECT_EQ(batch.error().code, Code::kInvalidArgument);
 }
 
 // Old logs and snapshots contain these bytes.

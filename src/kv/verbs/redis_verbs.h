@@ -21,16 +21,22 @@ inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .item_rule = &kPopId};
 // The size limit of a transaction keeps the number of its watched keys below this.
 inline constexpr Rule kWatchedKeys = {.max = 256 * 1024};
+// The format level from which a pipeline may contain transactions.
+inline constexpr uint8_t kPipelinedTransactionsLevel = 5;
+inline constexpr Rule kPipelinedTransactions = {.since = 1};
 
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
 struct RedisBatch {
   using Answer = RedisBatchResult;
-  static constexpr Verb kInternal = {
-      .name = {}, .text = {}, .hooks = {.error = true, .may_grow = true}};
+  static constexpr Verb kInternal = {.name = {},
+                                     .text = {},
+                                     .version = 1,
+                                     .levels = {0, kPipelinedTransactionsLevel},
+                                     .hooks = {.error = true, .may_grow = true}};
   enum class Kind : uint8_t {
-    // Independent commands. The group always runs the first command. It may stop before any later
-    // command if the replies have grown too large or the batch has done too much work.
+    // Independent commands and `transactions`. The group always runs the first of them. It may stop
+    // before any later one if the replies have grown too large or the batch has done too much work.
     kPipeline = 0,
     kAtomic = 1,
     kBlocking = 2,  // one command, which may block its client
@@ -59,6 +65,16 @@ struct RedisBatch {
       io("since", self.watch_revision);
     }
     bool operator==(const WatchedKey&) const = default;
+  };
+  // The commands at the positions [begin, end) of `commands`.
+  struct CommandRange {
+    uint32_t begin = 0;
+    uint32_t end = 0;
+    static void fields(auto& self, auto& io) {
+      io("begin", self.begin);
+      io("end", self.end);
+    }
+    bool operator==(const CommandRange&) const = default;
   };
   // If true, only the leader executes the commands. It replicates the resulting writes (as a
   // RedisBatch of kind kEffects), not the commands. Set for commands with the flag kSpeculative,
@@ -101,6 +117,9 @@ struct RedisBatch {
   bool is_clock_skewed = false;
   // True if the sender can fetch a reply that does not fit into the answer (large_reply.h).
   bool accepts_large_reply = false;
+  // The transactions of a pipeline, in order. Each runs like a batch of kind kAtomic without
+  // conditions, and its failure does not affect the other commands.
+  std::vector<CommandRange> transactions = {};
 
   [[nodiscard]] FieldError error() const;
   // Checks that this release supports the format level `level`, and that all commands exist at that
@@ -140,6 +159,8 @@ struct RedisBatch {
       io("otherwise", self.else_commands);
     } else if (self.kind == Kind::kBlocking) {
       io("holder", self.pop_id, kPopId);
+    } else {
+      io("transactions", self.transactions, kPipelinedTransactions);
     }
   }
   bool operator==(const RedisBatch&) const = default;

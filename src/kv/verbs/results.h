@@ -108,8 +108,10 @@ struct ScanPage {
 
 // The answer to a RedisBatch, which is a batch of Redis commands (redis_verbs.h).
 struct RedisBatchResult {
-  static constexpr verb::Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 2}};
+  static constexpr verb::Verb kInternal = {
+      .name = {}, .text = {}, .version = 2, .levels = {0, 2, 5}};
   static constexpr verb::Rule kSinceVersion1 = {.since = 1};
+  static constexpr verb::Rule kSinceVersion2 = {.since = 2};
   enum class Outcome : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
@@ -152,6 +154,9 @@ struct RedisBatchResult {
   // large_reply.h.
   uint64_t large_reply_id = 0;
   uint64_t retry_millis = 0;  // for kBlocked; see redis::BlockedResult
+  // The position of the first command of each of RedisBatch::transactions that was undone. The
+  // reply of that command is the error, and the transaction's other replies are empty.
+  std::vector<uint64_t> undone_transactions = {};
   static void fields(auto& self, auto& io) {
     io("end", self.outcome);
     io("held", self.conditions_met);
@@ -171,6 +176,7 @@ struct RedisBatchResult {
       io("again", self.retry_command);
       io("retry_millis", self.retry_millis, kSinceVersion1);
     }
+    io("undone", self.undone_transactions, kSinceVersion2);
   }
   bool operator==(const RedisBatchResult&) const = default;
 };
