@@ -59,6 +59,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
             {group, machines_.index(), led ? Duration() : kStaleness, NodeId(1)}};
   }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId) const override { return short_of_memory; }
+  [[nodiscard]] uint8_t active_level() const override { return level; }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return kv::test_group_of_slot(slot);
@@ -100,6 +101,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   bool holds = false;       // requests wait for release()
   bool leaderless = false;  // view() shows no leader for the second group
   bool short_of_memory = false;
+  uint8_t level = state::kFormatLevel;
   bool is_leader_disk_stalled = false;  // both followers have every entry
   size_t full_entries = 0;              // this many commands find the budget of their entry used up
   size_t proposals = 0;

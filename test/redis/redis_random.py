@@ -43,6 +43,10 @@ ONE_GROUP = {**STEADY, "cluster.partitions": 1}
 DATABASES = (0, 1, 15)
 STEPS_PER_PIPELINE = (1, 20, 200, 200)
 PIPELINES_PER_CHECK = 10
+# The chance that a transaction begins at a step. With the larger one, most batches have several.
+TRANSACTION_CHANCES = (0.03, 0.03, 0.5)
+# One of these commands is in a tenth of the transactions, and makes EXEC fail.
+REFUSED_COMMANDS = ([b"NOSUCH"], [b"GET"])
 DAMAGED = 0.08
 WRONG_WORDS = (b"x", b"-1", b"0", b"1.5", b"01", b"+1", b" 1", b"-0", b"9223372036854775808",
                b"-9223372036854775808", b"\xff\r\n")
@@ -263,17 +267,24 @@ class Comparison:
         for _ in range(PIPELINES_PER_CHECK):
             drawn = [(step.commands(chance), step.judge)
                      for step in chance.choices(steps, k=chance.choice(STEPS_PER_PIPELINE))]
-            groups = []
-            while drawn:
-                is_atomic = chance.random() < 0.03
-                size = chance.randint(1, 6) if is_atomic else 1
-                groups.append((is_atomic, drawn[-size:]))
-                del drawn[-size:]
-            self.send(groups)
+            self.send(self.grouped(drawn))
         self.compare_events()
         self.compare_contents()
         last = f"SELECT {chance.choice((0, 0, *DATABASES))}"
         self.send_lines(last, *(["FLUSHALL"] if chance.random() < 0.3 else []))
+
+    def grouped(self, drawn):
+        """Puts some of the steps into transactions."""
+        chance, groups = self.chance, []
+        transaction_chance = chance.choice(TRANSACTION_CHANCES)
+        while drawn:
+            is_atomic = chance.random() < transaction_chance
+            size = chance.randint(1, 6) if is_atomic else 1
+            drawn, steps = drawn[:-size], drawn[-size:]
+            if is_atomic and chance.random() < 0.1:
+                steps.insert(chance.randint(0, size), ([chance.choice(REFUSED_COMMANDS)], None))
+            groups.append((is_atomic, steps))
+        return groups
 
     def send(self, groups):
         """Each group is (is_atomic, steps), and each step is (commands, judge)."""

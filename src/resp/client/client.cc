@@ -178,9 +178,12 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
   if (execution_kind == ExecutionKind::kPrefix || execution_kind == ExecutionKind::kConcurrent) {
     return action.run_concurrent(*this, arguments);
   }
-  const bool is_pipelined =
-      execution_kind == ExecutionKind::kLocalRead || execution_kind == ExecutionKind::kPipeline;
-  if (!may_begin(is_pipelined ? ConcurrencyClass::kPipelined : ConcurrencyClass::kExclusive)) {
+  const bool is_pipelined = execution_kind == ExecutionKind::kLocalRead ||
+                            execution_kind == ExecutionKind::kPipeline ||
+                            (action.may_overlap != nullptr && action.may_overlap(*this, arguments));
+  const ConcurrencyClass concurrency_class =
+      is_pipelined ? ConcurrencyClass::kPipelined : ConcurrencyClass::kExclusive;
+  if (!may_begin(concurrency_class)) {
     return AcceptResult::kDeferred;
   }
   Route route;
@@ -199,9 +202,7 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
         run_timed(*this, *entry.spec, arguments, reply);
       });
       break;
-    case ExecutionKind::kExclusive:
-      action.start(*this, arguments, begin(ConcurrencyClass::kExclusive));
-      break;
+    case ExecutionKind::kExclusive: action.start(*this, arguments, begin(concurrency_class)); break;
     case ExecutionKind::kBlocking:
       if (!context_.wait_queues.has_capacity(key_uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
@@ -637,11 +638,16 @@ Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments a
     return AcceptResult::kAccepted;
   }
   Pipeline& pipeline = pipeline_of(route.group);
-  if (!pipeline.can_add(*entry.command, arguments, route.slot)) {
+  if (!pipeline.can_add(arguments)) {
     return AcceptResult::kDeferred;
   }
   pipeline.add(*entry.command, arguments, route.slot, begin(ConcurrencyClass::kPipelined));
   return AcceptResult::kAccepted;
+}
+
+bool Client::has_room_in_every_batch(size_t bytes) const {
+  return std::ranges::all_of(
+      pipelines_, [bytes](const auto& pipeline) { return pipeline->has_room_for(bytes); });
 }
 
 bool Client::flush_batches() {

@@ -185,6 +185,8 @@ class Client final : public Session {
       context_.tracking.before_read(connection_.id(), command_count_, uses);
     }
   }
+  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
+  [[nodiscard]] bool has_room_in_every_batch(size_t bytes) const;
   // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
   // REQUIRES: no other command of this client is in flight.
   void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
@@ -238,7 +240,6 @@ class Client final : public Session {
   void block(const redis::Command& command, Arguments arguments, Route route);
   void stop_scripts(ReplyTicket ticket);
   [[nodiscard]] ResponseCallback make_reply_callback(ReplyTicket ticket);
-  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
 
   Context& context_;
   Connection& connection_;

@@ -77,9 +77,25 @@ void CommandBatch::add(const redis::Command& command, Arguments arguments) {
   ends_with_simple_set = (command.flags & kConvertibleToPut) != 0 && arguments.size() == 3;
 }
 
+std::vector<kv::RedisBatch::CommandRange> CommandBatch::transaction_ranges() const {
+  std::vector<kv::RedisBatch::CommandRange> ranges;
+  ranges.reserve(transactions.size());
+  uint32_t position = 0;
+  for (auto ticket = tickets.begin(); ranges.size() < transactions.size(); ++ticket) {
+    const SharedTransaction& transaction = transactions[ranges.size()];
+    if (*ticket != transaction.ticket) {
+      ++position;
+      continue;
+    }
+    ranges.push_back({position, position + static_cast<uint32_t>(transaction.command_count)});
+    position = ranges.back().end;
+  }
+  return ranges;
+}
+
 // ---- batching -----------------------------------------------------------------------------------
 
-bool Pipeline::can_add(const redis::Command& command, Arguments arguments, uint16_t slot) const {
+bool Pipeline::can_add(Arguments arguments) const {
   // A node that is short of memory still accepts a SET that does not enlarge its value. It only
   // checks for this case if the SET is sent alone (as a kv::Put), so do not batch commands then.
   if (!is_idle() && backend_.is_short_of_memory()) {
@@ -88,34 +104,50 @@ bool Pipeline::can_add(const redis::Command& command, Arguments arguments, uint1
   if (next_batch_.tickets.empty()) {
     return true;
   }
-  size_t bytes = next_batch_.commands.size();
+  size_t bytes = 0;
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
   }
-  // A script may only use the keys of one partition, and the batch has a single hash slot to
-  // identify that partition. So all commands must have the same slot if the batch contains a
-  // kSpeculative command, such as a script.
-  const bool is_speculative = next_batch_.has_speculative || (command.flags & kSpeculative) != 0;
-  return next_batch_.tickets.size() < kRequestCommandsMax && bytes <= kBatchedBytesMax &&
-         (!is_speculative || slot == next_batch_.slot);
+  return has_room_for(bytes);
 }
 
-void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
-                   ReplyTicket ticket) {
+bool Pipeline::has_room_for(size_t bytes) const {
+  return next_batch_.tickets.size() < kRequestCommandsMax &&
+         next_batch_.commands.size() + bytes <= kBatchedBytesMax;
+}
+
+// A script may only use the keys of its partition. A keyspace has at most one partition in a group,
+// so the slot of any command identifies that partition for the whole batch.
+inline void Pipeline::add_ticket(ReplyTicket ticket, uint16_t slot) {
   ASSERT(next_batch_.tickets.size() < kRequestCommandsMax);
   ASSERT(next_batch_.tickets.empty() || next_batch_.tickets.back() < ticket,
          "commands must keep their order");
   if (next_batch_.tickets.empty()) {
     next_batch_.rights_checked_at = login_.rights_checked_at();
   }
+  next_batch_.slot = slot;
+  next_batch_.tickets.push_back(ticket);
+}
+
+void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
+                   ReplyTicket ticket) {
+  add_ticket(ticket, slot);
   const bool had_write = next_batch_.writes;
   next_batch_.add(command, arguments);
   // XREADGROUP is first tried as a read, so that polling an idle stream does not fill the log.
   if ((command.flags & kBlocking) != 0) {
     next_batch_.writes = had_write;
   }
-  next_batch_.slot = slot;
-  next_batch_.tickets.push_back(ticket);
+}
+
+void Pipeline::add_transaction(const CommandBatch& commands,
+                               CommandBatch::SharedTransaction transaction) {
+  add_ticket(transaction.ticket, commands.slot);
+  next_batch_.commands += commands.commands;
+  next_batch_.writes = next_batch_.writes || commands.writes;
+  next_batch_.has_speculative = next_batch_.has_speculative || commands.has_speculative;
+  next_batch_.ends_with_simple_set = false;  // a kv::Put would not get the reply of EXEC
+  next_batch_.transactions.push_back(std::move(transaction));
 }
 
 bool Pipeline::flush() {
@@ -127,6 +159,7 @@ bool Pipeline::flush() {
   // The two batches swap their buffers, so that a steady pipeline allocates nothing.
   in_flight_batch_.commands.swap(next_batch_.commands);
   in_flight_batch_.tickets.swap(next_batch_.tickets);
+  in_flight_batch_.transactions.swap(next_batch_.transactions);
   in_flight_batch_.slot = next_batch_.slot;
   in_flight_batch_.rights_checked_at = next_batch_.rights_checked_at;
   in_flight_batch_.mode = state::kUnspecifiedRead;  // commands with a READ prefix never get here
@@ -265,6 +298,7 @@ void Pipeline::send() {
   // The group stores the answer to a ONCE command for retries, but a large reply is not kept.
   batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
   batch.commands = in_flight_batch_.commands;
+  batch.transactions = in_flight_batch_.transaction_ranges();
   // A retry with ONCE has the same user, but may come from another address.
   batch.client =
       batch.is_speculative && !has_idempotency_key ? connection_.peer() : std::string_view();
@@ -462,23 +496,50 @@ void Pipeline::report_if_slow(size_t count) {
 
 // Writes the replies, and removes their commands from the batch.
 void Pipeline::deliver(const kv::RedisBatchResult& result) {
-  const size_t count = std::min(result.reply_sizes.size(), in_flight_batch_.tickets.size());
+  std::vector<ReplyTicket>& tickets = in_flight_batch_.tickets;
+  std::vector<CommandBatch::SharedTransaction>& transactions = in_flight_batch_.transactions;
+  auto ticket = tickets.begin();
+  auto transaction = transactions.begin();
   std::string_view replies = result.replies;
-  for (size_t at = 0; at < count; ++at) {
-    const std::string_view bytes = replies.substr(0, result.reply_sizes[at]);
+  size_t count = 0;  // of commands
+  for (; ticket != tickets.end() && count < result.reply_sizes.size(); ++ticket) {
+    if (transaction != transactions.end() && transaction->ticket == *ticket) {
+      deliver_transaction(*transaction++, result, count, replies);
+      continue;
+    }
+    const std::string_view bytes = replies.substr(0, result.reply_sizes[count++]);
     replies.remove_prefix(bytes.size());
-    connection_.finish(in_flight_batch_.tickets[at],
+    connection_.finish(*ticket,
                        [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   }
-  in_flight_batch_.tickets.erase(in_flight_batch_.tickets.begin(),
-                                 in_flight_batch_.tickets.begin() + static_cast<ptrdiff_t>(count));
-  if (!in_flight_batch_.tickets.empty()) {
+  tickets.erase(tickets.begin(), ticket);
+  transactions.erase(transactions.begin(), transaction);
+  if (!tickets.empty()) {
     Reader reader(in_flight_batch_.commands);
     std::vector<std::string_view> words;
     for (size_t at = 0; at < count && redis::read_command(reader, words); ++at) {
     }
     in_flight_batch_.commands.erase(0, in_flight_batch_.commands.size() - reader.remaining());
   }
+}
+
+// The transaction begins at `position` and at the front of `replies`. Both move past it.
+void Pipeline::deliver_transaction(CommandBatch::SharedTransaction& transaction,
+                                   const kv::RedisBatchResult& result, size_t& position,
+                                   std::string_view& replies) {
+  const bool was_undone = std::ranges::binary_search(result.undone_transactions, position);
+  const size_t end = std::min(position + transaction.command_count, result.reply_sizes.size());
+  kv::RedisBatchResult part{.db = result.db};
+  part.reply_sizes.assign(result.reply_sizes.data() + position, result.reply_sizes.data() + end);
+  part.replies = replies.substr(
+      0, std::accumulate(part.reply_sizes.begin(), part.reply_sizes.end(), size_t{0}));
+  position = end;
+  replies.remove_prefix(part.replies.size());
+  if (!was_undone) {
+    return transaction.on_commit(part);
+  }
+  connection_.finish(transaction.ticket,
+                     [&](ReplyWriter& reply) { connection_.end_reply_with(part.replies, reply); });
 }
 
 bool is_timeout_caused_by_cluster(const Caller* caller, RequestKind kind) {
@@ -545,6 +606,7 @@ void Pipeline::end_batch(const Status& status, const kv::RedisBatchResult& resul
     finished_batch.done(status, result);
   } else {
     in_flight_batch_.tickets.clear();
+    in_flight_batch_.transactions.clear();
     in_flight_batch_.commands.clear();
     if (in_flight_batch_.commands.capacity() > kBatchedBytesMax / 16) {
       shrink_to_fit(in_flight_batch_.commands);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pipeline: sends the data commands of one connection to one group, in order.
 //
-// Commands are sent in batches, each as one kv::RedisBatch request. At most one ImmediateHandler is
-// in flight, so the commands keep their order even if the leader changes. Commands that arrive
-// meanwhile go into the next ImmediateHandler.
+// Commands are sent in batches, each as one kv::RedisBatch request. At most one batch is in
+// flight, so the commands keep their order even if the leader changes. Commands that arrive
+// meanwhile go into the next batch. A transaction without WATCH can join a batch like one command.
 //
 //            flush(), start()              safe failure, replies remain, or slow reader
 //   kIdle  ------------------>  kSent  ------------------------------------------------>  kPaused
@@ -43,11 +43,19 @@ struct Route {
 // Redis commands that are sent to a group together, as one kv::RedisBatch.
 struct CommandBatch {
   using Done = UniqueFunction<void(const Status&, const kv::RedisBatchResult&)>;
+  // A transaction that shares the batch with other commands.
+  struct SharedTransaction {
+    ReplyTicket ticket;  // of its EXEC
+    size_t command_count;
+    // Receives the replies of its commands if it commits. Otherwise the Pipeline writes the error.
+    UniqueFunction<void(const kv::RedisBatchResult&)> on_commit;
+  };
 
   void add(const redis::Command& command, Arguments arguments);
   [[nodiscard]] bool needs_log() const {
     return writes || !options.key.none() || !options.fence.none();
   }
+  [[nodiscard]] std::vector<kv::RedisBatch::CommandRange> transaction_ranges() const;
 
   std::string commands = {};
   uint16_t slot = 0;    // the hash slot of any of the keys, which identifies the partition
@@ -57,6 +65,7 @@ struct CommandBatch {
   // Replies must be sent in command order, so each command has a ticket that reserves its position.
   // Set only for a batch that Pipeline::add() has collected.
   std::vector<ReplyTicket> tickets = {};
+  std::vector<SharedTransaction> transactions = {};  // in order; each has one of `tickets`
   // LoginState::rights_checked_at() when the first of these commands was accepted.
   Instant rights_checked_at = {};
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
@@ -79,6 +88,8 @@ class Pipeline {
 
   // Adds a command to the batch that flush() sends next. REQUIRES: can_add().
   void add(const redis::Command& command, Arguments arguments, uint16_t slot, ReplyTicket ticket);
+  // Like add(), for the commands of a transaction. REQUIRES: has_room_for() their size.
+  void add_transaction(const CommandBatch& commands, CommandBatch::SharedTransaction transaction);
   // Sends the commands that add() has collected, unless a batch is still in flight. Returns true if
   // it has sent them.
   bool flush();
@@ -92,8 +103,8 @@ class Pipeline {
     queued_.clear();
   }
 
-  [[nodiscard]] bool can_add(const redis::Command& command, Arguments arguments,
-                             uint16_t slot) const;
+  [[nodiscard]] bool can_add(Arguments arguments) const;
+  [[nodiscard]] bool has_room_for(size_t bytes) const;
   [[nodiscard]] bool is_idle() const {
     return state_ == State::kIdle && next_batch_.tickets.empty();
   }
@@ -106,6 +117,7 @@ class Pipeline {
  private:
   enum class State : uint8_t { kIdle, kSent, kPaused };
 
+  void add_ticket(ReplyTicket ticket, uint16_t slot);
   void begin_batch();
   [[nodiscard]] bool confirm_rights();
   [[nodiscard]] bool follow_subscriptions();
@@ -122,6 +134,9 @@ class Pipeline {
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
   void deliver(const kv::RedisBatchResult& result);
+  void deliver_transaction(CommandBatch::SharedTransaction& transaction,
+                           const kv::RedisBatchResult& result, size_t& position,
+                           std::string_view& replies);
   void end_batch(const Status& status, const kv::RedisBatchResult& result);
 
   Backend& backend_;

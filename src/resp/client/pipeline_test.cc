@@ -14,9 +14,7 @@ class PipelineTest : public ::testing::Test {
     pipeline_.add(*redis::find_command(words[0]), words, slot_of("t"),
                   client_.connection().begin_reply(nullptr));
   }
-  bool has_room(std::vector<std::string_view> words, uint16_t slot = slot_of("t")) {
-    return pipeline_.can_add(*redis::find_command(words[0]), words, slot);
-  }
+  bool has_room(std::vector<std::string_view> words) { return pipeline_.can_add(words); }
   std::string received() { return harness_.peer("a").receive(); }
 
   Harness harness_;
@@ -89,8 +87,7 @@ TEST_F(PipelineTest, the_size_limits_of_a_batch_do_not_apply_to_its_first_comman
   EXPECT_TRUE(has_room({"set", "{t}k", large}));
   add({"incr", "{t}n"});
   EXPECT_FALSE(has_room({"set", "{t}k", large}));
-  EXPECT_TRUE(has_room({"get", "other"}, 1));
-  EXPECT_FALSE(has_room({"eval", "return 1", "1", "other"}, 1));
+  EXPECT_TRUE(has_room({"get", "other"}));
   groups_.short_of_memory = true;
   EXPECT_FALSE(has_room({"set", "{t}k", "v"}));
   groups_.short_of_memory = false;

@@ -27,6 +27,8 @@ constexpr size_t kPostCommitCommandsMax = 16;
 // The limit, per transaction, on slow commands that the connection runs itself, such as COMMAND
 // DOCS. EXEC runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
+// A batch cannot pause within a transaction, so a larger one is sent alone.
+constexpr size_t kSharedTransactionBytesMax = 128 * 1024;
 
 static_assert(kTransactionBytesMax / kWatchedKeyBytes <= kv::kWatchedKeys.max);
 
@@ -91,6 +93,9 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if (is_slow) {
     ++queued_state.slow_command_count;
   }
+  if (!runs_in_state_machine || (entry.command->flags & kSelectsDb) != 0) {
+    queued_state.needs_own_batch = true;
+  }
   queued_state.commands.push_back(
       {&entry, static_cast<uint32_t>(queued_state.encoded.size()), runs_in_state_machine});
   redis::append_command(arguments, queued_state.encoded);
@@ -113,6 +118,11 @@ std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   queued_state.watched_bytes = bytes;
   queued_state.watched_keys.insert(queued_state.watched_keys.end(), keys.begin(), keys.end());
   return {};
+}
+
+bool Transaction::is_shareable() const {
+  return contents_ == nullptr || (!contents_->needs_own_batch && contents_->watched_keys.empty() &&
+                                  contents_->command_bytes <= kSharedTransactionBytesMax);
 }
 
 std::unique_ptr<Transaction::QueuedState> Transaction::extract() {
@@ -260,12 +270,26 @@ void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& statu
   }
 }
 
-void start_exec(Client& client, Arguments, ReplyTicket ticket) {
+// True if EXEC fails at once, or if its transaction can join the next batch of its group. A node
+// that is short of memory refuses a whole batch for one command that adds data.
+bool may_pipeline_exec(Client& client, Arguments) {
+  const Transaction& transaction = client.transaction();
+  if (transaction.state() != Transaction::State::kQueuing) {
+    return true;
+  }
+  return transaction.is_shareable() && client.options().are_default() &&
+         client.context().active_level() >= kv::kPipelinedTransactionsLevel &&
+         !client.context().is_short_of_memory() &&
+         client.has_room_in_every_batch(transaction.queued_bytes());
+}
+
+void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   const auto fail = [&](std::string_view error) { reply_target_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
   if (state == Transaction::State::kNone) {
     return fail("ERR EXEC without MULTI");
   }
+  const bool is_pipelined = may_pipeline_exec(client, arguments);
   auto exec =
       std::make_unique<PendingExec>(PendingExec{client, client.transaction().extract(), {ticket}});
   if (state == Transaction::State::kAborted) {
@@ -294,6 +318,15 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
   }
   if (route.group.none()) {
     return write_exec(*exec, {.db = client.login().db()});  // there is nothing to commit
+  }
+  if (is_pipelined) {
+    client.connection().charge_request(ticket, exec->contents->command_bytes);
+    const size_t command_count = exec->contents->commands.size();
+    auto on_commit = [exec = std::move(exec)](const kv::RedisBatchResult& result) {
+      write_exec(*exec, result);
+    };
+    return client.pipeline_of(route.group)
+        .add_transaction(batch, {ticket, command_count, std::move(on_commit)});
   }
   client.start(route.group, std::move(batch),
                [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
@@ -436,9 +469,10 @@ constexpr uint32_t kTransactionControlFlags = kLoadingStaleNoScript | kFast | kA
 
 constexpr CommandSpec kTransactionCommands[] = {
     {"multi", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
-     "Starts a transaction.", run_multi},
+     "Starts a transaction.", DispatchSpec(run_multi).overlapping_if(always_overlaps)},
     {"exec", 1, kLoadingStaleNoScript | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions",
-     "1.2.0", "Executes the queued commands atomically.", start_exec},
+     "1.2.0", "Executes the queued commands atomically.",
+     DispatchSpec(start_exec).overlapping_if(may_pipeline_exec)},
     {"discard", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
      "Drops the queued commands and ends the transaction.", run_discard},
     {"watch", -2, kTransactionControlFlags | kNotQueued | kManyArguments, 1, -1, 1, "transactions",

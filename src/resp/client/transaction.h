@@ -10,6 +10,9 @@
 // EXEC sends the data commands to their Raft group as one atomic request (kv::RedisBatch). That
 // request also checks that the watched keys still have the revisions and expiry times that WATCH
 // saw. The connection runs the other commands, such as INFO, after the commit.
+//
+// A small transaction of data commands that watches nothing needs no request of its own. It joins
+// the next batch of its group's Pipeline, in which it is still atomic.
 #pragma once
 
 #include <memory>
@@ -52,6 +55,7 @@ class Transaction {
     size_t watched_bytes = 0;
     size_t post_commit_command_count = 0;  // commands such as INFO, which run after the commit
     size_t slow_command_count = 0;  // commands that the connection runs itself, without kFast
+    bool needs_own_batch = false;   // it has a SELECT, or a command that the connection runs itself
     listener::ByteReservation reservation;
   };
 
@@ -87,6 +91,9 @@ class Transaction {
   [[nodiscard]] State state() const { return state_; }
   [[nodiscard]] bool is_open() const { return state_ != State::kNone; }
   [[nodiscard]] size_t queued_count() const { return contents_ ? contents_->commands.size() : 0; }
+  [[nodiscard]] size_t queued_bytes() const { return contents_ ? contents_->command_bytes : 0; }
+  // True if the queued commands and the watched keys allow it to share a batch with other commands.
+  [[nodiscard]] bool is_shareable() const;
   [[nodiscard]] size_t watched_count() const {
     return contents_ ? contents_->watched_keys.size() : 0;
   }

@@ -55,6 +55,10 @@ using ExclusiveHandler = void (*)(Client& client, Arguments arguments, ReplyTick
 // Client::begin_read() or begin_write(). If those return nothing, it must return kDeferred, and is
 // called again later.
 using ConcurrentHandler = Session::AcceptResult (*)(Client& client, Arguments arguments);
+// Returns true if a kImmediate or kExclusive command need not wait for the data commands in flight,
+// because it neither depends on their results nor changes how they run.
+using OverlapCondition = bool (*)(Client& client, Arguments arguments);
+[[nodiscard]] inline bool always_overlaps(Client&, Arguments) { return true; }
 
 using enum redis::CommandFlag;
 using redis::kReadFast;
@@ -107,6 +111,11 @@ struct DispatchSpec {
   constexpr DispatchSpec(ImmediateHandler handler, const CommandSpec (&subcommand_specs)[kCount])
       : execution_kind(ExecutionKind::kImmediate), run(handler), subcommands(subcommand_specs) {}
 
+  [[nodiscard]] constexpr DispatchSpec overlapping_if(OverlapCondition condition) const {
+    DispatchSpec spec = *this;
+    spec.may_overlap = condition;
+    return spec;
+  }
   [[nodiscard]] bool runs_in_state_machine() const {
     return execution_kind >= ExecutionKind::kLocalRead;
   }
@@ -115,6 +124,7 @@ struct DispatchSpec {
   ImmediateHandler run = nullptr;
   ExclusiveHandler start = nullptr;
   ConcurrentHandler run_concurrent = nullptr;
+  OverlapCondition may_overlap = nullptr;
   std::span<const CommandSpec> subcommands = {};
 };
 

@@ -50,6 +50,12 @@ void start_reset(Client& client, Arguments, ReplyTicket ticket) {
   client.reset();
 }
 
+// A batch gets its database when it is sent, so a change of the database must wait for all batches.
+bool selects_current_db(Client& client, Arguments arguments) {
+  int64_t db = 0;
+  return parse_integer(arguments[1], db) && db == client.login().db();
+}
+
 void run_select(Client& client, Arguments arguments, ReplyWriter& reply) {
   int64_t db = 0;
   if (!parse_integer(arguments[1], db)) {
@@ -746,11 +752,12 @@ constexpr CommandSpec kClientSubcommandSpecs[] = {
 
 constexpr CommandSpec kConnectionCommands[] = {
     {"ping", -1, kFast | kLoadingStaleNoScript | kAllowedInPushMode, 0, 0, 0, "connection", "1.0.0",
-     "Returns PONG, or its argument.", run_ping},
+     "Returns PONG, or its argument.", DispatchSpec(run_ping).overlapping_if(always_overlaps)},
     {"echo", 2, kFast | kLoadingStaleNoScript, 0, 0, 0, "connection", "1.0.0",
-     "Returns its argument.", run_echo},
+     "Returns its argument.", DispatchSpec(run_echo).overlapping_if(always_overlaps)},
     {"select", 2, kFast | kLoadingStaleNoScript, 0, 0, 0, "connection", "1.0.0",
-     "Selects a database, from 0 to 15.", run_select},
+     "Selects a database, from 0 to 15.",
+     DispatchSpec(run_select).overlapping_if(selects_current_db)},
     {"auth", -2, kFast | kLoadingStaleNoScriptNoMulti | kNoAuth, 0, 0, 0, "connection", "1.0.0",
      "Authenticates the connection.", start_auth},
     {"hello", -1, kFast | kLoadingStaleNoScriptNoMulti | kNoAuth, 0, 0, 0, "connection", "6.0.0",

@@ -130,9 +130,8 @@ void Connection::dispatch_command(Arguments arguments) {
   if (is_command_deferred_) {
     return;
   }
-  if (next_ != first && is_pending(next_ - 1)) {
-    slot(next_ - 1).request_bytes = parser_.consumed();
-    pending_request_bytes_ += parser_.consumed();
+  if (next_ != first) {
+    charge_request(next_ - 1, parser_.consumed());
   }
   end_command();
 }

@@ -83,6 +83,14 @@ class Connection final : public listener::Connection {
   // now on, so that the connection stops accepting commands before their replies use too much
   // memory.
   [[nodiscard]] ReplyTicket begin_reply(CommandStats* stats, size_t expected_bytes = 0);
+  // Counts memory of a command against the limits for input, until its reply is finished. The
+  // connection itself does this for the bytes of the current command.
+  void charge_request(ReplyTicket ticket, size_t bytes) {
+    if (is_pending(ticket)) {
+      slot(ticket).request_bytes += bytes;
+      pending_request_bytes_ += bytes;
+    }
+  }
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
   [[nodiscard]] ReplyTicket begin_part();
