@@ -55,6 +55,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   context_.process_stats = std::move(options.process_stats);
   context_.set_memory_limit = std::move(options.set_memory_limit);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
+  context_.on_transaction_refused = std::move(options.on_transaction_refused);
   context_.on_timeout = std::move(options.on_timeout);
   context_.on_deletion = std::move(options.on_deletion);
   context_.idle_timeout = options.server.idle_timeout;

@@ -38,6 +38,7 @@ class Frontend {
     SetMemoryLimitCallback set_memory_limit = {};      // for CONFIG SET; may be empty
     // Reports subscribers that were disconnected because they would have missed messages.
     std::function<void(size_t count, std::string_view reason)> on_subscribers_dropped = {};
+    RefusalCallback on_transaction_refused = {};
     Backend::OnTimeout on_timeout = {};
     listener::OnDeletion on_deletion = {};
     PutUserCallback put_user = {};   // for ACL SETUSER; may be empty

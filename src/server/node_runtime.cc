@@ -649,6 +649,9 @@ Status NodeRuntime::open_resp() {
   options.on_subscribers_dropped = [this](size_t count, std::string_view reason) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", reason}});
   };
+  options.on_transaction_refused = [this](std::string_view peer, std::string_view error) {
+    log_.warning("transaction_refused", {{"client", peer}, {"why", error}});
+  };
   options.on_timeout = [this](GroupId group, Instant started_at, const Caller* caller,
                               bool may_be_self_inflicted) {
     node_->dispatcher().report_timeout(group,

@@ -2,6 +2,7 @@
 """Pipelined transactions on one connection to a follower: the cases that need real nodes. The
 others are in src/resp/client/shared_batch_test.cc."""
 import json
+import re
 
 import pytest
 
@@ -83,3 +84,14 @@ def test_the_quota_of_a_volatile_keyspace_applies_to_each_transaction(shared, co
     else:
         assert (first, second, third[0]) == ([1, 1], [2, 1], 1)
         wait_until(lambda: connection.ask("DBSIZE") <= 2)
+
+
+def test_exec_and_the_log_name_an_error_that_redis_does_not_have(shared, connection):
+    value = "v" * (4 * MEBIBYTE)
+    refused, unknown = send(connection, f"SET k {value};" * 4 + "NOSUCH", "NOSUCH")()
+    assert refused.startswith("-EXECABORT Transaction discarded because of: TOOLARGE a transaction")
+    assert unknown == "-EXECABORT Transaction discarded because of previous errors."
+    oversized, = send(connection, "SET k " + value * 5)()
+    assert oversized.startswith("-EXECABORT Transaction discarded because of: TOOLARGE a command")
+    logs = "".join(node.log_text() for node in shared.running())
+    assert re.search(r'transaction_refused client=\S+ why="TOOLARGE a transaction', logs)

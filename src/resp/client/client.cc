@@ -340,7 +340,7 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
 }
 
 Session::AcceptResult Client::refuse(std::string_view error) {
-  transaction_.abort();
+  transaction_.abort(error);
   connection_.reply_in_order(nullptr, [error](ReplyWriter& reply) { reply.error(error); });
   return AcceptResult::kAccepted;
 }

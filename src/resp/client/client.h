@@ -67,7 +67,7 @@ class Client final : public Session {
   // ---- Session ----------------------------------------------------------------------------------
   [[nodiscard]] AcceptResult accept_command(Arguments arguments) override;
   [[nodiscard]] bool flush_batches() override;
-  void on_oversized_command() override { transaction_.abort(); }
+  void on_oversized_command(std::string_view error) override { transaction_.abort(error); }
   void on_disconnect() override;
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;

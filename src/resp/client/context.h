@@ -53,6 +53,9 @@ using PutUserCallback =
     std::function<void(const std::string& name, const std::string& password,
                        const std::vector<meta::Grant>& grants, UniqueFunction<void(Status)> done)>;
 
+// Reports a transaction that was refused with an error that Redis does not have.
+using RefusalCallback = std::function<void(std::string_view peer, std::string_view error)>;
+
 // RateCounter counts events, and reports how many occurred in the last complete second.
 class RateCounter {
  public:
@@ -155,6 +158,8 @@ struct Context : Backend {
   std::map<std::string_view, int64_t> ignored_settings;
   SetMemoryLimitCallback set_memory_limit;  // empty if the limit is fixed
   PutUserCallback put_user;                 // may be empty
+  RefusalCallback on_transaction_refused;   // may be empty
+  Instant next_refusal_report_at = {};
   bool is_always_cluster = false;
   bool syncs_writes = true;  // false if writes are acknowledged before they are synced
 

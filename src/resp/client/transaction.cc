@@ -32,6 +32,7 @@ constexpr size_t kSharedTransactionBytesMax = 128 * 1024;
 
 static_assert(kTransactionBytesMax / kWatchedKeyBytes <= kv::kWatchedKeys.max);
 
+constexpr char kNotAllowedInTransaction[] = "ERR Command not allowed inside a transaction";
 constexpr char kTooManyWatchedBytes[] = "TOOLARGE the watched keys must not exceed 15 MiB in total";
 constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions are buffered on this node; try again later";
@@ -64,7 +65,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   const bool is_immediate = entry.spec->action.run != nullptr;
   if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || runs_after_commit || is_immediate)) {
     ++entry.rejected;
-    return "ERR Command not allowed inside a transaction";
+    return kNotAllowedInTransaction;
   }
   // Commands such as INFO only run after the whole transaction has been committed. They would
   // wrongly see a write that was queued after them, so such a write is refused.
@@ -270,6 +271,34 @@ void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& statu
   }
 }
 
+// True if Redis refuses commands after MULTI with this error too.
+bool is_queuing_error_of_redis(std::string_view error) {
+  constexpr std::string_view kPrefixes[] = {"ERR unknown ",
+                                            "ERR wrong number of arguments",
+                                            kNotAllowedInTransaction,
+                                            "NOAUTH ",
+                                            "NOPERM ",
+                                            "OOM "};
+  return std::ranges::any_of(kPrefixes, [error](auto prefix) { return error.starts_with(prefix); });
+}
+
+// Returns the error of EXEC for an aborted transaction. Clients such as go-redis report only this
+// error, so it must name a cause that users of Redis do not expect. For the other causes, it must
+// be the exact text of Redis, because ioredis compares it.
+std::string report_abort(Client& client, const std::string& first_error) {
+  constexpr Duration kReportInterval = Duration::seconds(1);  // no client may flood the log
+  if (is_queuing_error_of_redis(first_error)) {
+    return "EXECABORT Transaction discarded because of previous errors.";
+  }
+  Context& context = client.context();
+  if (const Instant now = context.clock.now();
+      context.on_transaction_refused && now >= context.next_refusal_report_at) {
+    context.next_refusal_report_at = now + kReportInterval;
+    context.on_transaction_refused(client.connection().peer(), first_error);
+  }
+  return "EXECABORT Transaction discarded because of: " + first_error;
+}
+
 // True if EXEC fails at once, or if its transaction can join the next batch of its group. A node
 // that is short of memory refuses a whole batch for one command that adds data.
 bool may_pipeline_exec(Client& client, Arguments) {
@@ -293,7 +322,7 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   auto exec =
       std::make_unique<PendingExec>(PendingExec{client, client.transaction().extract(), {ticket}});
   if (state == Transaction::State::kAborted) {
-    return fail("EXECABORT Transaction discarded because of previous errors.");
+    return fail(report_abort(client, exec->contents->first_error));
   }
   CommandBatch batch;
   Route route;

@@ -51,6 +51,7 @@ class Transaction {
     std::vector<WatchedKey> watched_keys;
     std::string encoded;                    // the commands; see redis::append_command()
     std::vector<std::string_view> decoded;  // the last result of arguments_of()
+    std::string first_error;                // empty unless the transaction is aborted
     size_t command_bytes = 0;
     size_t watched_bytes = 0;
     size_t post_commit_command_count = 0;  // commands such as INFO, which run after the commit
@@ -71,9 +72,10 @@ class Transaction {
   }
   // Makes EXEC fail, because a command was rejected after MULTI. Does nothing outside a
   // transaction.
-  void abort() {
+  void abort(std::string_view error) {
     if (state_ == State::kQueuing) {
       state_ = State::kAborted;
+      contents().first_error = error;
     }
   }
   // queue() and watch() return an error message, or "" on success. A failed call changes nothing.

@@ -22,11 +22,11 @@ class TransactionTest : public ::testing::Test {
 };
 
 TEST_F(TransactionTest, only_an_open_transaction_can_be_aborted) {
-  transaction_.abort();
+  transaction_.abort("ERR refused");
   EXPECT_EQ(transaction_.state(), Transaction::State::kNone);
   transaction_.begin();
   EXPECT_EQ(transaction_.state(), Transaction::State::kQueuing);
-  transaction_.abort();
+  transaction_.abort("ERR refused");
   EXPECT_EQ(transaction_.state(), Transaction::State::kAborted);
   transaction_.extract();
   EXPECT_EQ(transaction_.state(), Transaction::State::kNone);

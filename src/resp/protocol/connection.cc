@@ -109,12 +109,11 @@ void Connection::refuse_oversized() {
   if (skip_ == ReplySkip::kNext) {
     skip_ = ReplySkip::kCurrent;
   }
-  session_->on_oversized_command();
-  reply_in_order(nullptr, [this](ReplyWriter& reply) {
-    reply.error("TOOLARGE a command must have at most " +
-                std::to_string(shared_->options.request_bytes_max) + " bytes and " +
-                std::to_string(limits::kRespArgumentsMax) + " arguments");
-  });
+  const std::string error = "TOOLARGE a command must have at most " +
+                            std::to_string(shared_->options.request_bytes_max) + " bytes and " +
+                            std::to_string(limits::kRespArgumentsMax) + " arguments";
+  session_->on_oversized_command(error);
+  reply_in_order(nullptr, [&error](ReplyWriter& reply) { reply.error(error); });
   end_command();
 }
 

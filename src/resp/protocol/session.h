@@ -25,7 +25,7 @@ class Session {
   // triggers the retry.
   [[nodiscard]] virtual AcceptResult accept_command(Arguments arguments) = 0;
   // Called instead of accept_command() if the connection has refused a command for its size.
-  virtual void on_oversized_command() {}
+  virtual void on_oversized_command(std::string_view /*error*/) {}
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.
   [[nodiscard]] virtual bool flush_batches() { return false; }
