@@ -21,6 +21,8 @@ constexpr uint16_t kRedisPort = 6379;
 
 bool has_access_control(const SimulationPlan& plan) { return plan.redis_clients != 0; }
 
+bool is_disturbed(const SimulationPlan& plan) { return plan.redis_undisturbed == 0; }
+
 resp::CommandTable::Families simulated_commands() {
   static const std::vector<std::span<const resp::CommandSpec>> kCommandFamilies =
       resp::core_families();
@@ -71,7 +73,7 @@ class RedisFrontend final : public Frontend,
     };
     // Give half of the simulated server processes a tiny output buffer, so that a slow client
     // causes backpressure after a few replies.
-    if (deps.incarnation.value() % 2 == 0) {
+    if (deps.incarnation.value() % 2 == 0 && is_disturbed(deps.plan)) {
       options.server.unread_bytes_max = 512;
     }
     return options;
@@ -170,7 +172,9 @@ class RedisConnection::ServerEnd final : public listener::Stream {
  public:
   explicit ServerEnd(std::shared_ptr<RedisConnection> connection)
       : connection_(std::move(connection)),
-        buffer_bytes_(size_t{64} << connection_->prng_.below(10)) {
+        buffer_bytes_(is_disturbed(connection_->cluster_.plan())
+                          ? size_t{64} << connection_->prng_.below(10)
+                          : SIZE_MAX) {
     connection_->server_ = this;
   }
 
@@ -436,7 +440,7 @@ Duration RedisConnection::random_delay() { return Duration::nanos(prng_.between(
 
 // Returns how many of the waiting bytes arrive in one TCP segment: usually all, sometimes a part.
 size_t RedisConnection::random_segment_size(size_t size) {
-  if (size > 1 && prng_.bernoulli(1, 8)) {
+  if (size > 1 && is_disturbed(cluster_.plan()) && prng_.bernoulli(1, 8)) {
     return 1 + prng_.below(size - 1);
   }
   return size;

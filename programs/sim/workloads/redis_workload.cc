@@ -39,16 +39,48 @@ CollectionType collection_type_of(uint32_t key) {
   return static_cast<CollectionType>(key % kCollectionTypeCount);
 }
 
-// A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
+// A command of a pipeline, and the summary_of() the reply that it must get.
 struct ExpectedReply {
   RedisConnection::Args command;
   std::string reply;
+  std::vector<RedisConnection::Args> earlier_commands = {};  // for EXEC, from MULTI on
 };
+
+// Returns the code of an error, the last element of the reply to EXEC, and otherwise the text,
+// which is empty for a null reply.
+std::string summary_of(const RedisConnection::Args& command, const RedisReply& reply) {
+  if (reply.kind == '-') {
+    return reply.text.substr(0, reply.text.find(' '));
+  }
+  if (command[0] == "EXEC" && !reply.elements.empty()) {
+    return reply.elements.back().text;
+  }
+  return reply.text;
+}
+
+// Returns a transaction that commits, that is refused by the session, or that the group undoes.
+ExpectedReply next_transaction(Prng& prng, const std::string& key, int64_t& value) {
+  const auto exec = [&key](RedisConnection::Args command, std::string reply) {
+    return ExpectedReply{
+        {"EXEC"}, std::move(reply), {{"MULTI"}, {"INCR", key}, std::move(command), {"GET", key}}};
+  };
+  switch (prng.below(6)) {
+    case 0: return exec({"NOSUCH"}, "EXECABORT");
+    case 1: return exec({"SETRANGE", key, "9000000", "x"}, "TOOLARGE");
+    case 2:
+      return exec({"EVAL", "return redis.call('INCR', KEYS[1])", "1", key},
+                  std::to_string(value += 2));
+    default: return exec({"INCR", key}, std::to_string(value += 2));
+  }
+}
 
 // Returns a random command and its expected reply. The commands take different paths through the
 // server: the session answers ECHO itself, GET can be a local read, SET and INCR are logged as
 // Redis commands, and KV.MPUT uses the typed API.
 ExpectedReply next_in_pipeline(Prng& prng, const std::string& key, int64_t& value) {
+  if (prng.bernoulli(1, 4)) {
+    return next_transaction(prng, key, value);
+  }
   switch (prng.below(16)) {
     case 0: return {{"ECHO", key}, key};
     case 1:
@@ -344,19 +376,23 @@ void RedisWorkload::send_pipeline(Client& client) {
   for (int64_t left = prng_.between(2, kPipelineCommandsMax); left > 0; --left) {
     const uint64_t key_index = prng_.below(std::size(keys));
     const ExpectedReply next = next_in_pipeline(prng_, keys[key_index], values[key_index]);
-    connection.send(
-        next.command, [this, &connection, next, key = keys[key_index],
-                       epoch = keyspace_.epoch_of(keys[key_index])](const RedisReply* reply) {
-          if (reply == nullptr || reply->text == next.reply || keyspace_.epoch_of(key) != epoch) {
-            return;
-          }
-          if (next.command[0] == "KV.MPUT" &&
-              info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
-            return connection.reset();  // the later replies cannot be predicted
-          }
-          report_violation("in a pipeline, " + next.command[0] + " replied '" + reply->text +
-                           "' instead of '" + next.reply + "'");
-        });
+    for (const Args& command : next.earlier_commands) {
+      connection.send(command, [](const RedisReply*) {});
+    }
+    connection.send(next.command,
+                    [this, &connection, next, key = keys[key_index],
+                     epoch = keyspace_.epoch_of(keys[key_index])](const RedisReply* reply) {
+                      if (reply == nullptr || summary_of(next.command, *reply) == next.reply ||
+                          keyspace_.epoch_of(key) != epoch) {
+                        return;
+                      }
+                      if (next.command[0] == "KV.MPUT" &&
+                          info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
+                        return connection.reset();  // the later replies cannot be predicted
+                      }
+                      report_violation("in a pipeline, " + next.command[0] + " replied '" +
+                                       reply->text + "' instead of '" + next.reply + "'");
+                    });
   }
   connection.send_all({{"DEL", keys[0]}, {"DEL", keys[1]}},
                       [this, &client](const RedisReply* reply) {

@@ -14,7 +14,8 @@
 //     partition counts as a deletion.
 //   - No read sees a command that is half done, or a script that has run but is not yet logged.
 //   - A script that is repeated with ONCE has the same reply, and no script exceeds its rights.
-//   - The commands of a pipeline take effect once and in their order, in all groups.
+//   - The commands of a pipeline take effect once and in their order, in all groups. A refused
+//     transaction among them has no effect, and does not affect the others.
 //   - A command without ONCE gets no error when a leader is lost.
 #pragma once
 

@@ -66,6 +66,7 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"redis_cache_clients", &plan.redis_cache_clients},
       {"redis_volatile", &plan.redis_volatile},
       {"redis_local_reads", &plan.redis_local_reads},
+      {"redis_undisturbed", &plan.redis_undisturbed},
       {"waiting_clients", &plan.waiting_clients},
       {"lateness_max", &plan.lateness_max},
       {"tend_items", &plan.cleanup_batch_size},

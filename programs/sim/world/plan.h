@@ -76,8 +76,9 @@ struct SimulationPlan {
   uint64_t redis_cache_clients = 0;
   uint64_t redis_volatile = 0;
   uint64_t redis_local_reads = 0;
-  uint64_t waiting_clients = 0;                       // needs automatic_placement
-  Duration lateness_max;                              // how late the events of those clients may be
+  uint64_t redis_undisturbed = 0;  // 1: connections have no small buffers and no split segments
+  uint64_t waiting_clients = 0;    // needs automatic_placement
+  Duration lateness_max;           // how late the events of those clients may be
   uint64_t cleanup_batch_size = 1'000;                // keys per step that builds or drops an index
   Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node
   Duration write_p99_max;  // if not zero, the limit on the 99th percentile of the writes' latency
