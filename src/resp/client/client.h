@@ -56,6 +56,7 @@ class Client final : public Session {
     bool read_only = false;
     bool no_evict = false;
     bool no_touch = false;
+    bool has_chosen_keyspace = false;  // with KV.USE
     MovingRequest moving_request = MovingRequest::kOff;
   };
   // The assumed size of a reply if nothing is known about it.
@@ -66,7 +67,7 @@ class Client final : public Session {
   // ---- Session ----------------------------------------------------------------------------------
   [[nodiscard]] AcceptResult accept_command(Arguments arguments) override;
   [[nodiscard]] bool flush_batches() override;
-  void on_oversized_command() override { transaction_.abort(); }
+  void on_oversized_command(std::string_view error) override { transaction_.abort(error); }
   void on_disconnect() override;
   void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;
@@ -94,6 +95,16 @@ class Client final : public Session {
   // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.
   void stop_pushes();
   void end_key_watch();
+  // After MOVING, node-redis swaps in a new socket without restoring the state of the old one, and
+  // without an error. A client that has no library name may be node-redis too.
+  [[nodiscard]] bool may_be_node_redis() const {
+    return attributes.library_name.empty() || attributes.library_name.starts_with("node-redis");
+  }
+  // True if the client has chosen a database or keyspace, or receives push messages.
+  [[nodiscard]] bool has_session_state();
+  // Returns an error text if the client is about to lose any state that a command would create now,
+  // otherwise an empty string.
+  [[nodiscard]] std::string_view moving_error() const;
 
   Attributes attributes;
   uint64_t key_watch_id = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
@@ -174,6 +185,8 @@ class Client final : public Session {
       context_.tracking.before_read(connection_.id(), command_count_, uses);
     }
   }
+  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
+  [[nodiscard]] bool has_room_in_every_batch(size_t bytes) const;
   // Sends the batch to the group, with the ONCE, FENCE and READ options of the current command.
   // REQUIRES: no other command of this client is in flight.
   void start(GroupId group, CommandBatch batch, CommandBatch::Done done);
@@ -227,7 +240,6 @@ class Client final : public Session {
   void block(const redis::Command& command, Arguments arguments, Route route);
   void stop_scripts(ReplyTicket ticket);
   [[nodiscard]] ResponseCallback make_reply_callback(ReplyTicket ticket);
-  [[nodiscard]] Pipeline& pipeline_of(GroupId group);
 
   Context& context_;
   Connection& connection_;

@@ -27,9 +27,12 @@ constexpr size_t kPostCommitCommandsMax = 16;
 // The limit, per transaction, on slow commands that the connection runs itself, such as COMMAND
 // DOCS. EXEC runs them without yielding, and some take a millisecond.
 constexpr size_t kSlowCommandsMax = 128;
+// A batch cannot pause within a transaction, so a larger one is sent alone.
+constexpr size_t kSharedTransactionBytesMax = 128 * 1024;
 
 static_assert(kTransactionBytesMax / kWatchedKeyBytes <= kv::kWatchedKeys.max);
 
+constexpr char kNotAllowedInTransaction[] = "ERR Command not allowed inside a transaction";
 constexpr char kTooManyWatchedBytes[] = "TOOLARGE the watched keys must not exceed 15 MiB in total";
 constexpr char kTransactionsBusy[] =
     "BUSY too many unfinished transactions are buffered on this node; try again later";
@@ -62,7 +65,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   const bool is_immediate = entry.spec->action.run != nullptr;
   if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || runs_after_commit || is_immediate)) {
     ++entry.rejected;
-    return "ERR Command not allowed inside a transaction";
+    return kNotAllowedInTransaction;
   }
   // Commands such as INFO only run after the whole transaction has been committed. They would
   // wrongly see a write that was queued after them, so such a write is refused.
@@ -91,6 +94,9 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if (is_slow) {
     ++queued_state.slow_command_count;
   }
+  if (!runs_in_state_machine || (entry.command->flags & kSelectsDb) != 0) {
+    queued_state.needs_own_batch = true;
+  }
   queued_state.commands.push_back(
       {&entry, static_cast<uint32_t>(queued_state.encoded.size()), runs_in_state_machine});
   redis::append_command(arguments, queued_state.encoded);
@@ -113,6 +119,11 @@ std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   queued_state.watched_bytes = bytes;
   queued_state.watched_keys.insert(queued_state.watched_keys.end(), keys.begin(), keys.end());
   return {};
+}
+
+bool Transaction::is_shareable() const {
+  return contents_ == nullptr || (!contents_->needs_own_batch && contents_->watched_keys.empty() &&
+                                  contents_->command_bytes <= kSharedTransactionBytesMax);
 }
 
 std::unique_ptr<Transaction::QueuedState> Transaction::extract() {
@@ -260,16 +271,58 @@ void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& statu
   }
 }
 
-void start_exec(Client& client, Arguments, ReplyTicket ticket) {
+// True if Redis refuses commands after MULTI with this error too.
+bool is_queuing_error_of_redis(std::string_view error) {
+  constexpr std::string_view kPrefixes[] = {"ERR unknown ",
+                                            "ERR wrong number of arguments",
+                                            kNotAllowedInTransaction,
+                                            "NOAUTH ",
+                                            "NOPERM ",
+                                            "OOM "};
+  return std::ranges::any_of(kPrefixes, [error](auto prefix) { return error.starts_with(prefix); });
+}
+
+// Returns the error of EXEC for an aborted transaction. Clients such as go-redis report only this
+// error, so it must name a cause that users of Redis do not expect. For the other causes, it must
+// be the exact text of Redis, because ioredis compares it.
+std::string report_abort(Client& client, const std::string& first_error) {
+  constexpr Duration kReportInterval = Duration::seconds(1);  // no client may flood the log
+  if (is_queuing_error_of_redis(first_error)) {
+    return "EXECABORT Transaction discarded because of previous errors.";
+  }
+  Context& context = client.context();
+  if (const Instant now = context.clock.now();
+      context.on_transaction_refused && now >= context.next_refusal_report_at) {
+    context.next_refusal_report_at = now + kReportInterval;
+    context.on_transaction_refused(client.connection().peer(), first_error);
+  }
+  return "EXECABORT Transaction discarded because of: " + first_error;
+}
+
+// True if EXEC fails at once, or if its transaction can join the next batch of its group. A node
+// that is short of memory refuses a whole batch for one command that adds data.
+bool may_pipeline_exec(Client& client, Arguments) {
+  const Transaction& transaction = client.transaction();
+  if (transaction.state() != Transaction::State::kQueuing) {
+    return true;
+  }
+  return transaction.is_shareable() && client.options().are_default() &&
+         client.context().active_level() >= kv::kPipelinedTransactionsLevel &&
+         !client.context().is_short_of_memory() &&
+         client.has_room_in_every_batch(transaction.queued_bytes());
+}
+
+void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   const auto fail = [&](std::string_view error) { reply_target_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
   if (state == Transaction::State::kNone) {
     return fail("ERR EXEC without MULTI");
   }
+  const bool is_pipelined = may_pipeline_exec(client, arguments);
   auto exec =
       std::make_unique<PendingExec>(PendingExec{client, client.transaction().extract(), {ticket}});
   if (state == Transaction::State::kAborted) {
-    return fail("EXECABORT Transaction discarded because of previous errors.");
+    return fail(report_abort(client, exec->contents->first_error));
   }
   CommandBatch batch;
   Route route;
@@ -294,6 +347,15 @@ void start_exec(Client& client, Arguments, ReplyTicket ticket) {
   }
   if (route.group.none()) {
     return write_exec(*exec, {.db = client.login().db()});  // there is nothing to commit
+  }
+  if (is_pipelined) {
+    client.connection().charge_request(ticket, exec->contents->command_bytes);
+    const size_t command_count = exec->contents->commands.size();
+    auto on_commit = [exec = std::move(exec)](const kv::RedisBatchResult& result) {
+      write_exec(*exec, result);
+    };
+    return client.pipeline_of(route.group)
+        .add_transaction(batch, {ticket, command_count, std::move(on_commit)});
   }
   client.start(route.group, std::move(batch),
                [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
@@ -324,7 +386,11 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
 void finish_watch(const ReplyTarget& target, const Status& status,
                   std::span<const Transaction::WatchedKey> keys) {
   target.client().finish(target.ticket, status, NoResponsePolicy::kClose, [&](ReplyWriter& reply) {
-    if (const std::string_view error = target.client().transaction().watch(keys); !error.empty()) {
+    std::string_view error = target.client().moving_error();
+    if (error.empty()) {
+      error = target.client().transaction().watch(keys);
+    }
+    if (!error.empty()) {
       reply.error(error);
     } else {
       reply.ok();
@@ -432,9 +498,10 @@ constexpr uint32_t kTransactionControlFlags = kLoadingStaleNoScript | kFast | kA
 
 constexpr CommandSpec kTransactionCommands[] = {
     {"multi", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
-     "Starts a transaction.", run_multi},
+     "Starts a transaction.", DispatchSpec(run_multi).overlapping_if(always_overlaps)},
     {"exec", 1, kLoadingStaleNoScript | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions",
-     "1.2.0", "Executes the queued commands atomically.", start_exec},
+     "1.2.0", "Executes the queued commands atomically.",
+     DispatchSpec(start_exec).overlapping_if(may_pipeline_exec)},
     {"discard", 1, kTransactionControlFlags | kNotQueued, 0, 0, 0, "transactions", "2.0.0",
      "Drops the queued commands and ends the transaction.", run_discard},
     {"watch", -2, kTransactionControlFlags | kNotQueued | kManyArguments, 1, -1, 1, "transactions",
