@@ -652,7 +652,7 @@ Status NodeRuntime::open_resp() {
     log_.warning("subscribers", {{"disconnected", count}, {"reason", reason}});
   };
   options.on_transaction_refused = [this](std::string_view peer, std::string_view error) {
-    log_.warning("transaction_refused", {{"client", peer}, {"why", error}});
+    log_.warning("transaction_refused", {{"client", peer}, {"reason", error}});
   };
   options.on_timeout = [this](GroupId group, Instant started_at, const Caller* caller,
                               bool may_be_self_inflicted) {
