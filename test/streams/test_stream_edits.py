@@ -124,8 +124,9 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
         assert quorate(cluster, command, "sums", "--pool", "far").returncode == 0
 
 
-@pytest.mark.parametrize("job", ["release-0.2.0", "release-0.2.0-joins"])
-def test_a_job_resumes_from_a_checkpoint_of_0_2_0(tmp_path, job):
+@pytest.mark.parametrize("job", ["release-0.3.0", "release-0.2.0"])
+def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
+    """A cluster of the previous release may hold older checkpoints, such as savepoints."""
     def results_of(folder, *options):
         script = (folder / "job.sql").read_text().replace("second = 40", "second = 100000")
         (folder / "job.sql").write_text(script)
@@ -137,9 +138,28 @@ def test_a_job_resumes_from_a_checkpoint_of_0_2_0(tmp_path, job):
     assert (resumed / "out.json").read_text().startswith((saved / "out.json").read_text())
 
 
+@pytest.mark.parametrize("job", ["release-0.3.0-joins", "release-0.2.0-joins"])
+def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_path, job):
+    def files():
+        return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+    def run(*options):
+        return subprocess.run([ENGINE, "run", "--checkpoints", "state", *options, "job.sql"],
+                              cwd=folder, capture_output=True, text=True, timeout=120, check=False)
+    folder = shutil.copytree(pathlib.Path(__file__).with_name(job), tmp_path / "job")
+    script = folder / "job.sql"
+    script.write_text(script.read_text().replace("second = 40", "second = 100000"))
+    before = files()
+    refused = run()
+    assert refused.returncode == 1 and files() == before
+    assert "run the job with release 0.3.0" in refused.stderr
+    assert "--drop-state out" in refused.stderr
+    assert run("--drop-state", "out").returncode == 0
+
+
 @pytest.mark.parametrize("queries, is_portable", [(1, True), (3, False)])
 def test_only_keyed_state_loads_with_another_duckdb(tmp_path, queries, is_portable):
-    saved = pathlib.Path(__file__).with_name("release-0.2.0") / "job.sql"
+    saved = pathlib.Path(__file__).with_name("release-0.3.0") / "job.sql"
     script = "INSERT".join(saved.read_text().split("INSERT")[:queries + 1])
     command = [ENGINE, "run", "--checkpoints", "state", "job.sql"]
     out = tmp_path / "out.json"

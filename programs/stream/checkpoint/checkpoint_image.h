@@ -9,7 +9,8 @@
 //   the state of each query (from OperatorGraph::save()), as encoded by CheckpointChain::add()
 //
 // The first source has no name. It holds the versions of the tables in place of a signature, and
-// the time u64 and the StateDescription (plan/state_description.h) in place of a position.
+// the time u64 and the StateDescription (plan/state_description.h) in place of a position. The
+// other signatures are read only if there is no description, so they are written empty.
 #pragma once
 
 #include <cstdint>

@@ -48,16 +48,6 @@ Status Job::run() {
   return dataflow_.explain_out_of_memory(reader_count_ > 1 ? read_in_parallel() : read_all());
 }
 
-Result<StateTransfer> Job::match_checkpoint(const CheckpointImage& image) {
-  Result<StateTransfer> transfer = plan_transfer(image, plan_);
-  if (transfer.ok()) {
-    return transfer;
-  }
-  RETURN_IF_ERROR(plan_.reload_as_release_02());
-  Result<StateTransfer> old_transfer = plan_transfer(image, plan_);
-  return old_transfer.ok() ? std::move(old_transfer) : std::move(transfer);
-}
-
 Status Job::start() {
   std::optional<StoredCheckpoint> checkpoint;
   if (checkpoints_) {
@@ -68,7 +58,7 @@ Status Job::start() {
   const auto image = checkpoint ? CheckpointImage::read(checkpoint->bytes)
                                 : Result<CheckpointImage>(CheckpointImage());
   RETURN_IF_ERROR(image);
-  const auto transfer = match_checkpoint(*image);
+  const auto transfer = plan_transfer(*image, plan_);
   is_refused_ = !transfer.ok();
   RETURN_IF_ERROR(transfer);
   RETURN_IF_ERROR(plan_.functions().start());
@@ -258,7 +248,7 @@ Status Job::maybe_checkpoint(bool is_last) {
 Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& directory) {
   const auto image = CheckpointImage::read(checkpoint.bytes);
   RETURN_IF_ERROR(image);
-  const auto transfer = match_checkpoint(*image);
+  const auto transfer = plan_transfer(*image, plan_);
   RETURN_IF_ERROR(transfer);
   RETURN_IF_ERROR(dataflow_.start({.is_resumed = true}));
   RETURN_IF_ERROR(restore_checkpoint(checkpoint, *transfer, dataflow_));

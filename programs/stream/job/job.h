@@ -56,8 +56,6 @@ class Job {
  private:
   explicit Job(JobSpec spec) : plan_(std::move(spec), stall_detector_.add_activity()) {}
 
-  // Returns how the checkpoint's state fits the plan. May replace the plan by that of 0.2.0.
-  [[nodiscard]] Result<StateTransfer> match_checkpoint(const CheckpointImage& image);
   // Opens the sources and sinks, and restores the newest checkpoint, if there is one.
   [[nodiscard]] Status start();
   [[nodiscard]] Status publish_sink_versions();

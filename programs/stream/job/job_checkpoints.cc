@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/job/job_checkpoints.h"
 
-#include <algorithm>
 #include <utility>
 
 #include "base/assert.h"
@@ -12,18 +11,6 @@
 #include "verb/bytes.h"
 
 namespace quorate::stream {
-namespace {
-
-// 0.2.0 would misread the state of an EventTimeOperator, so it must find another signature.
-std::string signature_for_old_releases(const JobPlan& job, const kernel::Plan& plan) {
-  using enum kernel::PlanNode::Kind;
-  const bool is_unreadable = std::ranges::any_of(plan.nodes, [](const kernel::PlanNode& node) {
-    return node.kind == kOver || node.kind == kKeyedFunction;
-  });
-  return is_unreadable ? "needs a later release" : query_signature(job, plan);
-}
-
-}  // namespace
 
 Status JobCheckpoints::restore(const StoredCheckpoint& checkpoint, const StateTransfer& transfer) {
   auto chain = restore_checkpoint(checkpoint, transfer, dataflow_);
@@ -81,7 +68,7 @@ Result<Checkpointer::Serializer> JobCheckpoints::save() {
     const auto state = dispatcher.save();
     RETURN_IF_ERROR(state);
     writer.bytes(table);
-    writer.bytes(table_signature(plan_.tables().at(table)));
+    writer.bytes("");  // the signature
     writer.bytes(*state);
   }
   const SnapshotScope scope = chain_.next_scope();
@@ -96,7 +83,7 @@ Result<Checkpointer::Serializer> JobCheckpoints::save() {
     RETURN_IF_ERROR(query.call_sink([&] { return query.sink->reserve(*rows); }));
     writer.bytes(query.statement->target);
     writer.bytes(kind_of_sink(plan_, query.statement->target));
-    writer.bytes(signature_for_old_releases(plan_, *query.plan));
+    writer.bytes("");  // the signature
     writer.bytes(*rows);
   }
   ASSERT(header_ == nullptr, "the sinks have got the rows of the previous checkpoint");

@@ -599,7 +599,6 @@ struct Engine::Body {
   bool is_validating = false;
   bool is_for_flink = false;
   size_t flink_step_count = 0;
-  PushDown push_down = PushDown::kThroughSubqueries;
   std::map<std::string, FlinkQuery> flink_views;  // the materialized views without a connector
   // True once validation has reached a statement that can only be checked on the machine that will
   // run the job, for example because it reads a file. Later statements are checked for syntax only
@@ -786,7 +785,7 @@ void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, S
   Planner planner(
       connection, tables, used_columns, unbounded,
       [this](const auto& columns, const std::string& sql) { return make_query(columns, sql); });
-  statement.plan.nodes = planner.run(std::move(plan), clause_views, push_down);
+  statement.plan.nodes = planner.run(std::move(plan), clause_views);
   result_properties = planner.result_properties();
 }
 
@@ -1154,8 +1153,6 @@ Statement Engine::Body::read(duckdb::unique_ptr<duckdb::SQLStatement> parsed) {
 }
 
 void Engine::enable_validation_mode() { body_->is_validating = true; }
-
-void Engine::plan_as_release_02() { body_->push_down = PushDown::kAsInRelease02; }
 
 void Engine::translate_for_flink() { body_->is_for_flink = true; }
 

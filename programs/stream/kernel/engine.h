@@ -134,8 +134,6 @@ class Engine {
   // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
   // impossible.
   void translate_for_flink();
-  // Makes read() plan joins as release 0.2 did, so that the state of such a plan can be restored.
-  void plan_as_release_02();
   // Translates an expression over `columns`, of which it needs only the SQL and the DuckDB type.
   // With `result_column`, an unused column name, the value may have a join.
   [[nodiscard]] Result<FlinkValue> flink_value(const FlinkValues& columns,

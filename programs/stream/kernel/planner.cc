@@ -128,14 +128,14 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Connector
 // Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
 // whenever an expression that calls them is copied.
 std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan,
-                                   const ClauseViews& views, PushDown reach) {
+                                   const ClauseViews& views) {
   const bool needs_transaction = !connection_.HasActiveTransaction();
   if (needs_transaction) {
     connection_.BeginTransaction();
   }
   try {
     check_supported(*plan);
-    move_conditions_into_joins(plan, reach);
+    move_conditions_into_joins(plan);
     plan->ResolveOperatorTypes();
     describer_ = StepDescriber(*plan, views);
     plan_all(*plan);

@@ -27,7 +27,6 @@
 
 #include "programs/stream/kernel/engine.h"
 #include "programs/stream/kernel/program_body.h"
-#include "programs/stream/kernel/rewrite.h"
 #include "programs/stream/kernel/step_describer.h"
 #include "programs/stream/kernel/time_column_tracker.h"
 
@@ -118,8 +117,7 @@ class Planner {
   // Throws a NotStreamableError or an exception of DuckDB. REQUIRES: the types of the plan are
   // resolved.
   [[nodiscard]] std::vector<PlanNode> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan,
-                                          const ClauseViews& views = {},
-                                          PushDown reach = PushDown::kThroughSubqueries);
+                                          const ClauseViews& views = {});
 
   // The properties that a query's result inherits from its source tables. These
   // properties are needed when another query reads the result as a materialized view.

@@ -80,7 +80,7 @@ bool is_mark_of(const duckdb::LogicalComparisonJoin& join, const duckdb::Express
 
 // Pushes a filter condition down into a join at or below the plan operator `clause`. Returns false
 // if no join can take it.
-bool push_into_join(Clause& clause, Condition& condition, PushDown reach) {
+bool push_into_join(Clause& clause, Condition& condition) {
   const bool is_cross_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
   if (clause->type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN) {
     auto& join = clause->Cast<duckdb::LogicalComparisonJoin>();
@@ -92,10 +92,10 @@ bool push_into_join(Clause& clause, Condition& condition, PushDown reach) {
     // A projection map selects columns by position, and a pushed mark would remove a column.
     const bool may_be_mark =
         condition->GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF;
-    return reach == PushDown::kThroughSubqueries && !join.delim_flipped &&
-           !(may_be_mark && join.HasProjectionMap()) && !duckdb::IsRightOuterJoin(join.join_type) &&
+    return !join.delim_flipped && !(may_be_mark && join.HasProjectionMap()) &&
+           !duckdb::IsRightOuterJoin(join.join_type) &&
            provides_columns(*clause->children[0], *condition) &&
-           push_into_join(clause->children[0], condition, reach);
+           push_into_join(clause->children[0], condition);
   }
   if (auto* const mark_join = join_of_type(*clause, duckdb::JoinType::MARK)) {
     if (is_mark_of(*mark_join, *condition) && mark_join->conditions.size() == 1) {
@@ -105,7 +105,7 @@ bool push_into_join(Clause& clause, Condition& condition, PushDown reach) {
   } else if (is_cross_product || join_of_type(*clause, duckdb::JoinType::INNER) != nullptr) {
     for (Clause& child : clause->children) {
       if (provides_columns(*child, *condition)) {
-        return push_into_join(child, condition, reach);
+        return push_into_join(child, condition);
       }
     }
     if (is_cross_product) {
@@ -122,7 +122,7 @@ bool push_into_join(Clause& clause, Condition& condition, PushDown reach) {
   // For LEFT, SEMI and MARK joins (DuckDB's form of IN and EXISTS subqueries), a condition can only
   // be pushed into the left side.
   return provides_columns(*clause->children[0], *condition) &&
-         push_into_join(clause->children[0], condition, reach);
+         push_into_join(clause->children[0], condition);
 }
 
 // DuckDB can run a LogicalComparisonJoin only if at least one of its conditions is a comparison.
@@ -142,16 +142,16 @@ void convert_to_any_joins(Clause& clause) {
   }
 }
 
-void push_down_conditions(Clause& clause, PushDown reach) {
+void push_down_conditions(Clause& clause) {
   for (Clause& child : clause->children) {
-    push_down_conditions(child, reach);
+    push_down_conditions(child);
   }
   if (clause->type != duckdb::LogicalOperatorType::LOGICAL_FILTER || clause->HasProjectionMap()) {
     return;
   }
   duckdb::vector<Condition> rest;
   for (Condition& condition : clause->expressions) {
-    if (condition->IsVolatile() || !push_into_join(clause->children[0], condition, reach)) {
+    if (condition->IsVolatile() || !push_into_join(clause->children[0], condition)) {
       rest.push_back(std::move(condition));
     }
   }
@@ -234,18 +234,18 @@ struct FlattenedJoins {
 
 // Reorders inner joins to avoid cross products. Reordering changes the order of the output columns.
 // It is therefore skipped if a parent operator selects columns by position (`is_positional`).
-void order_joins(Clause& clause, bool is_positional, PushDown reach) {
+void order_joins(Clause& clause, bool is_positional) {
   FlattenedJoins tree;
   tree.add(clause);
   if (tree.inputs.size() == 1) {
     const bool is_projection = clause->type == duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
     for (Clause& child : clause->children) {
-      order_joins(child, !is_projection && (is_positional || clause->HasProjectionMap()), reach);
+      order_joins(child, !is_projection && (is_positional || clause->HasProjectionMap()));
     }
     return;
   }
   for (Clause* const input : tree.inputs) {
-    order_joins(*input, is_positional, reach);
+    order_joins(*input, is_positional);
   }
   const std::vector<Clause*> order = tree.better_order();
   if (is_positional || order.empty() ||
@@ -259,7 +259,7 @@ void order_joins(Clause& clause, bool is_positional, PushDown reach) {
         duckdb::make_uniq<duckdb::LogicalCrossProduct>(std::move(joined), std::move(*order[i]));
   }
   for (Condition& condition : tree.conditions) {
-    if (!push_into_join(joined, condition, reach)) {
+    if (!push_into_join(joined, condition)) {
       auto filter = duckdb::make_uniq<duckdb::LogicalFilter>(std::move(condition));
       filter->children.push_back(std::move(joined));
       joined = std::move(filter);
@@ -288,9 +288,9 @@ void inline_ctes(duckdb::LogicalOperator& op) {
   }
 }
 
-void move_conditions_into_joins(Clause& clause, PushDown reach) {
-  push_down_conditions(clause, reach);
-  order_joins(clause, true, reach);
+void move_conditions_into_joins(Clause& clause) {
+  push_down_conditions(clause);
+  order_joins(clause, true);
   convert_to_any_joins(clause);
 }
 

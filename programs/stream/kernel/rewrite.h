@@ -12,13 +12,9 @@ namespace quorate::stream::kernel {
 // duplicates no work, because the stream planner computes identical subplans only once.
 void inline_ctes(duckdb::LogicalOperator& op);
 
-// Release 0.2 and older moved no condition below the join of a correlated subquery.
-enum class PushDown { kThroughSubqueries, kAsInRelease02 };
-
 // Moves WHERE conditions into the inner joins below them, so that `FROM a, b WHERE a.k = b.k`
 // becomes an equi-join. `WHERE x IN (...)` becomes a semi join. Call it after the optimizer.
-void move_conditions_into_joins(duckdb::unique_ptr<duckdb::LogicalOperator>& op,
-                                PushDown reach = PushDown::kThroughSubqueries);
+void move_conditions_into_joins(duckdb::unique_ptr<duckdb::LogicalOperator>& op);
 
 [[nodiscard]] bool is_volatile(const duckdb::LogicalOperator& op);
 

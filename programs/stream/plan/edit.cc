@@ -13,6 +13,16 @@ namespace {
 
 using StepRelation = std::function<bool(const StepDescription& saved, const StepDescription& step)>;
 
+constexpr char kUndescribedQuery[] = "a query of 0.2.0; resume it unchanged before an edit";
+
+// Releases before 0.3.0 planned a comma join beside a correlated subquery as a cross product, and
+// 0.3.0 kept that plan for the jobs that had it.
+bool may_have_old_plan(const StepDescription& saved) {
+  return saved.definition == kUndescribedQuery ||
+         saved.definition.find("join, ") != std::string::npos ||  // a join without keys
+         saved.definition.find("; cross_product") != std::string::npos;
+}
+
 // The Python builder calls its views step_1, step_2 and so on, unless the user names them.
 bool has_own_name(const StepDescription& step) {
   uint64_t number = 0;
@@ -61,8 +71,8 @@ StateDescription infer_description(const CheckpointImage& image, const JobPlan& 
     if (found != queries.end()) {
       *found = nullptr;
     } else if (!query.signature.empty()) {
-      saved.steps.push_back({.name = target.empty() ? "output" : target,
-                             .definition = "a query of 0.2.0; resume it unchanged before an edit"});
+      saved.steps.push_back(
+          {.name = target.empty() ? "output" : target, .definition = kUndescribedQuery});
     }
     for (const StepDescription& step : current.steps) {
       if (step.query == static_cast<size_t>(found - queries.begin())) {
@@ -104,6 +114,11 @@ class TransferPlanner {
     }
     if (reasons.empty()) {
       return std::move(transfer_);
+    }
+    if (may_lose_old_plan_) {
+      reasons +=
+          "\nIf the script is unchanged, a release before 0.3.0 has planned its joins. To keep "
+          "their state, run the job with release 0.3.0.";
     }
     return Status(
         Code::kPreconditionFailed,
@@ -284,6 +299,7 @@ class TransferPlanner {
   void record_loss(const StepDescription& saved, const std::string& reason) {
     if (!saved.is_auxiliary) {
       losses_.emplace(saved.name, "the step " + saved.name + " " + reason);
+      may_lose_old_plan_ |= may_have_old_plan(saved);
     }
   }
 
@@ -293,6 +309,7 @@ class TransferPlanner {
   std::vector<const StepDescription*> origins_;  // for each current step, its saved one, or null
   std::set<size_t> new_copies_;                  // the steps that share the origin of another one
   std::map<std::string, std::string> losses_;    // the reason, by the name of the step or source
+  bool may_lose_old_plan_ = false;
   StateTransfer transfer_;
 };
 

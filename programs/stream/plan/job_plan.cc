@@ -41,9 +41,6 @@ Status JobPlan::load(std::unique_ptr<kernel::Engine> engine) {
   engine_ = std::move(engine);
   functions_.emplace(spec_.resources.python, spec_.cluster, activity_);
   RETURN_IF_ERROR(engine_->set_external_functions(*functions_));
-  if (spec_.is_planned_as_release_02) {
-    engine_->plan_as_release_02();
-  }
   if (spec_.resources.memory_bytes > 0) {
     RETURN_IF_ERROR(engine_->set_memory_limit(spec_.resources.memory_bytes));
   }
@@ -80,15 +77,6 @@ Status JobPlan::load(std::unique_ptr<kernel::Engine> engine) {
     RETURN_IF_ERROR(check_unused_options());
   }
   return Status::success();
-}
-
-Status JobPlan::reload_as_release_02() {
-  claims_ = {};
-  tables_.clear();
-  statements_.clear();
-  engine_.reset();
-  spec_.is_planned_as_release_02 = true;
-  return load();
 }
 
 Status JobPlan::check_statement(const kernel::Statement& statement) const {

@@ -44,7 +44,6 @@ struct JobSpec {
   ResourceLimits resources = {};
   // The steps and sources whose state an edit may drop, separated by commas (edit.h).
   std::string drop_state = {};
-  bool is_planned_as_release_02 = false;  // see JobPlan::reload_as_release_02()
 };
 
 // LateRowUse says what the steps downstream of a source do with a row behind its watermark.
@@ -62,10 +61,6 @@ class JobPlan {
   // Plans the scripts, and must be called first. If `engine` is null, the plan opens one, which
   // takes about 30 ms.
   [[nodiscard]] Status load(std::unique_ptr<kernel::Engine> engine = nullptr);
-  // Plans the scripts again. That release left comma joins beside a correlated subquery as cross
-  // products, so a job that it has started may have the state of those.
-  // REQUIRES: nothing refers to the first plan.
-  [[nodiscard]] Status reload_as_release_02();
 
   [[nodiscard]] const JobSpec& spec() const { return spec_; }
   [[nodiscard]] Activity& activity() const { return activity_; }

@@ -88,7 +88,7 @@ struct StateDescription {
 [[nodiscard]] std::string kind_of_sink(const JobPlan& job, const std::string& target);
 
 // Releases up to 0.2.0 stored no description, but these texts, which cover a whole table or query.
-// Checkpoints still have them, so that a worker of such a release can take a job over.
+// A savepoint or a stopped job may still have such a checkpoint.
 [[nodiscard]] std::string table_signature(const kernel::ConnectorTable& table);
 // Returns "" for a stateless query.
 [[nodiscard]] std::string query_signature(const JobPlan& job, const kernel::Plan& plan);

@@ -30,8 +30,7 @@ HealthReporter::~HealthReporter() {
   thread_.join();
 }
 
-// A failed report is repeated at the next interval. It must not fail the job, because a cluster
-// refuses this command until its upgrade is finalized.
+// A failed report is repeated at the next interval. It must not fail the job.
 void HealthReporter::report() {
   const std::string stalled_on = truncated(job_.stalled_step());
   const LatencyPercentiles latency = job_.latency();

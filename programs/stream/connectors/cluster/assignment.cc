@@ -100,11 +100,7 @@ Status end_assignment(Client& client, const Assignment& assignment, verbs::Attem
                                  .outcome = outcome,
                                  .error = error.substr(0, limits::kStreamErrorBytesMax),
                                  .is_refused = is_refused};
-  const Status status = send_request(client, end).wait();
-  if (!status.ok() && is_refused) {  // the cluster may not have been upgraded yet
-    return end_assignment(client, assignment, outcome, error, false);
-  }
-  return status;
+  return send_request(client, end).wait();
 }
 
 }  // namespace quorate::stream
