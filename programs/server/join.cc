@@ -11,6 +11,7 @@
 #include <thread>
 
 #include "clients/http/http_client.h"
+#include "node/storage/storage.h"
 #include "server/access/startup_files.h"
 #include "server/processes.h"
 #include "state/machine.h"
@@ -90,6 +91,25 @@ uint32_t choose_process_node_id(const json::object& status, const Config& config
   return node_id;
 }
 
+Status check_format_level(const json::object& status) {
+  const json::value* const field = status.if_contains("format_level");
+  if (field == nullptr || !field->is_int64()) {
+    return Status::success();
+  }
+  const int64_t level = field->get_int64();
+  if (level > state::kFormatLevel) {
+    return Status(Code::kPreconditionFailed,
+                  "the cluster has been upgraded to format level " + std::to_string(level) +
+                      ", and this release knows level " + std::to_string(state::kFormatLevel) +
+                      "; start the release that the other nodes run");
+  }
+  // A node that is not ready may not have learned the active level yet.
+  if (level < node::kPreviousReleaseLevel && field_equals(status, "ready", true)) {
+    return node::old_level_error(static_cast<uint8_t>(level));
+  }
+  return Status::success();
+}
+
 Result<json::object> apply_cluster_status(const client::HttpResponse& response, Config& config) {
   const Status invalid_status(Code::kInternal,
                               response.node + " returned an invalid cluster status");
@@ -115,14 +135,7 @@ Result<json::object> apply_cluster_status(const client::HttpResponse& response, 
                                               std::to_string(id) + ", not to cluster " +
                                               std::to_string(config.cluster_id));
   }
-  if (const json::value* level = body.get_object().if_contains("format_level");
-      level != nullptr && level->is_int64() && level->get_int64() > state::kFormatLevel) {
-    return Status(Code::kPreconditionFailed, "the cluster has been upgraded to format level " +
-                                                 std::to_string(level->get_int64()) +
-                                                 ", and this release knows level " +
-                                                 std::to_string(state::kFormatLevel) +
-                                                 "; start the release that the other nodes run");
-  }
+  RETURN_IF_ERROR(check_format_level(body.get_object()));
   config.cluster_id = id;
   // cluster_groups counts only data groups, so subtract the group with the cluster's metadata.
   config.cluster_groups = static_cast<uint32_t>(groups->get_array().size() - 1);

@@ -394,7 +394,10 @@ void Node::send_heartbeats() {
   replicas_.retry_halted();
   replicas_.send_state_digests();
   storage_.save_clock_offset();
-  if (const uint8_t level = meta_level(); level > identity().level) {
+  // A new replica passes through the lower levels while it replays the log of an old cluster. If it
+  // stored one of them, the node would refuse its next start.
+  if (const uint8_t level = meta_level();
+      level > identity().level && level >= kPreviousReleaseLevel) {
     if (const Status stored = storage_.set_level(level); !stored.ok()) {
       report_retry("upgrade", stored);
     }

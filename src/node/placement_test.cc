@@ -114,6 +114,18 @@ TEST_F(UpgradeTest, a_new_cluster_of_a_newer_release_needs_no_finalization) {
   EXPECT_TRUE(is_active(kNewer));
 }
 
+// The log of a finalized cluster may begin like this one, and a new node may stop in that part.
+TEST_F(UpgradeTest, a_node_that_has_applied_only_entries_of_an_old_format_level_can_restart) {
+  for (const uint32_t id : {1, 2, 3}) {
+    restart(id, kPreviousReleaseLevel - 1);
+  }
+  run_for_seconds(15);
+  ASSERT_TRUE(is_active(kPreviousReleaseLevel - 1));
+  stop(NodeId(3));
+  level_ = kOlder;
+  EXPECT_TRUE(try_start(NodeId(3)).ok());
+}
+
 TEST_F(UpgradeTest, a_node_that_does_not_know_the_format_level_yet_gives_a_retryable_error) {
   const auto refusal_at = [this](uint8_t level) {
     state::Command command;

@@ -381,6 +381,8 @@ Status NodeRuntime::open_node() {
   Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
   RETURN_IF_ERROR(opened_disk);
   disk_ = std::move(*opened_disk);
+  // A directory that this release refuses must stay unchanged, and the next steps write to it.
+  RETURN_IF_ERROR(node::load_identity(*disk_));
   RETURN_IF_ERROR(open_net());
 
   spill_ = std::make_unique<node::SpillFiles>(*disk_);

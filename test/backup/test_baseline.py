@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every build opens the data directory, the backup and the archive that the baseline wrote.
+"""This build opens the data directory, the backup and the archive that the previous release wrote.
 
-An archive in testdata has those files, and what the baseline answered about its data. Running this
-file with QUORATE_BINARY set to the baseline's server has recorded it. No later build may do that.
+testdata/baseline.tar.xz has those files, and what that release answered about its data. To record
+it, delete it, and run this file with QUORATE_BINARY set to the server of that release.
+
+testdata/level1.tar.xz has the same files at format level 1, and must never be recorded again. A
+cluster of the previous release may still hold such records, so its backups must stay readable.
 """
 import ast
 import hashlib
@@ -17,14 +20,14 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / folder) for folder in ("support", "redis")]
 
 import pytest
-import redis
 
 import machine
 from backups import SHAPES, acquire, call, catch_up, http_to, run
-from cluster import Cluster
+from cluster import STOP_WITHIN, Cluster
 from redis_data import FAR, LIBRARY, assert_same, connect, everything, send
 
 RECORDED = HERE / "testdata/baseline.tar.xz"
+AT_LEVEL_1 = HERE / "testdata/level1.tar.xz"
 SETTINGS = {"storage.segment_bytes": "1MiB"}
 SCRIPT = b"return 7"
 YEAR = 365 * 86_400
@@ -34,6 +37,7 @@ PARTS = "early", "late"
 def write_keys(port, part):
     commands = [("SCRIPT", "LOAD", SCRIPT), ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
                 "CONFIG SET notify-keyspace-events Eg", "CONFIG SET maxmemory 1gb",
+                "CONFIG SET fence-lifetime 86400", f"MSETEX 1 {part}newer v NX",
                 f"SETRANGE {part}large 10000 end", f"APPEND {part}large more",
                 *(f"SET {part}renewed v PXAT {FAR + later}" for later in range(3)),
                 f"ONCE {part} INCR {part}count", f"KV.LIMIT {part} 100 1 1000",
@@ -129,6 +133,8 @@ def write_services(cluster, http, part):
     write_job(http, part)
     call(http, f"PUT /v1/caches/{part}-cache", entries_max=7, backing="keyspace")
     call(http, f"POST /v1/caches/{part}-cache/put", key="page", value="cached")
+    call(http, f"PUT /v1/caches/{part}-backed", write_back="1s")
+    call(http, "POST /v1/keyspaces", name=f"{part}-volatile", volatile=True)
     grants = [{"prefix": f"{part}/", "rights": ["read"]}]
     call(http, f"PUT /access/users/{part}", password="correct horse", grants=grants)
     call(http, "POST /access/tokens", name=part, grants=grants)
@@ -214,8 +220,8 @@ def record(directory):
 
 
 @pytest.fixture
-def files(tmp_path):
-    shutil.unpack_archive(RECORDED, tmp_path / "files")
+def files(tmp_path, request):
+    shutil.unpack_archive(getattr(request, "param", RECORDED), tmp_path / "files")
     return tmp_path / "files"
 
 
@@ -233,20 +239,32 @@ def test_a_node_opens_a_data_directory_of_the_baseline_release(directory, files)
         port = cluster.nodes[1].resp
         exported = run(cluster, "kv", "export", "--format", "resp")
         assert exported.returncode == 0 and b"earlyhash" in exported.stdout, exported.stderr
-        with pytest.raises(redis.ResponseError, match="upgrade finalize"):
-            send(port, "DELEX earlytext")
+        assert cluster.nodes[1].status()["upgrade"] == "ready"
         count = send(port, "ONCE retried INCR visits")
         assert run(cluster, "cluster", "upgrade", "finalize").returncode == 0
         assert send(port, "ONCE retried INCR visits") == count
-        assert send(port, "DELEX visits IFEQ 1") == [1]
+        assert send(port, "GETDEL visits") == [b"1"]
         cluster.nodes[1].kill()
         assert_has_the_data(cluster.start(), files)
+
+
+@pytest.mark.parametrize("files", [AT_LEVEL_1], indirect=True, ids=["level 1"])
+def test_a_node_refuses_a_directory_of_an_older_level_and_changes_nothing(directory, files):
+    def contents():
+        return {path: path.is_file() and path.read_bytes() for path in node.data.rglob("*")}
+    with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
+        node = cluster.nodes[1]
+        before = contents()
+        node.start()
+        assert node.process.wait(STOP_WITHIN) == 3
+        assert "run release 0.3.0 on all nodes, then 'quorate cluster upgrade" in node.log_text()
+        assert contents() == before
 
 
 def test_an_archive_of_the_baseline_release_continues_across_an_upgrade(directory, files):
     with Cluster(f"{directory}/old", count=1, settings=SETTINGS, data={1: files / "data"}) as old:
         assert run(old.start(), "cluster", "upgrade", "finalize").returncode == 0
-        send(old.nodes[1].resp, "MSETEX 1 newer value NX")
+        send(old.nodes[1].resp, "SET newer value")
         assert "base:" not in catch_up(old, files / "archive", "--base-every", "36500d")
     with Cluster(f"{directory}/new", count=1) as new:
         done = run(new.start(), "restore", str(files / "archive"))
@@ -257,6 +275,7 @@ def test_an_archive_of_the_baseline_release_continues_across_an_upgrade(director
 
 @SHAPES
 @pytest.mark.parametrize("name", ["all.qb", "archive"])
+@pytest.mark.parametrize("files", [RECORDED, AT_LEVEL_1], indirect=True, ids=lambda path: path.name)
 def test_a_backup_of_the_baseline_release_is_restored(directory, files, name, shape):
     with Cluster(directory, count=1, settings=shape) as cluster:
         cluster.start()
@@ -264,7 +283,7 @@ def test_a_backup_of_the_baseline_release_is_restored(directory, files, name, sh
             done = run(cluster, "backup", command, str(files / name))
             assert done.returncode == 0, done
         assert_has_the_data(cluster, files, is_copied=bool(shape))
-        assert send(cluster.nodes[1].resp, "DELEX earlytext") == [1], "the level must not fall"
+        assert cluster.nodes[1].status()["upgrade"] == "finalized", "the level must not fall"
 
 
 if __name__ == "__main__":

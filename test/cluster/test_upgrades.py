@@ -1,10 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The status shows versions and levels, and a node never skips a command that it does not know."""
+import http.server
+import json
 import pathlib
+import subprocess
+import threading
 
+import pytest
 import redis
 
-from cluster import BINARY
+from cluster import BINARY, free_port
 from membership import quorate
 
 
@@ -27,6 +32,27 @@ def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(
     cluster.nodes[3].kill()
     refused = quorate(node, "cluster", "upgrade", "finalize")
     assert refused.returncode != 0 and "node 3 does not respond" in refused.stderr
+
+
+@pytest.mark.parametrize("level, advice", [(3, "run release 0.3.0 on all nodes"),
+                                           (255, "start the release that the other nodes run")])
+def test_a_node_does_not_join_a_cluster_of_an_unsupported_level(tmp_path, level, advice):
+    class Seed(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            body = json.dumps({"cluster_id": "1", "groups": [{}, {}], "partitions": 1,
+                               "ready": True, "format_level": level}).encode()
+            self.send_response(200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+    with http.server.HTTPServer(("127.0.0.1", free_port()), Seed) as seed:
+        threading.Thread(target=seed.serve_forever, daemon=True).start()
+        done = subprocess.run([BINARY, "server", "--node", "2", "--data", tmp_path / "data",
+                               "--cluster-join", f"127.0.0.1:{seed.server_port}"],
+                              capture_output=True, text=True, timeout=60, check=False)
+        seed.shutdown()
+    assert done.returncode != 0 and advice in done.stderr, done.stderr
+    assert not (tmp_path / "data").exists()
 
 
 def test_the_first_status_after_a_restart_asks_the_nodes_that_have_not_reported(cluster):

@@ -14,7 +14,7 @@
 namespace quorate::node {
 namespace {
 
-const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 2};
+const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 4};
 
 TEST(identity, round_trips_and_every_damaged_byte_is_detected) {
   const std::string bytes = encode(kIdentity);
@@ -39,6 +39,15 @@ TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
   writer.varint(0);
   writer.u32(crc32c(bytes));
   EXPECT_NE(decode_identity(bytes).status().message().find("keep using"), std::string::npos);
+}
+
+TEST(identity, a_format_level_below_that_of_the_previous_release_is_refused) {
+  Identity identity = kIdentity;
+  for (identity.level = 0; identity.level <= kPreviousReleaseLevel; ++identity.level) {
+    const bool is_supported = identity.level == 0 || identity.level == kPreviousReleaseLevel;
+    EXPECT_EQ(decode_identity(encode(identity)).status(),
+              is_supported ? Status() : old_level_error(identity.level));
+  }
 }
 
 TEST(identity, a_flipped_bit_is_repaired_from_the_second_copy) {

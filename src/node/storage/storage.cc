@@ -30,6 +30,14 @@ constexpr size_t kVersionFileBytesMax = 100;
 
 }  // namespace
 
+Status old_level_error(uint8_t level) {
+  return Status(Code::kCorrupted,
+                "the cluster's active format level is " + std::to_string(level) +
+                    ", and this release needs level " + std::to_string(kPreviousReleaseLevel) +
+                    "; the data is unchanged: run release 0.3.0 on all nodes, then 'quorate "
+                    "cluster upgrade finalize', and then this release");
+}
+
 std::string encode(const Identity& identity) {
   std::string bytes;
   Writer writer(bytes);
@@ -84,6 +92,9 @@ Result<Identity> decode_identity(std::string_view bytes) {
   identity.level = reader.u8();
   if (!reader.done()) {
     return damaged;
+  }
+  if (identity.level != 0 && identity.level < kPreviousReleaseLevel) {
+    return old_level_error(identity.level);
   }
   return identity;
 }

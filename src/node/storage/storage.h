@@ -25,6 +25,13 @@
 
 namespace quorate::node {
 
+// The format level of the previous release. A cluster must have activated it before this release
+// runs there, so only the code that applies log entries or reads records handles lower levels.
+inline constexpr uint8_t kPreviousReleaseLevel = 4;
+
+// Returns an error that says how to upgrade a cluster whose active `level` is too low.
+[[nodiscard]] Status old_level_error(uint8_t level);
+
 // Identity: the cluster and node that own a data directory. It is stored in two small files with
 // checksums, because a node cannot start without it and must survive a flipped bit. Loading repairs
 // a damaged copy.
@@ -45,7 +52,8 @@ struct Identity {
   // leader has brought it up to date.
   std::vector<GroupId> suspect_groups;
   // The version of the data formats that the cluster uses (its active format level). A release that
-  // supports only a lower level refuses to start.
+  // supports only a lower level refuses to start. It is 0 (unknown), or at least
+  // kPreviousReleaseLevel.
   uint8_t level = 0;
   bool operator==(const Identity&) const = default;
 };
