@@ -267,12 +267,8 @@ Status submit_task(const Call& call) {
   const std::string id = body.fields().contains("task_id")
                              ? std::string(errors(body.nonempty_string("task_id")))
                              : new_task_id(call.request());
-  // The framework's tools default to 1. Until an upgrade from 0.1.0 is finalized, tasks run in
-  // their order.
-  uint64_t priority = errors(http::number_field(body.fields(), "priority")).value_or(1);
-  if (call.backend.kv.proposer().active_level() < task::kTaskPriorityLevel) {
-    priority = 0;
-  }
+  // The framework's tools default to 1.
+  const uint64_t priority = errors(http::number_field(body.fields(), "priority")).value_or(1);
   RETURN_IF_ERROR(errors.status());
   if (body.fields().empty()) {
     return http::invalid_argument_error("the body must describe a task");

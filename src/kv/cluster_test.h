@@ -77,12 +77,10 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     retries.push_back(std::string(work) + ": " + status.message());
   }
   [[nodiscard]] bool is_short_of_memory(ServiceId) const override { return is_short; }
-  [[nodiscard]] uint8_t active_level() const override { return level; }
   GroupMachine& machine(GroupId group) { return *machines_[group.value()]; }
 
   std::vector<std::string> retries;
   bool is_short = false;
-  uint8_t level = state::kFormatLevel;
   Stamp now = Stamp::from_millis(1'000);
   Index index;
   Duration staleness;

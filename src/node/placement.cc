@@ -187,7 +187,7 @@ void PlacementDriver::reconcile() {
     bootstrap_cluster();
     return;
   }
-  if (map->generation != generation_ || node_.active_level() != level_) {
+  if (map->generation != generation_) {
     apply_map(*map);
   }
   destroy_removable(*map);
@@ -212,7 +212,6 @@ void PlacementDriver::reconcile() {
 
 void PlacementDriver::apply_map(const meta::ClusterMap& map) {
   generation_ = map.generation;
-  level_ = node_.active_level();
   expedite();
   update_peers(map);
   movable_groups_ = meta::groups_allowed_to_move(map, options_.moves_per_node);
@@ -454,7 +453,7 @@ void PlacementDriver::balance_leaders(const meta::ClusterMap& map) {
 }
 
 meta::GroupUse PlacementDriver::use_of(GroupId id) const {
-  if (id == meta::kMetaGroup || node_.active_level() < meta::kLevel4) {
+  if (id == meta::kMetaGroup) {
     return {};
   }
   return {state()->keyspace_count(id, node_.identity().partitions) > 0,

@@ -176,7 +176,6 @@ class PlacementDriver {
   Duration last_reconcile_time_;
 
   uint64_t generation_ = 0;  // the generation of the map that apply_map() last processed
-  uint8_t level_ = 0;        // the active format level at that time
   std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
   // The groups that may move a replica now, sorted. Other groups must wait, because the number of
   // concurrent moves per node is limited (meta::groups_allowed_to_move()).

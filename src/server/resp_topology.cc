@@ -127,13 +127,12 @@ bool RespTopology::is_leader_of(GroupId id) {
   return group != nullptr && group->is_leader();
 }
 
-// Asks another node for its CLIENT LIST output. A node on an older release does not know this
-// request and returns unrelated data, so a response that does not begin with "id=" is discarded.
+// Asks another node for its CLIENT LIST output.
 void RespTopology::request_client_list(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.dispatcher().query_node(
       node, std::string(1, static_cast<char>(kClientsRequestTag)), Duration::seconds(1),
       [done = std::move(done)](const Status& status, std::string_view lines) mutable {
-        done(status.ok() && lines.starts_with("id=") ? lines : "");
+        done(status.ok() ? lines : "");
       });
 }
 

@@ -592,8 +592,7 @@ test('streams: a job that failed says why, and one that runs shows its bottlenec
     const { jobs } = await node.ask(`${worker}/take`, { json: { slots: 2, lease: '5m' } })
     tokens[jobs[0].job] = jobs[0].token
   }
-  // Workers of 0.1.0 send this former name of the outcome 'fatal'.
-  await node.ask(`${worker}/end`, { json: { job: 'wrong', token: tokens.wrong, outcome: 'hopeless', error: 'no such column: pge' } })
+  await node.ask(`${worker}/end`, { json: { job: 'wrong', token: tokens.wrong, outcome: 'fatal', error: 'no such column: pge' } })
   const steps = [
     { name: 'visits', rows_per_second: 1000, busy: [10, 12] },
     { name: 'names', rows_per_second: 100, busy: [1, 1] },

@@ -315,17 +315,6 @@ constexpr std::string_view kCacheIntro =
 
 }  // namespace
 
-std::string describe_old_regions(CommandContext& context) {
-  std::string text;
-  (void)for_each_keyspace(context, [&](const json::object& keyspace) {
-    const Status status = call_verb(context, cache::Info{get_bytes(keyspace, "name")}).status();
-    if (status.code() == Code::kPreconditionFailed && !keyspace.contains("database")) {
-      text += status.message() + "\n";
-    }
-  });
-  return text;
-}
-
 std::span<const Command> cache_commands() {
   static const std::vector<Command> kAll = [] {
     std::vector<Command> commands = verb_commands(service::describe_cache(), kCacheCommands);

@@ -12,7 +12,5 @@ namespace quorate::cli {
 
 [[nodiscard]] ExitCode cache_main(const std::vector<std::string>& words, ConsoleIo& io);
 [[nodiscard]] std::span<const Command> cache_commands();
-// Returns the commands that replace the regions of older releases, one line for each region.
-[[nodiscard]] std::string describe_old_regions(CommandContext& context);
 
 }  // namespace quorate::cli

@@ -11,7 +11,6 @@
 
 #include "base/text.h"
 #include "programs/cli/commands.h"
-#include "programs/cli/commands/cache.h"
 #include "programs/cli/commands/kv.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
@@ -445,9 +444,8 @@ ExitCode upgrade(CommandContext& context) {
   }
   const Result<HttpResponse> response =
       context.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
-  return print_response(context, response, [&context](const json::object& response_json) {
-    return "finalized: format level " + get_text(response_json, "format_level") + " is active\n" +
-           describe_old_regions(context);
+  return print_response(context, response, [](const json::object& response_json) {
+    return "finalized: format level " + get_text(response_json, "format_level") + " is active\n";
   });
 }
 

@@ -366,18 +366,6 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
 
 // ---- create, change -----------------------------------------------------------------------------
 
-// An older release could not decode the settings.
-Status Keyspaces::check_format_level(const SettingsUpdate& requested) const {
-  const bool is_volatile = requested.is_volatile.value_or(false);
-  if ((is_volatile || requested.has_local_reads.value_or(false)) &&
-      proposer_.active_level() < state::kVolatileLevel) {
-    return Status(Code::kPreconditionFailed,
-                  state::not_finalized_error(is_volatile ? "'volatile'" : "'local_reads'",
-                                             state::kVolatileLevel));
-  }
-  return Status::success();
-}
-
 Status Keyspaces::check_placement(const CreateRequest& create_request) const {
   if (create_request.partitions == 0 || create_request.partitions > proposer_.groups()) {
     return Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
@@ -400,9 +388,6 @@ void Keyspaces::create(const CreateRequest& create_request, Done<Keyspace> done)
   }
   if (error.ok()) {
     error = check_placement(create_request);
-  }
-  if (error.ok()) {
-    error = check_format_level(create_request.requested);
   }
   if (!error.ok()) {
     (*shared_done)(error, {});
@@ -456,8 +441,8 @@ void Keyspaces::create_object(const CreateRequest& create_request, const SharedC
   if (!command.candidates.empty()) {
     return propose(command);
   }
-  if (create_request.partitions == proposer_.groups() || proposer_.active_level() < meta::kLevel4) {
-    return propose(command.object);  // there is no choice, or the hash of the name makes it
+  if (create_request.partitions == proposer_.groups()) {
+    return propose(command.object);  // there is no choice
   }
   measure_groups(std::move(command), propose);
 }
@@ -502,9 +487,6 @@ void Keyspaces::update(const std::string& name, const SettingsUpdate& requested,
                        Done<Keyspace> done) {
   if (parse_database_name(name) != 0) {
     return done(database_name_error(name), {});
-  }
-  if (const Status status = check_format_level(requested); !status.ok()) {
-    return done(status, {});
   }
   const auto shared_done = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, requested, shared_done](const Status& status, const Keyspace& found) {

@@ -87,16 +87,6 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   std::set<GroupId> groups;
 };
 
-TEST_P(KeyspacesTest, volatile_keyspaces_and_local_reads_need_a_finalized_upgrade) {
-  cluster.level = state::kVolatileLevel - 1;
-  EXPECT_EQ(create("pages", 1, {.is_volatile = true}).code(), Code::kPreconditionFailed);
-  EXPECT_EQ(create("flags", 1, {.has_local_reads = true}).code(), Code::kPreconditionFailed);
-  keyspaces.update("default", {.has_local_reads = true}, note());
-  EXPECT_EQ(last_status.code(), Code::kPreconditionFailed);
-  EXPECT_TRUE(create("orders", 1, {.has_local_reads = false, .is_volatile = false}).ok());
-  EXPECT_EQ(names(), "default orders ");
-}
-
 TEST_P(KeyspacesTest, a_new_keyspace_gets_the_group_with_the_fewest_keyspaces_and_the_least_data) {
   for (uint32_t group = 1; group <= kGroups; ++group) {
     ASSERT_TRUE(create("k" + std::to_string(group)).ok());
@@ -115,12 +105,6 @@ TEST_P(KeyspacesTest, a_retried_creation_succeeds_although_the_sizes_have_change
   ASSERT_TRUE(put(last.id, "a", std::string(1'000'000, 'x')).ok());
   keyspaces.create(request, note());
   EXPECT_TRUE(last_status.ok()) << last_status.to_string();
-}
-
-TEST_P(KeyspacesTest, before_an_upgrade_is_finalized_the_name_chooses_the_group) {
-  cluster.level = meta::kLevel4 - 1;
-  ASSERT_TRUE(create("users").ok());
-  EXPECT_EQ(last.partitions, std::vector{GroupId(4)});
 }
 
 TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {

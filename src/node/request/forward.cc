@@ -173,7 +173,10 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   const uint64_t staleness_micros = reader.varint();
   const uint64_t remaining_micros = reader.varint();
   request.body = std::string(reader.bytes());
-  const bool is_valid = version_known && kind >= 1 && kind <= 8 && service < state::kServicesMax &&
+  const bool is_kind_known =
+      (request.kind >= ForwardKind::kCommand && request.kind <= ForwardKind::kCacheFetch) ||
+      request.kind == ForwardKind::kNotification;
+  const bool is_valid = version_known && is_kind_known && service < state::kServicesMax &&
                         consistency <= static_cast<uint8_t>(state::Consistency::kEventual) &&
                         staleness_micros <= uint64_t{kWireDurationMicrosMax} &&
                         remaining_micros <= uint64_t{kWireDurationMicrosMax};

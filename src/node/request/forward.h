@@ -62,8 +62,6 @@ enum class ForwardKind : uint8_t {
   kQuery = 2,
   kHeartbeat = 3,
   kCacheFetch = 5,    // a linearizable query with a cacheable response (cache_gate.h)
-  kOldCacheRead = 6,  // only release 0.2 and older send these two, which are refused
-  kOldCacheWrite = 7,
   kNotification = 8,  // the changes of a group (group_monitor.h); never retried
 };
 

@@ -52,6 +52,14 @@ TEST(forward_codec, a_command_carries_a_sequence_number_instead_of_a_user) {
   EXPECT_EQ(back->user, 0u);
 }
 
+TEST(forward_codec, a_request_of_an_unknown_kind_is_rejected) {
+  ForwardedRequest request = sample();
+  for (const int kind : {0, 6, 7, 9}) {
+    request.kind = static_cast<ForwardKind>(kind);
+    EXPECT_FALSE(decode_request(encode_request(request, {}), Instant()).ok()) << kind;
+  }
+}
+
 TEST(forward_codec, a_timeout_of_more_than_a_day_is_sent_as_a_day) {
   constexpr Duration kDay = Duration::seconds(24 * 3'600);
   ForwardedRequest request;

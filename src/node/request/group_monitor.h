@@ -18,8 +18,7 @@
 //
 // A notification names the range of entries that it covers. After a gap, or if a probe shows
 // another leader or a newer entry, the listeners are told that anything may have changed. An empty
-// notification asks for a probe. Its sender can no longer report changes, or is of release 0.2 or
-// older, whose subscriptions end with the first entry.
+// notification asks for a probe, because its sender can no longer report changes.
 //
 //   notification = previous index, index, services, untagged services, tag count, and the three
 //                  numbers and the name of each tag; the numbers are varints

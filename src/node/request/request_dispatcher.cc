@@ -317,13 +317,6 @@ bool RequestDispatcher::try_serve_locally(ForwardedRequest& request) {
     }
     return !status.ok();
   }
-  if (request.kind == ForwardKind::kOldCacheRead || request.kind == ForwardKind::kOldCacheWrite) {
-    std::exchange(request.done, {})(
-        Status(Code::kPreconditionFailed,
-               "the region is unavailable until the upgrade is finalized"),
-        {}, {request.group, {}, {}, context_.options.id});
-    return true;
-  }
   if (request.kind == ForwardKind::kCommand) {
     if (!group->is_leader()) {
       return false;

@@ -367,10 +367,6 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
     if (!reason.empty()) {
       return target.fail(config_set_error(name, reason));
     }
-    if (const uint8_t level = verb::kFenceLifetimeLevel;
-        setting->name == redis::kFenceTtlSetting && client.context().active_level() < level) {
-      return target.fail("ERR " + state::not_finalized_error(setting->name, level));
-    }
     if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
       return target.fail(error);
     }

@@ -516,7 +516,7 @@ void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
                           client.context().clock.now());
   }
   const kv::Flush command{client.database(), kAllDatabases};
-  if (is_async && client.context().kv.proposer().active_level() >= kv::Flush::kLevel) {
+  if (is_async) {
     return flush_async(target, command, client.caller());
   }
   flush_sync(target, command, client.caller());

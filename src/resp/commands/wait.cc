@@ -153,17 +153,15 @@ class FollowerWait : public std::enable_shared_from_this<FollowerWait> {
         }));
   }
 
-  // A leader of 0.1.0 does not know the query, and one of 0.2.0 does not report its own disk. As
-  // in those releases, their disk counts as synced.
   static SyncedReplicas decode_synced(std::string_view answer) {
     std::string ok;
     state::encode_status(Status(), ok);
     if (!answer.starts_with(ok)) {
-      return {.leader = true};
+      return {};
     }
     Reader reader(answer.substr(ok.size()));
     const auto followers = static_cast<int64_t>(reader.varint());
-    return {reader.done() || reader.boolean(), followers};
+    return {reader.boolean(), followers};
   }
 
   void on_count(GroupProgress& group, SyncedReplicas synced) {

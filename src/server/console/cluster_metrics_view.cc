@@ -170,7 +170,7 @@ void put_node_counts(const std::string& path, const NodeSample& sample, ConsoleV
   const auto node_counts =
       std::ranges::find(sample.services, ServiceId::kNode, &ServiceSample::service);
   if (node_counts == sample.services.end()) {
-    return;  // the node runs version 0.1.0
+    return;
   }
   for (const auto& [name, count] : node_counts->counts) {
     values[path + name] = std::to_string(count);

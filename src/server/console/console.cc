@@ -83,9 +83,7 @@ void Console::list_slow_commands(const http::Responder& responder) {
     json.begin_object().key("nodes").begin_array();
     for (const auto& [node, commands] : *logs) {
       json.begin_object().field("node", node.value());
-      // Accept only a JSON array: an older release does not know this request, and responds with
-      // other data.
-      if (commands.starts_with('[')) {
+      if (commands.starts_with('[')) {  // otherwise the node has not responded
         json.key("commands").raw(commands);
       }
       json.end_object();

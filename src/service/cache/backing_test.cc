@@ -392,21 +392,13 @@ TEST_F(BackingTest, the_store_and_the_mode_of_a_region_cannot_change) {
   }
 }
 
-TEST_F(BackingTest, a_backing_store_needs_a_finalized_upgrade) {
-  node.durable.level = state::kBackingLevel - 1;
-  EXPECT_EQ(ask(Configure{.region = "x", .write_back_delay = kDelay}), "precondition_failed");
-}
-
-TEST_F(BackingTest, a_region_of_an_older_release_is_refused_with_the_commands_that_replace_it) {
+TEST_F(BackingTest, a_region_of_an_older_release_is_refused_until_it_is_removed) {
   kv::Keyspaces(caches.kv_api(), node).create({.name = "old"}, [](const Status&, const auto&) {});
   const std::string settings = encode(Settings{.write_back_delay = kDelay});
   meta::Api(node).apply(meta::CreateObject{ServiceId::kCache, "old", 1, settings},
                         [](const meta::Answer&, const AnswerOrigin&) {});
   EXPECT_EQ(put("old", "1"), "precondition_failed");
-  EXPECT_NE(message.find("--backing-keyspace old --write-back 1000ms"), std::string::npos);
-  node.durable.level = state::kBackingLevel - 1;
-  EXPECT_EQ(ask(Drop{"old"}), "precondition_failed") << "an older node may have unsaved values";
-  node.durable.level = state::kBackingLevel;
+  EXPECT_NE(message.find("run 'quorate cache rm old'"), std::string::npos) << message;
   EXPECT_EQ(ask(Drop{"old"}), "removed");
   EXPECT_EQ(put("old", "1"), "stored");
 }

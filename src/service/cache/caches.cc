@@ -404,16 +404,13 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& pendin
                          const Result<LoadResult>& answer, const AnswerOrigin& origin) {
   Waiters::Outcome outcome = Waiters::Outcome::kServed;
   if (answer.ok() && Load::is_empty(*answer) && pending_load->deadline != Instant()) {
-    if (cluster_.active_level() < state::kBackingLevel) {
-      outcome = Waiters::Outcome::kFailed;  // an older leader reports no markers, so this polls
-    } else if (pending_load->group.none()) {
+    if (pending_load->group.none()) {
       pending_load->group = kv_.group_of(*pending_load->keyspace, pending_load->verb->key);
       std::vector<Waiters::Wait> waits;
       waits.push_back(make_wait(pending_load));
       return waiters_.replace_waits(id, std::move(waits));
-    } else {
-      outcome = Waiters::Outcome::kEmpty;
     }
+    outcome = Waiters::Outcome::kEmpty;
   }
   const Waiters::NextAction next = waiters_.end_attempt(id, outcome, origin.index);
   if (next == Waiters::NextAction::kAnswer) {

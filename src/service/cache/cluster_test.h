@@ -80,7 +80,6 @@ class VolatileLeader final : public Proposer, public coherence::NodeCacheApi, pr
   void report_retry(std::string_view work, const Status& status) override {
     durable.report_retry(work, status);
   }
-  [[nodiscard]] uint8_t active_level() const override { return durable.level; }
   [[nodiscard]] uint32_t groups() const override { return durable.groups(); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
     return durable.group_of_slot(slot);

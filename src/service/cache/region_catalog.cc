@@ -84,37 +84,11 @@ Settings updated(Settings settings, const Configure& update) {
 
 // Release 0.2 and older kept the values of such a region beside its durable keyspace.
 Status old_region_error(const Region& region) {
-  const Settings& settings = region.settings;
-  std::string flags = " --backing none";
-  if (settings.backing == BackingKind::kKeyspace) {
-    flags = " --backing-keyspace " + region.name;
-  } else if (settings.backing == BackingKind::kRedis) {
-    flags = " --backing redis --redis URL";
-  }
-  if (settings.write_back_delay != Duration()) {
-    flags += " --write-back " + std::to_string(settings.write_back_delay.millis()) + "ms";
-  }
-  if (settings.ttl != Duration()) {
-    flags += " --ttl " + std::to_string(settings.ttl.millis()) + "ms";
-  }
-  if (settings.entries_max != Settings().entries_max) {
-    flags += " --entries-max " + std::to_string(settings.entries_max);
-  }
-  if (settings.bytes_max != Settings().bytes_max) {
-    flags += " --bytes-max " + std::to_string(settings.bytes_max);
-  }
-  if (settings.eviction == coherence::EvictionPolicy::kLru) {
-    flags += " --eviction lru";
-  }
-  const bool has_values = settings.backing == BackingKind::kKeyspace;
-  return Status(
-      Code::kPreconditionFailed,
-      "the region '" + region.name +
-          "' is of an older release. Once the upgrade is finalized, run 'quorate cache rm " +
-          region.name + "', which makes it an ordinary durable region" +
-          (has_values ? " with all its saved values" : "") +
-          ". For the former behavior, then run 'quorate cache set NEW_NAME" + flags + "'" +
-          (has_values ? "" : ", or drop the keyspace first and keep the name"));
+  return Status(Code::kPreconditionFailed,
+                "the region '" + region.name +
+                    "' has a backing store of a release before 0.3.0; run 'quorate cache rm " +
+                    region.name +
+                    "', which makes it an ordinary durable region and keeps its saved values");
 }
 
 }  // namespace
@@ -354,10 +328,6 @@ Status RegionCatalog::plan_settings(Configuration& configuration) const {
     settings.backing = BackingKind::kKeyspace;
   }
   const kv::BackingMode mode = settings.backing_mode();
-  if (mode != kv::BackingMode::kNone && cluster_.active_level() < state::kBackingLevel) {
-    return Status(Code::kPreconditionFailed,
-                  state::not_finalized_error("a backing store", state::kBackingLevel));
-  }
   if (settings.backing_keyspace == current.name) {
     return Status(Code::kInvalidArgument, "a region cannot be its own backing keyspace");
   }
@@ -510,10 +480,6 @@ void RegionCatalog::drop(const Drop& verb, ConfigureCallback done) {
     }
     if (region.settings_id == 0) {
       return done(Status(Code::kNotFound, "the region has no settings"), false);
-    }
-    // A node of the older release may still have unsaved values of the region.
-    if (!check_usable(region).ok() && cluster_.active_level() < state::kBackingLevel) {
-      return done(check_usable(region), false);
     }
     remove_settings(region, std::move(done));
   };
