@@ -12,10 +12,9 @@ import pytest
 import redis
 
 from redis_attacks import SLOW_SCRIPTS
-from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads,
-                        Partitioned, Refused, Rejected, Secured, SeveralProcesses, Situation,
-                        Upgrading, Volatile, cluster_of, combine, draw_combination, escape,
-                        raise_error)
+from situations import (ERRORS, SITUATIONS, HasNoReplica, IsCutOff, Leads, LocalReads, Partitioned,
+                        Refused, Rejected, Secured, SeveralProcesses, Situation, Volatile,
+                        cluster_of, combine, draw_combination, escape, raise_error)
 from stream_cluster import Workers
 from stream_engine import ENGINE
 from waiting import wait_until
@@ -177,7 +176,7 @@ def test_no_old_value_comes_back(s):
         s.transfer_leaderships()
 
 
-@guarantee({Upgrading: "The leader runs 0.2.0, which has this defect"})
+@guarantee()
 def test_an_expired_key_stays_absent(s):
     """The TTL is extended at the last moment, while a reader keeps looking."""
     writer, readers = s.redis(s.node), [s.redis(s.node), s.redis(s.peer)]
@@ -432,8 +431,7 @@ def test_one_client_loads_a_missing_value(s):
         assert s.call(s.node, load, key=key, wait="10m")["value"] == "v"
 
 
-@guarantee({**dict.fromkeys(WITHOUT_KEYS, "A region with a backing has its own keyspace"),
-            Upgrading: "A backing needs a finalized upgrade"})
+@guarantee(dict.fromkeys(WITHOUT_KEYS, "A region with a backing has its own keyspace"))
 def test_a_backing_gets_every_write(s):
     client = s.redis(s.node)
     for _ in s.rounds():

@@ -55,8 +55,8 @@ def main():
     parser.add_argument("--publish", action="store_true", help="write the table into the page")
     options = parser.parse_args()
     if options.old is None:
-        from upgrade import PREVIOUS_RELEASE, build_commit
-        options.old = build_commit(PREVIOUS_RELEASE, "release")
+        from upgrade import build_previous_release
+        options.old = build_previous_release("release")
     os.environ["QUORATE_OLD_BINARY"] = str(options.old.resolve())
     results = Results()
     code = pytest.main([str(HERE.parent / "guarantees"), "-v", "-rN", "--tb=short", "-m", "", "-k",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Moves three nodes from an older release to this build and back, many times, under load and
+"""Moves three nodes from the previous release to this build and back, many times, under load and
 with kills. At the end it upgrades them, finalizes the upgrade, and uses the new commands. Before
 that, a cluster of both releases executes random Redis commands.
 
@@ -10,7 +10,6 @@ import argparse
 import contextlib
 import pathlib
 import random
-import re
 import signal
 import subprocess
 import sys
@@ -30,7 +29,6 @@ from redis_random import ONE_GROUP, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
 
-PREVIOUS_RELEASE = "aa94c305a0b70d2aae5be29ef28dba96ce455cda"  # 0.2.0
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.
@@ -39,24 +37,14 @@ SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB
 STEADY = {"consensus.election_timeout_min": "2s", "consensus.election_timeout_max": "3s"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 FINALIZE = "quorate cluster upgrade finalize"
-A_PENDING_ENTRY = "XADD k 1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >"
-# Commands that a format level has added. Each has the commands that prepare its key, and its reply.
-LEVEL_2 = {
-    "DELEX k IFEQ v": ("SET k v", 1),
-    "DIGEST k": ("SET k v", b"f7042be43fb80714"),
-    "SET k w IFNE w": ("SET k v", "+OK"),
-    "MSETEX 1 k w XX EX 100": ("SET k v", 1),
-    "BITOP ONE k k": ("SET k v", 1),
-    "XACKDEL k g ACKED IDS 1 1-0": (A_PENDING_ENTRY, [1]),
-    "XDELEX k DELREF IDS 1 1-0": (A_PENDING_ENTRY, [1]),
-    "XTRIM k MAXLEN 0 DELREF": (A_PENDING_ENTRY, 1),
-}
-LEVEL_3 = {"CONFIG SET fence-lifetime 86400": ("PING", "+OK")}
-COMMANDS_ABOVE_LEVEL = {1: LEVEL_2 | LEVEL_3, 2: LEVEL_3, 3: {}}
+# The Redis commands that this build's format level adds. Each has the commands that prepare its key
+# `k`, and its reply: {"DELEX k IFEQ v": ("SET k v", 1)}.
+NEW_COMMANDS = {}
 
 
-def build_commit(commit, *targets):
-    """Builds the programs of an earlier commit, and returns the path of its server."""
+def build_previous_release(*targets):
+    """Builds the commit that the file `baseline` names, and returns the path of its server."""
+    commit = (HERE / "baseline").read_text().strip()
     tree = ROOT / "build/baseline" / commit
     if not (tree / "dev").exists():
         tree.mkdir(parents=True, exist_ok=True)
@@ -72,19 +60,18 @@ def find_old_server(options):
     if options.old:
         return options.old.resolve()
     if options.aged:
-        return build_commit(PREVIOUS_RELEASE, "release", "stream")
-    return build_commit((HERE / "baseline").read_text().strip(), "release")
+        return build_previous_release("release", "stream")
+    return build_previous_release("release")
 
 
 def connect(node):
     return redis.Redis(port=node.resp, socket_timeout=30, retry=None, decode_responses=True)
 
 
-def try_commands(node, commands):
-    """Returns the reply to each command of a table such as LEVEL_2."""
+def try_new_commands(node):
     def last_reply(lines):
         return parsed(run_all(node.resp, [line.encode().split() for line in lines.split(";")])[-1])
-    return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in commands.items()]
+    return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in NEW_COMMANDS.items()]
 
 
 def in_random_context(words):
@@ -177,48 +164,17 @@ class Writer(threading.Thread):
         return sum(len(set(self.acknowledged) - set(numbers)) for numbers in stored)
 
 
-class OldRegion:
-    """A write-back region of release 0.2 or older, which later releases refuse."""
-    SETTINGS = {"write_back": "1h", "ttl": "9h", "entries_max": 5000, "bytes_max": 1 << 20,
-                "eviction": "lru"}
-
-    def __init__(self, cluster, name):
-        self.cluster, self.name, self.values = cluster, name, {}
-        self.cache = quorate.Cache(name, nodes_of(cluster), timeout=30)
-        self.cache.configure(**self.SETTINGS)
-        self.settings = self.settings_of(self.cache)
-
-    def settings_of(self, cache):
-        return {name: value for name, value in cache.stats().items()
-                if name.removesuffix("_ms") in self.SETTINGS}
-
-    def write(self, round_number):
-        self.values = {b"key%d" % number: b"%d" % round_number for number in range(200)}
-        self.cache.put_many(self.values)
-        assert self.cache.get_many(self.values) == self.values
-
-    def replace(self, binary, finalize_output):
-        """Runs the commands that `finalize` has printed, and returns the new region's values."""
-        commands = re.findall(r"'quorate (cache [^']+)'", finalize_output)
-        assert len(commands) == 2, finalize_output
-        for command in commands:
-            subprocess.run([binary, *command.replace("NEW_NAME", "new").split(), "--node",
-                            nodes_of(self.cluster)[0]], check=True, stdout=subprocess.DEVNULL)
-        with quorate.Cache("new", nodes_of(self.cluster), timeout=30) as cache:
-            assert self.settings_of(cache) == self.settings, cache.stats()
-            return cache.get_many(self.values)
-
-
-def check_graceful_upgrade_of_old_region(old):
+def check_graceful_upgrade_of_write_back(old):
+    values = {b"key%d" % number: b"%d" % number for number in range(200)}
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=STEADY) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)
-        cluster.wait_settled()
-        upgrades.region.write(1)
-        for node in upgrades.nodes:
-            upgrades.restart(node, upgrades.new, kills=False)
-        cluster.wait(lambda: "" if (upgrades.finalize()).returncode == 0 else "not finalized")
-        values = upgrades.region.replace(upgrades.new, upgrades.finalize().stdout)
-        assert values == upgrades.region.values, f"only {len(values)} unsaved values are left"
+        with quorate.Cache("drafts", nodes_of(cluster), timeout=30) as cache:
+            cache.configure(write_back="1h")
+            cluster.wait_settled()
+            cache.put_many(values)
+            for node in upgrades.nodes:
+                upgrades.restart(node, upgrades.new, kills=False)
+            assert cache.get_many(values) == values, "unsaved values are lost"
     print("a graceful upgrade has kept the unsaved values of a write-back region", flush=True)
 
 
@@ -231,8 +187,6 @@ class Upgrades:
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
-        self.new_commands = COMMANDS_ABOVE_LEVEL[self.nodes[0].status(30)["format_level"]]
-        self.region = OldRegion(cluster, "drafts")
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
     def wait_until_all_may_stop(self):
@@ -269,7 +223,7 @@ class Upgrades:
     def check_new_commands_are_refused(self):
         """An old node lets a new option into the log, where the new replicas must refuse it too."""
         for node in self.nodes:
-            for reply in map(str, try_commands(node, self.new_commands)):
+            for reply in map(str, try_new_commands(node)):
                 assert reply.startswith("-ERR"), reply
                 assert (FINALIZE in reply) == (node.binary == self.new), reply
 
@@ -288,9 +242,8 @@ class Upgrades:
             self.cluster.wait(lambda: any(node.status(30)["format_level"] == old_level
                                           for node in self.nodes) and "the old level is active")
         for node in self.nodes:
-            replies = try_commands(node, self.new_commands)
-            assert replies == [reply for _, reply in self.new_commands.values()], replies
-        self.region.replace(self.new, done.stdout)
+            replies = try_new_commands(node)
+            assert replies == [reply for _, reply in NEW_COMMANDS.values()], replies
         self.check_refused_downgrade(last)
 
     def check_refused_downgrade(self, node):
@@ -319,7 +272,6 @@ class Upgrades:
                 self.roll(binary)
                 if aged:
                     aged.check_after_roll()
-            self.region.write(cycle)  # a rollback has brought it back
             print(f"cycle {cycle} of {cycles}: {self.summary()}", flush=True)
         self.upgrade_for_good()
         for writer in self.writers:
@@ -345,14 +297,14 @@ class Upgrades:
 def main():
     parser = argparse.ArgumentParser(prog="./dev verify upgrade", description=__doc__)
     parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
-    parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
+    parser.add_argument("--old", type=pathlib.Path, help="the server of the previous release")
     parser.add_argument("--aged", action="store_true",
-                        help="start from the previous release, with old data and a stream job")
+                        help="first give the cluster a long history and stream jobs")
     options = parser.parse_args()
     old = find_old_server(options)
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)
-    check_graceful_upgrade_of_old_region(old)
+    check_graceful_upgrade_of_write_back(old)
     settings = AGED_SETTINGS if options.aged else SETTINGS
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=settings) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)

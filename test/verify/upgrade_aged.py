@@ -5,7 +5,6 @@ Releases have differed in how they store or expire each of these objects. During
 workloads of the endurance run use the cluster, and compare every response with their ledgers.
 """
 import concurrent.futures
-import contextlib
 import os
 import random
 import socket
@@ -44,32 +43,6 @@ class Queues:
 
     def check_stored(self, connection):
         expect("the configured queue", connection.call("QUEUE.PEEK", "configured"), [])
-
-
-class ExpiredTokens:
-    """They fill the table of 0.2.0. Finalizing the upgrade removes all but the valid one."""
-
-    def __init__(self, node):
-        assert self.create(node, "valid", "24h").ok
-        self.count = 0
-        while (answer := self.create(node, f"expired{self.count}", "10ms")).ok:
-            self.count += 1
-        assert self.count > 100, answer
-
-    @staticmethod
-    def create(node, name, ttl):
-        with contextlib.closing(node.client(60)) as client:
-            return client.post("/access/tokens", {"name": name, "ttl": ttl})
-
-    @staticmethod
-    def names(node):
-        names, page = [], {"more": True}
-        with contextlib.closing(node.client(60)) as client:
-            while page["more"]:
-                after = f"?after={names[-1]}" if names else ""
-                page = client.insist("GET", f"/access/tokens{after}").json()
-                names += [each["name"] for each in page["tokens"]]
-        return names
 
 
 class SpilledMessages:
@@ -138,7 +111,7 @@ class Tasks:
 
 
 class SmallWrites:
-    """Each is a log entry of its own. Releases after 0.1.0 take a snapshot after 100,000."""
+    """Each is a log entry of its own. A node takes a snapshot after 100,000."""
     COUNT = 250_000
 
     def __init__(self, node):
@@ -168,7 +141,7 @@ class AgedCluster:
         self.stopping, self.loads = threading.Event(), []
         self.worker = self._start_jobs()
         first = self.nodes[0]
-        self.tasks, self.tokens = Tasks(first), ExpiredTokens(first)
+        self.tasks = Tasks(first)
         self.objects = [Queues(first), SpilledMessages(first), Fences(first), self.tasks]
         self._check_old_files("backup.qb", "backup")
         # A backup takes snapshots, so the small writes must come after the archive's base backup.
@@ -202,7 +175,6 @@ class AgedCluster:
         self._wait_for_jobs()
         self._check_objects(random.randrange(3))
         node = random.choice(self.nodes)
-        expect("the number of tokens", len(self.tokens.names(node)), self.tokens.count + 1)
         run_cli("backup", os.devnull, "--node", f"127.0.0.1:{node.http}", binary=node.binary)
 
     def check_after_finalize(self, new):
@@ -213,10 +185,6 @@ class AgedCluster:
         self.worker.start()
         self._wait_for_jobs()
         self._wait_for_jobs()
-        for node in self.nodes:
-            self.cluster.wait(lambda node=node: self.tokens.names(node) != ["valid"] and
-                              "the expired tokens still exist")
-        assert self.tokens.create(self.nodes[0], "new", "1h").ok
         self.stopping.set()
         for load in self.loads:
             load.result()
