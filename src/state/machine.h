@@ -175,7 +175,7 @@ class HeartbeatView {
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // The special query that WAIT sends, followed by a log index as a varint. The leader answers with
 // the status ok, the number of followers that have persisted that entry as a varint, and a boolean
-// that says whether it has persisted the entry itself. Release 0.2.0 omits the boolean.
+// that says whether it has persisted the entry itself.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
 // Any replica answers this query with the status ok, and GroupMachine::state_bytes() as a varint.
 // It needs format level 4.

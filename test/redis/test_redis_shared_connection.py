@@ -94,4 +94,4 @@ def test_exec_and_the_log_name_an_error_that_redis_does_not_have(shared, connect
     oversized, = send(connection, "SET k " + value * 5)()
     assert oversized.startswith("-EXECABORT Transaction discarded because of: TOOLARGE a command")
     logs = "".join(node.log_text() for node in shared.running())
-    assert re.search(r'transaction_refused client=\S+ why="TOOLARGE a transaction', logs)
+    assert re.search(r'transaction_refused client=\S+ reason="TOOLARGE a transaction', logs)
