@@ -541,6 +541,7 @@ void Call::move(DbKey source, DbKey target) {
   store().remove(source, true);
   remove(target);
   put(target, key);
+  store().move_unacked_pops(source, target);
 }
 
 void Call::copy(DbKey source, DbKey target) {

@@ -186,6 +186,8 @@ class Store : public StoreView {
   // Keeps the unacknowledged pops of a deleted key from creating it again. Without `key`, this
   // applies to the whole database.
   virtual void drop_unacked_pops(DbIndex db, std::optional<std::string_view> key) = 0;
+  // Makes the elements of a renamed key's unacknowledged pops return to its new name.
+  virtual void move_unacked_pops(DbKey source, DbKey target) = 0;
 
   // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
   // The outermost commit() fails if the changes exceed a quota; the caller must then call undo().

@@ -720,6 +720,12 @@ bool NodeAdmin::can_serve(std::string& reason) {
 std::set<GroupId> NodeAdmin::find_ignored_groups() const {
   std::set<GroupId> groups = outages_.down_for(Duration());
   const std::set<GroupId> long_outages = outages_.down_for(kFirstElectionGrace);
+  // The outage has ended, so the replica must now prove that it is not behind.
+  std::erase_if(groups, [this](GroupId id) {
+    const node::Group* const group = deps_.node.group(id);
+    return group != nullptr && !group->raft().leader().none() && !group->is_leader() &&
+           deps_.node.peers().is_alive(group->raft().leader());
+  });
   for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
     const node::Group* const group = deps_.node.group(id);
     const bool is_starting =
@@ -1085,11 +1091,15 @@ const Metrics& NodeAdmin::metrics() {
       lag = std::max(lag, last > peer.match ? last - peer.match : 0);
     }
   }
+  leaderless += std::ranges::count_if(outages_.down_for(Duration()),
+                                      [this](GroupId id) { return !deps_.node.group(id); });
   Metrics& metrics = deps_.metrics;
   metrics.gauge("quorate_node_groups", "Replicas on this node.")
       .set(static_cast<int64_t>(deps_.node.group_ids().size()));
   metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(leader_count);
-  metrics.gauge("quorate_node_groups_leaderless", "Local replicas without a known leader.")
+  metrics
+      .gauge("quorate_node_groups_leaderless",
+             "Local replicas without a known leader, plus other groups that no node leads.")
       .set(leaderless);
   metrics
       .gauge("quorate_node_groups_halted",

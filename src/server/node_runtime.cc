@@ -430,12 +430,6 @@ Status NodeRuntime::open_node() {
                                          [this] { return live_peers(admin_->status()); });
   caches_->serve_local_reads(*kv_, *keyspaces_);
   open_console();
-  console_->set_handler(kBackupRequestTag,
-                        std::bind_front(&Backups::handle_peer_request, backups_.get()));
-  console_->set_handler(kSkipVoteRequestTag,
-                        std::bind_front(&SkipVoting::handle_peer_request, skip_voting_.get()));
-  console_->set_handler(kLeadersRequestTag,
-                        [this](auto) { return admin_->outages().handle_peer_request(); });
   admin_->set_metrics_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -587,6 +581,12 @@ void NodeRuntime::open_console() {
   console_->set_handler(kReplyPieceRequestTag, [this](std::string_view request) {
     return large_replies_->read_chunk(request.substr(1));
   });
+  console_->set_handler(kBackupRequestTag,
+                        std::bind_front(&Backups::handle_peer_request, backups_.get()));
+  console_->set_handler(kSkipVoteRequestTag,
+                        std::bind_front(&SkipVoting::handle_peer_request, skip_voting_.get()));
+  console_->set_handler(kLeadersRequestTag,
+                        [this](auto) { return admin_->outages().handle_peer_request(); });
 }
 
 // A node without a Redis port also needs a store for large replies, because it may lead a

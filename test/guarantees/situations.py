@@ -376,7 +376,7 @@ class LosesPower(Situation):
 
     @contextlib.contextmanager
     def after_a_crash(self):
-        cut_power({node: self.disks[node.number] for node in self.cluster.running()})
+        cut_power({node: self.disks[node.number] for node in self.cluster.nodes.values()})
         self.events += 1
         self.start_nodes(self.cluster)
         self.wait_ready()

@@ -251,6 +251,19 @@ inline void KeyStore::tag_if_marker(const KeyHandle& handle) {
   }
 }
 
+// Drops the elements of a key's previous value, now that it has the value `current`. A list that a
+// pop has emptied is not in the table when its TTL ends, so its unacknowledged pops end here.
+inline void KeyStore::drop_previous_elements(const KeyHandle& handle,
+                                             const redis::CollectionHeader& current) {
+  if (handle.collection_id != current.id) {
+    rows_.drop_collection_rows({.id = handle.collection_id});
+  }
+  if (rows_.has_unacked_pops() && !handle.item.found() &&
+      rows_.kept_expiry(handle.key.view()) <= sequencer_.command_time()) {
+    rows_.drop_unacked_pops(handle.keyspace, {handle.name, std::string(handle.name) + '\0'});
+  }
+}
+
 // This function must not read the old value after it calls table_.put(), which may move or
 // overwrite that value.
 void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_compress) {
@@ -318,9 +331,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   if (is_indexed) {
     indexes_.write_planned_updates();
   }
-  if (handle.collection_id != collection_header.id) {
-    rows_.drop_collection_rows({.id = handle.collection_id});
-  }
+  drop_previous_elements(handle, collection_header);
   rows_.eviction().record_access(handle.key.view(), sequencer_.command_time());
 }
 

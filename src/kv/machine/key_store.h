@@ -250,6 +250,7 @@ class KeyStore {
   [[nodiscard]] bool locate(KeyHandle& handle) const;
   void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
   void erase_record(KeyHandle& handle);
+  void drop_previous_elements(const KeyHandle& handle, const redis::CollectionHeader& current);
   void tag_if_marker(const KeyHandle& handle);
   void reset_handle(KeyHandle& handle) const;
   void purge_expired_keys(KeyspaceId keyspace, Stamp at);

@@ -806,6 +806,13 @@ void RedisStore::add_unacked_pop(redis::DbIndex db, std::string_view command, St
   }
 }
 
+void RedisStore::move_unacked_pops(redis::DbKey source, redis::DbKey target) {
+  if (keys_.do_pops_follow_keys() && executor_.rows_.has_unacked_pops()) {
+    const TableKey source_key(keyspace_of(parent_, source.db), RecordKind::kKey, source.key);
+    executor_.rows_.move_unacked_pops(source_key.view(), target.db, target.key);
+  }
+}
+
 void RedisStore::drop_unacked_pops(redis::DbIndex db, std::optional<std::string_view> key) {
   if (key.has_value()) {
     keys_.drop_unacked_pops(keyspace_of(parent_, db), *key);

@@ -213,6 +213,7 @@ class RedisStore final : public redis::Store {
   void wake_followers() override { executor_.sequencer_.bump_wake_count(); }
   void add_unacked_pop(redis::DbIndex db, std::string_view command, Stamp expires) override;
   void drop_unacked_pops(redis::DbIndex db, std::optional<std::string_view> key) override;
+  void move_unacked_pops(redis::DbKey source, redis::DbKey target) override;
   void begin() override;
   [[nodiscard]] Status commit() override;
   void undo() override;

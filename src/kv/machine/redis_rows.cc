@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/prng.h"
 #include "redis/collection.h"
+#include "redis/command.h"
 #include "redis/messages.h"
 
 namespace quorate::kv {
@@ -299,6 +300,26 @@ uint64_t RedisRows::drop_unacked_pops(KeyspaceId database, const Range& range) {
     erase_unused_expiry(table_key);
   }
   return count;
+}
+
+void RedisRows::move_unacked_pops(std::string_view table_key, redis::DbIndex db,
+                                  std::string_view key) {
+  const auto pops = pops_by_key_.find(table_key);
+  if (pops == pops_by_key_.end()) {
+    return;
+  }
+  std::vector<std::string_view> words;
+  for (const std::string& pop_key : std::vector(pops->second.begin(), pops->second.end())) {
+    const std::string record(*table_.find(pop_key));
+    UnackedPop unacked;
+    (void)parse_unacked_pop(record, unacked);
+    if (Reader reader(unacked.command); redis::read_command(reader, words) && words.size() > 1) {
+      words[1] = key;
+      std::string command;
+      redis::append_command(words, command);
+      add_unacked_pop({unacked.deadline, unacked.keyspace, db, unacked.pop_id, command});
+    }
+  }
 }
 
 void RedisRows::keep_expiry(std::string_view table_key, Stamp expires) {

@@ -156,6 +156,8 @@ class RedisRows {
   void remove_unacked_pop(const UnackedPop& unacked);
   // Erases the unacknowledged pops of the keys in the range, and returns their number.
   uint64_t drop_unacked_pops(KeyspaceId database, const Range& range);
+  // Points the unacknowledged pops of a key at another key of the same keyspace.
+  void move_unacked_pops(std::string_view table_key, redis::DbIndex db, std::string_view key);
   // Remembers the expiry time that a key gets if an unacknowledged pop creates it again.
   // REQUIRES: has_unacked_pops(table_key).
   void keep_expiry(std::string_view table_key, Stamp expires);

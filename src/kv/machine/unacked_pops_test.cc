@@ -109,6 +109,30 @@ TEST_P(UnackedPops, an_expired_list_does_not_return) {
   EXPECT_EQ(redis_("exists list"), ":0");
 }
 
+TEST_P(UnackedPops, the_element_of_an_expired_list_does_not_join_a_new_list) {
+  pop("list", "4");
+  redis_.now = redis_.now + Duration::seconds(5);
+  redis_("rpush list new");
+  time_out();
+  EXPECT_EQ(redis_("lrange list 0 -1"), "*1 new");
+}
+
+TEST_P(UnackedPops, the_element_follows_its_list_to_another_name_or_database) {
+  for (const std::string key : {"renamed", "moved", "deleted"}) {
+    pop(key, "100");
+    redis_("rpush " + key + " new");
+  }
+  redis_("rename renamed target");
+  redis_("move moved 1");
+  redis_("rename deleted trash");
+  redis_("del trash");
+  time_out();
+  EXPECT_EQ(redis_("keys *"), "*1 target");
+  EXPECT_TRUE(has_job("target"));
+  redis_.db = 1;
+  EXPECT_TRUE(has_job("moved"));
+}
+
 TEST_P(UnackedPops, a_list_returns_with_its_last_ttl) {
   const std::string longest_key(limits::kKeyBytesMax, 'k');
   pop(longest_key, "100");

@@ -474,7 +474,13 @@ NodeId Replicas::pick_transferee(const Group& group, const IsSuitable& is_suitab
 
 void Replicas::transfer_all_leaderships(bool saves_first) {
   for_each([this, saves_first](Group& group) {
-    const NodeId transferee = pick_transferee(group, [](const raft::PeerView&) { return true; });
+    // A node that is still replaying its log could serve no request until it has finished.
+    NodeId transferee = pick_transferee(group, [this](const raft::PeerView& peer) {
+      return !deps_.peers.report_of(peer.node).is_behind;
+    });
+    if (transferee.none()) {
+      transferee = pick_transferee(group, [](const raft::PeerView&) { return true; });
+    }
     if (transferee.none()) {
       return;
     }

@@ -35,6 +35,8 @@ redis.call('SET', KEYS[2], ARGV[1], 'PX', 604800000)
 if ARGV[2] == 'remove' then
   redis.call('DEL', KEYS[1])
 else
+  -- If the server denies PEXPIREAT, fail before the value is stored without its expiry time.
+  if ARGV[4] then redis.call('PEXPIREAT', KEYS[1], ARGV[4]) end
   redis.call('SET', KEYS[1], ARGV[3])
   if ARGV[4] then redis.call('PEXPIREAT', KEYS[1], ARGV[4]) end
 end
