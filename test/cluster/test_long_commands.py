@@ -578,6 +578,25 @@ def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
         keep(cluster)
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("how", ["kill", "stop"])
+def test_a_node_that_replays_its_log_does_not_succeed_the_leader(three, how):
+    leader = three.leader()
+    with sent(leader, long_command(leader, 2 * SECONDS)):
+        wait_for_line(three, leader, ENDED)
+    for _ in range(3):
+        three.wait_caught_up()
+        leader, (replaying, healthy) = three.leader(), three.followers()
+        replaying.kill()
+        replaying.start()
+        with throttled(replaying):
+            three.wait(lambda node=replaying: "" if "replaying" in str(node.status()) else "idle")
+            time.sleep(0.3)  # for its next heartbeat
+            getattr(leader, how)()
+            assert three.leader() is healthy
+        leader.start()
+
+
 def crash_twice(cluster, nodes):
     """Kills the nodes twice in the same command, as the kernel would if memory ran out. Returns the
     number of the command."""

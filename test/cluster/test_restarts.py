@@ -14,6 +14,7 @@ import redis
 from cluster import GROUPS, Cluster, free_port
 from load import Load
 from network import Network
+from node_metrics import metric
 
 pytestmark = pytest.mark.disk
 
@@ -225,6 +226,8 @@ def test_a_group_without_a_majority_leaves_the_other_groups_in_service(directory
         status = survivors[0].status(30)
         assert not all(group["leader"] for group in status["groups"])
         assert not any(node["may_stop"] for node in status["nodes"] if node["id"] not in gone)
+        cluster.wait(lambda: "" if all(metric(node, "quorate_node_groups_leaderless")
+                                       for node in survivors) else "a node would raise no alert")
 
         # The last voter of the broken group becomes ready after a restart, too.
         last_voter = cluster.nodes[groups[0]["voters"][2]]
