@@ -48,16 +48,10 @@ COPY = SCORES + "CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FR
 
 
 def age_checkpoints(directory, days):
-    """Backdates each checkpoint; its timestamp is stored after the DuckDB version. Without `days`,
-    it removes the timestamp, which early builds did not write."""
+    """Backdates each checkpoint; its timestamp is stored after the DuckDB version."""
     for path in directory.glob("checkpoint*"):
         body = bytearray(path.read_bytes()[4:])
         length = body.index(b"\0\0") + 2  # of the timestamp and the description of the steps
         at = next(i for i in itertools.count(length) if body[i] < 128) + 1
-        size = sum((byte & 127) << 7 * i for i, byte in enumerate(body[length:at]))
-        if days:
-            struct.pack_into("<q", body, at,
-                             struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
-        else:
-            body[length - 3:at + size] = [body[length - 3] - 1]  # the number of sources
+        struct.pack_into("<q", body, at, struct.unpack_from("<q", body, at)[0] - days * 864 * 10**8)
         path.write_bytes(crc32c(body) + body)

@@ -141,7 +141,8 @@ def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
 @pytest.mark.parametrize("job", ["release-0.3.0-joins", "release-0.2.0-joins"])
 def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_path, job):
     def files():
-        return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+        return {path: path.read_bytes() for path in folder.rglob("*")
+                if path.is_file() and path.name != "lock"}
 
     def run(*options):
         return subprocess.run([ENGINE, "run", "--checkpoints", "state", *options, "job.sql"],

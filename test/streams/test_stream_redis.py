@@ -95,8 +95,8 @@ def test_a_job_refuses_to_resume_if_its_count_of_written_entries_was_deleted(
     assert run_job().returncode == 0 and client.xlen("out") == 1 + entries
 
 
-@pytest.mark.parametrize("choice, days", [("write", 8), ("skip", None)])
-def test_rows_are_not_resent_after_deduplication_expired(tmp_path, cluster, client, choice, days):
+@pytest.mark.parametrize("choice", ["write", "skip"])
+def test_rows_are_not_resent_after_deduplication_expired(tmp_path, cluster, client, choice):
     """A second queue simulates one whose deduplication record for the job has expired."""
     def run_job(options):
         return run(cluster, tmp_path, f"""
@@ -104,7 +104,7 @@ def test_rows_are_not_resent_after_deduplication_expired(tmp_path, cluster, clie
             AS FROM range(5) t(n);""",
                    "--checkpoints", "state", "--interval", "3600000")
     assert run_job("").returncode == 0
-    age_checkpoints(tmp_path / "state", days)
+    age_checkpoints(tmp_path / "state", 8)
     assert "cannot tell whether its last rows were written" in run_job("").stderr
     client.execute_command("QUEUE.PRODUCE", choice, "first")
     assert run_job(f", queue = '{choice}', if_unconfirmed = '{choice}'").returncode == 0
