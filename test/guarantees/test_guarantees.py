@@ -40,7 +40,9 @@ SHORT_LEASE = 1  # seconds
 
 def parameters():
     for kind in SITUATIONS:
-        yield pytest.param(kind, id=kind.name, marks=() if kind in IN_GATE else pytest.mark.soak)
+        marks = [pytest.mark.xdist_group(kind.__name__)]
+        marks += [] if kind in IN_GATE else [pytest.mark.soak]
+        yield pytest.param(kind, id=kind.name, marks=marks)
     yield pytest.param(None, id="random", marks=pytest.mark.soak)
 
 

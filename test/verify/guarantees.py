@@ -18,15 +18,26 @@ BEGIN = "<!-- ./dev verify guarantees --publish writes this -->\n"
 PASSED, FAILED, NOT_RUN = "✓", "**FAILED**", "**NOT RUN**"
 
 
+def cell_of(test_id):
+    test, situation = re.search(r"::test_(\w+)\[(.+)\]", test_id).groups()
+    return test.replace("_", " "), situation
+
+
 class Results:
     """A plugin that collects the outcome of each test."""
 
     def __init__(self):
-        self.rows, self.reasons = {}, {}
+        self.rows, self.situations, self.reasons = {}, {}, {}
+
+    def pytest_xdist_node_collection_finished(self, ids):
+        """The results arrive in any order, so the table gets that of the collection."""
+        for test, situation in map(cell_of, ids):
+            self.rows.setdefault(test, {})
+            self.situations.setdefault(situation)
 
     def pytest_runtest_logreport(self, report):
-        test, situation = re.search(r"::test_(\w+)\[(.+)\]", report.nodeid).groups()
-        row = self.rows.setdefault(test.replace("_", " "), {})
+        test, situation = cell_of(report.nodeid)
+        row = self.rows[test]
         if report.failed:
             row[situation] = FAILED
         elif report.skipped and (reason := report.longrepr[2].partition("does not apply: ")[2]):
@@ -40,13 +51,12 @@ class Results:
         return sum(list(row.values()).count(outcome) for row in self.rows.values())
 
     def text(self):
-        situations = list(dict.fromkeys(name for row in self.rows.values() for name in row))
-        rows = [[test, *(row.get(name, "") for name in situations)]
+        rows = [[test, *(row.get(name, "") for name in self.situations)]
                 for test, row in self.rows.items()]
         reasons = "".join(f"{number}. {reason}.\n" for reason, number in self.reasons.items())
         return (f"On {datetime.date.today()}, {self.count(PASSED)} cells passed, and "
                 f"{self.count(FAILED)} failed. A number says why a test does not apply.\n\n"
-                f"{table(['test', *situations], rows)}\n{reasons}")
+                f"{table(['test', *self.situations], rows)}\n{reasons}")
 
 
 def main():
@@ -59,8 +69,9 @@ def main():
         options.old = build_previous_release("release")
     os.environ["QUORATE_OLD_BINARY"] = str(options.old.resolve())
     results = Results()
+    # Most of the time is spent waiting for timeouts, so three situations run side by side.
     code = pytest.main([str(HERE.parent / "guarantees"), "-v", "-rN", "--tb=short", "-m", "", "-k",
-                        "not random and not the_page"], [results])
+                        "not random and not the_page", "-n", "3", "--dist", "loadgroup"], [results])
     print("\n" + results.text())
     if code != 0 or results.count(NOT_RUN) > 0:
         return 1
