@@ -114,7 +114,7 @@ TEST_F(HttpRevocation, a_token_that_is_revoked_while_the_body_is_decompressed_is
 
 TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once) {
   EXPECT_EQ(send_compressed(), "200");
-  EXPECT_EQ(gate_.notes, "POST /wipe asked\n");
+  EXPECT_EQ(gate_.notes, "POST /wipe requested\n");
 }
 
 TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_unavailable) {

@@ -25,21 +25,25 @@ bool can_move(Connection& connection, const Frontend::Moving& moving) {
   return !client.may_be_node_redis() || !(lacks_address || client.has_session_state());
 }
 
-// A transaction ends soon, so a later call of move_clients() can send the message.
-bool would_lose_transaction(Client& client) {
+// A transaction or a command ends soon, so a later call of move_clients() can decide.
+bool must_postpone_moving(Client& client) {
   return client.may_be_node_redis() &&
-         (client.transaction().is_open() || client.transaction().watched_count() > 0);
+         (client.transaction().is_open() || client.transaction().watched_count() > 0 ||
+          client.may_create_session_state());
 }
 
 // Jedis looks for invalidations before it serves a cached value, but does not notice that its
-// connection has closed. So the last message to a client with a cache invalidates all keys.
+// connection has closed. So a client with a cache is told to invalidate all keys.
 void close_with_invalidation(Connection& connection) {
   connection.reply_in_order(nullptr, [](ReplyWriter& reply) {
     reply.push(2);
     reply.bulk("invalidate");
     reply.null();
   });
-  connection.close_after_replies();
+  // Otherwise the drain runs the commands that have arrived, and then closes the connection.
+  if (connection.input_bytes() == 0) {
+    connection.close_after_replies();
+  }
 }
 
 }  // namespace
@@ -120,7 +124,7 @@ void Frontend::move_clients(const Moving& moving) {
     Client& client = client_of(*connection);
     Client::MovingRequest& request = client.attributes.moving_request;
     if (request == Client::MovingRequest::kSent || !can_move(*connection, moving) ||
-        would_lose_transaction(client)) {
+        must_postpone_moving(client)) {
       continue;
     }
     const bool names_address =

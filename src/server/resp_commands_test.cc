@@ -68,7 +68,7 @@ TEST(resp, a_wait_that_is_cancelled_during_the_cache_region_lookup_gets_one_repl
     harness.groups.release(1);
   }
   peer.set_reading(true);
-  EXPECT_TRUE(peer.receive().ends_with("v\r\n-UNAVAILABLE the wait was cancelled\r\n"));
+  EXPECT_TRUE(peer.receive().ends_with("v\r\n-CLUSTERDOWN the wait was cancelled\r\n"));
   EXPECT_EQ(harness.services.caches.waiting_count(), 0u);
 }
 

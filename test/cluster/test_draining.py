@@ -12,7 +12,7 @@ from client import Lost, NotSent
 from cluster import STEADY, STOP_WITHIN, Cluster
 from membership import start_machines
 from redis_servers import ROOT_TOKEN, BalancedNodes
-from waiting import wait_until
+from waiting import wait_until, wait_until_read
 
 ASK = "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type "
 BALANCER = "redis.example:7001"
@@ -99,13 +99,32 @@ def test_node_redis_gets_no_moving_while_it_has_state_and_creates_none_afterward
         subscriber, plain = connect("node-redis"), connect("node-redis(app)")
         assert subscriber.ask("SUBSCRIBE news") == ">3"
         cache, python = connect("node-redis", "CLIENT TRACKING ON"), connect("redis-py", "SELECT 3")
+        creations = ["SELECT 3", "SUBSCRIBE news", "CLIENT TRACKING ON", "WATCH a"]
+        late = [connect("node-redis") for _ in creations]
         node.process.terminate()
         assert plain.read_moving() == python.read_moving() == (":3", BALANCER)
-        plain.socket.sendall(b"SELECT 3\r\nSUBSCRIBE news\r\nCLIENT TRACKING ON\r\n")
-        assert [line[:9] for line in plain.lines] == ["-TRYAGAIN"] * 3
+        for link, command in zip(late, creations):
+            assert link.read_moving()
+            link.socket.sendall(f"{command}\r\nSET misplaced 1\r\n".encode())
+        assert [[line[:9] for line in link.lines] for link in late] == [["-TRYAGAIN"]] * len(late)
         assert [link.lines.read() for link in stateful] == [""] * len(states)
         assert cache.lines.read().split() == [">2", "$10", "invalidate", "_"]
         assert "MOVING" not in subscriber.lines.read()
+    assert node.process.wait(STOP_WITHIN) == 0
+
+
+def test_moving_waits_for_a_command_in_flight_that_may_create_state(shared):
+    node = restarted(shared, "10ms", BALANCER)
+    with (Link(node, ASK + "none") as witness, Link(node, ASK + "none") as selecting,
+          Link(shared.nodes[1]) as busy, Link(shared.nodes[1]) as killer):
+        busy.socket.sendall(b'EVAL "while true do tostring(1) end" 1 {a}\r\n')
+        wait_until_read(shared.nodes[1].resp)
+        selecting.socket.sendall(b"MULTI\r\nSELECT 3\r\nINCR {a}in\r\nEXEC\r\n")
+        wait_until_read(node.resp)
+        node.process.terminate()
+        assert witness.read_moving()
+        killer.ask("SCRIPT KILL")  # or the script's time has run out
+        assert "MOVING" not in selecting.lines.read()
     assert node.process.wait(STOP_WITHIN) == 0
 
 

@@ -71,6 +71,13 @@ def test_only_a_transaction_without_writes_may_have_a_large_reply(connection):
     assert [len(value) for value in read] == [6 * MEBIBYTE] * 3
 
 
+def test_the_replies_of_its_neighbours_do_not_count_against_a_transaction(connection):
+    for key, size in ("small", 900_000), ("first", 7_500_000), ("second", 7_500_000):
+        assert connection.ask(f"SETRANGE {key} {size - 1} x") == size
+    _, large = send(connection, "GETDEL small", "GETDEL first;GETDEL second")()
+    assert [len(value) for value in large] == [7_500_000] * 2
+
+
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
 def test_the_quota_of_a_volatile_keyspace_applies_to_each_transaction(shared, connection, policy):
     body = json.dumps({"name": policy, "volatile": True, "keys_max": 2})

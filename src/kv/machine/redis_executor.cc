@@ -527,6 +527,11 @@ redis::Outcome RedisExecutor::run_pipelined_transaction(PrefetchingReader& reade
   if (outcome == redis::Outcome::kLargeReply || (context.store == nullptr && failure.ok())) {
     return outcome;
   }
+  // The replies of a batch share one limit. If the earlier ones may have caused the failure, the
+  // sender must repeat the transaction at the start of a batch.
+  if (failure.code() == Code::kTooLarge && begin > 0) {
+    return redis::Outcome::kLargeReply;
+  }
   while (commands_read < end && reader.next()) {
     ++commands_read;
   }

@@ -48,11 +48,11 @@ void run_timed(Client& client, const CommandSpec& spec, Arguments arguments, Rep
   }
 }
 
-// True if the command can create state that lasts as long as the connection. WATCH is missing,
-// because it checks Client::moving_error() when it completes.
+// True if the command can create state on which later commands of the connection rely.
 bool creates_session_state(const CommandTable::Entry& entry) {
-  constexpr std::string_view kNames[] = {"client|tracking", "kv.use", "kv.watch",   "monitor",
-                                         "psubscribe",      "select", "ssubscribe", "subscribe"};
+  constexpr std::string_view kNames[] = {"client|tracking", "kv.use",     "kv.watch",
+                                         "monitor",         "psubscribe", "select",
+                                         "ssubscribe",      "subscribe",  "watch"};
   return std::ranges::count(kNames, entry.name) > 0;
 }
 
@@ -102,7 +102,7 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
       ++entry->rejected;
-      return refuse(error);
+      return error == moving_error() ? refuse_and_close(error) : refuse(error);
     }
   }
   if (context_.pause.is_active() && must_wait_for_pause(spec)) {
@@ -342,6 +342,13 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
 Session::AcceptResult Client::refuse(std::string_view error) {
   transaction_.abort(error);
   connection_.reply_in_order(nullptr, [error](ReplyWriter& reply) { reply.error(error); });
+  return AcceptResult::kAccepted;
+}
+
+// The commands behind the refused one may rely on it, for example on its database, so none runs.
+Session::AcceptResult Client::refuse_and_close(std::string_view error) {
+  refuse(error);
+  connection_.close_after_replies();
   return AcceptResult::kAccepted;
 }
 
@@ -833,6 +840,12 @@ bool Client::has_session_state() {
   return login_.db() != 0 || attributes.has_chosen_keyspace || !subscriber_.is_unused() ||
          key_watch_id != 0 || context_.tracking.find(connection_.id()) != nullptr ||
          context_.monitors.contains(*this);
+}
+
+bool Client::may_create_session_state() const {
+  const bool is_waiting = blocked_pop_ != nullptr || cancel_wait_;
+  return connection_.in_flight() > 0 && in_flight_class_ != ConcurrencyClass::kPipelined &&
+         in_flight_class_ != ConcurrencyClass::kWrites && !is_waiting;
 }
 
 std::string_view Client::moving_error() const {

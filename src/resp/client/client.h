@@ -102,9 +102,8 @@ class Client final : public Session {
   }
   // True if the client has chosen a database or keyspace, or receives push messages.
   [[nodiscard]] bool has_session_state();
-  // Returns an error text if the client is about to lose any state that a command would create now,
-  // otherwise an empty string.
-  [[nodiscard]] std::string_view moving_error() const;
+  // True if a command in flight, such as an EXEC with a SELECT, may still create such state.
+  [[nodiscard]] bool may_create_session_state() const;
 
   Attributes attributes;
   uint64_t key_watch_id = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
@@ -212,6 +211,10 @@ class Client final : public Session {
   [[nodiscard]] bool must_wait_for_rights();
   [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
   [[nodiscard]] bool must_wait_for_subscriptions(kv::KeyspaceId keyspace, Arguments keys);
+  // Returns an error text if the client is about to lose any state that a command would create now,
+  // otherwise an empty string.
+  [[nodiscard]] std::string_view moving_error() const;
+  [[nodiscard]] AcceptResult refuse_and_close(std::string_view error);
   [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
   [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {

@@ -93,6 +93,15 @@ std::vector<kv::RedisBatch::CommandRange> CommandBatch::transaction_ranges() con
   return ranges;
 }
 
+size_t CommandBatch::first_ticket_bytes() const {
+  Reader reader(commands);
+  std::vector<std::string_view> words;
+  for (size_t count = begins_with_transaction() ? transactions.front().command_count : 1;
+       count > 0 && redis::read_command(reader, words); --count) {
+  }
+  return commands.size() - reader.remaining();
+}
+
 // ---- batching -----------------------------------------------------------------------------------
 
 bool Pipeline::can_add(Arguments arguments) const {
@@ -188,6 +197,7 @@ void Pipeline::begin_batch() {
   deadline_ = Instant::never();
   uses_other_resp_version_ = false;
   is_behind_subscriptions_ = false;
+  is_split_ = false;
   send();
 }
 
@@ -299,6 +309,10 @@ void Pipeline::send() {
   batch.accepts_large_reply = backend_.large_replies != nullptr && !has_idempotency_key;
   batch.commands = in_flight_batch_.commands;
   batch.transactions = in_flight_batch_.transaction_ranges();
+  if (is_split_) {
+    batch.commands = batch.commands.substr(0, in_flight_batch_.first_ticket_bytes());
+    batch.transactions.resize(in_flight_batch_.begins_with_transaction() ? 1 : 0);
+  }
   // A retry with ONCE has the same user, but may come from another address.
   batch.client =
       batch.is_speculative && !has_idempotency_key ? connection_.peer() : std::string_view();
@@ -564,8 +578,29 @@ void report_failure(Backend& backend, const LoginState& login, const FailedReque
   }
 }
 
+// A node that is short of memory or disk space refuses a whole batch for one command that adds
+// data. But a transaction must fail alone, so the parts of the batch are then sent one at a time.
+void Pipeline::split_batch(const Status& status) {
+  CommandBatch& batch = in_flight_batch_;
+  if (std::exchange(is_split_, true)) {  // only the first part was sent
+    const ReplyTicket ticket = batch.tickets.front();
+    batch.commands.erase(0, batch.first_ticket_bytes());
+    if (batch.begins_with_transaction()) {
+      batch.transactions.erase(batch.transactions.begin());
+    }
+    batch.tickets.erase(batch.tickets.begin());
+    connection_.finish(ticket, [&](ReplyWriter& reply) { write_redis_error(status, reply); });
+  }
+  deadline_ = Instant::never();
+  send_later({});
+}
+
 void Pipeline::on_failure(const Status& status) {
   ASSERT(state_ == State::kSent);
+  if (is_short_of_space(status) && in_flight_batch_.tickets.size() > 1 &&
+      (is_split_ || !in_flight_batch_.transactions.empty())) {
+    return split_batch(status);
+  }
   if (may_be_protocol_mismatch(in_flight_batch_.options, status) &&
       !std::exchange(uses_other_resp_version_, true)) {
     return send();

@@ -56,6 +56,11 @@ struct CommandBatch {
     return writes || !options.key.none() || !options.fence.none();
   }
   [[nodiscard]] std::vector<kv::RedisBatch::CommandRange> transaction_ranges() const;
+  [[nodiscard]] bool begins_with_transaction() const {
+    return !transactions.empty() && transactions.front().ticket == tickets.front();
+  }
+  // The size of the first command or transaction in `commands`.
+  [[nodiscard]] size_t first_ticket_bytes() const;
 
   std::string commands = {};
   uint16_t slot = 0;    // the hash slot of any of the keys, which identifies the partition
@@ -132,6 +137,7 @@ class Pipeline {
   void fetch_large_reply(const kv::RedisBatchResult& result, NodeId node);
   void wait_for_reply_memory();
   void report_if_slow(size_t count);
+  void split_batch(const Status& status);
   void on_failure(const Status& status);
   void deliver(const kv::RedisBatchResult& result);
   void deliver_transaction(CommandBatch::SharedTransaction& transaction,
@@ -147,6 +153,7 @@ class Pipeline {
   State state_ = State::kIdle;
   // The batch has let the node's earlier subscriptions go first, and does not wait for later ones.
   bool is_behind_subscriptions_ = false;
+  bool is_split_ = false;  // each request has only the first command or transaction of the batch
   CommandBatch in_flight_batch_;
   CommandBatch next_batch_;
   // Batches from start() that wait until in_flight_batch_ is answered.

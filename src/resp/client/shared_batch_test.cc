@@ -95,6 +95,18 @@ TEST_F(SharedBatchTest, transactions_are_sent_alone_while_memory_is_short) {
   EXPECT_EQ(groups_.proposals, 2u);
 }
 
+TEST_F(SharedBatchTest, a_transaction_fails_alone_if_memory_becomes_short_while_it_waits) {
+  groups_.holds = true;
+  send("INCR n");
+  send("MULTI;GET n;EXEC;MULTI;GET n;INCR n;EXEC;INCR n;MULTI;DEL n;EXEC;MULTI;INCR n;EXEC");
+  groups_.short_of_memory = true;
+  groups_.holds = false;
+  groups_.release(1);
+  const std::string error =
+      "-" + redis::error_text(groups_.memory_shortage_error(state::ServiceId::kKv)) + " ";
+  EXPECT_EQ(received(), ":1 *1 $1 1 " + error + error + "*1 :1 " + error);
+}
+
 // A later deletion in the same batch must not make room for an earlier transaction.
 TEST_F(SharedBatchTest, a_quota_applies_to_the_net_change_of_each_transaction) {
   use_keyspace({.name = "small", .requested = {.keys_max = 1}});
@@ -117,7 +129,8 @@ TEST_F(SharedBatchTest, a_refused_transaction_has_the_same_replies_as_alone_and_
     EXPECT_TRUE(alone.starts_with(":0 *1 :1 -") && alone.ends_with(" *1 :2 :1 ")) << alone;
     ++groups_.level;
     EXPECT_EQ(ask(commands), alone);
-    EXPECT_EQ(groups_.proposals, 1u) << commands;
+    // After TOOLARGE, a transaction is tried again without the replies that came before it.
+    EXPECT_EQ(groups_.proposals, refused.starts_with("SETRANGE") ? 2u : 1u) << commands;
   }
 }
 

@@ -65,6 +65,9 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   const bool is_immediate = entry.spec->action.run != nullptr;
   if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || runs_after_commit || is_immediate)) {
     ++entry.rejected;
+    if (entry.name != "save" && entry.name != "shutdown") {  // Redis allows the others
+      abort("ERR '" + entry.name + "' is not allowed inside a transaction");
+    }
     return kNotAllowedInTransaction;
   }
   // Commands such as INFO only run after the whole transaction has been committed. They would
@@ -386,11 +389,7 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
 void finish_watch(const ReplyTarget& target, const Status& status,
                   std::span<const Transaction::WatchedKey> keys) {
   target.client().finish(target.ticket, status, NoResponsePolicy::kClose, [&](ReplyWriter& reply) {
-    std::string_view error = target.client().moving_error();
-    if (error.empty()) {
-      error = target.client().transaction().watch(keys);
-    }
-    if (!error.empty()) {
+    if (const std::string_view error = target.client().transaction().watch(keys); !error.empty()) {
       reply.error(error);
     } else {
       reply.ok();

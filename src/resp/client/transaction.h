@@ -78,7 +78,7 @@ class Transaction {
       contents().first_error = error;
     }
   }
-  // queue() and watch() return an error message, or "" on success. A failed call changes nothing.
+  // queue() and watch() return an error message, or "" on success. A failed call adds nothing.
   [[nodiscard]] std::string_view queue(CommandTable::Entry& entry, Arguments arguments,
                                        bool runs_in_state_machine);
   [[nodiscard]] std::string_view watch(std::span<const WatchedKey> keys);

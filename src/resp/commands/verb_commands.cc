@@ -159,7 +159,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (verb.may_wait && !outcome->has_value()) {
     client.begin_wait([&api, call_id, target] {
       api.cancel(call_id);
-      target.fail("UNAVAILABLE the wait was cancelled");
+      target.fail("CLUSTERDOWN the wait was cancelled");
     });
   }
 }
