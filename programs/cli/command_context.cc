@@ -158,7 +158,7 @@ ExitCode report_usage_error(std::string_view text, std::string_view help_topic, 
 constexpr std::pair<std::string_view, std::string_view> kSuggestions[] = {
     {"rm,remove,drop", "delete-region"},
     {"rm,remove,drop,del,delete", "delete-node"},
-    {"rm,remove,drop,del", "delete"},
+    {"rm,remove,drop,del,revoke", "delete"},
     {"drop-index", "delete-index"},
     {"ls", "list"},
     {"ls,list,keys", "scan"},

@@ -304,6 +304,11 @@ int unknown_command(const std::string& name) {
       suggestion = std::string(group) + " " + std::string(intended);
     }
   }
+  if (name == "run") {
+    suggestion = "runs, or lock run";
+  } else if (name == "node" || name == "nodes") {
+    suggestion = "cluster";
+  }
   std::cerr << "quorate: no such command: " << name;
   if (!suggestion.empty()) {
     std::cerr << "; did you mean " << suggestion << "?";

@@ -215,7 +215,7 @@ def test_a_backup_can_save_the_state_before_an_unskippable_crashing_command(dire
         node.start()
         wait_for_line(cluster, node, "crashed 3 times")
         for wrong, error in ((f"1-{entry}-3", b"is not halted"), ("1-2", b"such as 1-57-0"),
-                             (f"1-{entry}-1", b"crashed at the later command"),
+                             (f"1-{entry}-1", b"halted at the later command"),
                              (f"1-{entry + 1}-0", b"is not halted"), ("99-1-0", b"no group 99")):
             refused = backup(wrong)
             assert refused.returncode != 0 and error in refused.stderr, refused

@@ -80,7 +80,7 @@ BEFORE = {
     "keyspace delete": "quorate keyspace create orders",
     "backup verify": "quorate backup monday.qb; quorate backup follow archive --once",
     "backup forget": "name=$(quorate backup follow other --once | sed -n 's/.*the name //p')",
-    "user delete": "quorate user add ada --grant reader --password-stdin < password",
+    "user delete": "quorate user add ada --replace --grant reader --password-stdin < password",
     "token delete": "quorate token create ci --grant reader",
 }
 # Substitutions for values that the cluster generates, and for paths and hosts of other machines.

@@ -36,8 +36,8 @@ ROWS = {
     "names set with": ["kRespNameBytesMax"],
     "connections": [],
 }
-# These only decide when the node pauses, so no request fails because of them.
-INTERNAL = {"kRespOutputBytesMax", "kRedisReadStepsMax"}
+# These only decide when the node pauses or starts a new batch, so no request fails because of them.
+INTERNAL = {"kRespOutputBytesMax", "kRedisReadStepsMax", "kSharedTransactionBytesMax"}
 CODE = "".join((ROOT / "src" / name).read_text() for name in SOURCES)
 
 

@@ -46,7 +46,7 @@ PIPELINES_PER_CHECK = 10
 # The chance that a transaction begins at a step. With the larger one, most batches have several.
 TRANSACTION_CHANCES = (0.03, 0.03, 0.5)
 # One of these commands is in a tenth of the transactions, and makes EXEC fail.
-REFUSED_COMMANDS = ([b"NOSUCH"], [b"GET"])
+REFUSED_COMMANDS = ([b"NOSUCH", b"x"], [b"GET"])
 DAMAGED = 0.08
 WRONG_WORDS = (b"x", b"-1", b"0", b"1.5", b"01", b"+1", b" 1", b"-0", b"9223372036854775808",
                b"-9223372036854775808", b"\xff\r\n")

@@ -318,7 +318,7 @@ def test_a_monitor_sees_its_keyspace_and_no_password(shared, log_in):
     lines = "".join(iter(lambda: "" if "last" in (line := everything.read()) else line, ""))
     assert '"auth" "(redacted)"' in lines and "password" not in lines and "secret" not in lines
     root = log_in("root", "kv.use shop", "acl setuser brief on >long-enough ~* +@all")
-    quorate(shared, "user", "add", "brief", "--grant", "admin", "--keyspace", "shop")
+    quorate(shared, "user", "add", "brief", "--replace", "--grant", "admin", "--keyspace", "shop")
     brief = Link(shared.nodes[1], "auth brief long-enough", "monitor")
     assert root.ask("acl deluser brief nobody") == 1
     wait(lambda: root.ask("get a") or "user=brief" not in root.ask("client list"), "it stays")
@@ -351,7 +351,7 @@ def test_a_paused_write_is_discarded_if_its_client_disconnects(log_in):
 @pytest.mark.parametrize("command", ["set a 1", "monitor"])
 def test_a_user_that_is_deleted_while_it_waits_gets_nothing(shared, log_in, command):
     root = log_in("root", "kv.use shop", "acl setuser eve on >eve-password ~* +@all")
-    quorate(shared, "user", "add", "eve", "--grant", "admin", "--keyspace", "shop")
+    quorate(shared, "user", "add", "eve", "--replace", "--grant", "admin", "--keyspace", "shop")
     eve = log_in("eve", *["monitor"] * (command == "monitor"))
     assert root.ask("client pause 600000 write") == "OK"
     eve.send(*[command] * (command != "monitor"))

@@ -40,7 +40,7 @@ def summary(link):
             piece = link.recv(MIB)
             assert piece, "the connection was closed"
             size, checksum = size + len(piece), zlib.crc32(piece, checksum)
-            tail = (tail + piece[-200:])[-200:]
+            tail = (tail + piece[-400:])[-400:]
     return size - len(END), checksum, tail.removesuffix(END)
 
 

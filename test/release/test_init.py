@@ -278,6 +278,7 @@ def test_expired_tokens_disappear_and_new_ones_warn_without_access_control(direc
         node = cluster.start().nodes[1]
         address = ("--node", f"http://127.0.0.1:{node.http}")
         added = quorate("user", "add", "ada", "--password-stdin", *address, input="a password")
+        assert "--replace" in quorate("user", "add", "ada", *address).stderr
         assert added.returncode == 0 and "access control is off" in added.stderr
         for name, ttl in ("brief", "50ms"), ("lasting", "1h"):
             assert quorate("token", "create", name, "--ttl", ttl, *address).returncode == 0

@@ -214,6 +214,7 @@ KINDS += (
 EXEMPT = {
     "server": "commands for operators, and users",
     "cluster": "views of the cluster",
+    "task.kRetainedLock": "it ends by itself after one lease of a replaced worker",
     "/v1/redis": "it runs Redis commands, which have their own cases",
     "/cluster/backup": "a backup ends by itself, and an archive is one record of an operator",
     "/cluster/backups": "likewise",

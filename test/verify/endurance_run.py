@@ -22,10 +22,11 @@ import traceback
 from cluster import BINARY, Cluster
 from endurance_clients import (STALLED_AFTER, Cache, Connection, KeyedStreamJob, Keys, Locks, Queue,
                                StreamJob, VolatileKeys)
+from loop_disk import run
 from network import Network, inside
 from redis_servers import ROOT_TOKEN, SETTINGS, BalancedNodes
 from redis_together import Application, declaration
-from verify_servers import Defect, count_unequal, run
+from verify_servers import Defect, count_unequal
 
 # With small logs, the disk use reaches its bound within minutes, even at a moderate load.
 NODE_SETTINGS = {"consensus.preset": "production", "loop.io_threads": 2,

@@ -105,7 +105,7 @@ std::string format_time(uint64_t millis) {
   return {text, std::strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc)};
 }
 
-ExitCode list_principals(CommandContext& context, std::string_view kind) {
+Result<json::array> fetch_principals(CommandContext& context, std::string_view kind) {
   std::string after;
   json::array principals;
   while (true) {
@@ -113,22 +113,27 @@ ExitCode list_principals(CommandContext& context, std::string_view kind) {
     request.target =
         "/access/" + std::string(kind) + (after.empty() ? "" : "?after=" + percent_encode(after));
     const Result<HttpResponse> response = context.call(request);
-    if (!response.ok()) {
-      return context.fail(response.status());
-    }
+    RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
     const json::array& names = get_list(page, kind);
     principals.insert(principals.end(), names.begin(), names.end());
     if (names.empty() || !get_flag(page, "more")) {
-      break;
+      return principals;
     }
     after = std::string(principals.back().as_object()["name"].as_string());
   }
+}
+
+ExitCode list_principals(CommandContext& context, std::string_view kind) {
+  const Result<json::array> principals = fetch_principals(context, kind);
+  if (!principals.ok()) {
+    return context.fail(principals.status());
+  }
   if (context.json()) {
-    context.print(json::serialize(principals) + "\n");
+    context.print(json::serialize(*principals) + "\n");
     return ExitCode::kDone;
   }
-  for (const json::value& principal : principals) {
+  for (const json::value& principal : *principals) {
     const json::object& object = principal.as_object();
     std::string line = std::string(object.at("name").as_string());
     if (const uint64_t expires_at_ms = get_number(object, "expires_at_ms"); expires_at_ms != 0) {
@@ -169,6 +174,19 @@ ExitCode list_tokens(CommandContext& context) { return list_principals(context, 
 ExitCode remove_user(CommandContext& context) { return remove_principal(context, "users"); }
 ExitCode remove_token(CommandContext& context) { return remove_principal(context, "tokens"); }
 
+Status check_user_is_new(CommandContext& context, const std::string& name) {
+  const Result<json::array> users = fetch_principals(context, "users");
+  RETURN_IF_ERROR(users);
+  const auto has_name = [&name](const json::value& user) {
+    return get_bytes(user.as_object(), "name") == name;
+  };
+  if (std::ranges::any_of(*users, has_name)) {
+    return Status(Code::kAlreadyExists,
+                  "the user '" + name + "' exists; to replace its grants, add --replace");
+  }
+  return Status::success();
+}
+
 ExitCode put_user(CommandContext& context) {
   const Result<json::array> grants = grants_of(context.arguments());
   if (!grants.ok()) {
@@ -186,6 +204,11 @@ ExitCode put_user(CommandContext& context) {
   }
   client::HttpRequest request;
   const std::string& name = context.arguments().words[0];
+  if (!context.arguments().has("--replace")) {
+    if (const Status status = check_user_is_new(context, name); !status.ok()) {
+      return context.fail(status);
+    }
+  }
   request.method = "PUT";
   request.target = "/access/users/" + percent_encode(name);
   request.body = json::serialize(body);
@@ -249,12 +272,15 @@ FlagSpec grant_flag() {
 std::span<const Command> user_commands() {
   static const FlagSpec kFlags[] = {
       {"--password-stdin", "", "read the password from standard input"},
+      {"--replace", "", "change the user if it exists"},
       grant_flag(),
       kScopeFlag,
       kDenyFlag};
   static const Command kCommands[] = {
-      {"add", "NAME", "Create or change a user.",
-       "New grants replace the old ones. Without --password-stdin, the password does not change.\n"
+      {"add", "NAME", "Create a user.",
+       "With --replace, the new grants replace those of an existing user, and its password "
+       "changes\n"
+       "only with --password-stdin.\n"
        "  quorate user add ada --password-stdin --grant writer:kv:app/ < password\n"
        "  quorate user add ops --grant admin --password-stdin < password",
        kFlags, 1, 1, put_user},

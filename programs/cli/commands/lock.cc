@@ -154,7 +154,8 @@ ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
                                 full_words[0] != "run" && has_command == is_command(full_words[0]);
   if (exit == ExitCode::kUsage && may_be_lock_name) {
     io.error("To run a command under the lock '" + full_words[0] + "': quorate lock " +
-             (has_command ? "run " : "") + full_words[0] + " -- COMMAND\n");
+             (has_command || full_words[0] == "ls" ? "run " : "") + full_words[0] +
+             " -- COMMAND\n");
   }
   return exit;
 }
