@@ -581,20 +581,19 @@ def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
 @pytest.mark.soak
 @pytest.mark.parametrize("how", ["kill", "stop"])
 def test_a_node_that_replays_its_log_does_not_succeed_the_leader(three, how):
-    leader = three.leader()
-    with sent(leader, long_command(leader, 2 * SECONDS)):
-        wait_for_line(three, leader, ENDED)
-    for _ in range(3):
-        three.wait_caught_up()
-        leader, (replaying, healthy) = three.leader(), three.followers()
-        replaying.kill()
-        replaying.start()
-        with throttled(replaying):
-            three.wait(lambda node=replaying: "" if "replaying" in str(node.status()) else "idle")
-            time.sleep(0.3)  # for its next heartbeat
-            getattr(leader, how)()
-            assert three.leader() is healthy
-        leader.start()
+    leader, (replaying, healthy) = three.leader(), three.followers()
+    client, begun = client_of(leader), loop_seconds(leader)
+    client.zadd("z", {number: number for number in range(10_000)})
+    while loop_seconds(leader) - begun < SECONDS:  # a longer replay would cause a snapshot
+        client.zunionstore("copy", ["z"])
+    three.wait_caught_up()
+    replaying.kill()
+    replaying.start()
+    with throttled(replaying):
+        three.wait(lambda: "" if "still replaying" in str(replaying.status()) else "no replay")
+        time.sleep(0.3)  # for its next heartbeat
+        getattr(leader, how)()
+        assert three.leader() is healthy
 
 
 def crash_twice(cluster, nodes):
