@@ -70,7 +70,8 @@ function cancelling(run: Run, again: () => void): Action {
 }
 
 /** "web-pytest-1f6b09c2": quorate test names its runs after the folder of the tests. */
-const testRun = /^(.+)-(?:pytest|ctest|gtest|list)-[0-9a-f]{8}$/
+// Release 0.3.0 wrote "list" for "commands".
+const testRun = /^(.+)-(?:pytest|ctest|gtest|commands|list)-[0-9a-f]{8}$/
 const execRun = /^exec-[0-9a-f]{16}$/
 
 /** Tests start from their folder, which no node has. So the page only gives the command. */
