@@ -248,10 +248,15 @@ TEST_F(RedisBudgetTest, each_transaction_of_a_pipeline_has_one_budget_for_all_it
   for (const bool is_speculative : {false, true}) {
     start(kSteps);
     run("setrange large 1000000 x");
-    const std::string replies =
-        run("incr n;incr n;" + times(100, "digest large;"),
+    const std::string costly = "incr n;" + times(100, "digest large;");
+    // Behind another transaction, it is undone without a reply, and the sender repeats it.
+    std::string replies =
+        run("incr n;" + costly,
             {.is_speculative = is_speculative, .level = 5, .transactions = {{0, 1}, {1, 102}}});
-    EXPECT_TRUE(replies.starts_with(":1\r\n-TOOLARGE the request needs too much work")) << replies;
+    EXPECT_EQ(replies, ":1\r\n");
+    replies =
+        run(costly, {.is_speculative = is_speculative, .level = 5, .transactions = {{0, 101}}});
+    EXPECT_TRUE(replies.starts_with("-TOOLARGE the request needs too much work")) << replies;
     EXPECT_EQ(run("get n"), "$1\r\n1\r\n");
     leader->check_invariants();
   }
