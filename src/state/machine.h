@@ -55,7 +55,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 5;
-// The level of the frozen baseline. It is active in every cluster, so a command that needs no later
+// The lowest level that a log entry or a stored record can have. A command that needs no later
 // level may leave Command::level unset.
 inline constexpr uint8_t kBaselineLevel = 1;
 
@@ -175,10 +175,10 @@ class HeartbeatView {
 inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // The special query that WAIT sends, followed by a log index as a varint. The leader answers with
 // the status ok, the number of followers that have persisted that entry as a varint, and a boolean
-// that says whether it has persisted the entry itself. Release 0.2.0 omits the boolean.
+// that says whether it has persisted the entry itself.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
 // Any replica answers this query with the status ok, and the memory of all its machines in bytes,
-// as a varint. It needs format level 4.
+// as a varint.
 inline constexpr std::string_view kGroupSizeQuery = "\xfa";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the

@@ -126,10 +126,6 @@ void RequestFieldReader::read_list(const Field& field, MutableValueRef value,
 }
 
 std::optional<size_t> RequestFieldReader::parse_choice(const Field& field, std::string_view word) {
-  const std::string_view alias = field.rule.alias;
-  if (!alias.empty() && equals_ignoring_case(word, alias.substr(0, alias.find('=')))) {
-    word = alias.substr(alias.find('=') + 1);
-  }
   for (size_t at = 0; at < field.choices.size(); ++at) {
     if (equals_ignoring_case(word, field.choices[at])) {
       return at;

@@ -69,8 +69,6 @@ struct Rule {
   std::string_view resp_name = {};  // the name in Redis commands, if it differs
   // For a boolean: the words for false and true in Redis commands, such as "refuse|drop".
   std::string_view resp_flag_words = {};
-  // For an enumeration: a former name of a value that is still accepted, as "former=current".
-  std::string_view alias = {};
   // For a timestamp: the names of extra response fields that show it relative to now.
   // `remaining_field` names the field for the remaining time, and `age_field` the field for the
   // elapsed time.

@@ -80,7 +80,7 @@ using ExportOutput = std::function<Status(std::string_view bytes)>;
 [[nodiscard]] ExitCode kv_watch(CommandContext& context);
 
 // Visits every keyspace of the cluster, in the order of their names. `query` has further
-// parameters, such as kWithPlacement, which nodes of an older release may ignore.
+// parameters, such as kWithPlacement.
 inline constexpr char kWithPlacement[] = "&placement=true&limit=20";
 [[nodiscard]] Status for_each_keyspace(CommandContext& context,
                                        const std::function<void(const boost::json::object&)>& visit,

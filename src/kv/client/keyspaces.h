@@ -153,7 +153,6 @@ class Keyspaces {
   [[nodiscard]] bool is_refused(const Keyspace& keyspace) const {
     return keyspace.settings.backing != BackingMode::kNone && !allows_backed_;
   }
-  [[nodiscard]] Status check_format_level(const SettingsUpdate& requested) const;
   void finish_resolve(const Keyspace& found, const SharedCallback& done);
   void apply_settings(const Keyspace& keyspace, const SharedCallback& done);
   void finish_applying_settings(const Keyspace& keyspace, const SharedCallback& done);

@@ -253,8 +253,7 @@ struct EndAttempt {
           "How the attempt ended: finished, broken (transient error; the job is retried), fatal "
           "(permanent error), returned (the worker hands the job back) or full (a sink is full; "
           "the job is retried until there is room).",
-      .example = R"("finished")",
-      .alias = "hopeless=fatal"};
+      .example = R"("finished")"};
   static constexpr Rule kError = {.max = limits::kStreamErrorBytesMax,
                                   .text = "The error message."};
   static constexpr Rule kRefused = {
