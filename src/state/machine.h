@@ -55,7 +55,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 5;
-// The level of the frozen baseline. It is active in every cluster, so a command that needs no later
+// The lowest level that a log entry or a stored record can have. A command that needs no later
 // level may leave Command::level unset.
 inline constexpr uint8_t kBaselineLevel = 1;
 
@@ -178,7 +178,6 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 // that says whether it has persisted the entry itself.
 inline constexpr std::string_view kReplicationQuery = "\xfb";
 // Any replica answers this query with the status ok, and GroupMachine::state_bytes() as a varint.
-// It needs format level 4.
 inline constexpr std::string_view kGroupSizeQuery = "\xfa";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
